@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{fs, io};
 
 /// The sources of a node. This crate is rebuilt after a change to any of them, so the build id costs no extra rebuild.
-const SOURCES: [&str; 9] = [
+const SOURCE_PATHS: [&str; 9] = [
     "../../Cargo.lock",
     "../consensus/src",
     "../frontend/src",
@@ -24,7 +24,7 @@ fn main() -> io::Result<()> {
         println!("cargo:rustc-link-arg-bins={}", object.display());
     }
     let mut hash = FNV_OFFSET;
-    for source in SOURCES {
+    for source in SOURCE_PATHS {
         println!("cargo:rerun-if-changed={source}");
         hash = hash_sources(hash, Path::new(source))?;
     }

@@ -15,8 +15,8 @@ const DEFAULT_ADDRESSES: [&str; 2] = ["127.0.0.1:7400", "127.0.0.1:7402"];
 /// Hold this while `leasehold dev` starts, and while `leasehold demo` runs. Both prefer the default ports, and the demo
 /// frees them between killing a node and restarting it.
 pub fn lock_default_ports() -> MutexGuard<'static, ()> {
-    static DEFAULT_PORTS: Mutex<()> = Mutex::new(());
-    DEFAULT_PORTS.lock().unwrap_or_else(PoisonError::into_inner)
+    static DEFAULT_PORTS_LOCK: Mutex<()> = Mutex::new(());
+    DEFAULT_PORTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A `leasehold dev` process that is killed on drop.
@@ -71,11 +71,12 @@ impl DevNode {
 
     /// Runs a shell script and returns its standard output. Returns an error if the script fails.
     pub fn run_shell(&self, lines: &str) -> Result<String> {
-        self.run(Command::new("sh").args(["-c", &self.substitute_addresses(lines)])).with_context(|| lines.to_owned())
+        self.run_program(Command::new("sh").args(["-c", &self.substitute_addresses(lines)]))
+            .with_context(|| lines.to_owned())
     }
 
     /// Runs a program and returns its standard output. Returns an error if the program fails.
-    pub fn run(&self, program: &mut Command) -> Result<String> {
+    pub fn run_program(&self, program: &mut Command) -> Result<String> {
         let output = self.configure_env(program)?.output()?;
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         ensure!(output.status.success(), "it ended with {}:\n{stdout}\n{stderr}", output.status);
@@ -85,7 +86,7 @@ impl DevNode {
     /// Returns the JSON output of `leasehold get` for a lock.
     pub fn get_lock(&self, name: impl AsRef<OsStr>) -> Result<Value> {
         let mut get = Command::new("leasehold");
-        Ok(serde_json::from_str(&self.run(get.args(["get", "-o", "json"]).arg(name))?)?)
+        Ok(serde_json::from_str(&self.run_program(get.args(["get", "-o", "json"]).arg(name))?)?)
     }
 
     /// Returns the fencing token of the lock's first holder.

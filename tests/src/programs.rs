@@ -12,8 +12,8 @@ use leasehold_testkit::clients::tools;
 const REPO_ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Returns a command that runs a Python program, or `None` if no interpreter with `modules` is available.
-pub fn python(program: &str, modules: &[&str], dir: &Path) -> Result<Option<Command>> {
-    let Some(python) = tools::python(&[&["http.client"], modules].concat())? else { return Ok(None) };
+pub fn python_command(program: &str, modules: &[&str], dir: &Path) -> Result<Option<Command>> {
+    let Some(python) = tools::find_python(&[&["http.client"], modules].concat())? else { return Ok(None) };
     fs::create_dir_all(dir)?;
     let file = dir.join("program.py");
     fs::write(&file, program)?;
@@ -24,8 +24,8 @@ pub fn python(program: &str, modules: &[&str], dir: &Path) -> Result<Option<Comm
 
 /// Returns a command that runs a TypeScript program, which must also be valid JavaScript. Returns `None` if the client
 /// is not built.
-pub fn typescript(program: &str, dir: &Path) -> Result<Option<Command>> {
-    let Some(node) = tools::typescript()? else { return Ok(None) };
+pub fn typescript_command(program: &str, dir: &Path) -> Result<Option<Command>> {
+    let Some(node) = tools::find_typescript()? else { return Ok(None) };
     let (file, packages) = (dir.join("program.mjs"), dir.join("node_modules"));
     fs::create_dir_all(&packages)?;
     fs::write(&file, program)?;

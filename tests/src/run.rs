@@ -13,7 +13,7 @@ use leasehold_testkit::workload::{Workload, WorkloadOptions};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Number of new grants that count as progress.
-const PROGRESS_GRANTS: u64 = 15;
+const PROGRESS_GRANTS_MIN: u64 = 15;
 
 /// Number of entries that a log needs after its snapshot to exercise every log invariant.
 const REPLAYABLE_ENTRIES_MIN: usize = 2;
@@ -91,7 +91,7 @@ impl TestRun {
 
     /// Waits for new grants (C13).
     pub async fn wait_for_progress(&self) -> Result<()> {
-        self.workload.wait_for_grants(PROGRESS_GRANTS).await
+        self.workload.wait_for_grants(PROGRESS_GRANTS_MIN).await
     }
 
     /// Returns the seed for the run's random choices.
@@ -119,7 +119,7 @@ impl TestRun {
     }
 
     /// Like `finish`, but ignores the log of a node that is permanently lost.
-    pub async fn finish_without(self, lost_node: u64, required_invariants: &[Invariant]) -> Result<()> {
+    pub async fn finish_without_node(self, lost_node: u64, required_invariants: &[Invariant]) -> Result<()> {
         self.check_invariants(Some(lost_node), required_invariants).await
     }
 
@@ -141,7 +141,7 @@ impl TestRun {
         eprintln!("{}: {} records: {counts:?}", self.name, history.records.len());
         self.cluster.wait_until_all_applied().await?;
         let recovery = self.cluster.wait_for_final_state(healed_at, 2 * CLUSTER_TIMEOUT, new_grants).await;
-        let mut node_logs = self.cluster.stop_and_dump(lost_node)?;
+        let mut node_logs = self.cluster.stop_and_dump_logs(lost_node)?;
         // All nodes take a snapshot at the same entry. If that was the last entry, no log has anything to replay.
         // Restart the nodes in that case, because each election appends an entry.
         while node_logs.iter().all(|log| log.entries.len() < REPLAYABLE_ENTRIES_MIN) {
@@ -151,7 +151,7 @@ impl TestRun {
                 node.start()?;
             }
             self.cluster.wait_until_all_applied().await?;
-            node_logs = self.cluster.stop_and_dump(lost_node)?;
+            node_logs = self.cluster.stop_and_dump_logs(lost_node)?;
         }
         Ok((CheckerInput { history, node_logs, ..CheckerInput::default() }, recovery))
     }
@@ -162,7 +162,7 @@ impl TestRun {
         let mut report = check(&checker_input);
         check_progress(&recovery, &mut report);
         eprintln!("{report}");
-        let are_covered = required_invariants.iter().all(|invariant| report.checked(*invariant) > 0);
+        let are_covered = required_invariants.iter().all(|invariant| report.checked_count(*invariant) > 0);
         if report.is_clean() && are_covered {
             return Ok(());
         }

@@ -82,30 +82,30 @@ pub fn parse_blocks(page: &str) -> Result<Vec<Block>> {
 /// A two-way mapping between the ids on a page and the ids in the current run.
 #[derive(Debug, Clone, Default)]
 pub struct IdMap {
-    page_to_run: HashMap<String, String>,
-    run_to_page: HashMap<String, String>,
+    run_id_by_page_id: HashMap<String, String>,
+    page_id_by_run_id: HashMap<String, String>,
 }
 
 impl IdMap {
     /// Replaces page ids in `commands` with the corresponding ids from the run.
     #[must_use]
     pub fn to_run_ids(&self, commands: &str) -> String {
-        replace_ids(commands, &self.page_to_run)
+        replace_ids(commands, &self.run_id_by_page_id)
     }
 
     /// Replaces ids from the run in `output` with the corresponding page ids. Unknown ids are left unchanged.
     #[must_use]
     pub fn to_page_ids(&self, output: &str) -> String {
-        replace_ids(output, &self.run_to_page)
+        replace_ids(output, &self.page_id_by_run_id)
     }
 
     /// Pairs up new ids in the two texts by order of appearance.
     pub fn record_pairs(&mut self, page: &str, run: &str) {
         let ids = |text| split_words(text).into_iter().filter(|word| is_id(word));
         for (page, run) in ids(page).zip(ids(run)) {
-            if !self.page_to_run.contains_key(page) && !self.run_to_page.contains_key(run) {
-                self.page_to_run.insert(page.to_owned(), run.to_owned());
-                self.run_to_page.insert(run.to_owned(), page.to_owned());
+            if !self.run_id_by_page_id.contains_key(page) && !self.page_id_by_run_id.contains_key(run) {
+                self.run_id_by_page_id.insert(page.to_owned(), run.to_owned());
+                self.page_id_by_run_id.insert(run.to_owned(), page.to_owned());
             }
         }
     }

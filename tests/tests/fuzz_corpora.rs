@@ -32,17 +32,17 @@ fn fuzz_dir() -> PathBuf {
 
 #[test]
 fn state_machine_corpus_replays_without_panic() {
-    replay::replay(&fuzz_dir(), state_machine::TARGETS);
+    replay::replay_corpus(&fuzz_dir(), state_machine::TARGETS);
 }
 
 #[test]
 fn redis_corpus_replays_without_panic() {
-    replay::replay(&fuzz_dir(), redis::TARGETS);
+    replay::replay_corpus(&fuzz_dir(), redis::TARGETS);
 }
 
 #[test]
 fn dump_corpus_replays_without_panic() {
-    replay::replay(&fuzz_dir(), dumps::TARGETS);
+    replay::replay_corpus(&fuzz_dir(), dumps::TARGETS);
 }
 
 fn file_stems(dir: &str) -> BTreeSet<String> {

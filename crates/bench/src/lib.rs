@@ -50,10 +50,10 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     let has_callers = !matches!(workload, Workload::Sessions { .. });
     let connections =
         if has_callers { load_args.connections.min(load_args.concurrency) } else { load_args.connections };
-    options::validate(&workload, load_args, connections)?;
+    options::validate_args(&workload, load_args, connections)?;
     let stop = StopFlag::default();
     if !load_args.start {
-        return run_until_signaled(&stop, measure(workload, load_args, connections, None, &stop)).await;
+        return run_until_signaled(&stop, run_workload(workload, load_args, connections, None, &stop)).await;
     }
     // The given secret may belong to another cluster, so the local nodes use a temporary one.
     let secret = load_args.client.connection.has_secret().then(TemporarySecret::new).transpose()?;
@@ -62,7 +62,7 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     let mut nodes = local_cluster::prepare(None, false, &flags)?;
     let result = run_until_signaled(&stop, async {
         local_cluster::start(&mut nodes, &dialer).await?;
-        measure(workload, load_args, connections, Some((&nodes, &dialer)), &stop).await
+        run_workload(workload, load_args, connections, Some((&nodes, &dialer)), &stop).await
     })
     .await;
     nodes.kill_all().await;
@@ -70,7 +70,7 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
 }
 
 /// Runs one measurement and prints the result.
-async fn measure(
+async fn run_workload(
     workload: Workload,
     load_args: &LoadArgs,
     connections: usize,
@@ -90,8 +90,8 @@ async fn measure(
         ttl: load_args.ttl(&workload),
         workload,
         clients: load_args.concurrency,
-        extra_locks: load_args.held,
-        extra_locks_ttl: load_args.held_for,
+        preload_locks: load_args.held,
+        preload_ttl: load_args.held_for,
         connections,
         addresses,
         dialer: options.dialer.clone(),
@@ -103,15 +103,15 @@ async fn measure(
         leader_pid,
     };
     let outcome = load::run(&plan, stop).await?;
-    if stop.is_requested() {
+    if stop.is_set() {
         return Ok(Exit::Ok);
     }
-    report::print(&plan, &outcome, load_args.output.output)?;
+    report::print_report(&plan, &outcome, load_args.output.output)?;
     if let Some(path) = &load_args.svg {
         report::build_plot(&plan, &outcome.stats).write(path)?;
         print_notice(&format!("leasehold: wrote the plot to {}", path.display()));
     }
-    if outcome.stats.completed() == 0 {
+    if outcome.stats.completed_count() == 0 {
         return Err(Failure::unavailable("no operations completed during the measurement"));
     }
     Ok(Exit::Ok)
@@ -122,15 +122,15 @@ async fn run_until_signaled(
     stop: &StopFlag,
     work: impl Future<Output = Result<Exit, Failure>>,
 ) -> Result<Exit, Failure> {
-    let mut signals = Signals::listen_for_termination()?;
+    let mut signals = Signals::for_termination()?;
     let mut work = Box::pin(work);
     let first_signal = tokio::select! {
         ended = &mut work => return ended,
         signal = signals.next() => signal,
     };
     print_notice("leasehold: stopping early; interrupt again to exit immediately");
-    stop.request();
-    let code = Exit::Code(signals::exit_code(first_signal));
+    stop.set();
+    let code = Exit::Custom(signals::exit_code(first_signal));
     tokio::select! {
         ended = &mut work => {
             if let Err(failure) = ended {

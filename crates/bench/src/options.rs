@@ -16,7 +16,7 @@ pub(super) const CONNECTIONS_MAX: usize = 1_024;
 /// A node processes at most this many operations per stream concurrently. Additional clients would only queue.
 const CLIENTS_PER_CONNECTION_MAX: usize = 4_096;
 const SESSIONS_MAX: usize = 1_000_000;
-const EXTRA_LOCKS_MAX: usize = 2_000_000;
+const PRELOAD_LOCKS_MAX: usize = 2_000_000;
 /// Maximum number of locks that the clients share.
 const LOCKS_MAX: usize = 1_000;
 /// Maximum duration of a run.
@@ -61,13 +61,13 @@ pub struct LoadArgs {
     #[arg(long)]
     pub(super) start: bool,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, alias = "callers", default_value_t = 64, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
+    #[arg(long, alias = "callers", default_value_t = 64, value_name = "N", value_parser = positive_parser(CLIENTS_MAX))]
     pub(super) concurrency: usize,
     /// Number of connections that the clients share (at most --concurrency)
-    #[arg(long, default_value_t = 8, value_name = "N", value_parser = positive_up_to(CONNECTIONS_MAX))]
+    #[arg(long, default_value_t = 8, value_name = "N", value_parser = positive_parser(CONNECTIONS_MAX))]
     pub(super) connections: usize,
     /// Number of extra locks held throughout the run, each with its own lease (at most 2000000)
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = non_negative_up_to(EXTRA_LOCKS_MAX))]
+    #[arg(long, default_value_t = 0, value_name = "N", value_parser = non_negative_parser(PRELOAD_LOCKS_MAX))]
     pub(super) held: usize,
     /// Expire all --held locks at once, this long after the first was acquired (default: they outlive the run)
     #[arg(long, value_parser = parse_duration, value_name = "DUR", requires = "held")]
@@ -95,7 +95,7 @@ pub struct LoadArgs {
 #[derive(Debug, Clone, Args)]
 pub struct LocksArgs {
     /// Number of locks that the clients share
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = positive_up_to(LOCKS_MAX))]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = positive_parser(LOCKS_MAX))]
     pub(super) locks: usize,
     #[command(flatten)]
     pub(super) load: LoadArgs,
@@ -104,7 +104,7 @@ pub struct LocksArgs {
 #[derive(Debug, Clone, Args)]
 pub struct SessionsArgs {
     /// Number of sessions to keep alive; --concurrency is ignored, and one message renews up to 500 sessions
-    #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = positive_up_to(SESSIONS_MAX))]
+    #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = positive_parser(SESSIONS_MAX))]
     pub(super) sessions: usize,
     /// Interval between renewals of a session (default: a third of --ttl)
     #[arg(long, alias = "every", value_parser = parse_duration, value_name = "DUR")]
@@ -123,7 +123,7 @@ pub struct ExpiryArgs {
 }
 
 /// Returns a parser for integers in `1..=max`.
-pub(super) fn positive_up_to(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
+pub(super) fn positive_parser(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
     move |text| {
         let number = parse_whole_number(text)?;
         if (1..=max).contains(&number) { Ok(number) } else { Err(format!("{number} is not between 1 and {max}")) }
@@ -131,7 +131,7 @@ pub(super) fn positive_up_to(max: usize) -> impl Fn(&str) -> Result<usize, Strin
 }
 
 /// Returns a parser for integers in `0..=max`.
-fn non_negative_up_to(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
+fn non_negative_parser(max: usize) -> impl Fn(&str) -> Result<usize, String> + Clone {
     move |text| {
         let number = parse_whole_number(text)?;
         if number <= max { Ok(number) } else { Err(format!("{number} is above {max}")) }
@@ -174,9 +174,9 @@ impl<C: Args> BenchCommand<C> {
         Some(match self {
             Self::Uncontended(load) => (Workload::Uncontended, load),
             Self::Contended(args) => (Workload::Contended { locks: args.locks }, &args.load),
-            Self::TryBusy(args) => (Workload::TryBusy { locks: args.locks }, &args.load),
+            Self::TryBusy(args) => (Workload::TryLockHeld { locks: args.locks }, &args.load),
             Self::Mixed(args) => (Workload::Mixed { locks: args.locks }, &args.load),
-            Self::Expiry(args) => (Workload::Expiry { background: args.background }, &args.load),
+            Self::Expiry(args) => (Workload::Expiry { background_clients: args.background }, &args.load),
             Self::Sessions(args) => {
                 let ttl = args.load.ttl.unwrap_or(Duration::from_secs(10));
                 let renew_interval = args.renew_interval.unwrap_or(ttl / 3);
@@ -188,7 +188,7 @@ impl<C: Args> BenchCommand<C> {
 }
 
 /// Rejects invalid flag combinations that the argument parser cannot detect.
-pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize) -> Result<(), Failure> {
+pub(super) fn validate_args(workload: &Workload, load: &LoadArgs, connections: usize) -> Result<(), Failure> {
     let ttl = load.ttl(workload);
     let problem = match workload {
         Workload::Sessions { renew_interval, .. } if renew_interval.is_zero() || *renew_interval >= ttl => Some(
@@ -197,8 +197,8 @@ pub(super) fn validate(workload: &Workload, load: &LoadArgs, connections: usize)
         Workload::Expiry { .. } if ttl > Duration::from_secs(20) => {
             Some(format!("--ttl: {ttl:?} exceeds 20s, the maximum for the expiry workload"))
         }
-        Workload::Expiry { background } if *background > CLIENTS_MAX => {
-            Some(format!("--background: {background} is above {CLIENTS_MAX}"))
+        Workload::Expiry { background_clients } if *background_clients > CLIENTS_MAX => {
+            Some(format!("--background: {background_clients} is above {CLIENTS_MAX}"))
         }
         Workload::Sessions { .. } => None,
         _ => return validate_clients_per_connection(load.concurrency, connections),
@@ -231,18 +231,18 @@ mod tests {
         command: BenchCommand,
     }
 
-    fn parse(line: &str) -> Result<BenchCommand, clap::Error> {
+    fn parse_command(line: &str) -> Result<BenchCommand, clap::Error> {
         let args = std::iter::once("bench").chain(line.split_whitespace());
         Ok(TestCli::try_parse_from(args)?.command)
     }
 
     fn error_message(line: &str) -> String {
-        let command = match parse(line) {
+        let command = match parse_command(line) {
             Ok(command) => command,
             Err(error) => return error.to_string(),
         };
         let (workload, load) = command.workload().unwrap();
-        validate(&workload, load, load.connections).expect_err("should be rejected").message
+        validate_args(&workload, load, load.connections).expect_err("should be rejected").message
     }
 
     #[test]
@@ -251,7 +251,10 @@ mod tests {
             ("sessions --callers 3 --every 2s", "sessions --concurrency 3 --renew-interval 2s"),
             ("compare --callers 3", "compare --concurrency 3"),
         ] {
-            assert_eq!(format!("{:?}", parse(legacy).unwrap()), format!("{:?}", parse(current).unwrap()));
+            assert_eq!(
+                format!("{:?}", parse_command(legacy).unwrap()),
+                format!("{:?}", parse_command(current).unwrap())
+            );
         }
     }
 
@@ -282,7 +285,7 @@ mod tests {
 
     #[test]
     fn default_renew_interval_is_one_third_of_ttl() {
-        let command = parse("sessions --ttl 9s").unwrap();
+        let command = parse_command("sessions --ttl 9s").unwrap();
         let (workload, load) = command.workload().unwrap();
         assert_eq!(workload, Workload::Sessions { sessions: 1_000, renew_interval: Duration::from_secs(3) });
         assert_eq!(load.ttl(&workload), Duration::from_secs(9));

@@ -169,8 +169,8 @@ pub struct OutputArgs {
 }
 
 impl ConnectionArgs {
-    pub fn options(&self) -> ClientOptions {
-        self.settings().options()
+    pub fn client_options(&self) -> ClientOptions {
+        self.settings().client_options()
     }
 
     /// Returns the connection settings. The first call reads the client certificate and its key.
@@ -181,7 +181,7 @@ impl ConnectionArgs {
                 (None, Some(authority), Some(certificate), Some(key)) => {
                     read_client_certificate(certificate, key, authority).unwrap_or_else(TlsSettings::Unusable)
                 }
-                (None, Some(authority), None, None) => TlsSettings::Authority(authority.content.clone()),
+                (None, Some(authority), None, None) => TlsSettings::CaCertificate(authority.content.clone()),
                 (None, None, None, None) => TlsSettings::Off,
                 // clap enforces this only for flags, not for environment variables.
                 _ => TlsSettings::Unusable("--tls-cert, --tls-key and --tls-ca must be set together".to_owned()),
@@ -225,7 +225,7 @@ impl ConnectionArgs {
 
 impl ClientArgs {
     pub fn options(&self) -> ClientOptions {
-        ClientOptions { namespace: self.namespace.clone(), ..self.connection.options() }
+        ClientOptions { namespace: self.namespace.clone(), ..self.connection.client_options() }
     }
 }
 

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use tokio::sync::{SetOnce, oneshot};
 
 /// Set once this process has been blocked for a while and has printed the reason.
-static WAIT_REPORTED: SetOnce<()> = SetOnce::const_new();
+static WAIT_NOTICE_PRINTED: SetOnce<()> = SetOnce::const_new();
 
 /// Returns once stdout is a pipe (or similar) whose read end has been closed.
 pub async fn wait_for_stdout_closed() {
@@ -20,14 +20,14 @@ pub async fn wait_for_stdout_closed() {
 }
 
 /// Records that this process is blocked and has printed the reason.
-pub fn mark_wait_reported() {
-    let _already_set = WAIT_REPORTED.set(());
+pub fn record_wait_notice() {
+    let _already_set = WAIT_NOTICE_PRINTED.set(());
 }
 
 /// Returns once this process has reported that it is blocked and one of the selected output streams has been closed by
 /// its reader.
-pub async fn wait_for_output_closed_while_blocked(watch_stdout: bool, watch_stderr: bool) {
-    WAIT_REPORTED.wait().await;
+pub async fn wait_for_broken_pipe(watch_stdout: bool, watch_stderr: bool) {
+    WAIT_NOTICE_PRINTED.wait().await;
     tokio::select! {
         () = wait_for_pipe_closed(io::stdout()), if watch_stdout => {}
         () = wait_for_pipe_closed(io::stderr()), if watch_stderr => {}

@@ -36,7 +36,7 @@ pub(crate) enum TlsSettings {
     Secrets(String),
     /// PEM-encoded CA certificates.
     #[serde(rename = "Authority")]
-    Authority(String),
+    CaCertificate(String),
     /// The certificate, its key and the CA, in this order.
     Certificate {
         paths: [OsString; 3],
@@ -59,7 +59,7 @@ impl fmt::Debug for ConnectionSettings {
 }
 
 impl ConnectionSettings {
-    pub fn options(&self) -> ClientOptions {
+    pub fn client_options(&self) -> ClientOptions {
         let mut options = ClientOptions::new(&self.endpoints);
         options.call_timeout = self.timeout;
         options.connect_timeout = options.connect_timeout.min(self.timeout);
@@ -71,7 +71,7 @@ impl ConnectionSettings {
         let dialer = match &self.tls {
             TlsSettings::Off => Dialer::tcp(),
             TlsSettings::Secrets(lines) => Dialer::tcp().encrypted(&ClientTls::of_secrets(&parse_secrets(lines)?)?),
-            TlsSettings::Authority(pem) => Dialer::tcp().encrypted(&ClientTls::of_authority_pem(pem)?),
+            TlsSettings::CaCertificate(pem) => Dialer::tcp().encrypted(&ClientTls::of_authority_pem(pem)?),
             TlsSettings::Certificate { paths, pem } => {
                 let [certificate, key, authority] = paths.clone().map(Into::into);
                 let files = CertificateFiles { certificate, key, authority };

@@ -76,7 +76,7 @@ pub async fn warn_if_slow() -> Result<Exit, Failure> {
         let timeout_suffix =
             CLIENT_OPTIONS.get().map_or(String::new(), |options| format!(" (timeout: {:?})", options.call_timeout));
         print_notice(&format!("leasehold: {reason}. Still trying{timeout_suffix}"));
-        broken_pipe::mark_wait_reported();
+        broken_pipe::record_wait_notice();
     }
     std::future::pending().await
 }
@@ -105,7 +105,7 @@ pub fn add_unavailable_reason(failure: Failure) -> BoxFuture<'static, Failure> {
 pub fn diagnose_error(options: &ClientOptions, error: Error) -> BoxFuture<'_, Failure> {
     let endpoints = &options.endpoints;
     Box::pin(async move {
-        match failure_if_unreachable(endpoints).await.filter(|_| matches!(error, Error::Unavailable { .. })) {
+        match unreachable_error(endpoints).await.filter(|_| matches!(error, Error::Unavailable { .. })) {
             Some(failure) => failure,
             None => to_failure(endpoints, error),
         }
@@ -137,7 +137,7 @@ async fn wait_until_unreachable(endpoints: &[String], timeout: Duration) -> Fail
     let mut elapsed = Duration::ZERO;
     loop {
         tokio::time::sleep(PROBE_INTERVAL).await;
-        match failure_if_unreachable(endpoints).await {
+        match unreachable_error(endpoints).await {
             Some(failure) if elapsed + PROBE_INTERVAL >= timeout => return failure,
             Some(_) => elapsed += PROBE_INTERVAL,
             None => elapsed = Duration::ZERO,
@@ -163,7 +163,7 @@ async fn probe_endpoint(endpoint: &str) -> Option<ProbeError> {
 }
 
 /// Returns a failure if every endpoint fails with "connection refused" or an unknown host name.
-async fn failure_if_unreachable(endpoints: &[String]) -> Option<Failure> {
+async fn unreachable_error(endpoints: &[String]) -> Option<Failure> {
     let probe_errors = join_all(endpoints.iter().map(|endpoint| probe_endpoint(endpoint))).await;
     let probe_errors: Vec<ProbeError> = probe_errors.into_iter().collect::<Option<_>>()?;
     let describe = |kind, cause: &str| {

@@ -9,7 +9,7 @@ use leasehold_client::{Deadlock, Error};
 use serde::Serialize;
 
 use crate::connection::client_certificate_error;
-use crate::output::{self, print_notice, printable};
+use crate::output::{self, print_notice, sanitize};
 
 /// Error reasons that mean access was denied. The last two are returned by administrative calls.
 const ACCESS_DENIED_REASONS: [&str; 4] = ["TOKEN_NEEDED", "ACCESS_DENIED", "Unauthenticated", "PermissionDenied"];
@@ -31,7 +31,7 @@ pub enum Exit {
     /// The lock was lost while the command was running.
     LockLost,
     /// The exit code of the command that ran under the lock, or 128 plus the number of the signal that terminated it.
-    Code(u8),
+    Custom(u8),
 }
 
 impl Exit {
@@ -44,7 +44,7 @@ impl Exit {
             Self::Internal => 70,
             Self::NotAcquired => 75,
             Self::LockLost => 76,
-            Self::Code(code) => code,
+            Self::Custom(code) => code,
         }
     }
 }
@@ -93,7 +93,7 @@ impl From<Error> for Failure {
             Error::Closed | Error::Server { .. } => Exit::Internal,
         };
         let message = match &error {
-            Error::InvalidArgument { field, message } => field_error_to_flag_error(field, message),
+            Error::InvalidArgument { field, message } => to_flag_error(field, message),
             Error::Deadlock(deadlock) => format_deadlock(deadlock),
             Error::Refused { reason, message, .. } if ACCESS_DENIED_REASONS.contains(&reason.as_str()) => {
                 let ignored = |why| format!("{message}. The node ignored --tls-cert: {why}");
@@ -110,8 +110,8 @@ pub fn format_deadlock(deadlock: &Deadlock) -> String {
     let mut text =
         "deadlock: waiting would create a cycle, so one of these clients must release its lock first".to_owned();
     for step in &deadlock.cycle {
-        let (owner, name) = (printable(&step.owner), printable(&step.name));
-        let actor = if step.actor.is_empty() { String::new() } else { format!(", actor {}", printable(&step.actor)) };
+        let (owner, name) = (sanitize(&step.owner), sanitize(&step.name));
+        let actor = if step.actor.is_empty() { String::new() } else { format!(", actor {}", sanitize(&step.actor)) };
         // Writing to a string cannot fail.
         let _ = write!(text, "\n  {owner} (session {}{actor}) waits for {name}", step.session);
     }
@@ -122,7 +122,7 @@ pub fn format_deadlock(deadlock: &Deadlock) -> String {
 }
 
 /// Rewrites a validation error from the cluster so that it names the command-line flag instead of the protobuf field.
-fn field_error_to_flag_error(field: &str, message: &str) -> String {
+fn to_flag_error(field: &str, message: &str) -> String {
     let problem = message.strip_prefix(field).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(message);
     let last = field.rsplit('.').next().unwrap_or(field);
     let flag = match last {
@@ -138,7 +138,7 @@ fn field_error_to_flag_error(field: &str, message: &str) -> String {
         _ if last.starts_with("namespaces") => return format!("--namespace: {problem}"),
         _ => return message.to_owned(),
     };
-    let position = lock_number(field).map_or(String::new(), |number| format!(" {number}"));
+    let position = lock_position(field).map_or(String::new(), |number| format!(" {number}"));
     // These fields are in milliseconds, whereas the flags accept any time unit.
     let problem = if last.ends_with("_ms") { humanize_millis(problem) } else { problem.to_owned() };
     format!("{flag}{position}: {problem}")
@@ -154,7 +154,7 @@ fn humanize_millis(text: &str) -> String {
 }
 
 /// Returns the 1-based position of the lock that `field` refers to, or `None` for the first lock and for other fields.
-fn lock_number(field: &str) -> Option<usize> {
+fn lock_position(field: &str) -> Option<usize> {
     let index: usize = field.strip_prefix("locks[")?.split_once(']')?.0.parse().ok()?;
     (index > 0).then_some(index + 1)
 }
@@ -183,14 +183,14 @@ impl<'a> From<&'a Failure> for FailureJson<'a> {
             Exit::Unavailable => "unavailable",
             Exit::NotAcquired => "not_acquired",
             Exit::LockLost => "lost",
-            Exit::Ok | Exit::Internal | Exit::Code(_) => "internal",
+            Exit::Ok | Exit::Internal | Exit::Custom(_) => "internal",
         };
         Self { error, may_have_happened: failure.outcome_unknown, message: &failure.message }
     }
 }
 
 /// Prints the failure, if any, and returns the exit code.
-pub fn report(result: Result<Exit, Failure>) -> ExitCode {
+pub fn report_result(result: Result<Exit, Failure>) -> ExitCode {
     match (result, output::stdout_error()) {
         (Ok(Exit::Ok), Some(error)) => {
             print_notice(&format!("leasehold: succeeded, but cannot write to standard output: {error}"));
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn field_names_in_errors_are_translated_to_flags() {
-        let translate = field_error_to_flag_error;
+        let translate = to_flag_error;
         assert_eq!(
             translate("ttl_ms", "ttl_ms: 5 is not between 100 and 9"),
             "--ttl: 5ms is not between 100ms and 9ms"

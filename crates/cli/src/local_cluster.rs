@@ -41,9 +41,9 @@ pub struct LocalClusterOptions<'a> {
     /// free.
     pub prefer_default_ports: bool,
     /// Whether to also listen for Redis clients.
-    pub redis: bool,
+    pub enable_redis: bool,
     /// Additional flags for `leasehold serve`.
-    pub flags: &'a [&'a str],
+    pub node_flags: &'a [&'a str],
 }
 
 /// A cluster of child processes. Dropping it kills the nodes and removes their data.
@@ -51,13 +51,13 @@ pub struct LocalClusterOptions<'a> {
 pub struct LocalCluster {
     program: PathBuf,
     dir: TempDir,
-    flags: Vec<String>,
+    node_flags: Vec<String>,
     nodes: Vec<Node>,
 }
 
 /// The addresses of one node, each `HOST:PORT`.
 #[derive(Debug, Clone)]
-pub struct Addresses {
+pub struct NodeAddresses {
     pub client: String,
     pub peer: String,
     pub http: String,
@@ -67,7 +67,7 @@ pub struct Addresses {
 #[derive(Debug)]
 struct Node {
     id: u64,
-    addresses: Addresses,
+    addresses: NodeAddresses,
     process: Option<Child>,
 }
 
@@ -89,7 +89,7 @@ impl LocalCluster {
             .prefix(options.dir_prefix)
             .tempdir_in(&parent)
             .map_err(|error| failed(&format!("cannot create a directory in {}", parent.display()), error))?;
-        let ports_per_node: u16 = if options.redis { 4 } else { 3 };
+        let ports_per_node: u16 = if options.enable_redis { 4 } else { 3 };
         let default_listeners =
             if options.prefer_default_ports { bind_default_ports(count, ports_per_node).ok() } else { None };
         // Keep all listeners open at the same time, so that the ports are distinct.
@@ -101,15 +101,15 @@ impl LocalCluster {
         let node = |(id, addresses): (u64, &[String])| {
             let [client, peer, http, redis @ ..] = addresses else { return None };
             let (client, peer, http) = (client.clone(), peer.clone(), http.clone());
-            let addresses = Addresses { client, peer, http, redis: redis.first().cloned() };
+            let addresses = NodeAddresses { client, peer, http, redis: redis.first().cloned() };
             Some(Node { id, addresses, process: None })
         };
         let nodes = (1..).zip(addresses.chunks(ports_per_node.into())).filter_map(node).collect();
-        let flags = options.flags.iter().map(ToString::to_string).collect();
-        Ok(Self { program, dir, flags, nodes })
+        let node_flags = options.node_flags.iter().map(ToString::to_string).collect();
+        Ok(Self { program, dir, node_flags, nodes })
     }
 
-    pub fn ids(&self) -> Vec<u64> {
+    pub fn node_ids(&self) -> Vec<u64> {
         self.nodes.iter().map(|node| node.id).collect()
     }
 
@@ -117,7 +117,7 @@ impl LocalCluster {
         self.addresses().map(|addresses| addresses.client.clone()).collect()
     }
 
-    pub fn addresses(&self) -> impl Iterator<Item = &Addresses> {
+    pub fn addresses(&self) -> impl Iterator<Item = &NodeAddresses> {
         self.nodes.iter().map(|node| &node.addresses)
     }
 
@@ -132,18 +132,18 @@ impl LocalCluster {
     }
 
     /// Starts a node, reusing its existing data. Its log is written to a file in the cluster's directory.
-    pub fn start(&mut self, id: u64) -> Result<(), Failure> {
+    pub fn start_node(&mut self, id: u64) -> Result<(), Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot start node {id}: {error}"));
         let peers: Vec<String> = self.nodes.iter().map(|node| format!("{}={}", node.id, node.addresses.peer)).collect();
         let log = OpenOptions::new().create(true).append(true).open(self.log_path(id)).map_err(failed)?;
         let data_dir = self.dir.path().join(format!("node-{id}"));
-        let (program, flags) = (self.program.clone(), self.flags.clone());
-        let node = self.node(id)?;
+        let (program, flags) = (self.program.clone(), self.node_flags.clone());
+        let node = self.node_mut(id)?;
         let mut command = Command::new(program);
         for variable in env_vars_to_remove() {
             command.env_remove(variable);
         }
-        let Addresses { client, peer, http, redis } = &node.addresses;
+        let NodeAddresses { client, peer, http, redis } = &node.addresses;
         let redis = redis.iter().flat_map(|redis| ["--redis-listen", redis]);
         let process = command
             .args(["serve", "--node-id", &id.to_string(), "--data-dir"])
@@ -167,15 +167,15 @@ impl LocalCluster {
 
     /// Starts all nodes. Returns false if one exits during startup, for example because it cannot bind its ports.
     pub async fn start_all(&mut self) -> Result<bool, Failure> {
-        for id in self.ids() {
-            self.start(id)?;
+        for id in self.node_ids() {
+            self.start_node(id)?;
         }
         for _ in 0..STARTUP_POLLS_MAX {
-            if self.check_none_exited().is_err() {
+            if self.ensure_running().is_err() {
                 return Ok(false);
             }
             let log = |id: &u64| std::fs::read_to_string(self.log_path(*id)).unwrap_or_default();
-            if self.ids().iter().all(|id| log(id).contains("node started")) {
+            if self.node_ids().iter().all(|id| log(id).contains("node started")) {
                 break;
             }
             tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
@@ -187,16 +187,16 @@ impl LocalCluster {
         self.dir.path().join(format!("node-{id}.log"))
     }
 
-    fn node(&mut self, id: u64) -> Result<&mut Node, Failure> {
+    fn node_mut(&mut self, id: u64) -> Result<&mut Node, Failure> {
         let node = self.nodes.iter_mut().find(|node| node.id == id);
         node.ok_or_else(|| Failure::internal(format!("there is no node {id}")))
     }
 
     /// Kills a node, waits for it to exit, and returns its process id.
-    pub async fn kill(&mut self, id: u64) -> Result<u32, Failure> {
+    pub async fn kill_node(&mut self, id: u64) -> Result<u32, Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot kill node {id}: {error}"));
         let mut process =
-            self.node(id)?.process.take().ok_or_else(|| Failure::internal(format!("node {id} is not running")))?;
+            self.node_mut(id)?.process.take().ok_or_else(|| Failure::internal(format!("node {id} is not running")))?;
         let pid = process.id().unwrap_or_default();
         process.kill().await.map_err(failed)?;
         Ok(pid)
@@ -209,7 +209,7 @@ impl LocalCluster {
     }
 
     /// Returns an error if a node has exited unexpectedly.
-    pub fn check_none_exited(&mut self) -> Result<(), Failure> {
+    pub fn ensure_running(&mut self) -> Result<(), Failure> {
         for node in &mut self.nodes {
             if let Some(Ok(Some(status))) = node.process.as_mut().map(Child::try_wait) {
                 return Err(Failure::internal(format!("node {} exited: {status}", node.id)));

@@ -25,7 +25,7 @@ static STDOUT_ERROR: OnceLock<String> = OnceLock::new();
 
 /// Prints a line to stdout. Returns false if the write failed, so that the caller can stop. A broken pipe (as with `|
 /// head`) is not reported as an error.
-pub fn print_data(line: &str) -> bool {
+pub fn print_output(line: &str) -> bool {
     write_stdout(|out| writeln!(out, "{line}"))
 }
 
@@ -51,7 +51,7 @@ pub fn stdout_error() -> Option<&'static str> {
 }
 
 /// Returns the command that runs this binary from the current directory, even if the binary is not on `PATH`.
-pub fn program_invocation() -> String {
+pub fn program_command() -> String {
     let default_name = "leasehold";
     let Ok(current_exe) = std::env::current_exe() else { return default_name.to_owned() };
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -75,15 +75,15 @@ pub fn print_notice(line: &str) {
 /// Prints a JSON value on one line. Returns false if the write failed.
 pub fn print_json<T: Serialize>(value: &T) -> Result<bool, Failure> {
     let line = serde_json::to_string(value).map_err(|error| Failure::internal(error.to_string()))?;
-    Ok(print_data(&line))
+    Ok(print_output(&line))
 }
 
 pub fn print_table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) {
-    print_table_omitting_empty_columns(N, header, rows);
+    print_compact_table(N, header, rows);
 }
 
 /// Like `print_table`, but omits columns that are empty in every row. The first `required_columns` are always printed.
-pub fn print_table_omitting_empty_columns<const N: usize>(
+pub fn print_compact_table<const N: usize>(
     required_columns: usize,
     header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -94,13 +94,13 @@ pub fn print_table_omitting_empty_columns<const N: usize>(
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_header(visible.iter().map(|index| header[*index]));
     for row in &rows {
-        table.add_row(visible.iter().map(|index| printable(&row[*index])));
+        table.add_row(visible.iter().map(|index| sanitize(&row[*index])));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
     for line in table.lines() {
-        print_data(line.trim_end());
+        print_output(line.trim_end());
     }
 }
 
@@ -129,7 +129,7 @@ impl StreamingTable {
             table.set_header(header);
         }
         for row in rows {
-            table.add_row(row.into_iter().map(|cell| printable(&cell)));
+            table.add_row(row.into_iter().map(|cell| sanitize(&cell)));
         }
         for (column, min_width) in table.column_iter_mut().zip(&self.widths) {
             column.set_padding((0, 2));
@@ -137,13 +137,13 @@ impl StreamingTable {
         }
         let padded = table.column_max_content_widths().into_iter().map(|width| width.saturating_add(2));
         self.widths = padded.zip(&self.widths).map(|(width, before)| width.max(*before)).collect();
-        table.lines().all(|line| print_data(line.trim_end()))
+        table.lines().all(|line| print_output(line.trim_end()))
     }
 }
 
 /// Escapes control characters and confusable characters. Names, owners, metadata and values are supplied by other
 /// users.
-pub fn printable(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     settings::escape_confusables(text).into_owned()
 }
 
@@ -171,8 +171,8 @@ mod tests {
 
     #[test]
     fn printable_escapes_control_characters() {
-        assert_eq!(printable("a\u{1b}[2Jb"), "a\\u{1b}[2Jb");
-        assert_eq!(printable("plain ünïcode"), "plain ünïcode");
+        assert_eq!(sanitize("a\u{1b}[2Jb"), "a\\u{1b}[2Jb");
+        assert_eq!(sanitize("plain ünïcode"), "plain ünïcode");
     }
 
     #[test]

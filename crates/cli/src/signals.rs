@@ -52,21 +52,21 @@ pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
     /// Listens for TERM, INT, HUP and QUIT.
-    pub fn listen_for_termination() -> Result<Self, Failure> {
+    pub fn for_termination() -> Result<Self, Failure> {
         Self::register(&TERMINATION_SIGNALS)
     }
 
-    pub fn listen_for_node_termination() -> Result<Self, Failure> {
+    pub fn for_node_termination() -> Result<Self, Failure> {
         Self::register(&NODE_TERMINATION_SIGNALS)
     }
 
     /// Listens for the signals that a node logs but otherwise ignores.
-    pub fn listen_for_log_only() -> Result<Self, Failure> {
+    pub fn for_logging() -> Result<Self, Failure> {
         Self::register(&NODE_LOG_ONLY_SIGNALS)
     }
 
     /// Listens for the non-terminating signals that are forwarded to a command.
-    pub fn listen_for_forwarded() -> Result<Self, Failure> {
+    pub fn for_forwarding() -> Result<Self, Failure> {
         Self::register(&FORWARDED_SIGNALS)
     }
 
@@ -102,11 +102,11 @@ pub async fn cancel_on_signal(
     request: impl Future<Output = Result<Exit, Failure>>,
     cleanup: impl Future<Output = ()>,
 ) -> Result<Exit, Failure> {
-    let mut signals = Signals::listen_for_termination()?;
+    let mut signals = Signals::for_termination()?;
     let signal = tokio::select! {
         exit = request => return exit,
         signal = signals.next() => signal,
-        () = broken_pipe::wait_for_output_closed_while_blocked(true, watch_stderr) => Signal::PIPE,
+        () = broken_pipe::wait_for_broken_pipe(true, watch_stderr) => Signal::PIPE,
     };
     client.settle(CLEANUP_TIMEOUT).await;
     let _finished_in_time = tokio::time::timeout(CLEANUP_TIMEOUT, cleanup).await;
@@ -115,11 +115,11 @@ pub async fn cancel_on_signal(
 
 /// Runs a subcommand that needs no cleanup. PID 1 in a container has no default signal actions, so it must handle
 /// termination signals itself.
-pub async fn exit_on_signal_if_init(subcommand: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
+pub async fn run_with_pid1_signals(subcommand: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
     if !getpid().is_init() {
         return subcommand.await;
     }
-    let mut signals = Signals::listen_for_termination()?;
+    let mut signals = Signals::for_termination()?;
     tokio::select! {
         exit = subcommand => exit,
         signal = signals.next() => Ok(terminate_with_signal(signal)),
@@ -134,7 +134,7 @@ pub fn terminate_with_signal(signal: Signal) -> Exit {
         let _best_effort = set_dumpable_behavior(DumpableBehavior::NotDumpable);
         let _ended = signal_hook::low_level::emulate_default_handler(signal.as_raw());
     }
-    Exit::Code(exit_code(signal))
+    Exit::Custom(exit_code(signal))
 }
 
 /// Returns the bit mask of the signals that this process ignores, or 0 if it cannot be read.

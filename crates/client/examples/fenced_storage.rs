@@ -48,7 +48,7 @@ async fn run_with_and_without_fencing() -> Result<()> {
 /// Runs the scenario in which a paused holder writes late. Returns how many accepted increments are missing from the
 /// counter.
 async fn run_scenario(storage: Storage) -> Result<u64> {
-    println!("Storage {} fencing:", if storage.fenced { "with" } else { "without" });
+    println!("Storage {} fencing:", if storage.checks_tokens { "with" } else { "without" });
     let client = connect("the other process").await?;
     // No earlier run can still hold a lock with this name.
     let lock = format!("example/storage-{}-{}", std::process::id(), storage.address);
@@ -157,13 +157,13 @@ impl HolderProcess {
 /// `rejected`.
 struct Storage {
     address: String,
-    fenced: bool,
+    checks_tokens: bool,
     counter: Arc<Mutex<Counter>>,
 }
 
 #[derive(Default)]
 struct Counter {
-    fenced: bool,
+    checks_tokens: bool,
     value: u64,
     /// The number of accepted writes. Each adds one to the value that its writer had read.
     accepted_writes: u64,
@@ -171,12 +171,12 @@ struct Counter {
 }
 
 impl Storage {
-    async fn start(fenced: bool) -> Result<Self> {
+    async fn start(checks_tokens: bool) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
-        let counter = Arc::new(Mutex::new(Counter { fenced, ..Counter::default() }));
+        let counter = Arc::new(Mutex::new(Counter { checks_tokens, ..Counter::default() }));
         tokio::spawn(serve(listener, counter.clone()));
-        Ok(Self { address, fenced, counter })
+        Ok(Self { address, checks_tokens, counter })
     }
 
     async fn send(&self, request: &str) -> Result<String> {
@@ -190,7 +190,7 @@ impl Storage {
 }
 
 impl Counter {
-    fn handle(&mut self, request: &str) -> String {
+    fn handle_request(&mut self, request: &str) -> String {
         let words: Vec<&str> = request.split_whitespace().collect();
         match words.as_slice() {
             ["read"] => self.value.to_string(),
@@ -204,7 +204,7 @@ impl Counter {
 
     fn write(&mut self, value: u64, token: u64) -> &'static str {
         // This check is all that fencing needs: every later holder has a higher token.
-        if self.fenced && token < self.highest_token {
+        if self.checks_tokens && token < self.highest_token {
             return "rejected, the token is too old";
         }
         self.highest_token = self.highest_token.max(token);
@@ -222,7 +222,7 @@ async fn serve(listener: TcpListener, counter: Arc<Mutex<Counter>>) -> Result<()
             let (reader, mut writer) = connection.split();
             let mut requests = BufReader::new(reader).lines();
             while let Ok(Some(request)) = requests.next_line().await {
-                let response = counter.lock().unwrap_or_else(PoisonError::into_inner).handle(&request);
+                let response = counter.lock().unwrap_or_else(PoisonError::into_inner).handle_request(&request);
                 if writer.write_all(format!("{response}\n").as_bytes()).await.is_err() {
                     return;
                 }

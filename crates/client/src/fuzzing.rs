@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use crate::api::client::Client;
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::options::ClientOptions;
 use crate::runtime::with_timeout;
 use crate::types::Convert;
@@ -26,7 +26,7 @@ use crate::{Wait, WatchTarget};
 pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// The fuzz targets of this crate.
-pub const TARGETS: &[Target] = &[("answers", answers, response_seeds)];
+pub const TARGETS: &[Target] = &[("answers", fuzz_responses, response_seeds)];
 
 /// A call that takes longer than this is waiting for a response that the input does not contain.
 const CALL_TIMEOUT: Duration = Duration::from_millis(if cfg!(fuzzing) { 2 } else { 500 });
@@ -36,7 +36,7 @@ const WATCH_RESPONSE_ID: u64 = 1;
 
 /// Runs one client call against scripted responses. The first byte selects the call, and the rest encodes the responses
 /// in order.
-fn answers(data: &[u8]) -> bool {
+fn fuzz_responses(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     let Ok(message) = v1::ConnectResponse::decode(bytes) else { return false };
     // Many inputs leave the call without a response. Tests pause time to avoid waiting for those timeouts.
@@ -49,7 +49,7 @@ fn answers(data: &[u8]) -> bool {
         let (stream, sent) = Stream::new(0, None);
         let stream = Arc::new(stream);
         let options = ClientOptions { call_timeout: CALL_TIMEOUT, ..ClientOptions::new(["127.0.0.1:1"]) };
-        let client = Client::from_inner(Inner::new(Connection::with_endpoints(options, |_, _, _| {
+        let client = Client::from_inner(ClientInner::new(Connection::with_endpoints(options, |_, _, _| {
             Endpoints::from_stream(stream.clone())
         })));
         let responding = deliver_responses(&stream, sent, message.answers);
@@ -190,5 +190,5 @@ mod replay;
 #[test]
 fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
-    replay::replay(&fuzz_dir, TARGETS);
+    replay::replay_corpus(&fuzz_dir, TARGETS);
 }

@@ -114,5 +114,5 @@ pub use options::{ClientOptions, ENDPOINTS_MAX, TTL_DEFAULT};
 pub use process::default_owner;
 pub use tokio_util::sync::CancellationToken;
 pub use types::{Acquired, Acquisition, Convert, HeldInfo, LeaseClosed, Released, ReleasedLock, Renewed, ValueSet};
-pub use wire::feed::WatchItem;
 pub use wire::request_ids::ACQUIRES_MAX;
+pub use wire::resumable_watch::WatchItem;

@@ -30,7 +30,7 @@ pub enum Loss {
 impl Loss {
     /// Returns the loss for a grant that the cluster reported as ended.
     pub(crate) fn from_reason(reason: LossReason, note: &str) -> Self {
-        Self::Ended { reason: known_reason(reason), note: note.to_owned() }
+        Self::Ended { reason: reason_if_known(reason), note: note.to_owned() }
     }
 
     /// Returns whether the cluster reported the loss, in which case there is nothing to release.
@@ -40,7 +40,7 @@ impl Loss {
 }
 
 /// Maps `Unspecified`, which means that the cluster no longer has the reason, to `None`.
-pub(crate) fn known_reason(reason: LossReason) -> Option<LossReason> {
+pub(crate) fn reason_if_known(reason: LossReason) -> Option<LossReason> {
     (reason != LossReason::Unspecified).then_some(reason)
 }
 

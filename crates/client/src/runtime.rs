@@ -6,7 +6,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The longest that [`wait_until_remaining_at_most`] sleeps without reading the clock.
+/// The longest that [`wait_until_near_expiry`] sleeps without reading the clock.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Spawns tasks on the runtime that the client was created on, even from a `drop` outside that runtime. Tracks the
@@ -81,7 +81,7 @@ pub(crate) async fn with_timeout<F: Future>(duration: Duration, future: F) -> Op
 
 /// Waits until at most `margin` is left, or `lost` is cancelled. Reads the clock frequently, because timers stop while
 /// the machine is suspended.
-pub(crate) async fn wait_until_remaining_at_most(
+pub(crate) async fn wait_until_near_expiry(
     margin: Duration,
     lost: &CancellationToken,
     remaining: impl Fn() -> Duration,

@@ -7,7 +7,7 @@ use leasehold_proto::v1;
 use crate::clock::Moment;
 use crate::error::Deadlock;
 use crate::ids::{LeaseId, Token};
-use crate::loss::known_reason;
+use crate::loss::reason_if_known;
 use crate::mode::GrantInfo;
 
 /// Why a lock could not be acquired.
@@ -146,7 +146,7 @@ impl From<v1::SetValueResponse> for ValueSet {
         let version = response.version;
         match (response.set, response.not_held) {
             (true, _) => Self::Set { version },
-            (false, true) => Self::NotHeld { reason: known_reason(response.reason()) },
+            (false, true) => Self::NotHeld { reason: reason_if_known(response.reason()) },
             (false, false) => Self::Conflict { version },
         }
     }

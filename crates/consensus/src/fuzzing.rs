@@ -25,13 +25,13 @@ pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// All fuzz targets of this crate.
 pub const TARGETS: &[Target] = &[
-    ("log_records", log_store::run_records, log_store::record_seeds),
-    ("log_marks", log_store::run_markers, log_store::marker_seeds),
-    ("log_files", log_store::run_files, log_store::file_seeds),
-    ("memberships", run_memberships, membership_seeds),
-    ("identities", run_identities, identity_seeds),
-    ("peer_messages", run_peer_messages, peer_message_seeds),
-    ("peer_headers", run_peer_headers, peer_header_seeds),
+    ("log_records", log_store::fuzz_records, log_store::record_seeds),
+    ("log_marks", log_store::fuzz_marker, log_store::marker_seeds),
+    ("log_files", log_store::fuzz_segment, log_store::segment_seeds),
+    ("memberships", fuzz_membership, membership_seeds),
+    ("identities", fuzz_identity, identity_seeds),
+    ("peer_messages", fuzz_peer_message, peer_message_seeds),
+    ("peer_headers", fuzz_peer_header, peer_header_seeds),
 ];
 
 const LEADER: LeaderId = LeaderId { term: Term(3), node_id: RaftId(1) };
@@ -40,11 +40,11 @@ fn log_id(index: u64) -> LogId {
     LogId { leader_id: LEADER, index }
 }
 
-fn vote() -> Vote {
+fn sample_vote() -> Vote {
     Vote { leader_id: LEADER, committed: true }
 }
 
-fn membership() -> Membership {
+fn sample_membership() -> Membership {
     let member = |id: u64| Member {
         peer_address: format!("node-{id}:7401"),
         client_address: format!("node-{id}:7400"),
@@ -61,14 +61,14 @@ pub(crate) fn sample_entries() -> Vec<Entry> {
     let payloads = [
         EntryPayload::Blank,
         EntryPayload::Normal(BatchBytes(batch)),
-        EntryPayload::Membership(membership()),
+        EntryPayload::Membership(sample_membership()),
         EntryPayload::Normal(BatchBytes(Bytes::from(vec![7; 100]))),
     ];
     payloads.into_iter().zip(1..).map(|(payload, index)| Entry { log_id: log_id(index), payload }).collect()
 }
 
 /// Decodes a membership in the encoding used by log entries, the header row and snapshots.
-fn run_memberships(data: &[u8]) -> bool {
+fn fuzz_membership(data: &[u8]) -> bool {
     let id = leasehold_state_machine::EntryId::default();
     let Ok(stored) = crate::types::stored_membership(Some((id, data))) else { return false };
     let membership = stored.membership();
@@ -80,17 +80,17 @@ fn run_memberships(data: &[u8]) -> bool {
 }
 
 fn membership_seeds() -> Vec<Vec<u8>> {
-    let joint = Membership::new(vec![[RaftId(1), RaftId(2)].into(), [RaftId(2), RaftId(3)].into()], membership_nodes())
+    let joint = Membership::new(vec![[RaftId(1), RaftId(2)].into(), [RaftId(2), RaftId(3)].into()], sample_members())
         .expect("all voters are members");
-    vec![codec::encode(&membership()), codec::encode(&joint)]
+    vec![codec::encode(&sample_membership()), codec::encode(&joint)]
 }
 
-fn membership_nodes() -> std::collections::BTreeMap<RaftId, Member> {
-    membership().nodes().map(|(id, member)| (*id, member.clone())).collect()
+fn sample_members() -> std::collections::BTreeMap<RaftId, Member> {
+    sample_membership().nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
 
 /// Decodes the payload of the identity file.
-fn run_identities(data: &[u8]) -> bool {
+fn fuzz_identity(data: &[u8]) -> bool {
     let Ok(identity) = codec::decode::<Identity>(data) else { return false };
     assert_eq!(codec::decode::<Identity>(&codec::encode(&identity)), Ok(identity));
     true
@@ -102,7 +102,7 @@ fn identity_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Decodes a peer message, whose type is selected by the first byte. A valid message must survive a round trip.
-fn run_peer_messages(data: &[u8]) -> bool {
+fn fuzz_peer_message(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     match kind % 9 {
         0 => check_append_request(bytes),
@@ -193,12 +193,12 @@ fn check_state_hashes_response(bytes: &[u8]) -> bool {
 
 fn peer_message_seeds() -> Vec<Vec<u8>> {
     let append = AppendEntriesRequest {
-        vote: vote(),
+        vote: sample_vote(),
         prev_log_id: Some(log_id(0)),
         entries: sample_entries(),
         leader_commit: Some(log_id(2)),
     };
-    let mut request = VoteRequest::new(vote(), Some(log_id(9)));
+    let mut request = VoteRequest::new(sample_vote(), Some(log_id(9)));
     request.leadership_transfer = true;
     let command = leasehold_state_machine::Command {
         principal: None,
@@ -208,15 +208,15 @@ fn peer_message_seeds() -> Vec<Vec<u8>> {
     let command = pb::ForwardedCommand { id: 1, command: codec::encode_command(&command) };
     let outcome = forward::result_to_pb(1, crate::leader::queue::ProposalResult::Applied(Outcome::Done));
     let busy = forward::result_to_pb(2, crate::leader::queue::ProposalResult::Busy);
-    let head = pb::snapshot_chunk::Part::Head(pb::SnapshotHead { vote: Some(convert::vote_to_pb(vote())) });
+    let head = pb::snapshot_chunk::Part::Head(pb::SnapshotHead { vote: Some(convert::vote_to_pb(sample_vote())) });
     let data = pb::snapshot_chunk::Part::Data(Bytes::from_static(b"LHSNAPSH"));
-    let from = Some(convert::vote_to_pb(vote()));
+    let from = Some(convert::vote_to_pb(sample_vote()));
     let last = Some(convert::log_id_to_pb(log_id(3)));
     let hash = pb::StateHash { index: 64, high: 1, low: 2, leader: None };
     let mut seeds = vec![
         (0, convert::append_to_pb(append).encode_to_vec()),
         (2, convert::vote_request_to_pb(&request, true).encode_to_vec()),
-        (3, convert::vote_response_to_pb(&VoteResponse::new(vote(), Some(log_id(1)), true)).encode_to_vec()),
+        (3, convert::vote_response_to_pb(&VoteResponse::new(sample_vote(), Some(log_id(1)), true)).encode_to_vec()),
         (4, pb::ForwardRequest { commands: vec![command], awaited_index: 0 }.encode_to_vec()),
         (5, pb::ForwardResponse { outcomes: vec![outcome, busy], applied_index: 0 }.encode_to_vec()),
         (6, pb::SnapshotChunk { part: Some(head) }.encode_to_vec()),
@@ -224,14 +224,17 @@ fn peer_message_seeds() -> Vec<Vec<u8>> {
         (7, pb::TransferLeaderRequest { from, to: 2, last, automatic: false }.encode_to_vec()),
         (8, pb::StateHashesResponse { hashes: vec![hash] }.encode_to_vec()),
     ];
-    let responses =
-        [Ok(Some(log_id(4))), Err(StreamAppendError::Conflict(log_id(4))), Err(StreamAppendError::HigherVote(vote()))];
+    let responses = [
+        Ok(Some(log_id(4))),
+        Err(StreamAppendError::Conflict(log_id(4))),
+        Err(StreamAppendError::HigherVote(sample_vote())),
+    ];
     seeds.extend(responses.into_iter().map(|response| (1, convert::append_result_to_pb(response).encode_to_vec())));
     seeds.into_iter().map(|(kind, bytes)| [vec![kind], bytes].concat()).collect()
 }
 
 /// Parses the headers of a peer message: sender, recipient and cluster, one per line.
-fn run_peer_headers(data: &[u8]) -> bool {
+fn fuzz_peer_header(data: &[u8]) -> bool {
     let mut metadata = MetadataMap::new();
     for (header, value) in [FROM_HEADER, TO_HEADER, CLUSTER_HEADER].into_iter().zip(data.split(|byte| *byte == b'\n')) {
         let Ok(value) = MetadataValue::<Ascii>::try_from(value) else { return false };
@@ -267,5 +270,5 @@ mod replay;
 #[test]
 fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
-    replay::replay(&fuzz_dir, TARGETS);
+    replay::replay_corpus(&fuzz_dir, TARGETS);
 }

@@ -4,10 +4,10 @@
 //! `cluster`, `node`. Each imports only from those before it. ARCHITECTURE.md describes them.
 
 mod apply;
-mod cluster;
 #[cfg(feature = "counted")]
 #[doc(hidden)]
-pub mod counted;
+pub mod bench_support;
+mod cluster;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -30,12 +30,12 @@ pub use node::metrics::{DiskUsage, NodeMetrics};
 pub use node::raise_level::{LevelChange, RaiseLevelError};
 pub use node::status::{ClusterStatus, NodeState, Readiness};
 pub use node::transfer_leader::{LeaderChange, TransferLeaderError};
-pub use node::{Completion, Node, RedisNodeState, RemoveError, Submissions, SubmitOutcome};
+pub use node::{Completion, Node, RedisNodeState, RemoveError, SubmitOutcome, SubmitPipeline};
 pub use options::{NodeOptions, RestoreOptions, Tuning};
 pub use storage::backup::{Backup, BackupError};
 pub use storage::debug;
 pub use storage::identity::{belongs_to_cluster, is_data_dir};
-pub use transport::links::Measurements;
+pub use transport::links::LinkStats;
 pub use types::audit::AUDIT_TARGET;
 pub use types::histogram::HistogramSnapshot;
 pub use types::{

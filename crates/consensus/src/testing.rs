@@ -27,11 +27,11 @@ impl ApplyObserver for NoopObserver {
 }
 
 /// Starts node 1 in `data_dir` and waits for the bootstrap. Returns the node and its membership record.
-pub(crate) async fn start(data_dir: &Path) -> (Node, Member) {
-    start_with(data_dir, Tuning::default(), Storage::files()).await
+pub(crate) async fn start_node(data_dir: &Path) -> (Node, Member) {
+    start_node_with(data_dir, Tuning::default(), Storage::on_disk()).await
 }
 
-pub(crate) async fn start_with(data_dir: &Path, tuning: Tuning, storage: Storage) -> (Node, Member) {
+pub(crate) async fn start_node_with(data_dir: &Path, tuning: Tuning, storage: Storage) -> (Node, Member) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let incarnation = IdentityFile::open(data_dir, 1).unwrap().get().incarnation;
@@ -52,7 +52,7 @@ pub(crate) async fn start_with(data_dir: &Path, tuning: Tuning, storage: Storage
         dialer: Dialer::tcp(),
     };
     let node = Node::start(options, listener, Arc::new(NoopObserver)).await.unwrap();
-    let mut ready = node.applied();
+    let mut ready = node.watch_applied();
     let bootstrapped = ready.wait_for(|_| node.state().cluster().is_some());
     tokio::time::timeout(TEST_TIMEOUT, bootstrapped).await.expect("should bootstrap").unwrap();
     (node, Member { peer_address: address, incarnation, ..Member::default() })

@@ -54,8 +54,8 @@ struct FailpointState {
 struct PlanState {
     plan: Option<Plan>,
     hits_since_set: u64,
-    fired: u64,
-    paused: u64,
+    fire_count: u64,
+    paused_threads: u64,
     /// Incremented whenever the plan is set. Blocked threads resume when it changes.
     version: u64,
 }
@@ -70,7 +70,8 @@ enum HitOutcome {
 
 impl FailpointState {
     const fn new() -> Self {
-        let plan_state = Mutex::new(PlanState { plan: None, hits_since_set: 0, fired: 0, paused: 0, version: 0 });
+        let plan_state =
+            Mutex::new(PlanState { plan: None, hits_since_set: 0, fire_count: 0, paused_threads: 0, version: 0 });
         Self { hits: AtomicU64::new(0), is_armed: AtomicBool::new(false), plan_state, plan_changed: Condvar::new() }
     }
 
@@ -78,9 +79,15 @@ impl FailpointState {
         self.plan_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set(&self, plan: Option<Plan>) {
+    fn set_plan(&self, plan: Option<Plan>) {
         let mut state = self.lock();
-        *state = PlanState { plan, hits_since_set: 0, fired: 0, paused: state.paused, version: state.version + 1 };
+        *state = PlanState {
+            plan,
+            hits_since_set: 0,
+            fire_count: 0,
+            paused_threads: state.paused_threads,
+            version: state.version + 1,
+        };
         self.is_armed.store(plan.is_some(), Ordering::Release);
         self.plan_changed.notify_all();
     }
@@ -89,7 +96,7 @@ impl FailpointState {
     fn wait_for_plan_change(&self, version: u64, time: Option<Duration>) {
         let is_unchanged = |plan_state: &mut PlanState| plan_state.version == version;
         let mut plan_state = self.lock();
-        plan_state.paused += 1;
+        plan_state.paused_threads += 1;
         let mut plan_state = match time {
             Some(time) => {
                 let waited = self.plan_changed.wait_timeout_while(plan_state, time, is_unchanged);
@@ -97,7 +104,7 @@ impl FailpointState {
             }
             None => self.plan_changed.wait_while(plan_state, is_unchanged).unwrap_or_else(PoisonError::into_inner),
         };
-        plan_state.paused -= 1;
+        plan_state.paused_threads -= 1;
     }
 }
 
@@ -111,10 +118,10 @@ fn hit(index: usize) -> HitOutcome {
         let mut plan_state = state.lock();
         let Some(plan) = plan_state.plan else { return HitOutcome::Continue };
         plan_state.hits_since_set += 1;
-        if plan_state.hits_since_set <= plan.after || plan.times.is_some_and(|times| plan_state.fired >= times) {
+        if plan_state.hits_since_set <= plan.after || plan.times.is_some_and(|times| plan_state.fire_count >= times) {
             return HitOutcome::Continue;
         }
-        plan_state.fired += 1;
+        plan_state.fire_count += 1;
         (plan, plan_state.version)
     };
     // Skips and delays are frequent and harmless, so logging them would only add noise.
@@ -178,13 +185,13 @@ pub fn set(name: &str, action: &str) -> Result<(), SetError> {
     if plan.is_some_and(|plan| !plan.action.is_allowed_for(point.kind)) {
         return Err(SetError::UnsupportedAction { name: point.name, action: action.to_owned(), kind: point.kind });
     }
-    STATES[index].set(plan);
+    STATES[index].set_plan(plan);
     Ok(())
 }
 
 /// Disables all failpoints and resumes any blocked threads.
 pub fn clear() {
-    STATES.iter().for_each(|state| state.set(None));
+    STATES.iter().for_each(|state| state.set_plan(None));
 }
 
 /// Returns the status of all failpoints, in the order of [`POINTS`].
@@ -196,8 +203,8 @@ pub fn list() -> Vec<Status> {
             name,
             action: plan_state.plan.map_or_else(|| "off".to_owned(), |plan| plan.to_string()),
             hits: state.hits.load(Ordering::Relaxed),
-            fired: plan_state.fired,
-            paused: plan_state.paused,
+            fired: plan_state.fire_count,
+            paused: plan_state.paused_threads,
         }
     };
     STATES.iter().zip(POINTS.iter().map(|point| point.name)).map(status).collect()

@@ -22,7 +22,7 @@ pub fn decode_acquire(bytes: Bytes, limits: &Limits) -> Operation {
     let id = message.request_id.expect("a request with an id");
     let (request, lowest_unanswered) = (validate::request_id(id).expect("a valid id"), message.lowest_unanswered);
     Operation::Acquire(
-        validate::acquire(message, namespace, request, lowest_unanswered, limits).expect("a valid request"),
+        validate::acquire_request(message, namespace, request, lowest_unanswered, limits).expect("a valid request"),
     )
 }
 
@@ -34,8 +34,8 @@ pub fn decode_acquire(bytes: Bytes, limits: &Limits) -> Operation {
 #[must_use]
 pub fn encode_response(outcome: Outcome) -> Vec<u8> {
     match outcome {
-        Outcome::Granted(granted) => convert::granted(granted).encode_to_vec(),
-        Outcome::Held(held) => convert::held(held).encode_to_vec(),
+        Outcome::Granted(granted) => convert::granted_response(granted).encode_to_vec(),
+        Outcome::Held(held) => convert::held_response(held).encode_to_vec(),
         other => panic!("expected granted or held, got {other:?}"),
     }
 }

@@ -22,23 +22,23 @@ pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// All fuzz targets of this crate.
 pub const TARGETS: &[Target] = &[
-    ("requests", requests, request_seeds),
-    ("texts", texts, text_seeds),
-    ("dapr_bodies", dapr::run_bodies, dapr::body_seeds),
-    ("websocket", websocket::run, websocket::seeds),
+    ("requests", fuzz_requests, request_seeds),
+    ("texts", fuzz_text_parsers, text_seeds),
+    ("dapr_bodies", dapr::fuzz_bodies, dapr::body_seeds),
+    ("websocket", websocket::fuzz_messages, websocket::seeds),
 ];
 
-const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
+const LEADER_STAMP: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const MS_PER_ENTRY: u64 = 100;
 
 /// Decodes and applies a `Connect` stream message. The state machine must not reject a validated command as malformed,
 /// and every outcome must be encodable as a response.
-fn requests(data: &[u8]) -> bool {
+fn fuzz_requests(data: &[u8]) -> bool {
     let Ok(message) = v1::ConnectRequest::decode(data) else { return false };
     let mut machine = StateMachine::new();
     let bootstrap =
         BootstrapCluster { cluster: ClusterId(7), counter_start: 1 << 40, limits: Limits::default(), level: LEVEL_MAX };
-    apply(&mut machine, Operation::Found(bootstrap));
+    apply_operation(&mut machine, Operation::Bootstrap(bootstrap));
     let mut is_parsed = false;
     for operation in message.operations {
         let Some(request) = operation.operation else { continue };
@@ -46,9 +46,9 @@ fn requests(data: &[u8]) -> bool {
             Ok(Some(operation)) => {
                 let text = format!("{operation:?}");
                 let exempt_fields = state_dependent_fields(&operation);
-                let outcome = apply(&mut machine, operation);
+                let outcome = apply_operation(&mut machine, operation);
                 let malformed = match &outcome {
-                    Outcome::Refused(Rejection::Invalid { field, .. }) => !exempt_fields.contains(&field.as_str()),
+                    Outcome::Rejected(Rejection::Invalid { field, .. }) => !exempt_fields.contains(&field.as_str()),
                     _ => false,
                 };
                 assert!(!malformed, "{text} passed validation but returned {outcome:?}");
@@ -68,17 +68,17 @@ fn requests(data: &[u8]) -> bool {
 fn state_dependent_fields(operation: &Operation) -> &'static [&'static str] {
     let Operation::Acquire(acquire) = operation else { return &[] };
     match acquire.lease {
-        LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => &[],
+        LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => &[],
         LeaseRequest::Session { .. } => &["session"],
         LeaseRequest::Convert { .. } => &["locks[0].mode", "actor"],
     }
 }
 
-fn apply(machine: &mut StateMachine, operation: Operation) -> Outcome {
-    let index = machine.applied().map_or(0, |entry| entry.index) + 1;
+fn apply_operation(machine: &mut StateMachine, operation: Operation) -> Outcome {
+    let index = machine.last_applied().map_or(0, |entry| entry.index) + 1;
     let command = Command { principal: None, not_after: None, operation };
-    let batch = Batch { at: LogTime(index * MS_PER_ENTRY), stamped_by: LEADER, commands: vec![command] };
-    let mut effects = machine.apply(EntryId { leader: LEADER, index }, &batch);
+    let batch = Batch { time: LogTime(index * MS_PER_ENTRY), stamped_by: LEADER_STAMP, commands: vec![command] };
+    let mut effects = machine.apply(EntryId { leader: LEADER_STAMP, index }, &batch);
     let mut events = Vec::new();
     for event in &effects.events {
         convert::push_watch_events(event, |_| true, &mut events);
@@ -96,7 +96,7 @@ fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<O
             let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
             let request = validate::request_id(message.request_id.unwrap_or(v1::RequestId { client: 1, counter: 1 }))?;
             let (lowest_unanswered, limits) = (message.lowest_unanswered, limits(&namespace));
-            Operation::Acquire(validate::acquire(message, namespace, request, lowest_unanswered, &limits)?)
+            Operation::Acquire(validate::acquire_request(message, namespace, request, lowest_unanswered, &limits)?)
         }
         Request::Cancel(message) => {
             let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "is missing"))?;
@@ -105,7 +105,7 @@ fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<O
         }
         Request::Release(message) => {
             let namespace = validate::namespace(message.namespace.clone())?;
-            let locks = validate::releases(&message)?;
+            let locks = validate::release_request(&message)?;
             let all_or_nothing = message.all_or_nothing && locks.len() > 1;
             Operation::Release(Release { namespace, locks, all_or_nothing })
         }
@@ -120,14 +120,14 @@ fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<O
         Request::OpenSession(message) => {
             let namespace = validate::namespace(message.namespace.clone())?;
             let limits = limits(&namespace);
-            Operation::OpenSession(validate::open_session(message, namespace, &limits)?)
+            Operation::OpenSession(validate::open_session_request(message, namespace, &limits)?)
         }
         Request::SetValue(message) => {
             let namespace = validate::namespace(message.namespace)?;
             let limits = limits(&namespace);
             validate::lock_name("name", &message.name)?;
-            let token = validate::token("token", message.token)?;
-            validate::value(&message.value, &limits)?;
+            let token = validate::fencing_token("token", message.token)?;
+            validate::check_value(&message.value, &limits)?;
             let (name, version, value) = (message.name, message.version, Bytes::from(message.value));
             Operation::SetValue(SetValue { namespace, name, token, version, value })
         }
@@ -135,7 +135,7 @@ fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<O
             let namespace = validate::namespace(message.namespace)?;
             let limits = limits(&namespace);
             validate::lock_name("name", &message.name)?;
-            let token = validate::token("token", message.token)?;
+            let token = validate::fencing_token("token", message.token)?;
             validate::reason(&message.reason, &limits)?;
             Operation::ForceRelease(ForceRelease { namespace, name: message.name, token, reason: message.reason })
         }
@@ -149,8 +149,8 @@ fn run_read(machine: &StateMachine, request: Request) -> Result<(), CallError> {
         Request::Get(message) => {
             let namespace = validate::namespace(message.namespace)?;
             validate::lock_name("name", &message.name)?;
-            if let Some(view) = machine.lock(&namespace, &message.name) {
-                let _ = convert::lock(view, 1).encode_to_vec();
+            if let Some(view) = machine.get_lock(&namespace, &message.name) {
+                let _ = convert::lock_info(view, 1).encode_to_vec();
             }
         }
         Request::List(message) => {
@@ -158,29 +158,29 @@ fn run_read(machine: &StateMachine, request: Request) -> Result<(), CallError> {
             validate::prefix(&message.prefix)?;
             let size = validate::page_size(message.page_size)?;
             let after = calls::fuzzing::decode_page_token(&message.page_token)?;
-            for view in machine.locks(&namespace, &message.prefix, after.as_deref(), size) {
-                let _ = convert::lock(view, 1).encode_to_vec();
+            for view in machine.list_locks(&namespace, &message.prefix, after.as_deref(), size) {
+                let _ = convert::lock_info(view, 1).encode_to_vec();
             }
         }
         Request::CheckToken(message) => {
             let namespace = validate::namespace(message.namespace)?;
             validate::lock_name("name", &message.name)?;
-            let token = validate::token("token", message.token)?;
+            let token = validate::fencing_token("token", message.token)?;
             let _ =
                 convert::check_token_response(machine.check_token(&namespace, &message.name, token), 1).encode_to_vec();
         }
         Request::GetSession(message) => {
-            let session = machine.session(validate::session_id("session", &message.session)?);
-            let _ = session.map(|view| convert::session(view).encode_to_vec());
+            let session = machine.get_session(validate::session_id("session", &message.session)?);
+            let _ = session.map(|view| convert::session_info(view).encode_to_vec());
         }
         Request::ListSessions(message) => {
             let namespace = validate::namespace(message.namespace)?;
             let size = validate::page_size(message.page_size)?;
             let after = calls::fuzzing::decode_page_token(&message.page_token)?;
             let after = after.map(|id| validate::session_id("page_token", &id)).transpose()?;
-            let _ = machine.sessions(&namespace, after, size).into_iter().map(convert::session).count();
+            let _ = machine.list_sessions(&namespace, after, size).into_iter().map(convert::session_info).count();
         }
-        Request::Watch(message) => drop(validate::watch(message)?),
+        Request::Watch(message) => drop(validate::watch_request(message)?),
         _ => {}
     }
     Ok(())
@@ -188,15 +188,15 @@ fn run_read(machine: &StateMachine, request: Request) -> Result<(), CallError> {
 
 fn encode_outcome(outcome: Outcome) {
     let bytes = match outcome {
-        Outcome::Granted(granted) => convert::granted(granted).encode_to_vec(),
-        Outcome::Held(held) => convert::held(held).encode_to_vec(),
-        Outcome::Ended(ended) => convert::ended(ended).encode_to_vec(),
-        Outcome::Deadlock(deadlock) => convert::deadlock(deadlock).encode_to_vec(),
-        Outcome::Cancelled(cancelled) => convert::cancelled(cancelled).encode_to_vec(),
-        Outcome::Released(released) => convert::released(&released, true).encode_to_vec(),
-        Outcome::ForceReleased(released) => convert::force_released(released).encode_to_vec(),
-        Outcome::ValueSet(set) => convert::value_set(set).encode_to_vec(),
-        Outcome::Refused(rejection) => {
+        Outcome::Granted(granted) => convert::granted_response(granted).encode_to_vec(),
+        Outcome::Held(held) => convert::held_response(held).encode_to_vec(),
+        Outcome::Ended(ended) => convert::ended_response(ended).encode_to_vec(),
+        Outcome::Deadlock(deadlock) => convert::deadlock_response(deadlock).encode_to_vec(),
+        Outcome::Cancelled(cancelled) => convert::cancel_response(cancelled).encode_to_vec(),
+        Outcome::Released(released) => convert::release_response(&released, true).encode_to_vec(),
+        Outcome::ForceReleased(released) => convert::force_release_response(released).encode_to_vec(),
+        Outcome::ValueSet(set) => convert::set_value_response(set).encode_to_vec(),
+        Outcome::Rejected(rejection) => {
             crate::error::status::to_stream_error(&CallError::from(rejection)).encode_to_vec()
         }
         _ => Vec::new(),
@@ -205,7 +205,7 @@ fn encode_outcome(outcome: Outcome) {
 }
 
 fn request_seeds() -> Vec<Vec<u8>> {
-    const SESSION: &str = "00112233445566778899aabbccddeeff";
+    const SESSION_ID: &str = "00112233445566778899aabbccddeeff";
     let lock = |name: &str| v1::LockRequest { name: name.into(), ..Default::default() };
     let acquire = v1::AcquireRequest {
         request_id: Some(v1::RequestId { client: 7, counter: 3 }),
@@ -223,7 +223,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
     let session_acquire = v1::AcquireRequest {
         request_id: Some(v1::RequestId { client: 7, counter: 4 }),
         locks: vec![v1::LockRequest { mode: v1::Mode::Shared.into(), ..lock("c") }],
-        session: SESSION.into(),
+        session: SESSION_ID.into(),
         actor: "task".into(),
         ..Default::default()
     };
@@ -235,10 +235,11 @@ fn request_seeds() -> Vec<Vec<u8>> {
         ..Default::default()
     };
     let held = v1::HeldLock { name: name.clone(), token };
-    let renew = v1::RenewLease { lease: SESSION.into(), ttl_ms: 900, exact_for_token: token + 2 };
+    let renew = v1::RenewLease { lease: SESSION_ID.into(), ttl_ms: 900, exact_for_token: token + 2 };
     let after = Some(v1::Revision { index: 3, ordinal: 1 });
     let target = Some(v1::watch_request::Target::Prefix("a".into()));
-    let open = v1::OpenSessionRequest { session: SESSION.into(), owner: "o".into(), ttl_ms: 500, ..Default::default() };
+    let open =
+        v1::OpenSessionRequest { session: SESSION_ID.into(), owner: "o".into(), ttl_ms: 500, ..Default::default() };
     let operations = [
         Request::OpenSession(open),
         Request::Acquire(acquire),
@@ -249,7 +250,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
         Request::CheckToken(v1::CheckTokenRequest { name: name.clone(), token, ..Default::default() }),
         Request::SetValue(v1::SetValueRequest { name: name.clone(), token, value: vec![9], ..Default::default() }),
         Request::Renew(v1::RenewRequest { leases: vec![renew], all_or_nothing: false }),
-        Request::GetSession(v1::GetSessionRequest { session: SESSION.into(), ..Default::default() }),
+        Request::GetSession(v1::GetSessionRequest { session: SESSION_ID.into(), ..Default::default() }),
         Request::ListSessions(v1::ListSessionsRequest::default()),
         Request::Watch(v1::WatchRequest { target, after, ..Default::default() }),
         Request::Release(v1::ReleaseRequest { locks: vec![held], ..Default::default() }),
@@ -258,7 +259,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
             request_id: Some(v1::RequestId { client: 7, counter: 3 }),
             attempt: 1,
         }),
-        Request::CloseLease(v1::CloseLeaseRequest { lease: SESSION.into() }),
+        Request::CloseLease(v1::CloseLeaseRequest { lease: SESSION_ID.into() }),
         Request::StopWatch(9),
     ];
     let operation = |(id, operation)| v1::Operation { id, timeout_ms: 5, operation: Some(operation) };
@@ -269,10 +270,10 @@ fn request_seeds() -> Vec<Vec<u8>> {
 
 /// Fuzzes the string parsers for ids, page tokens, timeouts, and Dapr and Redis names. The first byte selects the
 /// parser.
-fn texts(data: &[u8]) -> bool {
+fn fuzz_text_parsers(data: &[u8]) -> bool {
     let Some((kind, bytes)) = data.split_first() else { return false };
     if kind % 5 == 4 {
-        return redis::names(bytes);
+        return redis::fuzz_keys_and_values(bytes);
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
     match kind % 5 {
@@ -282,7 +283,7 @@ fn texts(data: &[u8]) -> bool {
         }),
         1 => calls::fuzzing::check_page_token(text),
         2 => calls::fuzzing::check_grpc_timeout(text),
-        _ => dapr::lock_names(text),
+        _ => dapr::fuzz_lock_names(text),
     }
 }
 
@@ -306,5 +307,5 @@ mod replay;
 #[test]
 fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
-    replay::replay(&fuzz_dir, TARGETS);
+    replay::replay_corpus(&fuzz_dir, TARGETS);
 }

@@ -17,12 +17,12 @@ pub struct StatusJson<'a> {
     unavailable_reason: Option<&'a str>,
     /// Legacy alias for `unavailable_reason`.
     #[serde(rename = "trouble")]
-    trouble: Option<&'a str>,
+    legacy_unavailable_reason: Option<&'a str>,
     /// The number of additional node failures that the cluster can tolerate. `None` if the cluster is unavailable.
     failures_tolerated: Option<u32>,
     /// During a secret rotation, whether all nodes have the same secret file, so that the next round can begin.
     #[serde(rename = "secret_round")]
-    secret_round: Option<SecretRotation>,
+    secret_rotation: Option<SecretRotation>,
     nodes: Vec<NodeJson<'a>>,
 }
 
@@ -34,16 +34,16 @@ struct NodeJson<'a> {
     peer_address: Option<&'a str>,
     role: String,
     #[serde(rename = "applied")]
-    applied: u64,
+    applied_index: u64,
     up: bool,
     /// The highest format level that the node supports. `None` if the node is unreachable.
     level_max: Option<u32>,
     /// The last log index at which this node's state matched that of the responding node.
     #[serde(rename = "agreed_at")]
-    agreed_at: Option<u64>,
+    last_matching_index: Option<u64>,
     /// The log index at which the states diverged. `None` if they never did.
     #[serde(rename = "differs_at")]
-    differs_at: Option<u64>,
+    divergence_index: Option<u64>,
     /// The node's software version. `None` if the node is unreachable or does not report it.
     version: Option<&'a str>,
     /// Distinguishes builds of the same version. `None` if the node is unreachable, or too old to report it.
@@ -52,7 +52,7 @@ struct NodeJson<'a> {
     member_id: Option<u64>,
     /// The percentage of the log that the node has received, while it is joining.
     #[serde(rename = "catching_up")]
-    catching_up: Option<u32>,
+    catch_up_percent: Option<u32>,
     /// The TLS mode of the node's ports: `none`, `optional` or `required`. `None` if the node is unreachable or does
     /// not report it.
     encryption: Option<&'a str>,
@@ -80,15 +80,15 @@ impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
             address: &node.address,
             peer_address: non_empty(&node.peer_address),
             role: role_name(node.role()),
-            applied: node.applied,
+            applied_index: node.applied,
             up: node.up,
             level_max: (node.level_max != 0).then_some(node.level_max),
-            agreed_at: node.agreed_at,
-            differs_at: node.differs_at,
+            last_matching_index: node.agreed_at,
+            divergence_index: node.differs_at,
             version: non_empty(version),
             build: non_empty(build),
             member_id: (node.member_id != 0).then_some(node.member_id),
-            catching_up: node.catching_up,
+            catch_up_percent: node.catching_up,
             encryption: non_empty(&node.encryption),
             secrets: (!node.secrets.is_empty()).then_some(&node.secrets),
             round_trips: node.round_trips.iter().map(|to| RoundTripJson { node: to.node, micros: to.micros }).collect(),
@@ -107,9 +107,9 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
             cluster_id: &status.cluster_id,
             version: &status.version,
             unavailable_reason: non_empty(&status.trouble),
-            trouble: non_empty(&status.trouble),
+            legacy_unavailable_reason: non_empty(&status.trouble),
             failures_tolerated: status.failures_tolerated,
-            secret_round: SecretRotation::from_nodes(&status.nodes),
+            secret_rotation: SecretRotation::from_nodes(&status.nodes),
             nodes: status.nodes.iter().map(Into::into).collect(),
         }
     }
@@ -121,7 +121,7 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
 pub enum SecretRotation {
     /// Some nodes still have the old file, or their secrets are unknown.
     #[serde(rename = "open")]
-    Open,
+    InProgress,
     /// All nodes have the same two secrets.
     Done,
 }
@@ -138,7 +138,7 @@ impl SecretRotation {
             return None;
         }
         let is_done = nodes.iter().all(|node| node.up && node.secrets == *first);
-        Some(if is_done { Self::Done } else { Self::Open })
+        Some(if is_done { Self::Done } else { Self::InProgress })
     }
 }
 
@@ -148,7 +148,7 @@ mod tests {
 
     /// Builds nodes with these secrets. `-` is a node that is down, and `?` is one that is too old to report its
     /// secrets.
-    fn nodes(secrets: &[&str]) -> Vec<NodeStatus> {
+    fn nodes_with_secrets(secrets: &[&str]) -> Vec<NodeStatus> {
         let node = |(id, secrets): (u64, &&str)| {
             let known = secrets.split(' ').filter(|name| !["-", "?"].contains(name)).map(str::to_owned).collect();
             let encryption = "required".to_owned();
@@ -159,16 +159,16 @@ mod tests {
 
     #[test]
     fn rotation_step_is_done_when_all_nodes_have_same_two_secrets() {
-        let round = |secrets: &[&str]| SecretRotation::from_nodes(&nodes(secrets));
+        let round = |secrets: &[&str]| SecretRotation::from_nodes(&nodes_with_secrets(secrets));
         assert_eq!(round(&["a", "a", "a"]), None);
         assert_eq!(round(&["a", "a", "-"]), None);
         assert_eq!(round(&["a", "a", "?"]), None);
         assert_eq!(round(&["own", "own"]), None);
         assert_eq!(round(&["?", "?"]), None);
-        assert_eq!(round(&["a b", "a", "a"]), Some(SecretRotation::Open));
-        assert_eq!(round(&["a b", "a b", "-"]), Some(SecretRotation::Open));
-        assert_eq!(round(&["a b", "a b", "?"]), Some(SecretRotation::Open));
-        assert_eq!(round(&["a b", "b a"]), Some(SecretRotation::Open));
+        assert_eq!(round(&["a b", "a", "a"]), Some(SecretRotation::InProgress));
+        assert_eq!(round(&["a b", "a b", "-"]), Some(SecretRotation::InProgress));
+        assert_eq!(round(&["a b", "a b", "?"]), Some(SecretRotation::InProgress));
+        assert_eq!(round(&["a b", "b a"]), Some(SecretRotation::InProgress));
         assert_eq!(round(&["a b", "a b"]), Some(SecretRotation::Done));
     }
 

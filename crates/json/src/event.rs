@@ -15,7 +15,7 @@ pub struct EventJson<'a> {
     name: Option<&'a str>,
     token: Option<String>,
     #[serde(rename = "replaced")]
-    replaced: Option<String>,
+    replaced_token: Option<String>,
     #[serde(flatten)]
     mode: Option<ModeJson>,
     lease: Option<&'a str>,
@@ -40,7 +40,7 @@ impl<'a> From<&'a WatchEvent> for EventJson<'a> {
             namespace: &event.namespace,
             name: non_empty(&event.name),
             token: token(event.token),
-            replaced: token(event.replaced),
+            replaced_token: token(event.replaced),
             mode: has_mode.then(|| ModeJson::new(event.mode(), event.permits, event.limit)),
             lease: non_empty(&event.lease),
             owner: non_empty(&event.owner),

@@ -97,7 +97,7 @@ struct WaiterJson<'a> {
     actor: Option<&'a str>,
     metadata: &'a str,
     #[serde(rename = "converts")]
-    converts: Option<String>,
+    converted_token: Option<String>,
 }
 
 impl<'a> From<&'a Waiter> for WaiterJson<'a> {
@@ -111,7 +111,7 @@ impl<'a> From<&'a Waiter> for WaiterJson<'a> {
             lease: non_empty(&waiter.lease),
             actor: non_empty(&waiter.actor),
             metadata: &waiter.metadata,
-            converts: (waiter.converts != 0).then(|| waiter.converts.to_string()),
+            converted_token: (waiter.converts != 0).then(|| waiter.converts.to_string()),
         }
     }
 }
@@ -143,7 +143,7 @@ pub struct LockJson<'a> {
     waiter_count: u32,
     delay_left_ms: u64,
     #[serde(rename = "last_lost")]
-    last_lost: Option<LossJson<'a>>,
+    last_loss: Option<LossJson<'a>>,
     revision: u64,
 }
 
@@ -157,7 +157,7 @@ impl<'a> From<&'a LockInfo> for LockJson<'a> {
             waiters: lock.waiters.iter().map(Into::into).collect(),
             waiter_count: lock.waiter_count,
             delay_left_ms: lock.delay_left_ms,
-            last_lost: lock.loss.as_ref().map(Into::into),
+            last_loss: lock.loss.as_ref().map(Into::into),
             revision: lock.revision,
         }
     }

@@ -13,28 +13,28 @@ use leasehold_consensus::AUDIT_TARGET;
 
 const QUEUED_LINES_MAX: usize = 1_024;
 /// How long an exiting process waits for the queued lines to be written.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-static QUEUE: OnceLock<AuditLog> = OnceLock::new();
+static GLOBAL_LOG: OnceLock<AuditLog> = OnceLock::new();
 
-enum Message {
+enum WriterMessage {
     Line(Vec<u8>),
     /// Acknowledged once all earlier lines have been written.
-    Finish(SyncSender<()>),
+    Flush(SyncSender<()>),
 }
 
 /// A non-blocking writer for audit lines.
 #[derive(Clone)]
 pub(crate) struct AuditLog {
-    queue: SyncSender<Message>,
+    queue: SyncSender<WriterMessage>,
     lost_lines: Arc<AtomicU64>,
 }
 
 impl AuditLog {
     /// Starts the writer thread for stderr and returns a handle to the process-wide queue.
-    pub(crate) fn to_stderr() -> io::Result<Self> {
+    pub(crate) fn start_on_stderr() -> io::Result<Self> {
         let log = Self::start(io::stderr())?;
-        Ok(QUEUE.get_or_init(|| log).clone())
+        Ok(GLOBAL_LOG.get_or_init(|| log).clone())
     }
 
     fn start(out: impl Write + Send + 'static) -> io::Result<Self> {
@@ -45,26 +45,26 @@ impl AuditLog {
         Ok(log)
     }
 
-    fn finish(&self) {
+    fn wait_for_flush(&self) {
         let (done, written) = sync_channel(1);
-        if self.queue.try_send(Message::Finish(done)).is_ok() {
+        if self.queue.try_send(WriterMessage::Flush(done)).is_ok() {
             // The process exits even if this times out.
-            let _written = written.recv_timeout(FINISH_TIMEOUT);
+            let _written = written.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
 
-/// Waits up to `FINISH_TIMEOUT` for the queued lines to be written. Call this just before the process exits.
-pub(crate) fn finish() {
-    if let Some(log) = QUEUE.get() {
-        log.finish();
+/// Waits up to `FLUSH_TIMEOUT` for the queued lines to be written. Call this just before the process exits.
+pub(crate) fn flush_on_exit() {
+    if let Some(log) = GLOBAL_LOG.get() {
+        log.wait_for_flush();
     }
 }
 
 /// Each call to `write` must contain one complete line.
 impl Write for AuditLog {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if let Err(TrySendError::Full(_)) = self.queue.try_send(Message::Line(line.to_vec())) {
+        if let Err(TrySendError::Full(_)) = self.queue.try_send(WriterMessage::Line(line.to_vec())) {
             self.lost_lines.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
@@ -75,10 +75,10 @@ impl Write for AuditLog {
     }
 }
 
-fn run_writer(mut out: impl Write, lines: &Receiver<Message>, lost: &AtomicU64) {
+fn run_writer(mut out: impl Write, lines: &Receiver<WriterMessage>, lost: &AtomicU64) {
     for message in lines {
         match message {
-            Message::Line(line) => {
+            WriterMessage::Line(line) => {
                 // There is nowhere else to report a write error.
                 let _written = out.write_all(&line);
                 let lost = lost.swap(0, Ordering::Relaxed);
@@ -86,7 +86,7 @@ fn run_writer(mut out: impl Write, lines: &Receiver<Message>, lost: &AtomicU64) 
                     let _written = writeln!(out, r#"{{"act":"lose_lines","lost":{lost},"target":"{AUDIT_TARGET}"}}"#);
                 }
             }
-            Message::Finish(done) => {
+            WriterMessage::Flush(done) => {
                 let _sent = done.send(());
             }
         }
@@ -101,14 +101,14 @@ mod tests {
 
     /// A writer that blocks until the test unblocks it.
     struct BlockedWriter {
-        unblock: Receiver<()>,
+        unblock_rx: Receiver<()>,
         lines: Sender<String>,
     }
 
     impl Write for BlockedWriter {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
             // Only the first call blocks: the test unblocks it by dropping the sender.
-            let _unblocked = self.unblock.recv();
+            let _unblocked = self.unblock_rx.recv();
             self.lines.send(String::from_utf8_lossy(line).into_owned()).unwrap();
             Ok(line.len())
         }
@@ -120,8 +120,8 @@ mod tests {
 
     #[test]
     fn blocked_output_drops_and_counts_lines_without_blocking_logger() {
-        let ((unblock_sender, unblock), (lines, written)) = (channel(), channel());
-        let mut log = AuditLog::start(BlockedWriter { unblock, lines }).unwrap();
+        let ((unblock_sender, unblock_rx), (lines, written)) = (channel(), channel());
+        let mut log = AuditLog::start(BlockedWriter { unblock_rx, lines }).unwrap();
         let count = QUEUED_LINES_MAX + 100;
         for number in 0..count {
             log.write_all(format!("{number}\n").as_bytes()).unwrap();

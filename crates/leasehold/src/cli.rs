@@ -28,7 +28,7 @@ use crate::serve::ServeArgs;
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
-    pub(crate) verb: CliCommand,
+    pub(crate) subcommand: CliCommand,
 }
 
 /// Help text that describes the environment, signals and exit code of the child command.
@@ -240,7 +240,7 @@ pub(crate) struct LockRequestArgs {
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(crate) lock_delay: Option<Duration>,
     #[command(flatten)]
-    pub(crate) who: HolderArgs,
+    pub(crate) holder: HolderArgs,
 }
 
 impl WaitArgs {
@@ -286,8 +286,8 @@ mod tests {
 
     fn parse_acquire(flags: &[&str]) -> LockRequestArgs {
         let cli = Cli::try_parse_from(["leasehold", "acquire", "a"].iter().chain(flags)).unwrap();
-        let CliCommand::Acquire(args) = cli.verb else { panic!("acquire") };
-        args.take
+        let CliCommand::Acquire(args) = cli.subcommand else { panic!("acquire") };
+        args.request
     }
 
     #[test]
@@ -314,7 +314,7 @@ mod tests {
     #[test]
     fn arguments_after_double_dash_go_to_child_command() {
         let cli = Cli::try_parse_from(["leasehold", "lock", "a", "--try", "--", "cmd", "--try", "-o", "json"]).unwrap();
-        let CliCommand::Lock(args) = cli.verb else { panic!("lock") };
+        let CliCommand::Lock(args) = cli.subcommand else { panic!("lock") };
         assert_eq!(args.names, ["a"]);
         assert_eq!(args.command, ["cmd", "--try", "-o", "json"]);
     }

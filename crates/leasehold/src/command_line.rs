@@ -98,7 +98,7 @@ impl SettingSources {
 struct EnvVariable {
     name: String,
     flag: String,
-    raw: OsString,
+    raw_value: OsString,
     /// The value for the flag, `None` if the variable is empty, or the reason why it is invalid.
     value: Result<Option<CleanedValue>, String>,
 }
@@ -106,7 +106,7 @@ struct EnvVariable {
 #[derive(Debug)]
 struct CleanedValue {
     text: OsString,
-    removed: Option<RemovedChars>,
+    removed_chars: Option<RemovedChars>,
 }
 
 /// Parses the arguments and the environment of this process.
@@ -115,7 +115,7 @@ pub(crate) fn parse() -> Result<CommandLine, CommandLineError> {
     let variable_names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let typo_warnings = variable_names.filter_map(|name| misspelled_variable_warning(&name));
     match &mut line.subcommand {
-        CliCommand::Serve(args) => args.given.warnings.extend(typo_warnings),
+        CliCommand::Serve(args) => args.sources.warnings.extend(typo_warnings),
         _ => line.warnings.extend(typo_warnings),
     }
     Ok(line)
@@ -188,10 +188,10 @@ fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, Co
     let (mut sources, mut warnings) = collect_setting_sources(&command, &matches, &variables)?;
     let cli =
         Cli::from_arg_matches_mut(&mut matches).map_err(|error| CommandLineError::Clap(error.format(&mut command)))?;
-    let mut subcommand = cli.verb;
+    let mut subcommand = cli.subcommand;
     if let CliCommand::Serve(args) = &mut subcommand {
         sources.warnings = std::mem::take(&mut warnings);
-        args.given = sources;
+        args.sources = sources;
     }
     Ok(CommandLine { subcommand, warnings })
 }
@@ -203,14 +203,14 @@ fn apply_env_defaults(command: Command, lookup: Lookup<'_>, variables: &mut Vec<
         let id = flag.get_id().to_string();
         let flag = flag.env(None);
         let read = |name: &str| {
-            let raw = lookup(name)?;
-            let value = parse_variable(&flag, name, &raw, lookup);
-            (!matches!(value, Ok(None))).then(|| (name.to_owned(), raw, value))
+            let raw_value = lookup(name)?;
+            let value = parse_variable(&flag, name, &raw_value, lookup);
+            (!matches!(value, Ok(None))).then(|| (name.to_owned(), raw_value, value))
         };
         let former = || read(RENAMED_VARIABLES.iter().find(|(new, _)| *new == name)?.1);
-        let Some((name, raw, value)) = read(&name).or_else(former) else { return flag };
+        let Some((name, raw_value, value)) = read(&name).or_else(former) else { return flag };
         let text = value.as_ref().ok().and_then(Option::as_ref).map(|value| value.text.clone());
-        variables.push(EnvVariable { name, flag: id, raw, value });
+        variables.push(EnvVariable { name, flag: id, raw_value, value });
         match text {
             // clap requires defaults to be `'static`.
             Some(text) => flag.default_value(&*Box::leak(text.into_boxed_os_str())),
@@ -223,21 +223,28 @@ fn apply_env_defaults(command: Command, lookup: Lookup<'_>, variables: &mut Vec<
 fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) -> Result<Option<CleanedValue>, String> {
     let cleaned = match raw.to_str() {
         // Paths need not be UTF-8.
-        None => Some(CleanedValue { text: raw.clone(), removed: None }),
+        None => Some(CleanedValue { text: raw.clone(), removed_chars: None }),
         Some(text) if SECRET_VARIABLES.contains(&name) => {
             let is_empty = settings::trim_quotes_and_whitespace(text).is_empty();
-            (!is_empty).then(|| CleanedValue { text: raw.clone(), removed: None })
+            (!is_empty).then(|| CleanedValue { text: raw.clone(), removed_chars: None })
         }
         Some(text) if LIST_VARIABLES.contains(&name) => {
             let list = settings::clean_list(text).map_err(|flaw| flaw.to_string())?;
-            Some(list).filter(|list| !list.is_empty()).map(|list| CleanedValue { text: list.into(), removed: None })
+            Some(list)
+                .filter(|list| !list.is_empty())
+                .map(|list| CleanedValue { text: list.into(), removed_chars: None })
         }
         Some(_) => {
             let verbatim = lookup(&(name.to_owned() + VERBATIM_SUFFIX));
             match settings::clean_env_value(raw, verbatim.as_ref()) {
-                Err(_) if PATH_VARIABLES.contains(&name) => Some(CleanedValue { text: raw.clone(), removed: None }),
+                Err(_) if PATH_VARIABLES.contains(&name) => {
+                    Some(CleanedValue { text: raw.clone(), removed_chars: None })
+                }
                 Err(flaw) => return Err(flaw.to_string()),
-                Ok(cleaned) => cleaned.map(|CleanedText { text, removed }| CleanedValue { text: text.into(), removed }),
+                Ok(cleaned) => cleaned.map(|CleanedText { text, removed: removed_chars }| CleanedValue {
+                    text: text.into(),
+                    removed_chars,
+                }),
             }
         }
     };
@@ -281,8 +288,11 @@ fn collect_setting_sources(
             Ok(Some(value)) => warnings.extend(variable_warning(&variable.name, value)),
         }
         // Omit secrets, because the arguments may be logged.
-        let raw =
-            if SECRET_VARIABLES.contains(&variable.name.as_str()) { OsString::new() } else { variable.raw.clone() };
+        let raw = if SECRET_VARIABLES.contains(&variable.name.as_str()) {
+            OsString::new()
+        } else {
+            variable.raw_value.clone()
+        };
         sources.variables.insert(flag.to_owned(), (variable.name.clone(), raw));
     }
     if explicit_flags.contains("output")
@@ -311,7 +321,7 @@ fn variable_warning(variable: &str, value: &CleanedValue) -> Option<String> {
     if !NAME_VARIABLES.contains(&variable) {
         return None;
     }
-    match value.removed {
+    match value.removed_chars {
         Some(removed) => Some(format!(
             "{variable}: ignoring the surrounding {removed} and using {:?}. Older versions treat the {removed} as part \
              of the name, so remove the {removed} or upgrade leasehold on every host",

@@ -80,10 +80,10 @@ fn serve_records_source_of_each_setting() {
     let CliCommand::Serve(args) = parse_with_env("serve --listen a:1", &variables).unwrap().subcommand else {
         panic!("serve")
     };
-    assert_eq!(args.given.variable_name("node-id"), Some("LEASEHOLD_NODE_ID"));
-    assert_eq!(args.given.raw_value("data-dir"), Some(OsStr::new("'d'")));
-    assert!(args.given.is_set_by_flag("listen") && !args.given.is_set_by_flag("data-dir"));
-    assert_eq!(args.given.variable_name("peers"), None, "empty value");
+    assert_eq!(args.sources.variable_name("node-id"), Some("LEASEHOLD_NODE_ID"));
+    assert_eq!(args.sources.raw_value("data-dir"), Some(OsStr::new("'d'")));
+    assert!(args.sources.is_set_by_flag("listen") && !args.sources.is_set_by_flag("data-dir"));
+    assert_eq!(args.sources.variable_name("peers"), None, "empty value");
 }
 
 #[test]

@@ -72,7 +72,7 @@ impl Settings {
         let text = path.as_deref().map(read_file).transpose()?.unwrap_or_default();
         let field = path.as_ref().map_or(String::new(), |path| format!("config file {}", display_path(path)));
         let file = parse_file(&text, &field)?;
-        let sources = std::mem::take(&mut args.given);
+        let sources = std::mem::take(&mut args.sources);
         let is_empty = text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
         Self::merge_with_sources(args, file, &sources).map_err(|error| {
             let location = match sources.variable_name(&error.field) {
@@ -129,7 +129,7 @@ impl Settings {
         let (id, count, data_dir) = (node.node_id, node.peers.len(), node.data_dir.display());
         let backup = node.restore.as_ref().and_then(|restore| restore.backup.as_ref());
         let restore_summary = backup.map_or(String::new(), |backup| {
-            format!(". Will restore cluster {} from the backup dated {}", backup.cluster, backup.created_at())
+            format!(". Will restore cluster {} from the backup dated {}", backup.cluster, backup.format_created_at())
         });
         format!(
             "configuration OK: node {id} of {count}, data in {data_dir}, clients on {listen}{redis}{restore_summary}"
@@ -190,7 +190,7 @@ impl Settings {
                 }
                 None => Clock::system(),
             },
-            storage: Storage::files(),
+            storage: Storage::on_disk(),
             dialer: security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers),
         };
         node.validate()?;

@@ -35,7 +35,10 @@ fn grace_period_falls_back_to_legacy_variable() {
         let crate::cli::CliCommand::Serve(args) = parse_with_env(line, variables).unwrap().subcommand else {
             panic!("serve")
         };
-        (args.grace_period.map(|period| period.as_secs()), args.given.variable_name("grace-period").map(str::to_owned))
+        (
+            args.grace_period.map(|period| period.as_secs()),
+            args.sources.variable_name("grace-period").map(str::to_owned),
+        )
     };
     let (new, former) = (("LEASEHOLD_GRACE_PERIOD", "1s"), ("LEASEHOLD_QUIET", "2s"));
     assert_eq!(grace_period_and_source("serve", &[]), (None, None));
@@ -144,7 +147,8 @@ fn redis_listener_is_disabled_until_address_is_set() {
 #[test]
 fn redis_advertise_is_read_from_flag_or_file() {
     let advertise = |line: &[&str], text: &str| {
-        Settings::merge(parse_flags(line), parse_toml(text).unwrap()).map(|settings| settings.frontend.redis.advertise)
+        Settings::merge(parse_flags(line), parse_toml(text).unwrap())
+            .map(|settings| settings.frontend.redis.advertise_address)
     };
     assert_eq!(advertise(&MINIMAL_FLAGS, "").unwrap(), None);
     let text = "[redis]\nadvertise = 'locks-1:17403'";
@@ -448,8 +452,8 @@ fn restore_settings_are_validated_before_startup() {
 
 #[test]
 fn plaintext_accepts_current_and_legacy_values() {
-    use encryption::PlaintextPolicy::{Refused, Taken};
-    for (word, expected) in [("allow", Taken), ("taken", Taken), ("deny", Refused), ("Refused", Refused)] {
+    use encryption::PlaintextPolicy::{Allow, Deny};
+    for (word, expected) in [("allow", Allow), ("taken", Allow), ("deny", Deny), ("Refused", Deny)] {
         assert_eq!(parse_flags(&["--plaintext", word]).encryption.plaintext, Some(expected), "{word}");
         assert_eq!(parse_toml(&format!("plaintext = '{word}'")).unwrap().plaintext, Some(expected), "{word}");
     }

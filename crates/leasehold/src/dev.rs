@@ -76,7 +76,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     let dapr = dapr.map_err(|error| Failure::usage(error.to_string()))?;
     let listeners = Listeners { client, peer, http, dapr, redis: Some(redis) };
     let [client, _, http, redis_address] = addresses;
-    let mut running = RunningNode::start(settings, listeners, Signals::listen_for_termination()?).await?;
+    let mut running = RunningNode::start(settings, listeners, Signals::for_termination()?).await?;
     let node = running.node.clone();
     let ready = async {
         while node.readiness() != Readiness::Ready {
@@ -129,7 +129,7 @@ fn banner(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], passwor
             moved.join(", ")
         );
     }
-    let (leasehold, redis_port) = (output::program_invocation(), redis.port());
+    let (leasehold, redis_port) = (output::program_command(), redis.port());
     format!(
         r#"A Leasehold node {state}. Its data is temporary and is deleted when the node stops (Ctrl-C).
 

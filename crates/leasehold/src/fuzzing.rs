@@ -132,5 +132,5 @@ mod replay;
 #[test]
 fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
-    replay::replay(&fuzz_dir, TARGETS);
+    replay::replay_corpus(&fuzz_dir, TARGETS);
 }

@@ -35,7 +35,7 @@ pub fn main() -> ExitCode {
     leasehold_consensus::build_id::set(env!("SOURCE_HASH"));
     let CommandLine { subcommand, warnings } = match command_line::parse() {
         Ok(line) => line,
-        Err(CommandLineError::Variable(failure)) => return exit::report(Err(failure)),
+        Err(CommandLineError::Variable(failure)) => return exit::report_result(Err(failure)),
         Err(CommandLineError::Clap(error)) => {
             // clap also returns the help and the version as errors. A failure to print cannot be reported anywhere.
             let _ = error.print();
@@ -89,19 +89,19 @@ fn run(subcommand: CliCommand) -> ExitCode {
             let is_server = matches!(subcommand, CliCommand::Serve(_) | CliCommand::Dev(_));
             let exit = runtime.block_on(run_async(subcommand));
             if is_server {
-                audit_log::finish();
+                audit_log::flush_on_exit();
             } else {
                 // A DNS lookup for an unused endpoint may still be running. It can be slow, so do not wait for it.
                 runtime.shutdown_background();
             }
             exit
         }
-        Err(failure) => exit::report(Err(failure)),
+        Err(failure) => exit::report_result(Err(failure)),
     }
 }
 
 async fn run_async(subcommand: CliCommand) -> ExitCode {
-    exit::report(match subcommand {
+    exit::report_result(match subcommand {
         CliCommand::Serve(args) => Box::pin(serve::run(args)).await,
         CliCommand::Dev(args) => Box::pin(dev::run(args)).await,
         subcommand => Box::pin(commands::run(subcommand)).await,

@@ -44,7 +44,7 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
         None => EnvFilter::new(default),
     };
     let color = io::stderr().is_terminal();
-    let output = LogOutput(AuditLog::to_stderr().map_err(|error| format!("cannot initialize logging: {error}"))?);
+    let output = LogOutput(AuditLog::start_on_stderr().map_err(|error| format!("cannot initialize logging: {error}"))?);
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output).with_ansi(color);
     // Otherwise tracing-subscriber reports a failed write to stderr by writing to stderr, which panics.
     let builder = builder.log_internal_errors(false);

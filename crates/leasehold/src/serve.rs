@@ -54,7 +54,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
         let _best_effort = set_parent_process_death_signal(Some(Signal::TERM));
     }
     let settings = Settings::load(args).map_err(|error| Failure::usage(error.to_string()))?;
-    let certificate_error = settings.frontend.security.as_ref().and_then(|security| security.tls.check().err());
+    let certificate_error =
+        settings.frontend.security.as_ref().and_then(|security| security.tls.check_certificate().err());
     let certificate_error = certificate_error.map(|reason| format!("tls-cert: {reason}"));
     if is_check {
         if let Some(reason) = certificate_error {
@@ -64,7 +65,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
         for warning in settings.warnings.iter().chain(&warnings) {
             output::print_notice(&format!("leasehold: {warning}"));
         }
-        output::print_data(&settings.summary());
+        output::print_output(&settings.summary());
         return Ok(Exit::Ok);
     }
     logging::init(settings.log_format, LOG_FILTER_DEFAULT).map_err(Failure::usage)?;
@@ -86,8 +87,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
             None => None,
         },
     };
-    log_and_ignore_signals(Signals::listen_for_log_only()?);
-    let mut running = RunningNode::start(settings, listeners, Signals::listen_for_node_termination()?).await?;
+    log_and_ignore_signals(Signals::for_logging()?);
+    let mut running = RunningNode::start(settings, listeners, Signals::for_node_termination()?).await?;
     running.run_until_stopped().await
 }
 
@@ -126,7 +127,7 @@ fn listen_failure(error: &ListenError) -> Failure {
 pub(crate) struct RunningNode {
     pub(crate) node: Node,
     frontend: tokio::task::JoinHandle<Result<(), FrontendError>>,
-    stop: CancellationToken,
+    stop_token: CancellationToken,
     notifier: Arc<SystemdNotifier>,
 }
 
@@ -137,7 +138,7 @@ impl RunningNode {
         let redis = listeners.redis.as_ref().map(local_address).transpose()?;
         if let Some(redis) = redis {
             let advertised = if node.client_address.is_empty() { &node.peer_address } else { &node.client_address };
-            frontend.redis.advertise.get_or_insert_with(|| config::client_address(redis, advertised));
+            frontend.redis.advertise_address.get_or_insert_with(|| config::client_address(redis, advertised));
         }
         let client = local_address(&listeners.client)?;
         if node.client_address.is_empty() {
@@ -168,10 +169,10 @@ impl RunningNode {
         };
         let frontend = Frontend::new(frontend).map_err(|error| Failure::usage(error.to_string()))?;
         // Handle signals from here on, including while the node replays its log.
-        let stop = CancellationToken::new();
+        let stop_token = CancellationToken::new();
         let started = Arc::new(OnceLock::new());
         let notifier = Arc::new(SystemdNotifier::from_env());
-        spawn_shutdown_handler(signals, Arc::clone(&started), &stop, Arc::clone(&notifier));
+        spawn_shutdown_handler(signals, Arc::clone(&started), &stop_token, Arc::clone(&notifier));
         let node = Node::start(node, peer_port, frontend.observer()).await.map_err(|error| start_failure(&error))?;
         // Cannot fail: the cell is set nowhere else.
         let _first = started.set(node.clone());
@@ -180,16 +181,16 @@ impl RunningNode {
         for DaprAddresses { grpc, http, app_id } in dapr {
             info!(grpc = grpc.map(display), http = http.map(display), app_id, "Dapr-only listener started");
         }
-        let frontend = runtime::spawn(frontend.run(served, node.clone(), stop.clone()));
-        let (task_notifier, task_node, task_stop) = (Arc::clone(&notifier), node.clone(), stop.clone());
+        let frontend = runtime::spawn(frontend.run(served, node.clone(), stop_token.clone()));
+        let (task_notifier, task_node, task_stop) = (Arc::clone(&notifier), node.clone(), stop_token.clone());
         runtime::spawn(async move { task_notifier.report_status(&task_node, &task_stop).await });
-        Ok(Self { node, frontend, stop, notifier })
+        Ok(Self { node, frontend, stop_token, notifier })
     }
 
     /// Serves until a signal arrives or the node or frontend fails, then shuts down the rest within `STOP_TIMEOUT`.
     pub(crate) async fn run_until_stopped(&mut self) -> Result<Exit, Failure> {
         let ended = tokio::select! {
-            reason = self.node.stopped() => stop_result(reason),
+            reason = self.node.wait_for_stop() => stop_result(reason),
             served = &mut self.frontend => served
                 .context("the frontend failed")
                 .and_then(|ended| ended.map_err(Into::into))
@@ -200,7 +201,7 @@ impl RunningNode {
             Err(failure) => error!(error = failure.message, "stopping"),
         }
         force_exit_after(FORCED_EXIT_TIMEOUT);
-        self.stop.cancel();
+        self.stop_token.cancel();
         self.notifier.notify_stopping();
         let stopped = async {
             if !self.frontend.is_finished() {

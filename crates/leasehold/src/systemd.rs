@@ -26,7 +26,7 @@ pub(crate) struct SystemdNotifier {
 impl SystemdNotifier {
     pub(crate) fn from_env() -> Self {
         let has_watchdog = std::env::var_os(WATCHDOG_VARIABLE).is_some();
-        let socket = notify_socket_address().and_then(|address| match address.and_then(open) {
+        let socket = notify_socket_address().and_then(|address| match address.and_then(open_socket) {
             Ok(socket) => Some(socket),
             Err(error) => {
                 warn!(%error, "cannot use {NOTIFY_SOCKET_VARIABLE}: systemd will not be notified that this node is running");
@@ -48,7 +48,7 @@ impl SystemdNotifier {
         loop {
             let status = match node.readiness() {
                 Readiness::Ready => "ok".to_owned(),
-                Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+                Readiness::NotReady(reason) | Readiness::NoNewGrants(reason) | Readiness::Unavailable(reason) => {
                     let reason = node.explain_not_ready(reason).await;
                     format!("not ready: {reason}")
                 }
@@ -91,9 +91,9 @@ pub(crate) fn notify_socket_address() -> Option<io::Result<SocketAddr>> {
     })
 }
 
-fn open(to: SocketAddr) -> io::Result<(UnixDatagram, SocketAddr)> {
+fn open_socket(address: SocketAddr) -> io::Result<(UnixDatagram, SocketAddr)> {
     let socket = UnixDatagram::unbound()?;
     // A stalled receiver must not block the node.
     socket.set_nonblocking(true)?;
-    Ok((socket, to))
+    Ok((socket, address))
 }

@@ -29,7 +29,7 @@ use tower_service::Service;
 pub use self::bearer::{AuthChannel, Bearer};
 pub use self::diagnosis::{Diagnosis, EarlyFailure};
 use self::port::{LazySocket, TLS_REQUIRED_MESSAGE};
-pub use self::port::{Plaintext, SecuredPort, Security, Socket, TlsStatus};
+pub use self::port::{PlaintextMode, Socket, TlsPolicy, TlsPort, TlsStatus};
 use crate::names::{AddressCache, Resolve, is_localhost};
 use crate::token::TokenSource;
 
@@ -88,7 +88,7 @@ pub struct Listener(ListenerKind);
 enum ListenerKind {
     Custom(Box<dyn Accept>),
     Tcp(TcpListener),
-    Tls(TcpListener, SecuredPort),
+    Tls(TcpListener, TlsPort),
 }
 
 impl fmt::Debug for Listener {
@@ -112,7 +112,7 @@ impl Listener {
 
     /// Enables TLS on this listener. Has no effect on simulated listeners.
     #[must_use]
-    pub fn with_tls(self, port: SecuredPort) -> Self {
+    pub fn with_tls(self, port: TlsPort) -> Self {
         match self.0 {
             ListenerKind::Tcp(listener) | ListenerKind::Tls(listener, _) => Self(ListenerKind::Tls(listener, port)),
             any @ ListenerKind::Custom(_) => Self(any),
@@ -320,7 +320,7 @@ impl Dial for TcpDial {
     }
 
     fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
-        boxed_lookup(&self.0, address)
+        lookup_future(&self.0, address)
     }
 
     fn with_address_cache(&self, hosts: AddressCache) -> Option<Arc<dyn Dial>> {
@@ -328,7 +328,7 @@ impl Dial for TcpDial {
     }
 }
 
-fn boxed_lookup(hosts: &AddressCache, address: String) -> BoxFuture<'static, io::Result<()>> {
+fn lookup_future(hosts: &AddressCache, address: String) -> BoxFuture<'static, io::Result<()>> {
     let hosts = hosts.clone();
     async move { hosts.look_up(&address).await }.boxed()
 }
@@ -342,7 +342,7 @@ async fn connect_tcp(hosts: &AddressCache, address: &str) -> io::Result<TcpStrea
 /// Opens outgoing connections. Cheap to clone.
 #[derive(Clone)]
 pub struct Dialer {
-    dial: Arc<dyn Dial>,
+    transport: Arc<dyn Dial>,
     /// The addresses of the hosts dialed over TCP.
     hosts: AddressCache,
     is_discovery_disabled: bool,
@@ -360,8 +360,8 @@ impl fmt::Debug for Dialer {
 impl Default for Dialer {
     fn default() -> Self {
         let hosts = AddressCache::default();
-        let dial = Arc::new(TcpDial(hosts.clone()));
-        Self { dial, hosts, is_discovery_disabled: false, prefers_leader: true, token: None }
+        let transport = Arc::new(TcpDial(hosts.clone()));
+        Self { transport, hosts, is_discovery_disabled: false, prefers_leader: true, token: None }
     }
 }
 
@@ -374,8 +374,8 @@ impl Dialer {
 
     /// Creates a dialer for a custom transport.
     #[must_use]
-    pub fn new(dial: Arc<dyn Dial>) -> Self {
-        Self { dial, ..Self::default() }
+    pub fn new(transport: Arc<dyn Dial>) -> Self {
+        Self { transport, ..Self::default() }
     }
 
     /// Returns the dialer's address cache.
@@ -395,7 +395,7 @@ impl Dialer {
     #[must_use]
     pub fn with_resolver(&self, resolver: Arc<dyn Resolve>) -> Option<Self> {
         let hosts = AddressCache::new(resolver);
-        Some(Self { dial: self.dial.with_address_cache(hosts.clone())?, hosts, ..self.clone() })
+        Some(Self { transport: self.transport.with_address_cache(hosts.clone())?, hosts, ..self.clone() })
     }
 
     /// Keeps the client on its current node even if another node is the leader.
@@ -425,37 +425,37 @@ impl Dialer {
     /// Returns the TLS mode on the ports of the node that uses this dialer: `none`, `optional` or `required`.
     #[must_use]
     pub fn encryption(&self) -> &'static str {
-        self.dial.encryption()
+        self.transport.encryption()
     }
 
     /// Returns the names of the secrets that the node trusted when the dialer was created. See
     /// [`crate::tls::NodeTls::secrets`].
     #[must_use]
     pub fn secrets(&self) -> &[String] {
-        self.dial.secrets()
+        self.transport.secrets()
     }
 
     /// Like `secrets`, but reflects any reloads of the secret file.
     #[must_use]
     pub fn present_secrets(&self) -> Vec<String> {
-        self.dial.present_secrets()
+        self.transport.present_secrets()
     }
 
     /// Resolves the host of `address` and waits for the result. Otherwise, connections may use cached addresses that
     /// now belong to another host.
     pub async fn look_up(&self, address: &str) -> io::Result<()> {
-        self.dial.look_up(address.to_owned()).await
+        self.transport.look_up(address.to_owned()).await
     }
 
     /// Returns a channel that connects on first use and reconnects after a failure.
     #[must_use]
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
-        endpoint.connect_with_connector_lazy(Connector(Arc::clone(&self.dial)))
+        endpoint.connect_with_connector_lazy(Connector(Arc::clone(&self.transport)))
     }
 
     /// Connects to `endpoint` and returns the channel.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
-        endpoint.connect_with_connector(Connector(Arc::clone(&self.dial))).await
+        endpoint.connect_with_connector(Connector(Arc::clone(&self.transport))).await
     }
 }
 

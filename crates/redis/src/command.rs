@@ -67,7 +67,7 @@ pub enum Command {
         args: Vec<Bytes>,
     },
     /// A command that reads or modifies keys.
-    Keys(KeyCommand),
+    Keyspace(KeyCommand),
     /// `MULTI`.
     Multi,
     /// `EXEC`.
@@ -185,7 +185,7 @@ impl Command {
             Self::Script(_) => "script",
             Self::Eval { .. } => "eval",
             Self::EvalSha { .. } => "evalsha",
-            Self::Keys(command) => command.name,
+            Self::Keyspace(command) => command.name,
             Self::Multi => "multi",
             Self::Exec => "exec",
             Self::Discard => "discard",
@@ -201,7 +201,7 @@ impl Command {
     #[must_use]
     pub fn keys(&self) -> &[Bytes] {
         match self {
-            Self::Keys(command) => command.keys(),
+            Self::Keyspace(command) => command.keys(),
             Self::Eval { keys, .. } | Self::EvalSha { keys, .. } | Self::Watch(keys) => keys,
             _ => &[],
         }

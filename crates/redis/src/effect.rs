@@ -47,12 +47,12 @@ pub struct Evaluation {
     pub effect: Effect,
     /// The indices of the keys that the result depends on, in ascending order.
     ///
-    /// If they are all keys of the effect and `ttl_observed` is false, applying the effect validates everything that
+    /// If they are all keys of the effect and `depends_on_ttl` is false, applying the effect validates everything that
     /// the evaluation relied on: free locks by granting them, and held locks by checking that their fencing tokens are
     /// current.
     pub observed_keys: Vec<usize>,
     /// Whether the result depends on the remaining TTL of any key.
-    pub ttl_observed: bool,
+    pub depends_on_ttl: bool,
 }
 
 impl Evaluation {

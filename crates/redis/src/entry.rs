@@ -12,7 +12,7 @@ pub enum Entry {
     InLockDelay { remaining_ms: u64 },
     /// The lock is held in shared mode or as a semaphore, which Redis cannot represent. Redis clients see a key of a
     /// non-string type.
-    OtherMode,
+    NonExclusive,
 }
 
 /// See [`Entry::Held`].

@@ -13,7 +13,7 @@ mod writes;
 
 use bytes::Bytes;
 
-use crate::{CommandRejection, Entry, Reply, effect::CommandResult, operation::Operation, text::printable};
+use crate::{CommandRejection, Entry, Reply, effect::CommandResult, operation::Operation, text::to_printable};
 
 /// The placeholder value of a key whose lock is in its lock delay. No client has this owner.
 static LOCK_DELAY_OWNER: Bytes = Bytes::from_static(b"leasehold:lock-delay");
@@ -22,7 +22,7 @@ static LOCK_DELAY_OWNER: Bytes = Bytes::from_static(b"leasehold:lock-delay");
 #[derive(Debug)]
 pub(crate) struct Keyspace<'a> {
     slots: Vec<KeySlot<'a>>,
-    ttl_observed: bool,
+    depends_on_ttl: bool,
 }
 
 /// A key's initial state and pending change.
@@ -31,9 +31,9 @@ struct KeySlot<'a> {
     key: &'a Bytes,
     entry: &'a Entry,
     /// Whether the result depends on this key's state.
-    observed: bool,
+    is_observed: bool,
     /// Whether the owner was compared with a client-supplied value and matched.
-    owner_checked: bool,
+    is_owner_checked: bool,
     change: Change,
 }
 
@@ -50,11 +50,11 @@ enum Change {
     Extended {
         /// `None` removes the TTL.
         ttl_ms: Option<u64>,
-        unchecked: bool,
+        skips_owner_check: bool,
     },
     /// Releases a key that was held.
     Released {
-        unchecked: bool,
+        skips_owner_check: bool,
     },
 }
 
@@ -73,9 +73,14 @@ enum KeyView<'v> {
 impl<'a> Keyspace<'a> {
     /// Creates a keyspace. `entries` must have one element per key.
     pub(crate) fn new(keys: &'a [Bytes], entries: &'a [Entry]) -> Self {
-        let slot =
-            |(key, entry)| KeySlot { key, entry, observed: false, owner_checked: false, change: Change::Unchanged };
-        Self { slots: keys.iter().zip(entries).map(slot).collect(), ttl_observed: false }
+        let slot = |(key, entry)| KeySlot {
+            key,
+            entry,
+            is_observed: false,
+            is_owner_checked: false,
+            change: Change::Unchanged,
+        };
+        Self { slots: keys.iter().zip(entries).map(slot).collect(), depends_on_ttl: false }
     }
 
     /// Executes an operation. `from_client` means that all arguments were supplied by the client and none was read from
@@ -109,13 +114,13 @@ impl<'a> Keyspace<'a> {
 
     /// Records that the key's owner was compared with a client-supplied value and matched.
     pub(crate) fn mark_owner_checked(&mut self, key: usize) {
-        self.slots[key].owner_checked = true;
+        self.slots[key].is_owner_checked = true;
     }
 
     /// Returns the key's current view and records that the result depends on it.
     fn observe(&mut self, key: usize) -> KeyView<'_> {
         let slot = &mut self.slots[key];
-        slot.observed = true;
+        slot.is_observed = true;
         slot.view()
     }
 }
@@ -132,13 +137,13 @@ impl KeySlot<'_> {
             (_, Entry::InLockDelay { remaining_ms }) => {
                 KeyView::String { owner: &LOCK_DELAY_OWNER, remaining_ms: Some(*remaining_ms) }
             }
-            (_, Entry::OtherMode | Entry::Absent) => KeyView::WrongType,
+            (_, Entry::NonExclusive | Entry::Absent) => KeyView::WrongType,
         }
     }
 
     /// Returns a rejection whose message names this key.
     fn rejection(&self, kind: &'static str, text: &str) -> CommandRejection {
-        CommandRejection { kind, message: format!("ERR the lock '{}' {text}", printable(self.key)) }
+        CommandRejection { kind, message: format!("ERR the lock '{}' {text}", to_printable(self.key)) }
     }
 }
 

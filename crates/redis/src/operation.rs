@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     request::parse_canonical_integer,
-    text::{printable, printable_lowercase},
+    text::{to_printable, to_printable_lowercase},
 };
 
 /// The maximum TTL. The expiry time of a longer one would overflow 64 bits.
@@ -106,8 +106,8 @@ impl ArgumentError {
     }
 }
 
-pub(crate) fn parse_integer(word: &[u8]) -> Result<i64, ArgumentError> {
-    parse_canonical_integer(word).ok_or_else(|| ArgumentError::invalid("value is not an integer or out of range"))
+pub(crate) fn parse_integer(arg: &[u8]) -> Result<i64, ArgumentError> {
+    parse_canonical_integer(arg).ok_or_else(|| ArgumentError::invalid("value is not an integer or out of range"))
 }
 
 impl KeyOperation {
@@ -131,14 +131,15 @@ impl KeyOperation {
             ("delex", [condition, value]) if condition.eq_ignore_ascii_case(b"ifeq") => {
                 on_first_key(Operation::DeleteIfEqual(value.clone()))
             }
-            ("delex", [condition, _]) => {
-                Err(ArgumentError::Unsupported(format!("DELEX with {}: only IFEQ is supported", printable(condition))))
-            }
+            ("delex", [condition, _]) => Err(ArgumentError::Unsupported(format!(
+                "DELEX with {}: only IFEQ is supported",
+                to_printable(condition)
+            ))),
             ("publish", _) => Ok(Self { operation: Operation::Publish, keys: Vec::new() }),
             ("setnx", [value]) => on_first_key(Operation::Setnx(value.clone())),
             ("set", [value, options @ ..]) => on_first_key(Operation::Set(parse_set(value, options)?)),
-            ("setex", [time, value]) => on_first_key(set_with_ttl(value, parse_ttl_ms(name, time, MS_PER_SECOND)?)),
-            ("psetex", [time, value]) => on_first_key(set_with_ttl(value, parse_ttl_ms(name, time, 1)?)),
+            ("setex", [time, value]) => on_first_key(setex_operation(value, parse_ttl_ms(name, time, MS_PER_SECOND)?)),
+            ("psetex", [time, value]) => on_first_key(setex_operation(value, parse_ttl_ms(name, time, 1)?)),
             ("mset" | "msetnx", _) if args.len().is_multiple_of(2) => {
                 let (keys, values) = args.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).unzip();
                 Ok(Self { operation: Operation::Mset { values, only_if_all_absent: name == "msetnx" }, keys })
@@ -158,7 +159,7 @@ fn parse_set(value: &Bytes, options: &[Bytes]) -> Result<SetArgs, ArgumentError>
     let mut options = options.iter();
     while let Some(option) = options.next() {
         let mut argument = || options.next().ok_or_else(syntax_error);
-        match (printable_lowercase(option).as_str(), &condition, time) {
+        match (to_printable_lowercase(option).as_str(), &condition, time) {
             ("nx", SetCondition::Always | SetCondition::IfAbsent, _) => condition = SetCondition::IfAbsent,
             ("xx", SetCondition::Always | SetCondition::IfPresent, _) => condition = SetCondition::IfPresent,
             ("ifeq", SetCondition::Always | SetCondition::IfEqual(_), _) => {
@@ -182,7 +183,7 @@ fn parse_set(value: &Bytes, options: &[Bytes]) -> Result<SetArgs, ArgumentError>
 }
 
 /// Builds the `SET` that is equivalent to `SETEX` or `PSETEX`.
-fn set_with_ttl(value: &Bytes, ttl_ms: u64) -> Operation {
+fn setex_operation(value: &Bytes, ttl_ms: u64) -> Operation {
     let condition = SetCondition::Always;
     Operation::Set(SetArgs { value: value.clone(), condition, ttl_ms: Some(ttl_ms), returns_previous: false })
 }
@@ -190,12 +191,12 @@ fn set_with_ttl(value: &Bytes, ttl_ms: u64) -> Operation {
 fn parse_expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation, ArgumentError> {
     let mut condition = ExpireCondition::default();
     for option in options {
-        match printable_lowercase(option).as_str() {
+        match to_printable_lowercase(option).as_str() {
             "nx" => condition.if_no_ttl = true,
             "xx" => condition.if_has_ttl = true,
             "gt" => condition.if_longer = true,
             "lt" => condition.if_shorter = true,
-            _ => return Err(ArgumentError::Invalid(format!("Unsupported option {}", printable(option)))),
+            _ => return Err(ArgumentError::Invalid(format!("Unsupported option {}", to_printable(option)))),
         }
     }
     if condition.if_no_ttl && (condition.if_has_ttl || condition.if_longer || condition.if_shorter) {
@@ -205,16 +206,16 @@ fn parse_expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation,
         return Err(ArgumentError::invalid("GT and LT options at the same time are not compatible"));
     }
     let unit_ms = if name == "expire" { MS_PER_SECOND } else { 1 };
-    Ok(Operation::Expire { ms: to_checked_ms(name, parse_integer(time)?, unit_ms)?, condition })
+    Ok(Operation::Expire { ms: checked_millis(name, parse_integer(time)?, unit_ms)?, condition })
 }
 
 /// Parses the TTL argument of the command `name` into milliseconds. The TTL must be positive.
 fn parse_ttl_ms(name: &str, number: &[u8], unit_ms: i64) -> Result<u64, ArgumentError> {
-    let ms = to_checked_ms(name, parse_integer(number)?, unit_ms)?;
+    let ms = checked_millis(name, parse_integer(number)?, unit_ms)?;
     u64::try_from(ms).ok().filter(|ms| *ms > 0).ok_or_else(|| invalid_expire_time(name))
 }
 
-fn to_checked_ms(name: &str, number: i64, unit_ms: i64) -> Result<i64, ArgumentError> {
+fn checked_millis(name: &str, number: i64, unit_ms: i64) -> Result<i64, ArgumentError> {
     let in_range = |ms: &i64| (-TTL_MS_MAX..=TTL_MS_MAX).contains(ms);
     number.checked_mul(unit_ms).filter(in_range).ok_or_else(|| invalid_expire_time(name))
 }

@@ -10,14 +10,14 @@ use redis_protocol::resp2::{decode::decode_bytes_mut, types::BytesFrame};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     /// The name and the arguments. They reference the read buffer, so copy any that are retained.
-    pub words: Vec<Bytes>,
+    pub argv: Vec<Bytes>,
 }
 
 impl Request {
     /// Returns a copy that does not reference the read buffer.
     #[must_use]
     pub fn deep_copy(&self) -> Self {
-        Self { words: self.words.iter().map(|word| Bytes::copy_from_slice(word)).collect() }
+        Self { argv: self.argv.iter().map(|word| Bytes::copy_from_slice(word)).collect() }
     }
 }
 
@@ -54,7 +54,7 @@ enum ScanProgress {
     /// This many bytes of an inline command, with no line break yet.
     Inline(usize),
     /// The array header and the words before `offset`.
-    Array { words_left: usize, offset: usize },
+    Array { args_left: usize, offset: usize },
 }
 
 /// The result of scanning the first request in the buffer.
@@ -71,18 +71,18 @@ impl Decoder {
     /// The maximum request size, which also bounds how much of an incomplete request is buffered.
     pub const REQUEST_BYTES_MAX: usize = 1 << 20;
     /// The maximum number of words in a request.
-    pub const WORDS_MAX: usize = 1024;
+    pub const ARGS_MAX: usize = 1024;
     /// The maximum length of a word.
-    pub const WORD_BYTES_MAX: usize = 512 * 1024;
+    pub const ARG_BYTES_MAX: usize = 512 * 1024;
     /// The maximum length of an inline command.
     pub const INLINE_BYTES_MAX: usize = 64 * 1024;
     /// The maximum number of words in a request before authentication. This is enough for Lettuce, which subscribes to
     /// 13 Sentinel channels.
-    pub const UNAUTHENTICATED_WORDS_MAX: usize = 16;
+    pub const PRE_AUTH_ARGS_MAX: usize = 16;
     /// The maximum length of a word before authentication, as in Redis.
-    pub const UNAUTHENTICATED_WORD_BYTES_MAX: usize = 16 * 1024;
+    pub const PRE_AUTH_ARG_BYTES_MAX: usize = 16 * 1024;
     /// The maximum request size before authentication.
-    pub const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 32 * 1024;
+    pub const PRE_AUTH_REQUEST_BYTES_MAX: usize = 32 * 1024;
     /// The maximum size of a length line, which is enough for a sign, 19 digits and CRLF.
     const LENGTH_LINE_BYTES_MAX: usize = 32;
 
@@ -109,9 +109,9 @@ impl Decoder {
                 FrameStatus::Complete(_) if is_array => return Self::take_array(buffer).map(Some),
                 FrameStatus::Complete(bytes) => {
                     let line = buffer.split_to(bytes);
-                    let words = inline::split_words(&line)?;
-                    if !words.is_empty() {
-                        return Ok(Some(Request { words }));
+                    let argv = inline::split_args(&line)?;
+                    if !argv.is_empty() {
+                        return Ok(Some(Request { argv }));
                     }
                 }
             }
@@ -120,26 +120,26 @@ impl Decoder {
 
     /// Scans for the end of an array, validating each declared length.
     fn scan_array(&self, buffer: &[u8]) -> Result<FrameStatus, ProtocolError> {
-        let (mut words_left, mut offset) = match self.progress {
-            ScanProgress::Array { words_left, offset } => (words_left, offset),
+        let (mut args_left, mut offset) = match self.progress {
+            ScanProgress::Array { args_left, offset } => (args_left, offset),
             ScanProgress::NotStarted | ScanProgress::Inline(_) => {
                 let Some((count, after)) = Self::parse_length(buffer, 1, "multibulk length", "mbulk")? else {
                     return Ok(FrameStatus::Incomplete(ScanProgress::NotStarted));
                 };
                 // Redis ignores null and empty arrays.
                 let Ok(count @ 1..) = usize::try_from(count) else { return Ok(FrameStatus::Empty(after)) };
-                if self.is_unauthenticated && count > Self::UNAUTHENTICATED_WORDS_MAX {
+                if self.is_unauthenticated && count > Self::PRE_AUTH_ARGS_MAX {
                     return Err(ProtocolError::new("unauthenticated multibulk length"));
                 }
-                if count > Self::WORDS_MAX {
-                    let max = Self::WORDS_MAX;
+                if count > Self::ARGS_MAX {
+                    let max = Self::ARGS_MAX;
                     return Err(ProtocolError::new(format!("invalid multibulk length: at most {max} arguments")));
                 }
                 (count, after)
             }
         };
-        while words_left > 0 {
-            let incomplete = Ok(FrameStatus::Incomplete(ScanProgress::Array { words_left, offset }));
+        while args_left > 0 {
+            let incomplete = Ok(FrameStatus::Incomplete(ScanProgress::Array { args_left, offset }));
             let Some(type_byte) = buffer.get(offset) else { return incomplete };
             if *type_byte != b'$' {
                 return Err(ProtocolError::new(format!("expected '$', got '{}'", type_byte.escape_ascii())));
@@ -149,13 +149,12 @@ impl Decoder {
             };
             let length = usize::try_from(length).unwrap_or(usize::MAX);
             if self.is_unauthenticated
-                && (length > Self::UNAUTHENTICATED_WORD_BYTES_MAX
-                    || after + length > Self::UNAUTHENTICATED_REQUEST_BYTES_MAX)
+                && (length > Self::PRE_AUTH_ARG_BYTES_MAX || after + length > Self::PRE_AUTH_REQUEST_BYTES_MAX)
             {
                 return Err(ProtocolError::new("unauthenticated bulk length"));
             }
-            if length > Self::WORD_BYTES_MAX {
-                let max = Self::WORD_BYTES_MAX;
+            if length > Self::ARG_BYTES_MAX {
+                let max = Self::ARG_BYTES_MAX;
                 return Err(ProtocolError::new(format!("invalid bulk length: at most {max} bytes")));
             }
             let end = after + length + 2;
@@ -170,7 +169,7 @@ impl Decoder {
                 let problem = "invalid bulk length: no line break after the declared number of bytes";
                 return Err(ProtocolError::new(problem));
             }
-            (words_left, offset) = (words_left - 1, end);
+            (args_left, offset) = (args_left - 1, end);
         }
         Ok(FrameStatus::Complete(offset))
     }
@@ -200,16 +199,15 @@ impl Decoder {
             BytesFrame::BulkString(word) => Ok(word),
             _ => Err(not_an_array()),
         };
-        let words = frames.into_iter().map(word).collect::<Result<Vec<_>, _>>()?;
-        Ok(Request { words })
+        let argv = frames.into_iter().map(word).collect::<Result<Vec<_>, _>>()?;
+        Ok(Request { argv })
     }
 
     /// Scans for the end of an inline command.
     fn scan_inline(&self, buffer: &[u8]) -> Result<FrameStatus, ProtocolError> {
         let from = if let ScanProgress::Inline(progress) = self.progress { progress } else { 0 };
         let end = buffer[from..].iter().position(|byte| *byte == b'\n').map(|offset| from + offset + 1);
-        let max =
-            if self.is_unauthenticated { Self::UNAUTHENTICATED_REQUEST_BYTES_MAX } else { Self::INLINE_BYTES_MAX };
+        let max = if self.is_unauthenticated { Self::PRE_AUTH_REQUEST_BYTES_MAX } else { Self::INLINE_BYTES_MAX };
         if end.unwrap_or(buffer.len()) > max {
             return Err(ProtocolError::new(format!("too big inline request: the limit is {max} bytes")));
         }

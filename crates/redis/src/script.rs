@@ -77,7 +77,8 @@ impl Script {
             let message = format!("ERR script {sha1} exceeds the size limit of {} bytes", Self::BYTES_MAX);
             return Err(CommandRejection { kind: "script_length", message });
         }
-        let main = parser::parse(body).map_err(|ParseError { line, message }| unsupported(sha1, line, message))?;
+        let main =
+            parser::parse(body).map_err(|ParseError { line, message }| unsupported_error(sha1, line, message))?;
         Ok(Self { sha1, main: Arc::new(main) })
     }
 
@@ -122,7 +123,7 @@ impl Script {
     }
 }
 
-fn unsupported(sha1: Sha1, line: u32, message: impl fmt::Display) -> CommandRejection {
+fn unsupported_error(sha1: Sha1, line: u32, message: impl fmt::Display) -> CommandRejection {
     let message = format!("ERR script {sha1} is not supported: line {line}: {message}");
     CommandRejection { kind: "not_understood", message }
 }

@@ -79,20 +79,20 @@ impl Transaction {
     ///
     /// # Panics
     /// If the number of entries differs from the number of keys.
-    pub fn evaluate(&self, entries: &[Entry], checked: &[usize]) -> Result<Evaluation, CommandRejection> {
-        self.evaluate_with_budget(entries, checked, Budget::default())
+    pub fn evaluate(&self, entries: &[Entry], checked_keys: &[usize]) -> Result<Evaluation, CommandRejection> {
+        self.evaluate_with_budget(entries, checked_keys, Budget::default())
     }
 
     /// Like [`Self::evaluate`], but with an explicit budget, which all scripts in the transaction share.
     pub fn evaluate_with_budget(
         &self,
         entries: &[Entry],
-        checked: &[usize],
+        checked_keys: &[usize],
         mut budget: Budget,
     ) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), self.keys.len(), "one entry for each key");
         let mut keyspace = Keyspace::new(&self.keys, entries);
-        for key in checked {
+        for key in checked_keys {
             keyspace.mark_owner_checked(*key);
         }
         let mut replies = Vec::with_capacity(self.steps.len());

@@ -13,7 +13,7 @@ const POLICY_TTL_MS: u64 = 7000;
 
 /// Maps each key to its value and remaining TTL.
 #[derive(Debug, Default, Clone, PartialEq)]
-struct Model(BTreeMap<String, (String, Option<u64>)>);
+struct RedisModel(BTreeMap<String, (String, Option<u64>)>);
 
 /// Something that Redis allows but a lock service must reject.
 #[derive(Debug, PartialEq)]
@@ -24,8 +24,8 @@ enum UnsupportedBehavior {
     DifferentValues,
 }
 
-impl Model {
-    fn advance(&mut self, ms: u64) {
+impl RedisModel {
+    fn advance_time(&mut self, ms: u64) {
         self.0.retain(|_, (_, left)| left.is_none_or(|left| left >= ms));
         self.0.values_mut().for_each(|(_, left)| *left = left.map(|left| left - ms));
     }
@@ -39,7 +39,7 @@ impl Model {
     }
 
     /// Executes a command, and returns its reply and any unsupported behavior that it required.
-    fn run(&mut self, words: &[&str]) -> (Reply, UnsupportedBehavior) {
+    fn execute(&mut self, words: &[&str]) -> (Reply, UnsupportedBehavior) {
         let supported = |reply| (reply, UnsupportedBehavior::None);
         let count = |number: usize| Reply::Integer(number as i64);
         let key = words[1];
@@ -194,10 +194,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
     #[test]
     fn commands_match_redis_model_or_are_rejected_with_reason(steps in vec((arb_command(), 0_u64..1500), 1..40)) {
-        let mut model = Model::default();
+        let mut model = RedisModel::default();
         let mut entries: BTreeMap<Bytes, Entry> = KEYS.iter().map(|key| (Bytes::from(*key), Entry::Absent)).collect();
         for (line, ms) in steps {
-            model.advance(ms);
+            model.advance_time(ms);
             for entry in entries.values_mut() {
                 *entry = match &*entry {
                     Entry::Held(held) if held.remaining_ms >= ms => {
@@ -207,11 +207,11 @@ proptest! {
                 };
             }
             let words: Vec<_> = line.split(' ').collect();
-            let request = Request { words: words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect() };
-            let Ok(Command::Keys(command)) = parse(&request) else { panic!("{line} is not understood") };
+            let request = Request { argv: words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect() };
+            let Ok(Command::Keyspace(command)) = parse(&request) else { panic!("{line} is not understood") };
             let looked: Vec<_> = command.keys().iter().map(|key| entries[key].clone()).collect();
             let before = model.clone();
-            let (reply, beyond) = model.run(&words);
+            let (reply, beyond) = model.execute(&words);
             match command.evaluate(&looked) {
                 Ok(evaluated) => {
                     prop_assert_eq!(&beyond, &UnsupportedBehavior::None, "{} was carried out", line);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use leasehold_redis::{Decoder, Request, parse};
 use proptest::{collection::vec, prelude::*};
 
-fn encode(words: &[Vec<u8>]) -> Vec<u8> {
+fn encode_command(words: &[Vec<u8>]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
         out.extend(format!("${}\r\n", word.len()).into_bytes());
@@ -33,7 +33,7 @@ fn arb_frame_like_bytes() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// Generates command words in random order.
-fn arb_words() -> impl Strategy<Value = Vec<Vec<u8>>> {
+fn arb_args() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let known = [
         "HELLO",
         "AUTH",
@@ -97,19 +97,19 @@ proptest! {
 
     #[test]
     fn encoded_requests_round_trip(requests in vec(vec(vec(any::<u8>(), 0..40), 1..6), 0..5), cut in 1_usize..64) {
-        let bytes: Vec<u8> = requests.iter().flat_map(|words| encode(words)).collect();
+        let bytes: Vec<u8> = requests.iter().flat_map(|words| encode_command(words)).collect();
         let (decoded, error) = Decoder::decode_chunks(bytes.chunks(cut));
         prop_assert_eq!(error, None);
         let expected: Vec<_> = requests
             .into_iter()
-            .map(|words| Request { words: words.into_iter().map(Bytes::from).collect() })
+            .map(|words| Request { argv: words.into_iter().map(Bytes::from).collect() })
             .collect();
         prop_assert_eq!(decoded, expected);
     }
 
     #[test]
-    fn parse_does_not_panic_on_arbitrary_words(words in prop_oneof![arb_words(), vec(vec(any::<u8>(), 0..20), 0..5)]) {
-        if let Ok(command) = parse(&Request { words: words.into_iter().map(Bytes::from).collect() }) {
+    fn parse_does_not_panic_on_arbitrary_words(words in prop_oneof![arb_args(), vec(vec(any::<u8>(), 0..20), 0..5)]) {
+        if let Ok(command) = parse(&Request { argv: words.into_iter().map(Bytes::from).collect() }) {
             prop_assert!(!command.name().is_empty());
         }
     }

@@ -14,7 +14,7 @@ fn arb_entry() -> impl Strategy<Value = Entry> {
         4 => Just(held(b"me")),
         2 => Just(held(b"you")),
         1 => Just(Entry::InLockDelay { remaining_ms: 5 }),
-        1 => Just(Entry::OtherMode),
+        1 => Just(Entry::NonExclusive),
     ]
 }
 
@@ -119,7 +119,7 @@ proptest! {
             let mut changed = entries.clone();
             if !evaluated.observed_keys.contains(&key) {
                 changed[key] = other.clone();
-            } else if let Entry::Held(held) = &mut changed[key] && !evaluated.ttl_observed {
+            } else if let Entry::Held(held) = &mut changed[key] && !evaluated.depends_on_ttl {
                 held.remaining_ms = 7;
             }
             prop_assert_eq!(script.evaluate(&keys, &args, &changed), Ok(evaluated.clone()));

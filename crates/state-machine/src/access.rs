@@ -22,7 +22,7 @@ impl TokenHash {
 
     /// Returns the suffix of the name under which a node registers a password with this hash.
     #[must_use]
-    pub fn name_suffix(&self) -> String {
+    pub fn password_name_suffix(&self) -> String {
         format!("#{:02x}{:02x}", self.0[0], self.0[1])
     }
 }
@@ -82,7 +82,7 @@ impl<'de> Deserialize<'de> for TokenHash {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Principal {
     /// A client with a certificate signed by the cluster's own CA. Has all permissions.
-    Secret,
+    ClusterSecret,
     /// A client that presented the access token with this hash.
     Token(TokenHash),
 }
@@ -95,7 +95,7 @@ impl Principal {
     #[must_use]
     pub fn to_text(&self) -> String {
         match self {
-            Self::Secret => Self::SECRET_TEXT.to_owned(),
+            Self::ClusterSecret => Self::SECRET_TEXT.to_owned(),
             Self::Token(hash) => format!("{}{hash}", Self::TOKEN_PREFIX),
         }
     }
@@ -104,7 +104,7 @@ impl Principal {
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         if text == Self::SECRET_TEXT {
-            return Some(Self::Secret);
+            return Some(Self::ClusterSecret);
         }
         text.strip_prefix(Self::TOKEN_PREFIX)?.parse().ok().map(Self::Token)
     }
@@ -158,7 +158,7 @@ pub struct AccessEntry {
     pub configured: bool,
     /// The log time at which the principal was registered.
     #[serde(rename = "since")]
-    pub since: LogTime,
+    pub created_at: LogTime,
 }
 
 impl AccessEntry {
@@ -166,12 +166,12 @@ impl AccessEntry {
     /// so this hash must not leave the nodes.
     #[must_use]
     pub fn password_hash(&self) -> Option<TokenHash> {
-        self.tokens.last().copied().filter(|hash| self.configured && self.name.ends_with(&hash.name_suffix()))
+        self.tokens.last().copied().filter(|hash| self.configured && self.name.ends_with(&hash.password_name_suffix()))
     }
 
     /// Returns whether any of the entry's patterns matches `namespace`.
     #[must_use]
-    pub fn covers(&self, namespace: &str) -> bool {
+    pub fn covers_namespace(&self, namespace: &str) -> bool {
         self.namespaces.iter().any(|pattern| match pattern.strip_suffix('*') {
             Some(prefix) => namespace.starts_with(prefix),
             None => pattern == namespace,
@@ -195,7 +195,7 @@ pub enum ChangeAccess {
     /// Registers a password from a node's config file, with [`Role::Use`]. Nodes submit this at startup. If the name
     /// already exists, the entry only gains namespaces, and a revoked password stays revoked.
     #[serde(rename = "Configured")]
-    Configured {
+    RegisterPassword {
         /// Should be derived from the hash, so that a different password gets a different name.
         name: String,
         token: TokenHash,
@@ -207,14 +207,14 @@ pub enum ChangeAccess {
     Rotate { name: String, token: TokenHash },
     /// Revokes the older of a principal's two access tokens.
     #[serde(rename = "DropOld")]
-    DropOld { name: String },
+    FinishRotation { name: String },
     /// Removes a principal. Its locks last until they expire, and its queued requests are never granted.
     Revoke { name: String },
     /// Sets whether clients must present an access token.
     #[serde(rename = "Require")]
-    Require {
+    RequireToken {
         #[serde(rename = "on")]
-        on: bool,
+        enabled: bool,
     },
 }
 
@@ -227,18 +227,18 @@ pub enum DenialReason {
          `authorization: Bearer TOKEN` or as the Redis password"
     )]
     #[serde(rename = "Unnamed")]
-    Unnamed,
+    TokenRequired,
     /// The access token is unknown or was revoked.
     #[error("this token is unknown or was revoked: ask the cluster operator for a new one")]
     #[serde(rename = "Unknown")]
-    Unknown,
+    UnknownToken,
     /// The principal lacks the required role in the namespace.
     #[error(
         "{name} does not have the role {needed} in namespace {namespace}: ask the cluster operator for a token \
          with that role"
     )]
     #[serde(rename = "Role")]
-    Role {
+    MissingRole {
         /// The minimum role required.
         needed: Role,
         /// The namespace, or `*` for the whole cluster.
@@ -254,7 +254,7 @@ pub enum DenialReason {
     /// The operation requires the cluster secret.
     #[error("this operation requires the cluster secret: run the command on a node with --secret-file")]
     #[serde(rename = "SecretNeeded")]
-    SecretNeeded,
+    SecretRequired,
 }
 
 /// A denied request, with the details recorded in the audit log. Only `reason` is returned to the client.

@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
     /// The log time according to the leader's clock.
-    pub at: LogTime,
+    pub time: LogTime,
     /// The leader that set `at`. If the entry is written under a different leader, it does not advance log time.
     pub stamped_by: LeaderStamp,
     /// The commands, in apply order. An entry without commands only advances log time.
@@ -44,7 +44,7 @@ tail!(Operation: Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .
 pub enum Operation {
     /// Bootstraps the cluster. Must precede all other commands; only the first bootstrap takes effect.
     #[serde(rename = "Found")]
-    Found(BootstrapCluster),
+    Bootstrap(BootstrapCluster),
     /// Acquires locks, either immediately or after waiting.
     Acquire(Acquire),
     /// Cancels the wait or the grant of an acquire.
@@ -73,13 +73,13 @@ pub enum Operation {
     ChangeLimits(ChangeLimits),
     /// Renews leases, but applies an exact renewal only if the lease has not been renewed in the meantime.
     #[serde(rename = "RenewSeen")]
-    RenewSeen(ConditionalRenew),
+    ConditionalRenew(ConditionalRenew),
     /// Bootstraps a cluster that replaces a lost one. As with [`Self::Found`], only the first bootstrap takes effect.
     #[serde(rename = "Refound")]
-    Refound(RestoreCluster),
+    Restore(RestoreCluster),
     /// Ends the grace period started by [`Self::Refound`].
     #[serde(rename = "Open")]
-    Open,
+    EndGracePeriod,
     /// Changes the access control configuration.
     ChangeAccess(ChangeAccess),
     /// Acquires the locks of a hold, or renews them if they are already held.
@@ -90,39 +90,39 @@ pub enum Operation {
     RaiseCounters(RaiseCounters),
     /// Shortens the grace period.
     #[serde(rename = "ShortenQuiet")]
-    ShortenQuiet(ShortenGracePeriod),
+    ShortenGracePeriod(ShortenGracePeriod),
 }
 
 impl Operation {
     /// Returns the lowest format level at which the operation may be proposed. Below that level, `apply` rejects it.
     #[must_use]
-    pub fn level(&self) -> u32 {
+    pub fn required_level(&self) -> u32 {
         self.fixed_fields_level().max(self.tail_level())
     }
 
     fn fixed_fields_level(&self) -> u32 {
         match self {
-            Self::Found(_)
+            Self::Bootstrap(_)
             | Self::CancelAcquire(_)
             | Self::CloseLease(_)
             | Self::Tick
             | Self::SetLimits(_)
             | Self::SetLevel(_) => 1,
-            Self::Acquire(acquire) => acquire.level(),
+            Self::Acquire(acquire) => acquire.required_level(),
             Self::Release(release) if release.locks.len() == 1 && !release.all_or_nothing => 1,
             Self::Renew(renew) => {
-                let plain = !renew.all_or_nothing && renew.leases.iter().all(|lease| lease.exact.is_none());
+                let plain = !renew.all_or_nothing && renew.leases.iter().all(|lease| lease.exact_for_token.is_none());
                 if plain { 1 } else { 2 }
             }
             Self::Release(_) | Self::OpenSession(_) | Self::SetValue(_) | Self::ForceRelease(_) => 2,
             Self::AbandonAcquire(_) => LEVEL_RESEND_TRACKING,
             Self::ChangeLimits(_) => LEVEL_CHANGE_LIMITS,
-            Self::RenewSeen(_) => LEVEL_RENEWAL_COUNTS,
-            Self::Refound(_) | Self::Open => LEVEL_RESTORE,
+            Self::ConditionalRenew(_) => LEVEL_RENEWAL_COUNTS,
+            Self::Restore(_) | Self::EndGracePeriod => LEVEL_RESTORE,
             Self::ChangeAccess(_) => LEVEL_ACCESS,
             Self::Hold(_) | Self::EndHold(_) => LEVEL_HOLDS,
             Self::RaiseCounters(_) => LEVEL_RAISE_COUNTERS,
-            Self::ShortenQuiet(_) => LEVEL_SHORTEN_GRACE_PERIOD,
+            Self::ShortenGracePeriod(_) => LEVEL_SHORTEN_GRACE_PERIOD,
         }
     }
 }
@@ -145,23 +145,23 @@ pub struct BootstrapCluster {
 pub struct RestoreCluster {
     /// The parameters shared with a regular bootstrap.
     #[serde(rename = "found")]
-    pub found: BootstrapCluster,
+    pub bootstrap: BootstrapCluster,
     /// Limit overrides by namespace.
     #[serde(rename = "own_limits")]
-    pub own_limits: BTreeMap<String, BTreeMap<Limit, u64>>,
+    pub limit_overrides: BTreeMap<String, BTreeMap<Limit, u64>>,
     /// The grace period, in ms of log time. Nothing is granted during it, because clients of the lost cluster may still
     /// be using their locks.
     #[serde(rename = "quiet_ms")]
-    pub quiet_ms: u64,
+    pub grace_period_ms: u64,
     /// The known lost clusters.
     #[serde(rename = "replaced")]
-    pub replaced: Vec<ReplacedCluster>,
+    pub replaced_clusters: Vec<ReplacedCluster>,
     /// The registered principals.
     #[serde(rename = "access")]
-    pub access: Vec<AccessEntry>,
+    pub access_entries: Vec<AccessEntry>,
     /// Whether clients must present an access token.
     #[serde(rename = "access_required")]
-    pub access_required: bool,
+    pub token_required: bool,
 }
 
 /// A lost cluster that was replaced by a restore. If its nodes come back, they must not serve requests.
@@ -181,16 +181,16 @@ pub struct Acquire {
     pub attempt: Attempt,
     /// The lowest counter for which the client instance has no response yet. Lower ids are rejected from now on.
     pub lowest_unanswered: u64,
-    #[serde(deserialize_with = "text::read")]
+    #[serde(deserialize_with = "text::deserialize_string")]
     pub namespace: String,
     /// Distinct locks, acquired all or none.
     pub locks: Vec<LockRequest>,
     /// Informational; visible to other clients. Under a session, an empty owner defaults to the session's owner. Must
     /// be empty for a conversion, which keeps the grant's owner and metadata.
-    #[serde(deserialize_with = "text::read")]
+    #[serde(deserialize_with = "text::deserialize_string")]
     pub owner: String,
     /// Informational; visible to other clients.
-    #[serde(deserialize_with = "text::read")]
+    #[serde(deserialize_with = "text::deserialize_string")]
     pub metadata: String,
     /// The lease that the grants will be attached to.
     pub lease: LeaseRequest,
@@ -211,11 +211,11 @@ pub struct Acquire {
 tail!(Acquire {});
 
 impl Acquire {
-    fn level(&self) -> u32 {
+    fn required_level(&self) -> u32 {
         if let LeaseRequest::Hold { .. } = self.lease {
             return LEVEL_HOLDS;
         }
-        let plain = matches!(self.lease, LeaseRequest::Own { .. })
+        let plain = matches!(self.lease, LeaseRequest::Dedicated { .. })
             && self.locks.iter().all(|lock| lock.mode == Mode::Exclusive)
             && self.actor.is_none()
             && self.lock_delay_ms == 0
@@ -228,7 +228,7 @@ impl Acquire {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LockRequest {
     /// The lock name within the acquire's namespace.
-    #[serde(deserialize_with = "text::read")]
+    #[serde(deserialize_with = "text::deserialize_string")]
     pub name: String,
     pub mode: Mode,
 }
@@ -254,7 +254,7 @@ pub enum Mode {
 pub enum LeaseRequest {
     /// A new lease that is created with the grant and ends with its last lock.
     #[serde(rename = "Own")]
-    Own {
+    Dedicated {
         /// Time to live, in ms of log time.
         ttl_ms: u64,
     },
@@ -313,7 +313,7 @@ pub struct AbandonAcquire {
 /// See [`Operation::Release`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
-    #[serde(deserialize_with = "text::read")]
+    #[serde(deserialize_with = "text::deserialize_string")]
     pub namespace: String,
     /// 1 to [`crate::RELEASES_MAX`] locks with distinct tokens. Each is released independently unless `all_or_nothing`
     /// is set.
@@ -325,7 +325,7 @@ pub struct Release {
 /// A lock name and the fencing token of one of its grants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldLock {
-    #[serde(deserialize_with = "text::read")]
+    #[serde(deserialize_with = "text::deserialize_string")]
     pub name: String,
     /// Identifies the grant to release.
     pub token: FencingToken,
@@ -350,7 +350,7 @@ pub struct RenewLease {
     /// If set, the deadline becomes exactly `ttl_ms` from now, even if that is earlier, like Redis's PEXPIRE. Requires
     /// `ttl_ms`. The grant with this token must be attached to the lease; otherwise the lease is reported as gone.
     #[serde(rename = "exact")]
-    pub exact: Option<FencingToken>,
+    pub exact_for_token: Option<FencingToken>,
 }
 
 /// See [`Operation::RenewSeen`]. An exact renewal can shorten a lease, so a delayed copy must have no effect: it could
@@ -362,7 +362,7 @@ pub struct ConditionalRenew {
     /// For each lease, the value that [`crate::StateMachine::renewal_count`] returned. Ignored for renewals that are
     /// not exact.
     #[serde(rename = "seen")]
-    pub seen: Vec<u32>,
+    pub renewal_counts: Vec<u32>,
 }
 
 /// See [`Operation::CloseLease`].
@@ -475,5 +475,5 @@ pub struct ShortenGracePeriod {
 pub struct RaiseCounters {
     /// The lower bound for the next token and the next lease number. Capped at [`crate::RAISED_COUNTER_MAX`].
     #[serde(rename = "to")]
-    pub to: u64,
+    pub minimum: u64,
 }

@@ -16,7 +16,7 @@ pub struct Event {
     pub revision: Revision,
     /// Log time of the entry.
     #[serde(rename = "at")]
-    pub at: LogTime,
+    pub time: LogTime,
     /// The namespace of the affected locks.
     pub namespace: Arc<str>,
     pub kind: EventKind,
@@ -32,7 +32,7 @@ pub enum EventKind {
         attempt: Attempt,
         /// The grant. `confirm` indicates whether it ended a wait.
         #[serde(rename = "granted")]
-        granted: GrantOutcome,
+        grant: GrantOutcome,
         owner: Arc<str>,
     },
     /// An acquire was queued, or a later attempt re-armed its wait.
@@ -62,7 +62,7 @@ pub enum EventKind {
     },
     /// A grant ended.
     #[serde(rename = "Lost")]
-    Lost {
+    GrantEnded {
         name: String,
         token: FencingToken,
         mode: Mode,
@@ -76,7 +76,7 @@ pub enum EventKind {
     Converted {
         name: String,
         #[serde(rename = "replaced")]
-        replaced: FencingToken,
+        old_token: FencingToken,
         token: FencingToken,
         /// The new mode.
         mode: Mode,
@@ -97,9 +97,9 @@ impl EventKind {
     #[must_use]
     pub fn lease(&self) -> Option<LeaseId> {
         match self {
-            Self::Granted { granted, .. } => Some(granted.lease),
+            Self::Granted { grant, .. } => Some(grant.lease),
             Self::Queued { lease, .. } | Self::WaitEnded { lease, .. } => *lease,
-            Self::Lost { lease, .. }
+            Self::GrantEnded { lease, .. }
             | Self::Converted { lease, .. }
             | Self::ValueSet { lease, .. }
             | Self::SessionOpened { lease, .. }
@@ -110,10 +110,12 @@ impl EventKind {
     /// Returns whether the event concerns a lock whose name satisfies `predicate`. Always false for session events.
     pub fn any_name_matches(&self, predicate: impl Fn(&str) -> bool) -> bool {
         match self {
-            Self::Granted { granted, .. } => granted.grants.iter().any(|lock| predicate(&lock.name)),
+            Self::Granted { grant, .. } => grant.grants.iter().any(|lock| predicate(&lock.name)),
             Self::Queued { locks, .. } => locks.iter().any(|lock| predicate(&lock.name)),
             Self::WaitEnded { names, .. } => names.iter().any(|name| predicate(name)),
-            Self::Lost { name, .. } | Self::Converted { name, .. } | Self::ValueSet { name, .. } => predicate(name),
+            Self::GrantEnded { name, .. } | Self::Converted { name, .. } | Self::ValueSet { name, .. } => {
+                predicate(name)
+            }
             Self::SessionOpened { .. } | Self::SessionEnded { .. } => false,
         }
     }

@@ -35,13 +35,13 @@ pub enum LimitUnit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LimitRange {
     /// The inclusive minimum.
-    pub lowest: u64,
+    pub min: u64,
     /// Explains why a lower value is rejected.
-    pub reason_if_below: &'static str,
+    pub min_reason: &'static str,
     /// The inclusive maximum.
-    pub highest: u64,
+    pub max: u64,
     /// Explains why a higher value is rejected.
-    pub reason_if_above: &'static str,
+    pub max_reason: &'static str,
 }
 
 /// The TTL used when a client does not specify one. Every namespace must allow it.
@@ -112,11 +112,11 @@ impl Limit {
     /// at their endpoints, so no change can make the two inconsistent.
     #[must_use]
     pub fn range(self) -> LimitRange {
-        let (lowest, reason_if_below, highest, reason_if_above) = match self {
+        let (min, min_reason, max, max_reason) = match self {
             Self::NameBytesMax => (64, "typical lock names would be rejected", 512, LARGE_ENTRY_REASON),
             Self::OwnerBytesMax => {
-                let reason_if_below = "clients that send user, host and process as the owner would be rejected";
-                (128, reason_if_below, 256, LARGE_ENTRY_REASON)
+                let min_reason = "clients that send user, host and process as the owner would be rejected";
+                (128, min_reason, 256, LARGE_ENTRY_REASON)
             }
             Self::MetadataBytesMax => (0, "", 1024, LARGE_ENTRY_REASON),
             Self::TtlMsMin => (100, "no client could renew in time", TTL_MS_DEFAULT, DEFAULT_TTL_REASON),
@@ -124,8 +124,8 @@ impl Limit {
                 (TTL_MS_DEFAULT, DEFAULT_TTL_REASON, 30 * DAY_MS, "a crashed holder would keep its locks for too long")
             }
             Self::WaitMsMax => {
-                let reason_if_below = "clients request this wait time and would be rejected";
-                (30_000, reason_if_below, 30_000, "the call would time out first; clients repeat the wait instead")
+                let min_reason = "clients request this wait time and would be rejected";
+                (30_000, min_reason, 30_000, "the call would time out first; clients repeat the wait instead")
             }
             Self::LeasesMax => (1, NO_LOCK_REASON, LEASES_MAX as u64, "a cluster cannot hold more leases"),
             Self::LocksPerLeaseMax => (1, NO_LOCK_REASON, SIDE_EFFECTS_PER_ENTRY_MAX as u64, LARGE_ENTRY_REASON),
@@ -138,7 +138,7 @@ impl Limit {
             Self::ValueBytesMax => (0, "", 4096, LARGE_ENTRY_REASON),
             Self::ReasonBytesMax => (64, "typical force-release reasons would be rejected", 512, LARGE_ENTRY_REASON),
         };
-        LimitRange { lowest, reason_if_below, highest, reason_if_above }
+        LimitRange { min, min_reason, max, max_reason }
     }
 
     #[must_use]
@@ -191,8 +191,8 @@ mod tests {
     fn each_limit_maps_to_one_field_with_default_in_range() {
         let default = Limits::default();
         for (index, limit) in Limit::ALL.into_iter().enumerate() {
-            let LimitRange { lowest, highest, .. } = limit.range();
-            assert!((lowest..=highest).contains(&limit.get(&default)), "{limit:?}");
+            let LimitRange { min, max, .. } = limit.range();
+            assert!((min..=max).contains(&limit.get(&default)), "{limit:?}");
             let mut changed = default.clone();
             limit.set(&mut changed, 77);
             for (other_index, other) in Limit::ALL.into_iter().enumerate() {
@@ -207,6 +207,6 @@ mod tests {
     #[test]
     fn byte_limits_cannot_exceed_their_defaults() {
         let texts = Limit::ALL.into_iter().filter(|limit| limit.unit() == LimitUnit::Bytes);
-        assert!(texts.clone().count() == 6 && texts.clone().all(|l| l.range().highest == l.get(&Limits::default())));
+        assert!(texts.clone().count() == 6 && texts.clone().all(|l| l.range().max == l.get(&Limits::default())));
     }
 }

@@ -85,15 +85,15 @@ pub const DEADLOCK_STEPS_PER_SEARCH_MIN: usize = 400;
 /// Due items expired by an entry without commands. The leader keeps writing entries while more are due.
 pub const EXPIRIES_PER_ENTRY_MAX: usize = 512;
 /// Due items expired by an entry before it runs its commands. The clients of those commands wait for this work.
-pub const EXPIRIES_WITH_COMMANDS_MAX: usize = 32;
+pub const COMMAND_ENTRY_EXPIRIES_MAX: usize = 32;
 /// Due items expired per command, and per lock of an acquire, in an entry with many commands. An acquire leaves up to
 /// four items to expire: a grant, a lock delay, its request record and its client's low-water mark. Under sustained
 /// load, they must be removed as fast as they are created.
 pub const EXPIRIES_PER_COMMAND: usize = 4;
 /// Upper bound on the due items expired by an entry with commands. Expiring this many takes about 40 ms.
-pub const EXPIRIES_WITH_MANY_COMMANDS_MAX: usize = 8_192;
+pub const LARGE_ENTRY_EXPIRIES_MAX: usize = 8_192;
 /// Upper bound on the due items expired by an entry with commands, below [`LEVEL_REDUCED_ENTRY_WORK`].
-pub const LEGACY_EXPIRIES_WITH_MANY_COMMANDS_MAX: usize = 16_384;
+pub const LEGACY_LARGE_ENTRY_EXPIRIES_MAX: usize = 16_384;
 /// Holders and waiters of a lock that an acquire checks for expiry. The rest are left to regular expiry.
 pub const EXPIRY_CHECKS_PER_LOCK_MAX: usize = 1_024;
 /// Work done by one entry in addition to its regular expiries: locks granted to waiters, and due grants and waits ended
@@ -147,7 +147,7 @@ pub const LEVEL_MAX: u32 = 4;
 /// - Level 2: the full lock model
 /// - Level 3: [`LEVEL_RESEND_TRACKING`], [`LEVEL_REDUCED_ENTRY_WORK`], [`LEVEL_CHANGE_LIMITS`],
 ///   [`LEVEL_RELEASED_TOKENS`], [`LEVEL_RENEWAL_COUNTS`], [`LEVEL_RESTORE`], [`LEVEL_ACCESS`] and [`LEVEL_HOLDS`]
-/// - Level 4: [`LEVEL_RAISE_COUNTERS`], [`LEVEL_SHORTEN_GRACE_PERIOD`], [`LEVEL_HOLD_ORDER`],
+/// - Level 4: [`LEVEL_RAISE_COUNTERS`], [`LEVEL_SHORTEN_GRACE_PERIOD`], [`LEVEL_HOLD_SEND_ORDER`],
 ///   [`LEVEL_GRANT_PRINCIPALS`] and [`LEVEL_SHARED_DETAILS`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
@@ -175,7 +175,7 @@ pub const LEVEL_RAISE_COUNTERS: u32 = 4;
 pub const LEVEL_SHORTEN_GRACE_PERIOD: u32 = 4;
 /// From this level on, the requests of a hold count in the order of `send`, its locks may be listed in any order, a
 /// grant from the queue lasts no longer than the queue position, and releasing an unknown id reports no success.
-pub const LEVEL_HOLD_ORDER: u32 = 4;
+pub const LEVEL_HOLD_SEND_ORDER: u32 = 4;
 /// From this level on, a grant records the name of the principal that acquired it.
 pub const LEVEL_GRANT_PRINCIPALS: u32 = 4;
 /// From this level on, the metadata and value of a request for several locks are stored once.

@@ -12,7 +12,7 @@ use crate::{DenialReason, FencingToken, LeaseId, Limit, LogTime, Mode};
 pub enum Outcome {
     /// Result of `Found` and `Refound`: the cluster is bootstrapped.
     #[serde(rename = "Founded")]
-    Founded,
+    Bootstrapped,
     /// Result of `Acquire`: the client holds the locks. Resends also return this for as long as the locks are held.
     Granted(GrantOutcome),
     /// Result of `Acquire`: the request is queued. An event later reports the grant or the end of the wait.
@@ -29,18 +29,18 @@ pub enum Outcome {
     Renewed(Vec<RenewOutcome>),
     /// Result of `CloseLease`.
     #[serde(rename = "Closed")]
-    Closed(CloseLeaseOutcome),
+    LeaseClosed(CloseLeaseOutcome),
     /// Result of commands that return no data, such as `Tick`, `SetLimits`, `SetLevel` and `Open`.
     Done,
     /// The command was rejected. It changed nothing, except possibly the record of its request id.
     #[serde(rename = "Refused")]
-    Refused(Rejection),
+    Rejected(Rejection),
     /// Result of `Acquire`: waiting would create a cycle. This is a normal outcome, not an error. It is final for this
     /// attempt and all earlier ones; a later attempt is evaluated afresh.
     Deadlock(Deadlock),
     /// Result of `OpenSession`: the session is open. Also returned for a repeated command.
     #[serde(rename = "Opened")]
-    Opened(OpenSessionOutcome),
+    SessionOpened(OpenSessionOutcome),
     /// Result of `SetValue`.
     ValueSet(SetValueOutcome),
     /// Result of `ForceRelease`, in the same form as the release of a single lock.
@@ -57,10 +57,10 @@ pub struct LimitChangeOutcome {
     pub limit: Limit,
     /// The value before the command.
     #[serde(rename = "before")]
-    pub before: u64,
+    pub old_value: u64,
     /// The value after the command.
     #[serde(rename = "now")]
-    pub now: u64,
+    pub new_value: u64,
 }
 
 /// See [`Outcome::Granted`].
@@ -106,7 +106,7 @@ pub struct HeldOutcome {
     pub holders: Vec<HolderView>,
     /// The length of the lock's queue.
     #[serde(rename = "waiters")]
-    pub waiters: u32,
+    pub waiter_count: u32,
     /// Whether the requesting session itself holds the lock.
     pub by_self: bool,
     /// The remaining lock delay in ms of log time, or 0 if there is none.
@@ -172,7 +172,7 @@ pub enum LossReason {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deadlock {
     /// The cycle, starting with the rejected request. Each step waits for a lock that the next step holds or is queued
-    /// for ahead of it, and the last step waits for the first. Has at most [`DEADLOCK_CYCLE_MAX`] steps.
+    /// for ahead of it, and the last step waits for the first. Has at most [`DEADLOCK_CYCLE_LEN_MAX`] steps.
     pub cycle: Vec<DeadlockStep>,
     /// The number of steps omitted from `cycle`. The outcome of a resend includes only [`DEADLOCK_RECORDED_STEPS_MAX`]
     /// steps.
@@ -202,7 +202,7 @@ pub struct DeadlockStep {
 }
 
 /// The maximum length of a cycle that the search can detect.
-pub const DEADLOCK_CYCLE_MAX: usize = 64;
+pub const DEADLOCK_CYCLE_LEN_MAX: usize = 64;
 /// The maximum number of cycle steps recorded and returned for a resent acquire.
 pub const DEADLOCK_RECORDED_STEPS_MAX: usize = 2;
 
@@ -240,7 +240,7 @@ pub enum CancelOutcome {
     LeftQueue,
     /// The request had been granted, and the grant has been ended.
     #[serde(rename = "UndidGrant")]
-    UndidGrant,
+    GrantReleased,
     /// The grant was kept, either because it is a conversion of a lock that was already held or because its lease was
     /// renewed. The lock can be released or converted with `token`.
     Kept { token: FencingToken, mode: Mode },
@@ -284,7 +284,7 @@ pub enum RenewOutcome {
     /// The lease is unchanged, either because another lease in an all-or-nothing renewal could not be renewed, or
     /// because this exact renewal is stale.
     #[serde(rename = "Untouched")]
-    Untouched,
+    Skipped,
     /// The lease is unchanged because it belongs to another principal or the client may not use its namespace.
     Denied,
 }
@@ -305,11 +305,11 @@ pub enum Rejection {
     /// The cluster has not been bootstrapped yet.
     #[error("the cluster is not bootstrapped yet")]
     #[serde(rename = "NotFounded")]
-    NotFounded,
+    NotBootstrapped,
     /// The command's `not_after` has passed, so its call has already timed out.
     #[error("the command arrived too late: its deadline was {not_after}, and the log time is now {now}")]
     #[serde(rename = "TooLate")]
-    TooLate {
+    DeadlineExceeded {
         not_after: LogTime,
         /// The log time of the entry.
         now: LogTime,
@@ -337,23 +337,23 @@ pub enum Rejection {
     #[error("request id was already used with a different body")]
     BodyMismatch,
     /// The request id is below its client instance's low-water mark, so the client already has a response.
-    #[error("request counter {counter} is below lowest_unanswered ({mark})")]
+    #[error("request counter {counter} is below lowest_unanswered ({low_water_mark})")]
     #[serde(rename = "AlreadyAnswered")]
-    AlreadyAnswered {
+    BelowLowWaterMark {
         /// The counter of the rejected request id.
         counter: u64,
         /// The low-water mark.
         #[serde(rename = "mark")]
-        mark: u64,
+        low_water_mark: u64,
     },
     /// A later attempt of this request id was already applied.
-    #[error("attempt {attempt} was superseded by attempt {by}")]
+    #[error("attempt {attempt} was superseded by attempt {latest_attempt}")]
     Superseded {
         /// The rejected attempt.
         attempt: u32,
         /// The latest applied attempt.
         #[serde(rename = "by")]
-        by: u32,
+        latest_attempt: u32,
     },
     /// The session is not open. For an acquire, this is final for the attempt and all earlier ones.
     #[error("session {session} is not open{}", reason_suffix(.reason))]
@@ -364,15 +364,15 @@ pub enum Rejection {
     },
     /// The lock is in use with a different permit limit. For an acquire, this is final for the attempt and all earlier
     /// ones.
-    #[error("lock {name} has a limit of {limit} permits, but this request specifies {asked}")]
+    #[error("lock {name} has a limit of {limit} permits, but this request specifies {requested}")]
     #[serde(rename = "LimitConflict")]
-    LimitConflict {
+    PermitLimitConflict {
         name: String,
         /// The lock's current permit limit.
         limit: u32,
         /// The permit limit in the request.
         #[serde(rename = "asked")]
-        asked: u32,
+        requested: u32,
     },
     /// The token of a conversion or hold is no longer current.
     #[error("lock {name} is no longer held with token {token}{}", reason_suffix(.reason))]
@@ -384,23 +384,23 @@ pub enum Rejection {
     },
     /// The command needs a higher format level than the cluster has, or would lower the level.
     #[error(
-        "this operation needs format level {needed}, but the cluster is at level {level}: run `leasehold cluster \
+        "this operation needs format level {required}, but the cluster is at level {current}: run `leasehold cluster \
          raise-level` once every node supports it"
     )]
     #[serde(rename = "Level")]
-    Level {
+    FormatLevel {
         /// The level that the command requires or tries to set.
         #[serde(rename = "needed")]
-        needed: u32,
+        required: u32,
         /// The cluster's current level.
         #[serde(rename = "level")]
-        level: u32,
+        current: u32,
     },
     /// The cluster was restored and has not opened yet. For an acquire, this is final for the attempt and all earlier
     /// ones.
     #[error("the cluster was restored, and {}", describe_grace_period(*left_ms))]
     #[serde(rename = "Quiet")]
-    Quiet {
+    GracePeriod {
         /// The remaining grace period, in ms of log time. 0 means that the cluster is only waiting for nodes to join.
         left_ms: u64,
     },
@@ -412,12 +412,12 @@ pub enum Rejection {
 /// Returns a human-readable description of when a cluster in its grace period will start granting locks.
 #[must_use]
 pub fn describe_grace_period(left_ms: u64) -> String {
-    const MINUTE: u64 = 60_000;
+    const MINUTE_MS: u64 = 60_000;
     match left_ms {
         0 => "starts granting locks once all nodes in --peers have joined".to_owned(),
         1..=120_000 => format!("starts granting locks in {} s", left_ms.div_ceil(1_000)),
-        120_001..=7_200_000 => format!("starts granting locks in {} min", left_ms.div_ceil(MINUTE)),
-        _ => format!("starts granting locks in {} h", left_ms.div_ceil(60 * MINUTE)),
+        120_001..=7_200_000 => format!("starts granting locks in {} min", left_ms.div_ceil(MINUTE_MS)),
+        _ => format!("starts granting locks in {} h", left_ms.div_ceil(60 * MINUTE_MS)),
     }
 }
 

@@ -11,11 +11,11 @@ pub const WAIT_BUCKETS_MS: [u64; 10] = [10, 50, 100, 500, 1_000, 5_000, 10_000, 
 #[derive(Debug, Clone, Default)]
 pub struct ApplyStats {
     pub(crate) enabled: bool,
-    released: u64,
-    expired: u64,
-    cancelled: u64,
-    forced: u64,
-    closed: u64,
+    leases_released: u64,
+    leases_expired: u64,
+    leases_cancelled: u64,
+    leases_force_released: u64,
+    leases_closed: u64,
     /// The number of requests granted from the queue, bucketed by wait time. The last bucket is unbounded.
     pub wait_histogram: [u64; WAIT_BUCKETS_MS.len() + 1],
     /// The total wait time of those requests, in ms of log time.
@@ -27,21 +27,21 @@ impl ApplyStats {
     #[must_use]
     pub fn leases_ended(&self) -> [(&'static str, u64); 5] {
         [
-            ("released", self.released),
-            ("expired", self.expired),
-            ("cancelled", self.cancelled),
-            ("forced", self.forced),
-            ("closed", self.closed),
+            ("released", self.leases_released),
+            ("expired", self.leases_expired),
+            ("cancelled", self.leases_cancelled),
+            ("forced", self.leases_force_released),
+            ("closed", self.leases_closed),
         ]
     }
 
     pub(crate) fn record_lease_end(&mut self, reason: LossReason) {
         let count = match reason {
-            LossReason::Released => &mut self.released,
-            LossReason::Expired => &mut self.expired,
-            LossReason::Cancelled => &mut self.cancelled,
-            LossReason::Forced => &mut self.forced,
-            LossReason::LeaseClosed => &mut self.closed,
+            LossReason::Released => &mut self.leases_released,
+            LossReason::Expired => &mut self.leases_expired,
+            LossReason::Cancelled => &mut self.leases_cancelled,
+            LossReason::Forced => &mut self.leases_force_released,
+            LossReason::LeaseClosed => &mut self.leases_closed,
             // A conversion does not end the lease.
             LossReason::Converted => return,
         };

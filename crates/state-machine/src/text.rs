@@ -29,6 +29,6 @@ impl Visitor<'_> for StringVisitor {
 
 /// Deserializes a string with a single copy, for use with `#[serde(deserialize_with)]`. Serde's default `String`
 /// deserialization makes bincode zero a buffer before copying the string into it.
-pub(crate) fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub(crate) fn deserialize_string<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     deserializer.deserialize_str(StringVisitor)
 }

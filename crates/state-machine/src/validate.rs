@@ -13,7 +13,7 @@ use crate::{
     has_control_chars,
 };
 
-pub(crate) fn invalid(field: impl Display, problem: impl Into<String>) -> Rejection {
+pub(crate) fn invalid_field(field: impl Display, problem: impl Into<String>) -> Rejection {
     Rejection::Invalid { field: field.to_string(), problem: problem.into() }
 }
 
@@ -22,45 +22,49 @@ pub(crate) fn limit_reached(limit: &str, max: u64) -> Rejection {
 }
 
 /// Rejects a string that is empty, contains control characters or is longer than `bytes_max` bytes.
-pub fn text(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Rejection> {
+pub fn check_text(field: impl Display, text: &str, bytes_max: usize) -> Result<(), Rejection> {
     if text.is_empty() {
-        return Err(invalid(field, "must not be empty"));
+        return Err(invalid_field(field, "must not be empty"));
     }
-    length(&field, text.len(), bytes_max)?;
-    if has_control_chars(text) { Err(invalid(field, "must not contain control characters")) } else { Ok(()) }
+    check_length(&field, text.len(), bytes_max)?;
+    if has_control_chars(text) { Err(invalid_field(field, "must not contain control characters")) } else { Ok(()) }
 }
 
-fn length(field: impl Display, bytes: usize, max: usize) -> Result<(), Rejection> {
-    if bytes <= max { Ok(()) } else { Err(invalid(field, format!("must be at most {max} bytes long, not {bytes}"))) }
+fn check_length(field: impl Display, bytes: usize, max: usize) -> Result<(), Rejection> {
+    if bytes <= max {
+        Ok(())
+    } else {
+        Err(invalid_field(field, format!("must be at most {max} bytes long, not {bytes}")))
+    }
 }
 
 /// Checks that a list has 1 to `max` items. Error messages also use `field` as the plural noun for the items.
-pub fn count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
+pub fn check_count(field: &str, count: usize, max: usize) -> Result<(), Rejection> {
     match count {
-        0 => Err(invalid(field, format!("must name at least one {}", field.trim_end_matches('s')))),
-        _ if count > max => Err(invalid(field, format!("must name at most {max} {field}, not {count}"))),
+        0 => Err(invalid_field(field, format!("must name at least one {}", field.trim_end_matches('s')))),
+        _ if count > max => Err(invalid_field(field, format!("must name at most {max} {field}, not {count}"))),
         _ => Ok(()),
     }
 }
 
-pub fn namespace(namespace: &str) -> Result<(), Rejection> {
-    text("namespace", namespace, NAMESPACE_BYTES_MAX)
+pub fn check_namespace(namespace: &str) -> Result<(), Rejection> {
+    check_text("namespace", namespace, NAMESPACE_BYTES_MAX)
 }
 
 /// Validates a principal's name and namespace patterns.
-pub(crate) fn principal(name: &str, namespaces: &[String]) -> Result<(), Rejection> {
-    text("name", name, ACCESS_NAME_BYTES_MAX)?;
+pub(crate) fn check_principal(name: &str, namespaces: &[String]) -> Result<(), Rejection> {
+    check_text("name", name, ACCESS_NAME_BYTES_MAX)?;
     if !(1..=ACCESS_PATTERNS_MAX).contains(&namespaces.len()) {
         let problem = format!("must list 1 to {ACCESS_PATTERNS_MAX} patterns, not {}", namespaces.len());
-        return Err(invalid("namespaces", problem));
+        return Err(invalid_field("namespaces", problem));
     }
     for (index, pattern) in namespaces.iter().enumerate() {
         let name = pattern.strip_suffix('*').unwrap_or(pattern);
         if name.contains('*') {
-            return Err(invalid(format!("namespaces[{index}]"), "may contain * only at the end"));
+            return Err(invalid_field(format!("namespaces[{index}]"), "may contain * only at the end"));
         }
         if !name.is_empty() || pattern.is_empty() {
-            text(format_args!("namespaces[{index}]"), name, NAMESPACE_BYTES_MAX)?;
+            check_text(format_args!("namespaces[{index}]"), name, NAMESPACE_BYTES_MAX)?;
         }
     }
     Ok(())
@@ -68,79 +72,85 @@ pub(crate) fn principal(name: &str, namespaces: &[String]) -> Result<(), Rejecti
 
 /// Validates the name of a lock that may already be held. The length is not checked, because the limits may have been
 /// lowered since the lock was acquired.
-pub(crate) fn existing_lock(namespace: &str, name: &str) -> Result<(), Rejection> {
-    text("namespace", namespace, usize::MAX)?;
-    text("name", name, usize::MAX)
+pub(crate) fn check_existing_lock(namespace: &str, name: &str) -> Result<(), Rejection> {
+    check_text("namespace", namespace, usize::MAX)?;
+    check_text("name", name, usize::MAX)
 }
 
 /// Validates the request id, attempt and low-water mark of an acquire.
-pub fn request_and_attempt(acquire: &Acquire) -> Result<(), Rejection> {
-    request_id(acquire.request)?;
+pub fn check_id_and_attempt(acquire: &Acquire) -> Result<(), Rejection> {
+    check_request_id(acquire.request)?;
     if acquire.attempt == 0 {
-        return Err(invalid("attempt", "must be at least 1"));
+        return Err(invalid_field("attempt", "must be at least 1"));
     }
     if acquire.lowest_unanswered > acquire.request.counter {
         let problem = format!("must not exceed this request's counter ({})", acquire.request.counter);
-        return Err(invalid("lowest_unanswered", problem));
+        return Err(invalid_field("lowest_unanswered", problem));
     }
     Ok(())
 }
 
-pub fn request_id(id: RequestId) -> Result<(), Rejection> {
-    if id.counter == 0 { Err(invalid("request_id.counter", "must be at least 1")) } else { Ok(()) }
+pub fn check_request_id(id: RequestId) -> Result<(), Rejection> {
+    if id.counter == 0 { Err(invalid_field("request_id.counter", "must be at least 1")) } else { Ok(()) }
 }
 
 /// Validates the wait time. The same bound applies under a session, because a request that waits for one lock blocks
 /// other requests on its remaining locks (M11).
-pub(crate) fn wait(wait: Wait, limits: &Limits) -> Result<(), Rejection> {
+pub(crate) fn check_wait(wait: Wait, limits: &Limits) -> Result<(), Rejection> {
     match wait {
         Wait::For { wait_ms } if !(1..=limits.wait_ms_max).contains(&wait_ms) => {
             let max = limits.wait_ms_max;
-            Err(invalid("wait_ms", format!("{wait_ms} is not between 1 and {max}; omit it to try without waiting")))
+            Err(invalid_field(
+                "wait_ms",
+                format!("{wait_ms} is not between 1 and {max}; omit it to try without waiting"),
+            ))
         }
         _ => Ok(()),
     }
 }
 
 /// Runs the checks on a new acquire that do not depend on the state.
-pub(crate) fn new_acquire(new: &Acquire, limits: &Limits) -> Result<(), Rejection> {
-    namespace(&new.namespace)?;
-    count("locks", new.locks.len(), limits.locks_per_lease_max as usize)?;
-    acquire(new, limits)
+pub(crate) fn check_new_acquire(new: &Acquire, limits: &Limits) -> Result<(), Rejection> {
+    check_namespace(&new.namespace)?;
+    check_count("locks", new.locks.len(), limits.locks_per_lease_max as usize)?;
+    check_acquire(new, limits)
 }
 
 /// Validates the fields of an acquire, whether new or resent.
-pub fn acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection> {
-    if let LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
-        ttl(ttl_ms, limits)?;
+pub fn check_acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection> {
+    if let LeaseRequest::Dedicated { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
+        check_ttl(ttl_ms, limits)?;
     }
-    locks(&acquire.locks, limits)?;
+    check_locks(&acquire.locks, limits)?;
     match acquire.lease {
-        LeaseRequest::Convert { .. } => convert(acquire)?,
+        LeaseRequest::Convert { .. } => check_conversion(acquire)?,
         // An empty owner defaults to the session's owner.
         LeaseRequest::Session { .. } if acquire.owner.is_empty() => {}
-        _ => text("owner", &acquire.owner, limits.owner_bytes_max as usize)?,
+        _ => check_text("owner", &acquire.owner, limits.owner_bytes_max as usize)?,
     }
-    length("metadata", acquire.metadata.len(), limits.metadata_bytes_max as usize)?;
+    check_length("metadata", acquire.metadata.len(), limits.metadata_bytes_max as usize)?;
     if let Some(actor) = &acquire.actor {
-        text("actor", actor, limits.actor_bytes_max as usize)?;
-        if let LeaseRequest::Own { .. } = acquire.lease {
-            return Err(invalid("actor", "identifies a task within a session, so it requires `session` or `replaces`"));
+        check_text("actor", actor, limits.actor_bytes_max as usize)?;
+        if let LeaseRequest::Dedicated { .. } = acquire.lease {
+            return Err(invalid_field(
+                "actor",
+                "identifies a task within a session, so it requires `session` or `replaces`",
+            ));
         }
     }
     if acquire.lock_delay_ms > limits.lock_delay_ms_max {
         let problem = format!("{} is above the maximum of {}", acquire.lock_delay_ms, limits.lock_delay_ms_max);
-        return Err(invalid("lock_delay_ms", problem));
+        return Err(invalid_field("lock_delay_ms", problem));
     }
-    value(&acquire.value, limits)?;
-    wait(acquire.wait, limits)
+    check_value(&acquire.value, limits)?;
+    check_wait(acquire.wait, limits)
 }
 
-fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> {
-    count("locks", locks.len(), limits.locks_per_acquire_max as usize)?;
+fn check_locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> {
+    check_count("locks", locks.len(), limits.locks_per_acquire_max as usize)?;
     let mut names = BTreeSet::new();
     for (index, lock) in locks.iter().enumerate() {
-        text(format_args!("locks[{index}].name"), &lock.name, limits.name_bytes_max as usize)?;
+        check_text(format_args!("locks[{index}].name"), &lock.name, limits.name_bytes_max as usize)?;
         let (field, problem) = match lock.mode {
             _ if locks.len() > 1 && !names.insert(lock.name.as_str()) => ("name", DUPLICATE_MESSAGE.into()),
             Mode::Permits { limit: 0, .. } => ("limit", "must be at least 1 with MODE_PERMITS".into()),
@@ -150,7 +160,7 @@ fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> {
             }
             _ => continue,
         };
-        return Err(invalid(format_args!("locks[{index}].{field}"), problem));
+        return Err(invalid_field(format_args!("locks[{index}].{field}"), problem));
     }
     Ok(())
 }
@@ -158,13 +168,16 @@ fn locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> {
 const DUPLICATE_MESSAGE: &str = "appears twice in this request";
 
 /// Checks that a conversion names exactly one lock and omits the fields that it inherits from the grant.
-fn convert(acquire: &Acquire) -> Result<(), Rejection> {
+fn check_conversion(acquire: &Acquire) -> Result<(), Rejection> {
     if acquire.locks.len() != 1 {
-        return Err(invalid("locks", format!("a conversion must name exactly one lock, not {}", acquire.locks.len())));
+        return Err(invalid_field(
+            "locks",
+            format!("a conversion must name exactly one lock, not {}", acquire.locks.len()),
+        ));
     }
     if matches!(acquire.locks[0].mode, Mode::Permits { .. }) {
         let problem = "a conversion must be to MODE_SHARED or MODE_EXCLUSIVE; permits cannot be converted";
-        return Err(invalid("locks[0].mode", problem));
+        return Err(invalid_field("locks[0].mode", problem));
     }
     let inherited = [
         ("owner", acquire.owner.is_empty()),
@@ -173,63 +186,66 @@ fn convert(acquire: &Acquire) -> Result<(), Rejection> {
         ("value", acquire.value.is_empty()),
     ];
     match inherited.into_iter().find(|(_, empty)| !empty) {
-        Some((field, _)) => Err(invalid(field, "must be omitted in a conversion, which keeps the current setting")),
+        Some((field, _)) => {
+            Err(invalid_field(field, "must be omitted in a conversion, which keeps the current setting"))
+        }
         None => Ok(()),
     }
 }
 
-fn ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Rejection> {
+fn check_ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Rejection> {
     let (min, max) = (limits.ttl_ms_min, limits.ttl_ms_max);
     if (min..=max).contains(&ttl_ms) { Ok(()) } else { Err(ttl_out_of_range(ttl_ms, min, max)) }
 }
 
 pub(crate) fn ttl_out_of_range(ttl_ms: u64, min_ms: u64, max_ms: u64) -> Rejection {
-    invalid("ttl_ms", format!("{ttl_ms} is not between {min_ms} and {max_ms}"))
+    invalid_field("ttl_ms", format!("{ttl_ms} is not between {min_ms} and {max_ms}"))
 }
 
-pub fn value(value: &[u8], limits: &Limits) -> Result<(), Rejection> {
-    length("value", value.len(), limits.value_bytes_max as usize)
+pub fn check_value(value: &[u8], limits: &Limits) -> Result<(), Rejection> {
+    check_length("value", value.len(), limits.value_bytes_max as usize)
 }
 
-pub fn force_release_reason(reason: &str, limits: &Limits) -> Result<(), Rejection> {
-    text("reason", reason, limits.reason_bytes_max as usize)
+pub fn check_reason(reason: &str, limits: &Limits) -> Result<(), Rejection> {
+    check_text("reason", reason, limits.reason_bytes_max as usize)
 }
 
 /// Validates the fields of a new session, except its id.
-pub fn open_session(open: &OpenSession, limits: &Limits) -> Result<(), Rejection> {
-    namespace(&open.namespace)?;
-    ttl(open.ttl_ms, limits)?;
-    text("owner", &open.owner, limits.owner_bytes_max as usize)?;
-    length("metadata", open.metadata.len(), limits.metadata_bytes_max as usize)
+pub fn check_open_session(open: &OpenSession, limits: &Limits) -> Result<(), Rejection> {
+    check_namespace(&open.namespace)?;
+    check_ttl(open.ttl_ms, limits)?;
+    check_text("owner", &open.owner, limits.owner_bytes_max as usize)?;
+    check_length("metadata", open.metadata.len(), limits.metadata_bytes_max as usize)
 }
 
-pub(crate) fn release(release: &Release) -> Result<(), Rejection> {
+pub(crate) fn check_release(release: &Release) -> Result<(), Rejection> {
     if let [held] = release.locks.as_slice() {
-        return existing_lock(&release.namespace, &held.name);
+        return check_existing_lock(&release.namespace, &held.name);
     }
-    text("namespace", &release.namespace, usize::MAX)?;
-    release_list(&release.locks)
+    check_text("namespace", &release.namespace, usize::MAX)?;
+    check_release_list(&release.locks)
 }
 
 /// Validates the list of locks in a release.
-pub fn release_list(locks: &[HeldLock]) -> Result<(), Rejection> {
-    count("locks", locks.len(), RELEASES_MAX)?;
+pub fn check_release_list(locks: &[HeldLock]) -> Result<(), Rejection> {
+    check_count("locks", locks.len(), RELEASES_MAX)?;
     let mut tokens = BTreeSet::new();
     for (index, held) in locks.iter().enumerate() {
-        text(format_args!("locks[{index}].name"), &held.name, usize::MAX)?;
+        check_text(format_args!("locks[{index}].name"), &held.name, usize::MAX)?;
         if !tokens.insert(held.token) {
-            return Err(invalid(format_args!("locks[{index}].token"), DUPLICATE_MESSAGE));
+            return Err(invalid_field(format_args!("locks[{index}].token"), DUPLICATE_MESSAGE));
         }
     }
     Ok(())
 }
 
 /// Validates the list of leases in a renewal.
-pub fn renewals(leases: &[RenewLease]) -> Result<(), Rejection> {
-    count("leases", leases.len(), RENEWALS_MAX)?;
-    let Some(index) = leases.iter().position(|renewal| renewal.exact.is_some() && renewal.ttl_ms.is_none()) else {
+pub fn check_renewals(leases: &[RenewLease]) -> Result<(), Rejection> {
+    check_count("leases", leases.len(), RENEWALS_MAX)?;
+    let Some(index) = leases.iter().position(|renewal| renewal.exact_for_token.is_some() && renewal.ttl_ms.is_none())
+    else {
         return Ok(());
     };
     let problem = "required with `exact_for_token`: specify the lease's exact remaining TTL";
-    Err(invalid(format_args!("leases[{index}].ttl_ms"), problem))
+    Err(invalid_field(format_args!("leases[{index}].ttl_ms"), problem))
 }

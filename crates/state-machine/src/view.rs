@@ -27,7 +27,7 @@ pub struct LockView {
 
 /// Subtracts `ms` from a remaining lock delay. An active delay never drops below 1 ms, because it blocks the lock until
 /// an entry ends it.
-fn advance_delay(left_ms: u64, ms: u64) -> u64 {
+fn delay_left_after(left_ms: u64, ms: u64) -> u64 {
     left_ms.saturating_sub(ms).max(left_ms.min(1))
 }
 
@@ -41,7 +41,7 @@ impl LockView {
         for waiter in &mut self.waiters {
             (waiter.waited_ms, waiter.left_ms) = (waiter.waited_ms + ms, waiter.left_ms.saturating_sub(ms));
         }
-        self.delay_left_ms = advance_delay(self.delay_left_ms, ms);
+        self.delay_left_ms = delay_left_after(self.delay_left_ms, ms);
         if let Some(lost) = &mut self.last_lost {
             lost.ago_ms += ms;
         }
@@ -53,7 +53,7 @@ impl LockView {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ContendedLock {
     /// The id of the waiter that has waited longest. Later waiters have greater ids.
-    pub oldest_waiter: u64,
+    pub oldest_waiter_id: u64,
     /// The lock name. Breaks ties, since one request can wait for several locks.
     pub name: String,
     /// Never affects the order, because all locks of a request share a namespace.
@@ -84,7 +84,7 @@ pub enum HolderSummary {
     /// The lock is held in shared or permit mode.
     NonExclusive {
         /// The number of holders, at least 1.
-        holders: usize,
+        holder_count: usize,
     },
 }
 
@@ -94,7 +94,7 @@ impl HolderSummary {
     pub fn advanced_by(mut self, ms: u64) -> Self {
         match &mut self {
             Self::Exclusive(ExclusiveHolder { left_ms, .. }) => *left_ms = left_ms.saturating_sub(ms),
-            Self::Delayed { left_ms } => *left_ms = advance_delay(*left_ms, ms),
+            Self::Delayed { left_ms } => *left_ms = delay_left_after(*left_ms, ms),
             Self::Free | Self::NonExclusive { .. } => {}
         }
         self
@@ -169,7 +169,7 @@ pub struct SessionView {
     /// The total number of grants.
     pub grant_count: usize,
     /// The number of queued requests, including upgrades of the session's grants.
-    pub waits: usize,
+    pub wait_count: usize,
     /// The number of grants force-released since the session was opened.
     pub forced: u64,
 }
@@ -237,13 +237,13 @@ pub enum RequestView {
         /// The latest applied attempt.
         attempt: Attempt,
         /// The grants, with the current remaining TTL.
-        granted: GrantOutcome,
+        grant: GrantOutcome,
     },
     /// The request's wait or grant has ended.
     Ended {
         /// The latest applied attempt.
         attempt: Attempt,
-        ended: EndedOutcome,
+        outcome: EndedOutcome,
     },
 }
 
@@ -265,7 +265,7 @@ pub struct TableSizes {
 impl TableSizes {
     /// Returns the total number of grants and waits, which account for most of the memory use.
     #[must_use]
-    pub fn grants_and_waits(&self) -> usize {
+    pub fn grant_and_wait_count(&self) -> usize {
         self.grants + self.waits
     }
 }
@@ -284,7 +284,7 @@ pub struct ClusterUsage {
 pub struct NamespaceUsage {
     pub namespace: Arc<str>,
     /// The number of leases, including those that the namespace's waiters will create.
-    pub leases: u64,
+    pub lease_count: u64,
     /// The namespace's effective `leases_max` limit.
     pub leases_max: u64,
 }

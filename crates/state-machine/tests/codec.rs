@@ -24,7 +24,7 @@ fn sample_command() -> Command {
             ],
             owner: "user@host:1".into(),
             metadata: "m".repeat(300),
-            lease: LeaseRequest::Own { ttl_ms: 30_000 },
+            lease: LeaseRequest::Dedicated { ttl_ms: 30_000 },
             wait: Wait::For { wait_ms: 1 },
             actor: Some("task 1".into()),
             lock_delay_ms: 5,
@@ -37,7 +37,7 @@ fn sample_operations() -> Vec<Operation> {
     let Operation::Acquire(acquire) = sample_command().operation else { unreachable!() };
     let request = acquire.request;
     vec![
-        Operation::Found(BootstrapCluster {
+        Operation::Bootstrap(BootstrapCluster {
             cluster: ClusterId(u128::MAX),
             counter_start: 1 << 52,
             limits: Limits::default(),
@@ -53,15 +53,25 @@ fn sample_operations() -> Vec<Operation> {
             all_or_nothing: true,
         }),
         Operation::Renew(Renew {
-            leases: vec![RenewLease { lease: LeaseId(u128::MAX), ttl_ms: Some(1), exact: Some(FencingToken(3)) }; 3],
+            leases: vec![
+                RenewLease {
+                    lease: LeaseId(u128::MAX),
+                    ttl_ms: Some(1),
+                    exact_for_token: Some(FencingToken(3))
+                };
+                3
+            ],
             all_or_nothing: true,
         }),
-        Operation::RenewSeen(ConditionalRenew {
+        Operation::ConditionalRenew(ConditionalRenew {
             renew: Renew {
-                leases: vec![RenewLease { lease: LeaseId(1), ttl_ms: Some(1), exact: Some(FencingToken(3)) }; 2],
+                leases: vec![
+                    RenewLease { lease: LeaseId(1), ttl_ms: Some(1), exact_for_token: Some(FencingToken(3)) };
+                    2
+                ],
                 all_or_nothing: true,
             },
-            seen: vec![0, u32::MAX],
+            renewal_counts: vec![0, u32::MAX],
         }),
         Operation::CloseLease(CloseLease { lease: LeaseId(0) }),
         Operation::Tick,
@@ -92,17 +102,22 @@ fn sample_operations() -> Vec<Operation> {
             namespace: Some("n".into()),
             changes: Limit::ALL.map(|limit| LimitChange { limit, value: Some(u64::MAX) }).to_vec(),
         }),
-        Operation::Refound(RestoreCluster {
-            found: BootstrapCluster { cluster: ClusterId(1), counter_start: 5, limits: Limits::default(), level: 3 },
-            own_limits: [("n".to_owned(), [(Limit::LeasesMax, 7)].into())].into(),
-            quiet_ms: u64::MAX,
-            replaced: vec![ReplacedCluster { cluster: ClusterId(2), addresses: vec!["host:1".into()] }],
-            access: Vec::new(),
-            access_required: true,
+        Operation::Restore(RestoreCluster {
+            bootstrap: BootstrapCluster {
+                cluster: ClusterId(1),
+                counter_start: 5,
+                limits: Limits::default(),
+                level: 3,
+            },
+            limit_overrides: [("n".to_owned(), [(Limit::LeasesMax, 7)].into())].into(),
+            grace_period_ms: u64::MAX,
+            replaced_clusters: vec![ReplacedCluster { cluster: ClusterId(2), addresses: vec!["host:1".into()] }],
+            access_entries: Vec::new(),
+            token_required: true,
         }),
-        Operation::Open,
-        Operation::RaiseCounters(RaiseCounters { to: u64::MAX }),
-        Operation::ShortenQuiet(ShortenGracePeriod { until: LogTime(u64::MAX) }),
+        Operation::EndGracePeriod,
+        Operation::RaiseCounters(RaiseCounters { minimum: u64::MAX }),
+        Operation::ShortenGracePeriod(ShortenGracePeriod { until: LogTime(u64::MAX) }),
     ]
 }
 
@@ -114,8 +129,8 @@ fn sample_batch() -> (Batch, Bytes) {
         operation,
     }));
     let encoded: Vec<Bytes> = commands.iter().map(codec::encode_command).collect();
-    let batch = Batch { at: LogTime(99), stamped_by: LeaderStamp { term: 3, node: 2 }, commands };
-    let bytes = codec::encode_batch(batch.at, batch.stamped_by, &encoded);
+    let batch = Batch { time: LogTime(99), stamped_by: LeaderStamp { term: 3, node: 2 }, commands };
+    let bytes = codec::encode_batch(batch.time, batch.stamped_by, &encoded);
     (batch, bytes)
 }
 
@@ -129,7 +144,7 @@ fn batch_of_sample_operations_round_trips() {
 fn unknown_version_and_empty_input_are_rejected() {
     let mut command = codec::encode_command(&sample_command()).to_vec();
     command[0] = codec::VERSION + 1;
-    let unknown = DecodeError::Version { found: codec::VERSION + 1 };
+    let unknown = DecodeError::UnsupportedVersion { found: codec::VERSION + 1 };
     assert_eq!(codec::decode_command(&command), Err(unknown.clone()));
     let mut batch = sample_batch().1.to_vec();
     batch[0] = codec::VERSION + 1;
@@ -191,7 +206,7 @@ fn decoder_does_not_panic_on_corrupt_input() {
     let (_, batch) = sample_batch();
     let mut machine = StateMachine::new();
     machine.apply_membership(EntryId { index: 1, ..EntryId::default() }, vec![1; 40]);
-    let rows = machine.rows();
+    let rows = machine.to_rows();
     for _ in 0..50_000 {
         let mut bytes = vec![0; rng.random_range(0..200)];
         rng.fill(&mut bytes[..]);

@@ -12,7 +12,7 @@ impl<'a> Choices<'a> {
         self.0.is_empty()
     }
 
-    pub fn byte(&mut self) -> u8 {
+    pub fn next_byte(&mut self) -> u8 {
         let Some((first, rest)) = self.0.split_first() else { return 0 };
         self.0 = rest;
         *first
@@ -20,7 +20,7 @@ impl<'a> Choices<'a> {
 
     /// Returns a value in `0..bound`.
     pub fn byte_below(&mut self, bound: u8) -> u8 {
-        self.byte() % bound
+        self.next_byte() % bound
     }
 
     /// Returns true for about one in `n` byte values. A zero byte yields false.
@@ -29,7 +29,7 @@ impl<'a> Choices<'a> {
     }
 
     pub fn pick<T: Copy>(&mut self, options: &[T]) -> T {
-        options[usize::from(self.byte()) % options.len()]
+        options[usize::from(self.next_byte()) % options.len()]
     }
 
     /// Consumes up to `bound` bytes.
@@ -39,16 +39,16 @@ impl<'a> Choices<'a> {
         head
     }
 
-    pub fn rest(&mut self) -> &'a [u8] {
+    pub fn take_rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.0)
     }
 
     /// Returns a number that is usually within `typical`, sometimes a boundary value, and sometimes arbitrary.
-    pub fn number(&mut self, typical: std::ops::RangeInclusive<u64>) -> u64 {
+    pub fn next_u64(&mut self, typical: std::ops::RangeInclusive<u64>) -> u64 {
         match self.byte_below(16) {
             0..=12 => {
                 let (low, high) = typical.into_inner();
-                let offset = u64::from(u16::from_le_bytes([self.byte(), self.byte()]));
+                let offset = u64::from(u16::from_le_bytes([self.next_byte(), self.next_byte()]));
                 low + offset % (high - low).saturating_add(1).max(1)
             }
             13 => self.pick(&[0, 1, u64::MAX, u64::MAX - 1, 1 << 63, u64::from(u32::MAX), 1 << 53]),
@@ -61,7 +61,7 @@ impl<'a> Choices<'a> {
         }
     }
 
-    pub fn number_u32(&mut self, typical: std::ops::RangeInclusive<u64>) -> u32 {
-        u32::try_from(self.number(typical)).unwrap_or(u32::MAX)
+    pub fn next_u32(&mut self, typical: std::ops::RangeInclusive<u64>) -> u32 {
+        u32::try_from(self.next_u64(typical)).unwrap_or(u32::MAX)
     }
 }

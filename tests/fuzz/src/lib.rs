@@ -68,7 +68,7 @@ const fn bytes_eq(one: &[u8], other: &[u8]) -> bool {
 
 /// Defines the fuzzer binary for one target.
 #[macro_export]
-macro_rules! program {
+macro_rules! fuzz_main {
     ($targets:path, $name:literal) => {
         const RUN: fn(&[u8]) -> bool = $crate::entry_point($targets, $name);
         libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// A fuzz target: its name, an entry point that returns whether the input was accepted, and a function that generates
 /// seeds from real data.
-pub(crate) type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
+pub(crate) type FuzzTarget = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 
 /// Prints which input was running if a target panics.
 struct PanicReporter<'a>(&'a str, String);
@@ -20,7 +20,7 @@ impl Drop for PanicReporter<'_> {
 
 /// Runs the seeds and the corpus of each target. Seeds are real data, so every seed must be accepted, regardless of the
 /// encoding version.
-pub(crate) fn replay(fuzz_dir: &Path, targets: &[Target]) {
+pub(crate) fn replay_corpus(fuzz_dir: &Path, targets: &[FuzzTarget]) {
     for (name, run, seeds) in targets {
         let seeds = seeds();
         assert!(!seeds.is_empty(), "{name} has no seeds");

@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold_client::fuzzing::TARGETS, "answers");
+leasehold_fuzz::fuzz_main!(leasehold_client::fuzzing::TARGETS, "answers");

@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold::fuzzing::TARGETS, "arguments");
+leasehold_fuzz::fuzz_main!(leasehold::fuzzing::TARGETS, "arguments");

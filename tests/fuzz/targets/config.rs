@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold::fuzzing::TARGETS, "config");
+leasehold_fuzz::fuzz_main!(leasehold::fuzzing::TARGETS, "config");

@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold_fuzz::dumps::TARGETS, "dumps");
+leasehold_fuzz::fuzz_main!(leasehold_fuzz::dumps::TARGETS, "dumps");

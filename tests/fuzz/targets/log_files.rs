@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold_consensus::fuzzing::TARGETS, "log_files");
+leasehold_fuzz::fuzz_main!(leasehold_consensus::fuzzing::TARGETS, "log_files");

@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold_fuzz::redis::TARGETS, "redis_frames");
+leasehold_fuzz::fuzz_main!(leasehold_fuzz::redis::TARGETS, "redis_frames");

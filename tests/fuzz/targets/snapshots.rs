@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold_fuzz::state_machine::TARGETS, "snapshots");
+leasehold_fuzz::fuzz_main!(leasehold_fuzz::state_machine::TARGETS, "snapshots");

@@ -1,3 +1,3 @@
 #![no_main]
 
-leasehold_fuzz::program!(leasehold_frontend::fuzzing::TARGETS, "texts");
+leasehold_fuzz::fuzz_main!(leasehold_frontend::fuzzing::TARGETS, "texts");

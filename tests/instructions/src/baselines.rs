@@ -112,7 +112,7 @@ impl Toolchain {
 mod tests {
     use super::*;
 
-    fn toolchain() -> Toolchain {
+    fn sample_toolchain() -> Toolchain {
         let text = |text: &str| text.to_owned();
         Toolchain { rustc: text("rustc 1"), target: text("x"), cc: text("cc 1"), libc: text("l"), valgrind: text("v") }
     }
@@ -122,7 +122,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("baselines.toml");
         let instructions_per_operation = [("encode/command".to_owned(), 812.5), ("apply".to_owned(), 9000.0)].into();
-        let baselines = Baselines { tolerance_percent: 3.0, made_with: toolchain(), instructions_per_operation };
+        let baselines = Baselines { tolerance_percent: 3.0, made_with: sample_toolchain(), instructions_per_operation };
         baselines.write(&path).unwrap();
         assert_eq!(Baselines::read(&path).unwrap(), baselines);
         assert!(fs::read_to_string(&path).unwrap().contains("\"encode/command\" = 812.5\n"));
@@ -140,11 +140,11 @@ mod tests {
 
     #[test]
     fn different_rustc_is_incomparable_and_different_libc_is_reported() {
-        let current = Toolchain { libc: "m".to_owned(), ..toolchain() };
-        assert!(toolchain().is_comparable(&current));
-        assert_eq!(toolchain().differences(&current), ["libc: baselines \"l\", here \"m\""]);
-        assert!(!toolchain().is_comparable(&Toolchain { rustc: "rustc 2".to_owned(), ..toolchain() }));
-        assert!(toolchain().differences(&toolchain()).is_empty());
+        let current = Toolchain { libc: "m".to_owned(), ..sample_toolchain() };
+        assert!(sample_toolchain().is_comparable(&current));
+        assert_eq!(sample_toolchain().differences(&current), ["libc: baselines \"l\", here \"m\""]);
+        assert!(!sample_toolchain().is_comparable(&Toolchain { rustc: "rustc 2".to_owned(), ..sample_toolchain() }));
+        assert!(sample_toolchain().differences(&sample_toolchain()).is_empty());
     }
 
     #[test]

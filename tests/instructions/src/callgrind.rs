@@ -23,7 +23,7 @@ pub enum CountError {
     Io(#[from] io::Error),
     /// The benchmark failed.
     #[error("benchmark {name} failed under valgrind ({status}):\n{stderr}")]
-    Failed {
+    BenchmarkFailed {
         /// Name of the benchmark.
         name: String,
         /// Exit status of the process.
@@ -39,7 +39,7 @@ pub enum CountError {
     },
     /// The counted function was never entered.
     #[error("benchmark {name}: callgrind counted nothing: was the function {COUNTED_FUNCTION} inlined or renamed?")]
-    NothingCounted {
+    NoInstructions {
         /// Name of the benchmark.
         name: String,
     },
@@ -64,13 +64,13 @@ pub fn count_instructions(program: &Path, name: &str) -> Result<f64, CountError>
     let output = command.arg(program).args(["--run", name]).output()?;
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(CountError::Failed { name: name.to_owned(), status: output.status, stderr });
+        return Err(CountError::BenchmarkFailed { name: name.to_owned(), status: output.status, stderr });
     }
     let operations = parse_number_after(&String::from_utf8_lossy(&output.stdout), "operations ");
     let operations = operations.filter(|operations| *operations > 0);
     let operations = operations.ok_or_else(|| CountError::NoOperations { name: name.to_owned() })?;
     let instructions = parse_number_after(&fs::read_to_string(&out)?, "totals: ").filter(|total| *total > 0);
-    let instructions = instructions.ok_or_else(|| CountError::NothingCounted { name: name.to_owned() })?;
+    let instructions = instructions.ok_or_else(|| CountError::NoInstructions { name: name.to_owned() })?;
     Ok(instructions as f64 / operations as f64)
 }
 

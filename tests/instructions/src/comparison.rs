@@ -10,13 +10,13 @@ pub enum Verdict {
     /// The count exceeds the baseline by more than the tolerance. This fails the run.
     Slower {
         /// Percent above the baseline.
-        by_percent: f64,
+        percent: f64,
     },
     /// The count is below the baseline by more than the tolerance. The baseline should be lowered, or a later
     /// regression would go unnoticed.
     Faster {
         /// Percent below the baseline.
-        by_percent: f64,
+        percent: f64,
     },
     /// The baselines file has no entry for this benchmark. This fails the run.
     NoBaseline,
@@ -35,13 +35,13 @@ impl Verdict {
         let baseline = baseline.unwrap_or_default();
         match self {
             Self::WithinTolerance => None,
-            Self::Slower { by_percent } => Some(format!(
-                "FAILED {name}: {measured:.1} instructions per operation were counted, the baseline is {baseline:.1}: {by_percent:.1} % more, \
+            Self::Slower { percent } => Some(format!(
+                "FAILED {name}: {measured:.1} instructions per operation were counted, the baseline is {baseline:.1}: {percent:.1} % more, \
                  and the tolerance is {tolerance_percent} %.\n    If that is the price of something, say so in the commit, and renew: {UPDATE_COMMAND} {name}"
             )),
-            Self::Faster { by_percent } => Some(format!(
+            Self::Faster { percent } => Some(format!(
                 "LOWER THE BASELINE of {name}: {measured:.1} instructions per operation were counted, the baseline is {baseline:.1}: \
-                 {by_percent:.1} % less, and the tolerance is {tolerance_percent} %.\n    Keep what was won: {UPDATE_COMMAND} {name}"
+                 {percent:.1} % less, and the tolerance is {tolerance_percent} %.\n    Keep what was won: {UPDATE_COMMAND} {name}"
             )),
             Self::NoBaseline => Some(format!(
                 "FAILED {name}: it has no baseline; {measured:.1} instructions per operation were counted.\n    Give it one: {UPDATE_COMMAND} {name}"
@@ -54,11 +54,11 @@ impl Verdict {
 #[must_use]
 pub fn compare_to_baseline(baseline: Option<f64>, measured: f64, tolerance_percent: f64) -> Verdict {
     let Some(baseline) = baseline else { return Verdict::NoBaseline };
-    let by_percent = (measured / baseline - 1.0) * 100.0;
-    if by_percent > tolerance_percent {
-        Verdict::Slower { by_percent }
-    } else if by_percent < -tolerance_percent {
-        Verdict::Faster { by_percent: -by_percent }
+    let percent = (measured / baseline - 1.0) * 100.0;
+    if percent > tolerance_percent {
+        Verdict::Slower { percent }
+    } else if percent < -tolerance_percent {
+        Verdict::Faster { percent: -percent }
     } else {
         Verdict::WithinTolerance
     }

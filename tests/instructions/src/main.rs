@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let result = match &arguments.run {
         Some(name) => find_benchmark(name).and_then(run_benchmark),
-        None => count_all(&arguments),
+        None => measure_benchmarks(&arguments),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -78,7 +78,7 @@ fn find_benchmark(name: &str) -> anyhow::Result<&'static Benchmark> {
 }
 
 /// Counts the selected benchmarks, then checks or updates the baselines. Returns false if the check failed.
-fn count_all(arguments: &Arguments) -> anyhow::Result<bool> {
+fn measure_benchmarks(arguments: &Arguments) -> anyhow::Result<bool> {
     let made_with = Toolchain {
         rustc: env!("MADE_WITH_RUSTC").to_owned(),
         target: env!("MADE_FOR").to_owned(),
@@ -93,7 +93,7 @@ fn count_all(arguments: &Arguments) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("the path of this program")?;
     let mut counts = Vec::with_capacity(selected.len());
     for benchmark in selected {
-        counts.push((benchmark, count_one(&program, benchmark, arguments.times)?));
+        counts.push((benchmark, measure_benchmark(&program, benchmark, arguments.times)?));
     }
     if arguments.renew {
         return update_baselines(arguments, made_with, &counts);
@@ -102,7 +102,7 @@ fn count_all(arguments: &Arguments) -> anyhow::Result<bool> {
 }
 
 /// Counts one benchmark `times` times and returns the minimum.
-fn count_one(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Result<f64> {
+fn measure_benchmark(program: &Path, benchmark: &Benchmark, times: u32) -> anyhow::Result<f64> {
     let name = benchmark.name;
     let counts = (0..times).map(|_| count_instructions(program, name)).collect::<Result<Vec<_>, _>>()?;
     let min = counts.iter().copied().fold(f64::INFINITY, f64::min);

@@ -91,7 +91,7 @@ fn push_client_actions(scenario: &Scenario, state: &State, client: u8, out: &mut
     if client_state.renewals_sent < plan.renewals_max {
         out.extend(leases().map(|lease| Action::Renew { client, lease }));
     }
-    if let Some(lock) = plan.may_force_release.filter(|_| !client_state.has_force_released) {
+    if let Some(lock) = plan.force_release_target.filter(|_| !client_state.has_force_released) {
         let holders = &state.machine_state.view.locks[usize::from(lock)].holders;
         out.extend(holders.iter().map(|holder| Action::ForceRelease { client, lock, token: holder.token }));
     }
@@ -107,12 +107,12 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
     match &task_state.phase {
         AcquirePhase::Ready if may_send_current() => out.push(Action::Acquire { client, task }),
         AcquirePhase::Ready | AcquirePhase::Cancelling { .. } => {}
-        AcquirePhase::InFlight { last, .. } => {
+        AcquirePhase::InFlight { last_call, .. } => {
             // A client never retries a request ID that has been idle for longer than the maximum call duration.
-            let is_within_call_limit = scenario.steps_to_ms(state.now - last.sent_at) <= CALL_MS_MAX;
+            let is_within_call_limit = scenario.steps_to_ms(state.now - last_call.sent_at) <= CALL_MS_MAX;
             if is_within_call_limit && plan.sends_per_attempt > 0 {
-                push_resend_actions(state, client, task, task_state.counter, plan, out);
-            } else if last.id.attempt < plan.attempts_max && is_within_call_limit && may_send_current() {
+                push_resend_actions(state, client, task, task_state.request_counter, plan, out);
+            } else if last_call.id.attempt < plan.attempts_max && is_within_call_limit && may_send_current() {
                 out.push(Action::Retry { client, task, after_abort: false });
                 if plan.may_abort {
                     out.push(Action::Retry { client, task, after_abort: true });
@@ -130,8 +130,8 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
                 }
             }
         }
-        AcquirePhase::Finished { attempt, granted } => {
-            if !granted && *attempt < plan.attempts_max && may_send_current() {
+        AcquirePhase::Finished { attempt, was_granted } => {
+            if !was_granted && *attempt < plan.attempts_max && may_send_current() {
                 out.push(Action::Retry { client, task, after_abort: false });
             }
             if may_acquire(scenario, state, client, task, task_state.acquire_index + 1) {
@@ -161,11 +161,11 @@ fn may_acquire(scenario: &Scenario, state: &State, client: u8, task: u8, acquire
     let Some(plan) = plans.get(usize::from(acquire_index)) else { return false };
     let holds_any = !task_state.held_grants.is_empty();
     match plan.lease {
-        LeasePlan::Dedicated(_) => holds_any || !plan.only_while_holding,
-        LeasePlan::Session => state.client(client).has_session() && (holds_any || !plan.only_while_holding),
+        LeasePlan::Dedicated(_) => holds_any || !plan.requires_held_lock,
+        LeasePlan::Session => state.client(client).has_session() && (holds_any || !plan.requires_held_lock),
         LeasePlan::Convert => {
             let (lock, mode) = plan.locks[0];
-            let is_retry = acquire_index == task_state.acquire_index && task_state.counter > 0;
+            let is_retry = acquire_index == task_state.acquire_index && task_state.request_counter > 0;
             task_state.held_grants.iter().any(|held| held.lock == lock && (is_retry || held.mode != mode))
         }
     }

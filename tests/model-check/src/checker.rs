@@ -8,7 +8,7 @@ use stateright::{Checker, HasDiscoveries, Model, Path, Property};
 use super::action::{self, Action};
 use super::coverage::CoveragePoint;
 use super::invariant::{Invariant, Violation};
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::scenario::Scenario;
 use super::state::State;
 use super::trace;
@@ -19,21 +19,21 @@ use super::transition::apply_action;
 pub struct Report {
     pub name: &'static str,
     /// Number of states visited, including duplicates.
-    pub states: usize,
+    pub state_count: usize,
     /// Number of distinct states.
     pub unique_states: usize,
     /// Maximum depth of the breadth-first search.
     pub depth: usize,
     /// Duration of the search.
-    pub seconds: f64,
+    pub elapsed_secs: f64,
     /// A violation and the shortest trace to it that was found.
     pub violation: Option<(Violation, String)>,
     /// Required coverage points that were never reached.
     pub missing_coverage: Vec<CoveragePoint>,
 }
 
-/// Adapts a scenario to stateright. The `CheckRun` is shared so that the report can read its coverage afterward.
-struct ScenarioModel(Arc<CheckRun>);
+/// Adapts a scenario to stateright. The `RunContext` is shared so that the report can read its coverage afterward.
+struct ScenarioModel(Arc<RunContext>);
 
 const SAFETY_PROPERTY: &str = "no rule is broken";
 
@@ -70,23 +70,23 @@ impl Model for ScenarioModel {
 #[expect(clippy::disallowed_methods, reason = "the elapsed time is only reported")]
 pub fn check(scenario: Scenario, threads: usize) -> Report {
     let started = Instant::now();
-    let run = Arc::new(CheckRun::new(scenario));
+    let run = Arc::new(RunContext::new(scenario));
     let model = ScenarioModel(Arc::clone(&run));
     let checker = model.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let violation = checker.discoveries().into_iter().next().map(|(_, path)| counterexample(&run, path));
     let required = run.scenario.required_coverage.iter().copied();
     Report {
         name: run.scenario.name,
-        states: checker.state_count(),
+        state_count: checker.state_count(),
         unique_states: checker.unique_state_count(),
         depth: checker.max_depth(),
-        seconds: started.elapsed().as_secs_f64(),
+        elapsed_secs: started.elapsed().as_secs_f64(),
         violation,
         missing_coverage: required.filter(|point| !run.coverage.contains(*point)).collect(),
     }
 }
 
-fn counterexample(run: &CheckRun, path: Path<State, Action>) -> (Violation, String) {
+fn counterexample(run: &RunContext, path: Path<State, Action>) -> (Violation, String) {
     let last = path.last_state().clone();
     let violation = last.violation.clone().unwrap_or_else(|| Violation {
         invariant: Invariant::EverythingEventuallyExpires,
@@ -105,9 +105,9 @@ impl Report {
     /// Returns a line of statistics, followed by any failures.
     #[must_use]
     pub fn summary(&self) -> String {
-        let Self { name, states, unique_states, depth, seconds, .. } = self;
+        let Self { name, state_count, unique_states, depth, elapsed_secs, .. } = self;
         let mut text = format!(
-            "{name:28} states {states:>10}  unique {unique_states:>9}  depth {depth:>3}  seconds {seconds:>7.1}"
+            "{name:28} states {state_count:>10}  unique {unique_states:>9}  depth {depth:>3}  seconds {elapsed_secs:>7.1}"
         );
         if let Some((violation, trace_text)) = &self.violation {
             text += &format!("\n  BROKEN: {}: {}\n{trace_text}", violation.invariant.name(), violation.message);

@@ -11,7 +11,7 @@ use super::events::request_of_token;
 use super::invariant::Invariant;
 use super::message::{RequestKey, request_key, session_id};
 use super::modes::{is_at_least_as_strong, is_compatible};
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::scenario::{LOCK_NAMES, Scenario};
 use super::state::State;
 use super::view::{LockState, MachineView, RequestStatus, Waiter};
@@ -33,10 +33,10 @@ pub(super) fn check_client_invariants(scenario: &Scenario, state: &mut State) {
     let assumed_grants: Vec<AssumedGrant> =
         clients.flat_map(|(client_index, client)| assumed_grants_of(client_index, client, state.now)).collect();
     // If lock delays outlast every lease, mutual exclusion holds even after a force-release.
-    let all_have_lock_delay = scenario.acquire_plans().all(|plan| plan.lock_delay > 0);
+    let all_have_lock_delay = scenario.acquire_plans().all(|plan| plan.lock_delay_steps > 0);
     for assumed in &assumed_grants {
         let is_force_released = was_force_released(state, assumed);
-        if !is_force_released && !is_actually_held(&state.machine_state.view, assumed) {
+        if !is_force_released && !is_grant_held(&state.machine_state.view, assumed) {
             return state.record_violation(Invariant::AssumedGrantsAreHeld, format!("not so: {assumed:?}"));
         }
         if is_force_released && !all_have_lock_delay {
@@ -58,7 +58,13 @@ fn assumed_grants_of(client_index: u8, client: &Client, now: u8) -> Vec<AssumedG
     for task in &client.tasks {
         for &HeldGrant { lease, lock, mode, token, local_deadline, .. } in &task.held_grants {
             if client.local_deadline_for(lease, session, local_deadline) >= Some(now) {
-                assumed_grants.push(AssumedGrant { request: (client_index, task.counter), lease, lock, mode, token });
+                assumed_grants.push(AssumedGrant {
+                    request: (client_index, task.request_counter),
+                    lease,
+                    lock,
+                    mode,
+                    token,
+                });
             }
         }
     }
@@ -66,7 +72,7 @@ fn assumed_grants_of(client_index: u8, client: &Client, now: u8) -> Vec<AssumedG
 }
 
 /// Returns whether the lock is held under the client's token, or under a token from the client's conversion of it.
-fn is_actually_held(view: &MachineView, assumed: &AssumedGrant) -> bool {
+fn is_grant_held(view: &MachineView, assumed: &AssumedGrant) -> bool {
     view.locks[usize::from(assumed.lock)].holders.iter().any(|holder| {
         let is_same_grant =
             holder.token == assumed.token || request_of_token(view, holder.token) == Some(assumed.request);
@@ -82,7 +88,7 @@ fn was_force_released(state: &State, assumed: &AssumedGrant) -> bool {
 
 /// Checks a cancel that a node sent on its own. It must not end a grant that a client holds or that an in-flight
 /// response reports, nor a wait that another call shares.
-pub(super) fn check_abandon_spares_other_calls(state: &mut State, events: &[Event]) {
+pub(super) fn check_abandon_isolation(state: &mut State, events: &[Event]) {
     let knows_token = |task: &Task, token: u64| {
         let reports_token = |response: &Response| matches!(response, Response::Granted { grants, .. } if grants.iter().any(|grant| grant.2 == token));
         task.held_grants.iter().any(|held| held.token == token)
@@ -91,7 +97,7 @@ pub(super) fn check_abandon_spares_other_calls(state: &mut State, events: &[Even
     for event in events {
         let mut tasks = state.clients.iter().flat_map(|client| &client.tasks);
         let message = match &event.kind {
-            EventKind::Lost { token, reason: LossReason::Cancelled, .. }
+            EventKind::GrantEnded { token, reason: LossReason::Cancelled, .. }
                 if tasks.any(|task| knows_token(task, token.0)) =>
             {
                 format!("a node cancelled token {token}, which a client was told that it holds")
@@ -103,20 +109,20 @@ pub(super) fn check_abandon_spares_other_calls(state: &mut State, events: &[Even
             }
             _ => continue,
         };
-        return state.record_violation(Invariant::AbandonSparesOtherCalls, message);
+        return state.record_violation(Invariant::AbandonIsIsolated, message);
     }
 }
 
 /// Returns whether the client has an open call for this attempt that was queued.
 fn has_waiting_call(state: &State, key: RequestKey, attempt: u32) -> bool {
     let Some(history) = state.ghost.requests.get(&key) else { return false };
-    let tasks = state.client(key.0).tasks.iter().filter(|task| task.counter == key.1);
+    let tasks = state.client(key.0).tasks.iter().filter(|task| task.request_counter == key.1);
     let mut calls = tasks.flat_map(|task| task.phase.calls()).map(|call| call.id);
     calls.any(|call| u32::from(call.attempt) == attempt && history.abandonable_calls.contains(&call))
 }
 
 /// Checks the state machine's invariants after an entry. `old_view` is the view before the entry.
-pub(super) fn check_machine_invariants(run: &CheckRun, state: &mut State, old_view: &MachineView, events: &[Event]) {
+pub(super) fn check_machine_invariants(run: &RunContext, state: &mut State, old_view: &MachineView, events: &[Event]) {
     let scenario = &run.scenario;
     let machine_state = Arc::clone(&state.machine_state);
     let view = &machine_state.view;
@@ -130,7 +136,7 @@ pub(super) fn check_machine_invariants(run: &CheckRun, state: &mut State, old_vi
         state.record_violation(Invariant::UnblockedWaitersAreGranted, format!("{request:?} waits: {:?}", view.locks));
     }
     let changes = QueueChanges::from_events(events);
-    for request in &changes.granted {
+    for request in &changes.granted_requests {
         if let Some(waiter) = find_overtaken_waiter(*request, old_view, view, &changes) {
             let message = format!("{request:?} overtook {waiter:?}: {:?}", view.locks);
             state.record_violation(Invariant::QueueOrderIsPreserved, message);
@@ -172,9 +178,9 @@ fn is_grantable_to(lock: &LockState, waiter: &Waiter, ahead: &[Waiter]) -> bool 
 /// The changes that one entry made to the queues.
 #[derive(Default)]
 struct QueueChanges {
-    granted: Vec<RequestKey>,
+    granted_requests: Vec<RequestKey>,
     /// Waits that ended without a grant. If such a request waits again, it joins the back of the queue.
-    dequeued: Vec<RequestKey>,
+    dequeued_requests: Vec<RequestKey>,
     /// Tokens issued by conversions.
     converted_tokens: Vec<u64>,
 }
@@ -184,8 +190,8 @@ impl QueueChanges {
         let mut changes = Self::default();
         for event in events {
             match &event.kind {
-                EventKind::Granted { request, .. } => changes.granted.push(request_key(*request)),
-                EventKind::WaitEnded { request, .. } => changes.dequeued.push(request_key(*request)),
+                EventKind::Granted { request, .. } => changes.granted_requests.push(request_key(*request)),
+                EventKind::WaitEnded { request, .. } => changes.dequeued_requests.push(request_key(*request)),
                 EventKind::Converted { token, .. } => changes.converted_tokens.push(token.0),
                 _ => {}
             }
@@ -209,7 +215,8 @@ fn find_overtaken_waiter(
         let position = before.waiters.iter().position(|waiter| waiter.request == request);
         let ahead = &before.waiters[..position.unwrap_or(before.waiters.len())];
         let is_still_ahead = |waiter: &&Waiter| {
-            !changes.dequeued.contains(&waiter.request) && ahead.iter().any(|other| other.request == waiter.request)
+            !changes.dequeued_requests.contains(&waiter.request)
+                && ahead.iter().any(|other| other.request == waiter.request)
         };
         let waiting: Vec<&Waiter> = lock.waiters.iter().filter(is_still_ahead).collect();
         let others = lock.holders.iter().filter(|other| other.token != holder.token).map(|other| other.mode);
@@ -221,7 +228,7 @@ fn find_overtaken_waiter(
 }
 
 fn find_expiry_violation(scenario: &Scenario, view: &MachineView) -> Option<String> {
-    if view.has_overdue_item && !scenario.defers_expiries() {
+    if view.has_overdue_expiry && !scenario.defers_expiries() {
         return Some("something that is due is left".into());
     }
     let holders = view.locks.iter().flat_map(|lock| &lock.holders).map(|holder| holder.lease);
@@ -260,7 +267,7 @@ mod tests {
         Waiter { request: (client, 1), mode, lease: None, actor: String::new(), converted_token: None }
     }
 
-    fn view_with(holders: Vec<Holder>, waiters: Vec<Waiter>) -> MachineView {
+    fn build_view(holders: Vec<Holder>, waiters: Vec<Waiter>) -> MachineView {
         let leases = holders.iter().map(|holder| holder.lease).collect();
         let locks = [LockState { holders, waiters }, LockState::default()];
         MachineView { locks, leases, ..MachineView::default() }
@@ -268,20 +275,20 @@ mod tests {
 
     #[test]
     fn two_exclusive_holders_are_detected() {
-        let two = view_with(vec![holder(1, Mode::Exclusive), holder(2, Mode::Exclusive)], vec![]);
+        let two = build_view(vec![holder(1, Mode::Exclusive), holder(2, Mode::Exclusive)], vec![]);
         assert!(!are_holders_compatible(&two.locks[0]));
         assert!(are_holders_compatible(
-            &view_with(vec![holder(1, Mode::Shared), holder(2, Mode::Shared)], vec![]).locks[0]
+            &build_view(vec![holder(1, Mode::Shared), holder(2, Mode::Shared)], vec![]).locks[0]
         ));
     }
 
     #[test]
     fn unblocked_waiter_is_detected() {
-        let free = view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Shared)]);
+        let free = build_view(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Shared)]);
         assert_eq!(find_unblocked_waiter(&free, &[false, false]), Some((2, 1)));
         assert_eq!(find_unblocked_waiter(&free, &[true, false]), None, "a lock-delay is active");
         let behind =
-            view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Exclusive), waiter(3, Mode::Shared)]);
+            build_view(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Exclusive), waiter(3, Mode::Shared)]);
         assert_eq!(find_unblocked_waiter(&behind, &[false, false]), None);
     }
 
@@ -289,28 +296,28 @@ mod tests {
     fn unblocked_upgrade_is_detected() {
         let mut upgrader = waiter(1, Mode::Exclusive);
         upgrader.converted_token = Some(1);
-        let alone = view_with(vec![holder(1, Mode::Shared)], vec![upgrader.clone()]);
+        let alone = build_view(vec![holder(1, Mode::Shared)], vec![upgrader.clone()]);
         assert_eq!(find_unblocked_waiter(&alone, &[false, false]), Some((1, 1)));
-        let with_other_holder = view_with(vec![holder(1, Mode::Shared), holder(2, Mode::Shared)], vec![upgrader]);
+        let with_other_holder = build_view(vec![holder(1, Mode::Shared), holder(2, Mode::Shared)], vec![upgrader]);
         assert_eq!(find_unblocked_waiter(&with_other_holder, &[false, false]), None);
     }
 
     #[test]
     fn overtaken_waiter_is_detected() {
         let before =
-            view_with(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Exclusive), waiter(3, Mode::Shared)]);
+            build_view(vec![holder(1, Mode::Shared)], vec![waiter(2, Mode::Exclusive), waiter(3, Mode::Shared)]);
         let mut after =
-            view_with(vec![holder(1, Mode::Shared), holder(9, Mode::Shared)], vec![waiter(2, Mode::Exclusive)]);
+            build_view(vec![holder(1, Mode::Shared), holder(9, Mode::Shared)], vec![waiter(2, Mode::Exclusive)]);
         after.requests = vec![((3, 1), RequestStatus::Granted { attempt: 1, tokens: vec![9] })];
         let mut changes = QueueChanges::default();
         assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), Some((2, 1)));
-        changes.dequeued.push((2, 1));
+        changes.dequeued_requests.push((2, 1));
         assert_eq!(
             find_overtaken_waiter((3, 1), &before, &after, &changes),
             None,
             "the writer left the queue and rejoined"
         );
-        changes.dequeued.clear();
+        changes.dequeued_requests.clear();
         changes.converted_tokens.push(9);
         assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), None, "a conversion has priority");
     }
@@ -318,11 +325,11 @@ mod tests {
     #[test]
     fn overdue_item_or_holder_without_lease_is_detected() {
         let scenario = Scenario::new("nothing", 0, Vec::new());
-        let mut dead = view_with(vec![holder(1, Mode::Exclusive)], vec![]);
+        let mut dead = build_view(vec![holder(1, Mode::Exclusive)], vec![]);
         assert_eq!(find_expiry_violation(&scenario, &dead), None);
-        dead.has_overdue_item = true;
+        dead.has_overdue_expiry = true;
         assert!(find_expiry_violation(&scenario, &dead).is_some());
-        (dead.has_overdue_item, dead.leases) = (false, Vec::new());
+        (dead.has_overdue_expiry, dead.leases) = (false, Vec::new());
         assert!(find_expiry_violation(&scenario, &dead).is_some());
     }
 }

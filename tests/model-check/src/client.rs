@@ -17,14 +17,14 @@ pub(super) struct Client {
     pub(super) renewals_sent: u8,
     pub(super) has_force_released: bool,
     /// Number of force-releases reported to the client, by lease.
-    pub(super) known_force_releases: BTreeMap<u128, u64>,
-    pub(super) next_counter: u8,
+    pub(super) force_release_counts: BTreeMap<u128, u64>,
+    pub(super) next_request_counter: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum SessionState {
     /// The client does not use a session.
-    Unused,
+    NotConfigured,
     /// `OpenSession` has not been sent yet.
     Unopened,
     /// `OpenSession` was sent at step `sent_at`.
@@ -40,7 +40,7 @@ pub(super) struct Task {
     /// Index of the current acquire in the task's plan.
     pub(super) acquire_index: u8,
     /// Request counter of the current acquire, or 0 before it is first sent.
-    pub(super) counter: u8,
+    pub(super) request_counter: u8,
     pub(super) phase: AcquirePhase,
     /// The grants that the task assumes it holds.
     pub(super) held_grants: Vec<HeldGrant>,
@@ -51,11 +51,11 @@ pub(super) enum AcquirePhase {
     /// Not sent yet.
     Ready,
     /// Awaiting a response on `last` or on an earlier call that is still open.
-    InFlight { last: Call, earlier: Vec<Call> },
+    InFlight { last_call: Call, earlier_calls: Vec<Call> },
     /// Awaiting the response to a cancel.
     Cancelling { attempt: u8 },
     /// No call is open. A retry uses the attempt number after `attempt`.
-    Finished { attempt: u8, granted: bool },
+    Finished { attempt: u8, was_granted: bool },
 }
 
 /// One send of an acquire. Each call goes through a different node.
@@ -106,8 +106,8 @@ impl Client {
     pub(super) fn lowest_unanswered(&self) -> u8 {
         let is_unanswered =
             |task: &&Task| matches!(task.phase, AcquirePhase::InFlight { .. } | AcquirePhase::Cancelling { .. });
-        let counters = self.tasks.iter().filter(is_unanswered).map(|task| task.counter);
-        counters.min().unwrap_or(self.next_counter)
+        let counters = self.tasks.iter().filter(is_unanswered).map(|task| task.request_counter);
+        counters.min().unwrap_or(self.next_request_counter)
     }
 
     pub(super) fn renewable_leases(&self, session: u128) -> Vec<u128> {
@@ -146,7 +146,7 @@ impl Client {
         let is_valid =
             |held: &HeldGrant| if held.lease == session { is_session_valid } else { held.local_deadline.is_some() };
         for task in &mut self.tasks {
-            task.phase = AcquirePhase::Finished { attempt: 0, granted: false };
+            task.phase = AcquirePhase::Finished { attempt: 0, was_granted: false };
             task.held_grants.retain(is_valid);
         }
     }
@@ -164,9 +164,9 @@ impl Client {
     /// `live_tokens`. Returns whether the count differs from the known one, in which case the client must recheck its
     /// grants.
     pub(super) fn reconcile_force_releases(&mut self, lease: u128, forced_releases: u64, live_tokens: &[u64]) -> bool {
-        let known = self.known_force_releases.get(&lease).copied().unwrap_or(0);
+        let known = self.force_release_counts.get(&lease).copied().unwrap_or(0);
         if forced_releases > known {
-            self.known_force_releases.insert(lease, forced_releases);
+            self.force_release_counts.insert(lease, forced_releases);
             for task in &mut self.tasks {
                 task.held_grants.retain(|held| held.lease != lease || live_tokens.contains(&held.token));
             }
@@ -202,30 +202,30 @@ impl Call {
 impl AcquirePhase {
     /// Iterates over the open calls.
     pub(super) fn calls(&self) -> impl Iterator<Item = &Call> {
-        let (last, earlier) = match self {
-            Self::InFlight { last, earlier } => (Some(last), earlier.as_slice()),
+        let (last_call, earlier_calls) = match self {
+            Self::InFlight { last_call, earlier_calls } => (Some(last_call), earlier_calls.as_slice()),
             Self::Ready | Self::Cancelling { .. } | Self::Finished { .. } => (None, &[][..]),
         };
-        earlier.iter().chain(last)
+        earlier_calls.iter().chain(last_call)
     }
 
     pub(super) fn calls_mut(&mut self) -> impl Iterator<Item = &mut Call> {
-        let (last, earlier) = match self {
-            Self::InFlight { last, earlier } => (Some(last), earlier.as_mut_slice()),
+        let (last_call, earlier_calls) = match self {
+            Self::InFlight { last_call, earlier_calls } => (Some(last_call), earlier_calls.as_mut_slice()),
             Self::Ready | Self::Cancelling { .. } | Self::Finished { .. } => (None, &mut [][..]),
         };
-        earlier.iter_mut().chain(last)
+        earlier_calls.iter_mut().chain(last_call)
     }
 
     /// Closes a call. If no other call is open, the acquire finishes without a grant after `attempts` attempts.
     pub(super) fn remove_call(&mut self, id: CallId, attempts: u8) {
-        let Self::InFlight { last, earlier } = self else { return };
-        if last.id != id {
-            earlier.retain(|call| call.id != id);
-        } else if let Some(before) = earlier.pop() {
-            *last = before;
+        let Self::InFlight { last_call, earlier_calls } = self else { return };
+        if last_call.id != id {
+            earlier_calls.retain(|call| call.id != id);
+        } else if let Some(before) = earlier_calls.pop() {
+            *last_call = before;
         } else {
-            *self = Self::Finished { attempt: attempts, granted: false };
+            *self = Self::Finished { attempt: attempts, was_granted: false };
         }
     }
 }

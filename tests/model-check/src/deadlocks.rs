@@ -4,11 +4,11 @@ use leasehold_state_machine::{Deadlock, DeadlockStep, Mode};
 
 use super::coverage::CoveragePoint;
 use super::delivery::Delivery;
-use super::events::{plan_position_of, request_of_token};
+use super::events::{plan_indexes_of, request_of_token};
 use super::invariant::Invariant;
 use super::message::{MessageKind, RequestKey, session_id};
 use super::modes::is_compatible;
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::scenario::{LOCK_NAMES, Scenario};
 use super::state::State;
 use super::view::MachineView;
@@ -20,7 +20,7 @@ type WaitEdge = (TaskId, TaskId, usize);
 
 /// Returns the edges of the wait-for graph.
 pub(super) fn wait_edges(state: &State, view: &MachineView) -> Vec<WaitEdge> {
-    let node = |key: RequestKey| plan_position_of(state, key).map(|(task, _)| (key.0, task));
+    let node = |key: RequestKey| plan_indexes_of(state, key).map(|(task, _)| (key.0, task));
     let mut edges = Vec::new();
     for (lock_index, lock) in view.locks.iter().enumerate() {
         for (position, waiter) in lock.waiters.iter().enumerate() {
@@ -62,12 +62,17 @@ fn is_reachable(edges: &[WaitEdge], from: TaskId, to: TaskId) -> bool {
 
 /// Verifies a newly reported deadlock against the previous state: the request must close a cycle, and the reported
 /// cycle must exist.
-pub(super) fn check_reported_deadlock(run: &CheckRun, state: &mut State, delivery: Delivery<'_>, deadlock: &Deadlock) {
+pub(super) fn check_reported_deadlock(
+    run: &RunContext,
+    state: &mut State,
+    delivery: Delivery<'_>,
+    deadlock: &Deadlock,
+) {
     let Delivery { message, time_steps, before } = delivery;
     let MessageKind::Acquire { client, task, acquire_index, converted_token, .. } = message.kind else { return };
     let scenario = &run.scenario;
     // Time advances before the entry's command is applied.
-    let advanced = before.after_entry(run, None, time_steps);
+    let advanced = before.next_state(run, None, time_steps);
     let Ok((machine_state, _)) = &*advanced else { return };
     let view = &machine_state.view;
     let has_pending_upgrade =
@@ -115,7 +120,7 @@ fn add_request_edges(
     converted_token: Option<u64>,
     edges: &mut Vec<WaitEdge>,
 ) {
-    let node = |key: RequestKey| plan_position_of(state, key).map(|(task, _)| (key.0, task));
+    let node = |key: RequestKey| plan_indexes_of(state, key).map(|(task, _)| (key.0, task));
     for (lock, mode) in locks {
         let lock_index = usize::from(*lock);
         let (holders, waiters) = (&view.locks[lock_index].holders, &view.locks[lock_index].waiters);

@@ -6,7 +6,7 @@ use super::coverage::CoveragePoint;
 use super::invariant::Invariant;
 use super::machine_state::MachineState;
 use super::message::{Message, MessageKind};
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::state::State;
 use super::{checks, events, outcomes};
 
@@ -20,9 +20,9 @@ pub(super) struct Delivery<'a> {
 }
 
 /// Applies an entry that advances time by `time_steps` and optionally carries a message.
-pub(super) fn apply_entry(run: &CheckRun, state: &mut State, message: Option<&Message>, time_steps: u8) {
+pub(super) fn apply_entry(run: &RunContext, state: &mut State, message: Option<&Message>, time_steps: u8) {
     let before = Arc::clone(&state.machine_state);
-    let applied = before.after_entry(run, message, time_steps);
+    let applied = before.next_state(run, message, time_steps);
     let (machine_state, effects) = match &*applied {
         Ok(applied) => applied,
         Err(panic) => return state.record_violation(Invariant::StateMachineDoesNotPanic, panic.clone()),
@@ -34,9 +34,9 @@ pub(super) fn apply_entry(run: &CheckRun, state: &mut State, message: Option<&Me
         outcomes::handle_outcome(run, state, Delivery { message, time_steps, before: &before }, outcome);
     }
     if matches!(message, Some(Message { kind: MessageKind::Abandon { .. }, .. })) {
-        checks::check_abandon_spares_other_calls(state, &effects.events);
+        checks::check_abandon_isolation(state, &effects.events);
     }
-    if state.machine_state.view.has_overdue_item {
+    if state.machine_state.view.has_overdue_expiry {
         run.coverage.record(CoveragePoint::ExpiryDeferred);
     }
     if time_steps > 0 {

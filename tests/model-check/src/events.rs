@@ -6,26 +6,26 @@ use super::client::{AcquirePhase, CallId, Response, Task};
 use super::coverage::CoveragePoint;
 use super::invariant::Invariant;
 use super::message::{MessageKind, RequestKey, request_key, session_id};
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::scenario::{AcquirePlan, LOCK_NAMES, LeasePlan, LockIndex, SHARED, Scenario};
 use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::view::{MachineView, RequestStatus};
 
 /// Handles the events of one entry in order.
-pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineView, events: &[Event]) {
+pub(super) fn handle_events(run: &RunContext, state: &mut State, before: &MachineView, events: &[Event]) {
     let scenario = &run.scenario;
     let mut granted_waiter_count = 0;
     for event in events {
         match &event.kind {
-            EventKind::Granted { request, attempt, granted, .. } => {
+            EventKind::Granted { request, attempt, grant, .. } => {
                 let key = request_key(*request);
                 let waited = matches!(before.request_status(key), Some(RequestStatus::Waiting { .. }));
                 granted_waiter_count += usize::from(waited);
                 run.coverage.record(if waited { CoveragePoint::GrantAfterWait } else { CoveragePoint::ImmediateGrant });
-                check_waiter_not_expired(state, key, granted);
-                check_and_record_grant(run, state, key, *attempt, granted, waited);
-                respond_to_waiting_calls(run, state, key, *attempt, granted);
+                check_waiter_not_expired(state, key, grant);
+                check_and_record_grant(run, state, key, *attempt, grant, waited);
+                respond_to_waiting_calls(run, state, key, *attempt, grant);
             }
             EventKind::WaitEnded { request, attempt, reason, timed_out, .. } => {
                 let key = request_key(*request);
@@ -42,19 +42,19 @@ pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineV
             EventKind::Queued { request, attempt, .. } => {
                 record_wait_deadline(scenario, state, request_key(*request));
                 if *attempt > 1 {
-                    run.coverage.record(CoveragePoint::WaitRearmed);
+                    run.coverage.record(CoveragePoint::WaitDeadlineReset);
                 }
             }
-            EventKind::Lost { name, token, reason, .. } => {
+            EventKind::GrantEnded { name, token, reason, .. } => {
                 if *reason == LossReason::Expired {
                     run.coverage.record(CoveragePoint::LeaseExpired);
                 }
-                record_loss(run, state, before, name, token.0, *reason);
+                record_lost_grant(run, state, before, name, token.0, *reason);
             }
             EventKind::SessionOpened { lease, .. } => {
                 run.coverage.record(CoveragePoint::SessionOpened);
                 let client = (lease.0 >> 64) as u8 - 1;
-                let ttl = scenario.clients[usize::from(client)].session.map_or(0, |session| session.ttl);
+                let ttl = scenario.clients[usize::from(client)].session.map_or(0, |session| session.ttl_steps);
                 let until = (state.now + ttl).min(scenario.steps_max);
                 state.ghost_mut().session_deadlines.insert(client, until);
                 if state.ghost.ended_sessions.contains(&client) {
@@ -82,12 +82,17 @@ pub(super) fn handle_events(run: &CheckRun, state: &mut State, before: &MachineV
 /// A waiting call learns of its grant from the log. If the request may have been sent more than once, the node responds
 /// only after its own send has been applied, because until then another node could still undo the grant. A try-lock
 /// receives only the outcome of its own send.
-fn respond_to_waiting_calls(run: &CheckRun, state: &mut State, key: RequestKey, attempt: u32, granted: &GrantOutcome) {
+fn respond_to_waiting_calls(
+    run: &RunContext,
+    state: &mut State,
+    key: RequestKey,
+    attempt: u32,
+    granted: &GrantOutcome,
+) {
     let scenario = &run.scenario;
     let Some(plan) = plan_of(scenario, state, key).filter(|plan| plan.wait_steps > 0) else { return };
     let response = grant_response(scenario, state, key, granted);
-    let respond_to_all =
-        plan.sends_per_attempt == 0 || scenario.seeded_bug == Some(SeededBug::RespondsBeforeOwnSendIsApplied);
+    let respond_to_all = plan.sends_per_attempt == 0 || scenario.seeded_bug == Some(SeededBug::RespondsBeforeApply);
     let applied = state.ghost.requests.get(&key).map(|history| history.abandonable_calls.clone()).unwrap_or_default();
     let is_recipient = |call: CallId| u32::from(call.attempt) == attempt && (respond_to_all || applied.contains(&call));
     respond_to_calls(state, key, is_recipient, &response);
@@ -122,9 +127,9 @@ fn record_cancelled_grants(state: &mut State) {
     }
 }
 
-fn record_crashed_client_expiry(run: &CheckRun, state: &State, before: &MachineView, events: &[Event]) {
+fn record_crashed_client_expiry(run: &RunContext, state: &State, before: &MachineView, events: &[Event]) {
     let expired = events.iter().filter_map(|event| match &event.kind {
-        EventKind::Lost { token, reason: LossReason::Expired, .. } => request_of_token(before, token.0),
+        EventKind::GrantEnded { token, reason: LossReason::Expired, .. } => request_of_token(before, token.0),
         _ => None,
     });
     if expired.into_iter().any(|(client, _)| state.client(client).crashed) {
@@ -140,7 +145,7 @@ pub(super) fn request_of_token(view: &MachineView, token: u64) -> Option<Request
 }
 
 /// Returns the task index and acquire index of a request.
-pub(super) fn plan_position_of(state: &State, key: RequestKey) -> Option<(u8, u8)> {
+pub(super) fn plan_indexes_of(state: &State, key: RequestKey) -> Option<(u8, u8)> {
     state.sent_messages.iter().find_map(|message| match message.kind {
         MessageKind::Acquire { client, task, acquire_index, counter, .. } if (client, counter) == key => {
             Some((task, acquire_index))
@@ -150,7 +155,7 @@ pub(super) fn plan_position_of(state: &State, key: RequestKey) -> Option<(u8, u8
 }
 
 pub(super) fn plan_of<'a>(scenario: &'a Scenario, state: &State, key: RequestKey) -> Option<&'a AcquirePlan> {
-    plan_position_of(state, key).map(|(task, acquire_index)| scenario.acquire_plan(key.0, task, acquire_index))
+    plan_indexes_of(state, key).map(|(task, acquire_index)| scenario.acquire_plan(key.0, task, acquire_index))
 }
 
 fn lock_index(name: &str) -> LockIndex {
@@ -158,7 +163,7 @@ fn lock_index(name: &str) -> LockIndex {
 }
 
 fn check_and_record_grant(
-    run: &CheckRun,
+    run: &RunContext,
     state: &mut State,
     key: RequestKey,
     attempt: u32,
@@ -201,18 +206,25 @@ fn check_and_record_grant(
     }
 }
 
-fn record_loss(run: &CheckRun, state: &mut State, before: &MachineView, name: &str, token: u64, reason: LossReason) {
+fn record_lost_grant(
+    run: &RunContext,
+    state: &mut State,
+    before: &MachineView,
+    name: &str,
+    token: u64,
+    reason: LossReason,
+) {
     if reason == LossReason::Forced {
         state.ghost_mut().force_released_tokens.insert(token);
     }
     let starts_delay = matches!(reason, LossReason::Forced | LossReason::Expired);
     let request = request_of_token(before, token).or_else(|| request_of_token(&state.machine_state.view, token));
     let Some(key) = request else { return };
-    let Some((task, acquire_index)) = plan_position_of(state, key) else { return };
+    let Some((task, acquire_index)) = plan_indexes_of(state, key) else { return };
     let plan_at = |acquire_index| run.scenario.acquire_plan(key.0, task, acquire_index);
     let plan = plan_at(acquire_index);
     // A conversion keeps the lock delay of the original grant.
-    let delay = if plan.lease == LeasePlan::Convert { plan_at(0).lock_delay } else { plan.lock_delay };
+    let delay = if plan.lease == LeasePlan::Convert { plan_at(0).lock_delay_steps } else { plan.lock_delay_steps };
     if starts_delay && delay > 0 {
         let until = Some(state.now + delay);
         let last = &mut state.ghost_mut().lock_delay_deadlines[usize::from(lock_index(name))];
@@ -223,12 +235,12 @@ fn record_loss(run: &CheckRun, state: &mut State, before: &MachineView, name: &s
 /// Builds the response for a granted call.
 pub(super) fn grant_response(scenario: &Scenario, state: &State, key: RequestKey, granted: &GrantOutcome) -> Response {
     let grants = granted.grants.iter().map(|grant| (lock_index(&grant.name), grant.mode, grant.token.0)).collect();
-    let phase = state.client(key.0).tasks.iter().find(|task| task.counter == key.1).map(|task| &task.phase);
+    let phase = state.client(key.0).tasks.iter().find(|task| task.request_counter == key.1).map(|task| &task.phase);
     let is_session_lease = granted.lease == session_id(key.0);
     let local_deadline = match phase {
         // This is also safe for an earlier call, because `left_ms` is measured from the current log time.
-        Some(AcquirePhase::InFlight { last, .. }) if !granted.confirm && !is_session_lease => {
-            state.last_valid_step(scenario, last.sent_at, granted.left_ms)
+        Some(AcquirePhase::InFlight { last_call, .. }) if !granted.confirm && !is_session_lease => {
+            state.last_valid_step(scenario, last_call.sent_at, granted.left_ms)
         }
         _ => None,
     };
@@ -242,12 +254,13 @@ pub(super) fn respond_to_calls(
     is_recipient: impl Fn(CallId) -> bool,
     response: &Response,
 ) {
-    let is_awaiting = |task: &Task| task.counter == counter && task.phase.calls().any(|call| call.response.is_none());
+    let is_awaiting =
+        |task: &Task| task.request_counter == counter && task.phase.calls().any(|call| call.response.is_none());
     let client_state = state.client(client);
     if client_state.crashed || !client_state.tasks.iter().any(is_awaiting) {
         return;
     }
-    for task in state.client_mut(client).tasks.iter_mut().filter(|task| task.counter == counter) {
+    for task in state.client_mut(client).tasks.iter_mut().filter(|task| task.request_counter == counter) {
         for call in task.phase.calls_mut().filter(|call| call.response.is_none() && is_recipient(call.id)) {
             call.response = Some(response.clone());
         }

@@ -24,7 +24,7 @@ impl Hasher128 {
 
 const LEASE_TAG: u8 = 2;
 /// Key tags of the rows that record how grants and leases ended.
-const LOSS_TAG: u8 = 7;
+const LOST_GRANT_TAG: u8 = 7;
 const LEASE_END_TAG: u8 = 8;
 const RELEASED_TOKENS_TAG: u8 = 12;
 
@@ -41,7 +41,7 @@ pub(super) fn fingerprint(scenario: &Scenario, rows: &[(Vec<u8>, Vec<u8>)], step
     hash.update(&step);
     for (key, value) in rows {
         match key.as_slice() {
-            HEADER_KEY | [LOSS_TAG | RELEASED_TOKENS_TAG, ..] => {}
+            HEADER_KEY | [LOST_GRANT_TAG | RELEASED_TOKENS_TAG, ..] => {}
             [LEASE_TAG, ..] => hash.update(&(key, zero_irrelevant_times(scenario, &cap_renewal_count(value), step))),
             [LEASE_END_TAG, ..] => hash.update(&decode_ended_leases(value)),
             _ => hash.update(&(key, zero_irrelevant_times(scenario, value, step))),
@@ -62,9 +62,9 @@ fn decode_ended_leases(row: &[u8]) -> Vec<LeaseId> {
 fn cap_renewal_count(row: &[u8]) -> Vec<u8> {
     /// Namespace, TTL, deadline, renewal state, force-release count and session.
     type LeaseRow = (String, u64, u64, u32, u32, Option<(String, String, u64, u64)>);
-    const RENEWED_ONCE: u32 = 2;
+    const RENEWAL_STATE_MAX: u32 = 2;
     let mut lease: LeaseRow = codec::decode(row).expect("a valid lease row");
-    lease.3 = lease.3.min(RENEWED_ONCE);
+    lease.3 = lease.3.min(RENEWAL_STATE_MAX);
     codec::encode(&lease)
 }
 
@@ -97,13 +97,13 @@ mod tests {
     use super::super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A};
     use super::super::view::MachineView;
     use super::*;
-    use crate::run::CheckRun;
+    use crate::run::RunContext;
 
     /// One client holds the lock in a session, and another is denied.
-    fn test_run() -> CheckRun {
+    fn sample_run() -> RunContext {
         let holder = ClientPlan::with_session(3, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 0)]);
         let denied = ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 0)]);
-        CheckRun::new(Scenario::new("essence", 5, vec![holder, denied]))
+        RunContext::new(Scenario::new("essence", 5, vec![holder, denied]))
     }
 
     fn acquire(client: u8) -> Message {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     /// Returns the state machine after applying each message at its step.
-    fn machine_after(run: &CheckRun, messages: &[(u8, Message)]) -> StateMachine {
+    fn replay_messages(run: &RunContext, messages: &[(u8, Message)]) -> StateMachine {
         let mut machine = initial_state(run).to_machine(&run.scenario);
         for (step, message) in messages {
             let command = message.to_command(&run.scenario, &MachineView::default());
@@ -130,25 +130,25 @@ mod tests {
         machine
     }
 
-    fn apply_operation(run: &CheckRun, machine: &mut StateMachine, step: u8, operation: Operation) {
+    fn apply_operation(run: &RunContext, machine: &mut StateMachine, step: u8, operation: Operation) {
         let command = Command { principal: None, not_after: None, operation };
         apply(machine, log_time(&run.scenario, step), vec![command]);
     }
 
     fn row_tags(machine: &mut StateMachine) -> Vec<u8> {
-        machine.rows().iter().map(|(key, _)| key[0]).collect()
+        machine.to_rows().iter().map(|(key, _)| key[0]).collect()
     }
 
     /// Checks that the tag constants match the state machine's row keys.
     #[test]
     fn excluded_tags_match_loss_and_lease_end_rows() {
-        let run = test_run();
-        let mut machine = machine_after(&run, &[(0, acquire(0))]);
+        let run = sample_run();
+        let mut machine = replay_messages(&run, &[(0, acquire(0))]);
         let held = row_tags(&mut machine);
-        assert!(!held.contains(&LOSS_TAG) && !held.contains(&LEASE_END_TAG), "{held:?}");
+        assert!(!held.contains(&LOST_GRANT_TAG) && !held.contains(&LEASE_END_TAG), "{held:?}");
         apply_operation(&run, &mut machine, 0, Operation::CloseLease(CloseLease { lease: session_id(0) }));
-        let rows = machine.rows();
-        let lost: Vec<_> = rows.iter().filter(|(key, _)| key[0] >= LOSS_TAG).collect();
+        let rows = machine.to_rows();
+        let lost: Vec<_> = rows.iter().filter(|(key, _)| key[0] >= LOST_GRANT_TAG).collect();
         let [(loss, loss_value), (end, ends)] = lost.as_slice() else { panic!("{lost:?}") };
         assert_eq!((loss.as_slice(), end[0]), (b"\x07\0\0\0\0\0\0\0\x01".as_slice(), LEASE_END_TAG));
         assert!(loss_value.windows(7).any(|text| text == b"model\0a"), "{loss_value:?}");
@@ -159,18 +159,18 @@ mod tests {
     /// deadline does.
     #[test]
     fn fingerprint_ignores_times_beyond_end_of_scenario() {
-        let run = test_run();
+        let run = sample_run();
         let fingerprint_of = |machine: &mut StateMachine| {
             apply_operation(&run, machine, 2, Operation::Tick);
-            fingerprint(&run.scenario, &machine.rows(), 2)
+            fingerprint(&run.scenario, &machine.to_rows(), 2)
         };
-        let mut once = machine_after(&run, &[(0, acquire(0)), (0, acquire(1))]);
-        let mut twice = machine_after(&run, &[(0, acquire(0)), (0, acquire(1)), (1, acquire(1))]);
+        let mut once = replay_messages(&run, &[(0, acquire(0)), (0, acquire(1))]);
+        let mut twice = replay_messages(&run, &[(0, acquire(0)), (0, acquire(1)), (1, acquire(1))]);
         let (first, again) = (fingerprint_of(&mut once), fingerprint_of(&mut twice));
-        assert_ne!(once.rows(), twice.rows());
+        assert_ne!(once.to_rows(), twice.to_rows());
         assert_eq!(first, again);
 
-        let renew = RenewLease { lease: session_id(0), ttl_ms: None, exact: None };
+        let renew = RenewLease { lease: session_id(0), ttl_ms: None, exact_for_token: None };
         apply_operation(&run, &mut twice, 2, Operation::Renew(Renew { leases: vec![renew], all_or_nothing: false }));
         assert_ne!(fingerprint_of(&mut twice), first, "a renewal should change the fingerprint");
     }

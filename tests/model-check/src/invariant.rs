@@ -15,7 +15,7 @@ pub enum Invariant {
     /// No two clients rely on conflicting grants.
     AssumedGrantsAreCompatible,
     /// A node never cancels, on its own, a grant that was reported to the client or a wait that another call shares.
-    AbandonSparesOtherCalls,
+    AbandonIsIsolated,
     /// Every token is greater than all earlier ones.
     TokensIncrease,
     /// No request stays queued unless something blocks it.
@@ -51,7 +51,7 @@ impl Invariant {
             Self::HoldersAreCompatible => "holders are compatible",
             Self::AssumedGrantsAreHeld => "beliefs are true",
             Self::AssumedGrantsAreCompatible => "beliefs are compatible",
-            Self::AbandonSparesOtherCalls => "nothing is taken back",
+            Self::AbandonIsIsolated => "nothing is taken back",
             Self::TokensIncrease => "tokens grow",
             Self::UnblockedWaitersAreGranted => "nobody waits in vain",
             Self::QueueOrderIsPreserved => "nobody is overtaken",

@@ -14,7 +14,7 @@
 //! scheduling, so state counts can differ between runs by a few in ten thousand.
 //!
 //! `cargo run --release -p leasehold-model-check --bin model-check` checks all scenarios, and `cargo test -p
-//! leasehold-model-check --test worlds` checks the smaller ones.
+//! leasehold-model-check --test scenarios` checks the smaller ones.
 
 mod action;
 mod checker;
@@ -45,6 +45,6 @@ pub use coverage::{Coverage, CoveragePoint};
 pub use invariant::{Invariant, Violation};
 pub use scenario::{
     AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LOCK_NAMES, LeasePlan, LockIndex, SHARED, Scenario,
-    SessionPlan, TaskPlan, permits,
+    SessionPlan, TaskPlan, permits_mode,
 };
 pub use seeded::SeededBug;

@@ -9,14 +9,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use leasehold_state_machine::{
-    Batch, BootstrapCluster, ClusterId, Command, Effects, EntryId, EventKind, HEADER_KEY, LeaderStamp, LogTime,
+    ApplyEffects, Batch, BootstrapCluster, ClusterId, Command, EntryId, EventKind, HEADER_KEY, LeaderStamp, LogTime,
     Operation, StateMachine,
 };
 
 use super::fingerprint::{Hasher128, fingerprint};
 use super::liveness;
 use super::message::{self, Message};
-use super::run::{CheckRun, lock_ignoring_poison};
+use super::run::{RunContext, lock_ignoring_poison};
 use super::scenario::Scenario;
 use super::seeded::SeededBug;
 use super::view::{MachineView, read_view};
@@ -24,7 +24,7 @@ use super::view::{MachineView, read_view};
 pub(super) const NAMESPACE: &str = "model";
 /// Log time at step 0. It is large enough for encoded times to be recognizable in the bytes of a row.
 pub(super) const EPOCH_MS: u64 = 0x5a5b_0000;
-const COUNTER_START: u64 = 1_000;
+const ID_COUNTER_START: u64 = 1_000;
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 
 pub(super) fn log_time(scenario: &Scenario, step: u8) -> LogTime {
@@ -36,7 +36,7 @@ pub(super) fn log_time(scenario: &Scenario, step: u8) -> LogTime {
 pub(super) struct MachineState {
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// Current log time, in steps.
-    step: u8,
+    time_step: u8,
     /// The most recently issued token and lease ID.
     last_issued_ids: (u64, u128),
     /// Hash of the rows, the step, and the last issued IDs. The header is excluded because it contains the index of the
@@ -46,7 +46,7 @@ pub(super) struct MachineState {
     fingerprint: u128,
     pub(super) view: MachineView,
     /// Cached results of applying entries to this state.
-    after_entry: Mutex<TransitionCache>,
+    transitions: Mutex<TransitionCache>,
     /// Cached result of the liveness check.
     liveness_violation: OnceLock<Option<String>>,
 }
@@ -55,7 +55,7 @@ pub(super) struct MachineState {
 type TransitionCache = HashMap<(Option<Message>, u8), Arc<ApplyResult>>;
 
 /// The next state and the entry's effects, or a panic message.
-pub(super) type ApplyResult = Result<(Arc<MachineState>, Effects), String>;
+pub(super) type ApplyResult = Result<(Arc<MachineState>, ApplyEffects), String>;
 
 impl PartialEq for MachineState {
     fn eq(&self, other: &Self) -> bool {
@@ -69,18 +69,18 @@ impl Hash for MachineState {
     }
 }
 
-pub(super) fn initial_state(run: &CheckRun) -> Arc<MachineState> {
+pub(super) fn initial_state(run: &RunContext) -> Arc<MachineState> {
     run.intern(MachineState::from_machine(&run.scenario, bootstrapped_machine(&run.scenario), 0, (0, 0)))
 }
 
 /// Bootstraps a state machine and opens the initially open sessions in the same entry.
 fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
     let mut machine = StateMachine::new().with_bounds(scenario.bounds);
-    let bootstrap = Operation::Found(BootstrapCluster {
+    let bootstrap = Operation::Bootstrap(BootstrapCluster {
         cluster: ClusterId(1),
-        counter_start: COUNTER_START,
+        counter_start: ID_COUNTER_START,
         limits: scenario.limits.clone(),
-        level: scenario.level,
+        level: scenario.format_level,
     });
     let opened =
         (0..).zip(&scenario.clients).filter(|(_, plan)| plan.session.is_some_and(|session| session.initially_open));
@@ -91,9 +91,9 @@ fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
     machine
 }
 
-pub(super) fn apply(machine: &mut StateMachine, at: LogTime, commands: Vec<Command>) -> Effects {
-    let index = machine.applied().map_or(1, |entry| entry.index + 1);
-    machine.apply(EntryId { leader: LEADER, index }, &Batch { at, stamped_by: LEADER, commands })
+pub(super) fn apply(machine: &mut StateMachine, time: LogTime, commands: Vec<Command>) -> ApplyEffects {
+    let index = machine.last_applied().map_or(1, |entry| entry.index + 1);
+    machine.apply(EntryId { leader: LEADER, index }, &Batch { time, stamped_by: LEADER, commands })
 }
 
 impl MachineState {
@@ -112,9 +112,9 @@ impl MachineState {
     }
 
     /// Returns the cached result of an entry that advances time by `steps` and optionally carries a message.
-    pub(super) fn after_entry(&self, run: &CheckRun, message: Option<&Message>, steps: u8) -> Arc<ApplyResult> {
+    pub(super) fn next_state(&self, run: &RunContext, message: Option<&Message>, steps: u8) -> Arc<ApplyResult> {
         let key = (message.cloned(), steps);
-        if let Some(cached) = lock_ignoring_poison(&self.after_entry).get(&key) {
+        if let Some(cached) = lock_ignoring_poison(&self.transitions).get(&key) {
             return Arc::clone(cached);
         }
         let applied = catch_unwind(AssertUnwindSafe(|| self.apply(&run.scenario, message, steps)));
@@ -122,12 +122,12 @@ impl MachineState {
             Ok((next_state, effects)) => Ok((run.intern(next_state), effects)),
             Err(panic) => Err(panic_message(panic.as_ref())),
         });
-        lock_ignoring_poison(&self.after_entry).insert(key, Arc::clone(&applied));
+        lock_ignoring_poison(&self.transitions).insert(key, Arc::clone(&applied));
         applied
     }
 
-    fn apply(&self, scenario: &Scenario, message: Option<&Message>, steps: u8) -> (Self, Effects) {
-        let step = self.step + steps;
+    fn apply(&self, scenario: &Scenario, message: Option<&Message>, steps: u8) -> (Self, ApplyEffects) {
+        let step = self.time_step + steps;
         let rolls_back = scenario.seeded_bug == Some(SeededBug::RollsBackState) && steps > 0;
         let mut machine = if rolls_back { bootstrapped_machine(scenario) } else { self.to_machine(scenario) };
         let at = if scenario.seeded_bug == Some(SeededBug::FreezesLogTime) { 0 } else { step };
@@ -135,7 +135,7 @@ impl MachineState {
         let effects = apply(&mut machine, log_time(scenario, at), commands);
         let mut last_issued_ids = self.last_issued_ids;
         for event in &effects.events {
-            if let EventKind::Granted { granted, .. } = &event.kind {
+            if let EventKind::Granted { grant: granted, .. } = &event.kind {
                 let token = granted.grants.iter().map(|grant| grant.token.0).max().unwrap_or(0);
                 let lease = if granted.lease.is_session() { 0 } else { granted.lease.0 };
                 last_issued_ids = (last_issued_ids.0.max(token), last_issued_ids.1.max(lease));
@@ -144,19 +144,24 @@ impl MachineState {
         (Self::from_machine(scenario, machine, step, last_issued_ids), effects)
     }
 
-    fn from_machine(scenario: &Scenario, mut machine: StateMachine, step: u8, last_issued_ids: (u64, u128)) -> Self {
-        let rows = machine.rows();
+    fn from_machine(
+        scenario: &Scenario,
+        mut machine: StateMachine,
+        time_step: u8,
+        last_issued_ids: (u64, u128),
+    ) -> Self {
+        let rows = machine.to_rows();
         let mut exact_hash = Hasher128::default();
-        exact_hash.update(&(step, last_issued_ids));
+        exact_hash.update(&(time_step, last_issued_ids));
         rows.iter().filter(|(key, _)| key != HEADER_KEY).for_each(|row| exact_hash.update(row));
         Self {
-            step,
+            time_step,
             last_issued_ids,
             exact_hash: exact_hash.finish(),
-            fingerprint: fingerprint(scenario, &rows, step),
+            fingerprint: fingerprint(scenario, &rows, time_step),
             view: read_view(scenario, &machine),
             rows,
-            after_entry: Mutex::default(),
+            transitions: Mutex::default(),
             liveness_violation: OnceLock::new(),
         }
     }

@@ -90,7 +90,7 @@ impl Message {
                 let all_attempts = scenario.seeded_bug == Some(SeededBug::CancelsEveryAttempt);
                 let request = request_id((*client, *counter));
                 let attempt = if all_attempts { u32::MAX } else { u32::from(call.attempt) };
-                if scenario.level >= LEVEL_RESEND_TRACKING {
+                if scenario.format_level >= LEVEL_RESEND_TRACKING {
                     Operation::AbandonAcquire(AbandonAcquire { request, attempt })
                 } else {
                     Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: true })
@@ -105,7 +105,7 @@ impl Message {
                 Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false })
             }
             MessageKind::Renew { lease, .. } => {
-                let leases = vec![RenewLease { lease: LeaseId(*lease), ttl_ms: None, exact: None }];
+                let leases = vec![RenewLease { lease: LeaseId(*lease), ttl_ms: None, exact_for_token: None }];
                 Operation::Renew(Renew { leases, all_or_nothing: false })
             }
             MessageKind::ForceRelease { lock, token, .. } => Operation::ForceRelease(ForceRelease {
@@ -115,14 +115,14 @@ impl Message {
                 reason: "the world says so".into(),
             }),
         };
-        Command { principal: None, not_after: self.not_after(scenario), operation }
+        Command { principal: None, not_after: self.call_deadline(scenario), operation }
     }
 
     /// Calls expire within the retention period of request records. Cancels have no deadline.
-    fn not_after(&self, scenario: &Scenario) -> Option<LogTime> {
+    fn call_deadline(&self, scenario: &Scenario) -> Option<LogTime> {
         let is_cancel = matches!(self.kind, MessageKind::Cancel { .. } | MessageKind::Abandon { .. });
         let has_no_deadline = is_cancel || scenario.seeded_bug == Some(SeededBug::OmitsCallDeadline);
-        (scenario.may_expire_request_ids() && !has_no_deadline)
+        (scenario.can_request_ids_expire() && !has_no_deadline)
             .then(|| log_time(scenario, self.sent_at).plus_ms(REQUEST_RETENTION_MS))
     }
 
@@ -135,18 +135,18 @@ impl Message {
         let plan = scenario.acquire_plan(client, task, acquire_index);
         let request = |&(lock, mode): &(LockIndex, _)| LockRequest { name: LOCK_NAMES[usize::from(lock)].into(), mode };
         let lease = match plan.lease {
-            LeasePlan::Dedicated(ttl) => LeaseRequest::Own { ttl_ms: scenario.steps_to_ms(ttl) },
+            LeasePlan::Dedicated(ttl) => LeaseRequest::Dedicated { ttl_ms: scenario.steps_to_ms(ttl) },
             LeasePlan::Session => LeaseRequest::Session { session: session_id(client) },
             LeasePlan::Convert => LeaseRequest::Convert { token: FencingToken(converted_token.unwrap_or_default()) },
         };
-        let has_dedicated_lease = matches!(lease, LeaseRequest::Own { .. });
+        let has_dedicated_lease = matches!(lease, LeaseRequest::Dedicated { .. });
         let tasks = &scenario.clients[usize::from(client)].tasks;
         let actor = match scenario.seeded_bug {
             Some(SeededBug::DropsActor) if client == 1 => None,
             Some(SeededBug::MergesSessionActors) => tasks[0].actor,
             _ => tasks[usize::from(task)].actor,
         };
-        let lock_delay = if scenario.seeded_bug == Some(SeededBug::DropsLockDelay) { 0 } else { plan.lock_delay };
+        let lock_delay = if scenario.seeded_bug == Some(SeededBug::DropsLockDelay) { 0 } else { plan.lock_delay_steps };
         let wait_ms = scenario.steps_to_ms(plan.wait_steps);
         Operation::Acquire(Acquire {
             request: request_id((client, counter)),
@@ -166,7 +166,7 @@ impl Message {
 }
 
 pub(super) fn open_session_operation(scenario: &Scenario, client: u8) -> Operation {
-    let ttl = scenario.clients[usize::from(client)].session.map_or(1, |session| session.ttl);
+    let ttl = scenario.clients[usize::from(client)].session.map_or(1, |session| session.ttl_steps);
     Operation::OpenSession(OpenSession {
         session: session_id(client),
         namespace: NAMESPACE.into(),

@@ -9,19 +9,19 @@ use super::delivery::Delivery;
 use super::events::{grant_response, plan_of, respond_to_calls};
 use super::invariant::Invariant::ValidCommandsAreAccepted;
 use super::message::{Message, MessageKind, RequestKey, last_sent_call, session_id};
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::scenario::{AcquirePlan, Scenario};
 use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::transition::task_mut;
 
 /// Handles the outcome of a delivered message.
-pub(super) fn handle_outcome(run: &CheckRun, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
+pub(super) fn handle_outcome(run: &RunContext, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
     let message = delivery.message;
     match (&message.kind, outcome) {
-        (_, Outcome::Refused(rejection)) => handle_rejection(run, state, message, rejection),
+        (_, Outcome::Rejected(rejection)) => handle_rejection(run, state, message, rejection),
         (MessageKind::Acquire { .. }, _) => handle_acquire_outcome(run, state, delivery, outcome),
-        (MessageKind::OpenSession { client }, Outcome::Opened(opened)) => match state.client(*client).session {
+        (MessageKind::OpenSession { client }, Outcome::SessionOpened(opened)) => match state.client(*client).session {
             SessionState::Opening { sent_at } => {
                 let local_deadline = state.last_valid_step(&run.scenario, sent_at, opened.left_ms);
                 state.client_mut(*client).session = SessionState::Open { local_deadline };
@@ -37,18 +37,18 @@ pub(super) fn handle_outcome(run: &CheckRun, state: &mut State, delivery: Delive
         }
         (MessageKind::Release { .. }, Outcome::Released(released)) => {
             let any = released.iter().any(|release| release.released);
-            run.coverage.record(if any { CoveragePoint::Released } else { CoveragePoint::ReleasedTooLate });
+            run.coverage.record(if any { CoveragePoint::Released } else { CoveragePoint::StaleRelease });
         }
         (MessageKind::Renew { client, lease, sent_at }, Outcome::Renewed(renewed)) => {
             handle_renew_response(run, state, *client, *lease, *sent_at, &renewed[0]);
         }
-        (MessageKind::CloseLease { .. }, Outcome::Closed(closed)) => {
+        (MessageKind::CloseLease { .. }, Outcome::LeaseClosed(closed)) => {
             if closed.closed {
                 run.coverage.record(CoveragePoint::SessionClosed);
             }
         }
         (MessageKind::ForceRelease { .. }, Outcome::ForceReleased(force)) => {
-            let point = if force.released { CoveragePoint::ForceReleased } else { CoveragePoint::ForceReleasedTooLate };
+            let point = if force.released { CoveragePoint::ForceReleased } else { CoveragePoint::StaleForceRelease };
             run.coverage.record(point);
         }
         (kind, outcome) => {
@@ -57,15 +57,15 @@ pub(super) fn handle_outcome(run: &CheckRun, state: &mut State, delivery: Delive
     }
 }
 
-fn handle_rejection(run: &CheckRun, state: &mut State, message: &Message, rejection: &Rejection) {
+fn handle_rejection(run: &RunContext, state: &mut State, message: &Message, rejection: &Rejection) {
     let is_client_error = matches!(
         rejection,
         Rejection::Invalid { .. }
             | Rejection::BodyMismatch
             | Rejection::WrongToken { .. }
-            | Rejection::Level { .. }
-            | Rejection::NotFounded
-            | Rejection::Quiet { .. }
+            | Rejection::FormatLevel { .. }
+            | Rejection::NotBootstrapped
+            | Rejection::GracePeriod { .. }
             | Rejection::Denied(_)
     );
     match message.kind {
@@ -80,25 +80,27 @@ fn handle_rejection(run: &CheckRun, state: &mut State, message: &Message, reject
                 run.coverage.record(CoveragePoint::EndedSessionNotReopened);
             }
         }
-        _ if matches!(rejection, Rejection::TooLate { .. }) => run.coverage.record(CoveragePoint::AttemptTooLate),
+        _ if matches!(rejection, Rejection::DeadlineExceeded { .. }) => {
+            run.coverage.record(CoveragePoint::AttemptPastDeadline)
+        }
         _ => state.record_violation(ValidCommandsAreAccepted, format!("{:?} is refused: {rejection}", message.kind)),
     }
 }
 
-fn handle_acquire_rejection(run: &CheckRun, state: &mut State, key: RequestKey, call: CallId, rejection: &Rejection) {
+fn handle_acquire_rejection(run: &RunContext, state: &mut State, key: RequestKey, call: CallId, rejection: &Rejection) {
     let attempt = u32::from(call.attempt);
     let current = is_current_attempt(state, key, attempt);
     match rejection {
-        Rejection::TooLate { .. } => return run.coverage.record(CoveragePoint::AttemptTooLate),
+        Rejection::DeadlineExceeded { .. } => return run.coverage.record(CoveragePoint::AttemptPastDeadline),
         Rejection::Superseded { .. } if !current => return run.coverage.record(CoveragePoint::AttemptSuperseded),
-        Rejection::AlreadyAnswered { .. } if !current => {
+        Rejection::BelowLowWaterMark { .. } if !current => {
             return run.coverage.record(CoveragePoint::AttemptBelowLowWaterMark);
         }
-        Rejection::Superseded { .. } | Rejection::AlreadyAnswered { .. } => {
+        Rejection::Superseded { .. } | Rejection::BelowLowWaterMark { .. } => {
             let message = format!("attempt {attempt} of {key:?}, which its client awaits, is refused: {rejection}");
             return state.record_violation(ValidCommandsAreAccepted, message);
         }
-        Rejection::LimitConflict { .. } => run.coverage.record(CoveragePoint::LimitConflict),
+        Rejection::PermitLimitConflict { .. } => run.coverage.record(CoveragePoint::PermitLimitConflict),
         Rejection::LimitReached { .. } => run.coverage.record(CoveragePoint::LimitReached),
         Rejection::NotHeld { .. } => run.coverage.record(CoveragePoint::ConversionOfLostGrant),
         _ => {}
@@ -111,15 +113,16 @@ fn handle_acquire_rejection(run: &CheckRun, state: &mut State, key: RequestKey, 
 /// Returns whether a task is awaiting the response to this attempt and has not sent a later one.
 fn is_current_attempt(state: &State, (client, counter): RequestKey, attempt_number: u32) -> bool {
     let is_awaiting = |phase: &AcquirePhase| match phase {
-        AcquirePhase::InFlight { last, .. } => {
-            u32::from(last.id.attempt) == attempt_number
-                && last_sent_call(&state.sent_messages, (client, counter)).attempt <= last.id.attempt
+        AcquirePhase::InFlight { last_call, .. } => {
+            u32::from(last_call.id.attempt) == attempt_number
+                && last_sent_call(&state.sent_messages, (client, counter)).attempt <= last_call.id.attempt
         }
         AcquirePhase::Cancelling { attempt } => u32::from(*attempt) == attempt_number,
         AcquirePhase::Ready | AcquirePhase::Finished { .. } => false,
     };
     let client_state = state.client(client);
-    !client_state.crashed && client_state.tasks.iter().any(|task| task.counter == counter && is_awaiting(&task.phase))
+    !client_state.crashed
+        && client_state.tasks.iter().any(|task| task.request_counter == counter && is_awaiting(&task.phase))
 }
 
 fn record_applied_attempt(state: &mut State, key: RequestKey, attempt: u32) {
@@ -133,7 +136,7 @@ fn record_applied_attempt(state: &mut State, key: RequestKey, attempt: u32) {
 fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestKey, call: CallId, outcome: &Outcome) {
     let is_abandonable = match outcome {
         Outcome::Queued(_) => true,
-        Outcome::Granted(_) => scenario.level >= LEVEL_RESEND_TRACKING,
+        Outcome::Granted(_) => scenario.format_level >= LEVEL_RESEND_TRACKING,
         _ => false,
     };
     let is_recorded = |history: &RequestHistory| history.abandonable_calls.contains(&call);
@@ -145,7 +148,7 @@ fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestK
     }
 }
 
-fn handle_acquire_outcome(run: &CheckRun, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
+fn handle_acquire_outcome(run: &RunContext, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
     let MessageKind::Acquire { client, counter, call, .. } = delivery.message.kind else { return };
     let key = (client, counter);
     let attempt = u32::from(call.attempt);
@@ -156,7 +159,7 @@ fn handle_acquire_outcome(run: &CheckRun, state: &mut State, delivery: Delivery<
         Outcome::Queued(_) => return,
         Outcome::Granted(granted) => {
             if !is_new_attempt {
-                run.coverage.record(CoveragePoint::GrantReturnedToResend);
+                run.coverage.record(CoveragePoint::GrantReplayedOnResend);
             }
             grant_response(&run.scenario, state, key, granted)
         }
@@ -185,15 +188,22 @@ fn handle_acquire_outcome(run: &CheckRun, state: &mut State, delivery: Delivery<
 }
 
 /// Records the effect of a cancel sent by a client or a node.
-fn record_cancel_outcome(run: &CheckRun, state: &mut State, key: RequestKey, attempt: u32, cancelled: &CancelOutcome) {
+fn record_cancel_outcome(
+    run: &RunContext,
+    state: &mut State,
+    key: RequestKey,
+    attempt: u32,
+    cancelled: &CancelOutcome,
+) {
     run.coverage.record(match cancelled {
-        CancelOutcome::LeftQueue => CoveragePoint::CancelLeftQueue,
-        CancelOutcome::UndidGrant => CoveragePoint::CancelReleasedGrant,
+        CancelOutcome::LeftQueue => CoveragePoint::CancelDequeuedWaiter,
+        CancelOutcome::GrantReleased => CoveragePoint::CancelReleasedGrant,
         CancelOutcome::Kept { .. } => CoveragePoint::CancelKeptConversion,
         CancelOutcome::Superseded => CoveragePoint::CancelSuperseded,
         CancelOutcome::NotFound => CoveragePoint::CancelNotFound,
     });
-    let is_final = matches!(cancelled, CancelOutcome::LeftQueue | CancelOutcome::UndidGrant | CancelOutcome::NotFound);
+    let is_final =
+        matches!(cancelled, CancelOutcome::LeftQueue | CancelOutcome::GrantReleased | CancelOutcome::NotFound);
     if is_final {
         record_applied_attempt(state, key, attempt);
         let history = state.request_history_mut(key);
@@ -202,10 +212,10 @@ fn record_cancel_outcome(run: &CheckRun, state: &mut State, key: RequestKey, att
 }
 
 /// Delivers the response to a client's cancel.
-fn handle_cancel_response(run: &CheckRun, state: &mut State, message: &Message, cancelled: &CancelOutcome) {
+fn handle_cancel_response(run: &RunContext, state: &mut State, message: &Message, cancelled: &CancelOutcome) {
     let MessageKind::Cancel { client, task, counter, attempt } = message.kind else { return };
     let task_state = &state.client(client).tasks[usize::from(task)];
-    let is_awaited = task_state.counter == counter && task_state.phase == AcquirePhase::Cancelling { attempt };
+    let is_awaited = task_state.request_counter == counter && task_state.phase == AcquirePhase::Cancelling { attempt };
     if state.client(client).crashed || !is_awaited {
         return;
     }
@@ -220,13 +230,20 @@ fn handle_cancel_response(run: &CheckRun, state: &mut State, message: &Message, 
                 (held.token, held.mode) = (token.0, *mode);
             }
         }
-        CancelOutcome::LeftQueue | CancelOutcome::UndidGrant | CancelOutcome::NotFound => {}
+        CancelOutcome::LeftQueue | CancelOutcome::GrantReleased | CancelOutcome::NotFound => {}
     }
     // After a cancel, the client uses a new request ID.
-    task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: u8::MAX, granted: false };
+    task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: u8::MAX, was_granted: false };
 }
 
-fn handle_renew_response(run: &CheckRun, state: &mut State, client: u8, lease: u128, sent: u8, renewed: &RenewOutcome) {
+fn handle_renew_response(
+    run: &RunContext,
+    state: &mut State,
+    client: u8,
+    lease: u128,
+    sent: u8,
+    renewed: &RenewOutcome,
+) {
     let session = session_id(client).0;
     if let RenewOutcome::Alive { left_ms, .. } = renewed
         && lease == session
@@ -239,7 +256,7 @@ fn handle_renew_response(run: &CheckRun, state: &mut State, client: u8, lease: u
     }
     match renewed {
         RenewOutcome::Alive { left_ms, forced } => {
-            run.coverage.record(CoveragePoint::RenewedInTime);
+            run.coverage.record(CoveragePoint::LeaseRenewed);
             if *forced > 0 {
                 run.coverage.record(CoveragePoint::RenewalReportsForceRelease);
             }
@@ -252,7 +269,7 @@ fn handle_renew_response(run: &CheckRun, state: &mut State, client: u8, lease: u
             client_state.record_renewal(lease, session, local_deadline);
         }
         RenewOutcome::Gone { .. } => {
-            run.coverage.record(CoveragePoint::RenewedTooLate);
+            run.coverage.record(CoveragePoint::StaleRenewal);
             let client_state = state.client_mut(client);
             if lease == session {
                 client_state.session = SessionState::Ended;

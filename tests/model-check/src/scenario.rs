@@ -15,7 +15,7 @@ pub const SHARED: Mode = Mode::Shared;
 
 /// Returns a mode that requests `permits` out of a limit of two.
 #[must_use]
-pub fn permits(permits: u32) -> Mode {
+pub fn permits_mode(permits: u32) -> Mode {
     Mode::Permits { permits, limit: 2 }
 }
 
@@ -36,7 +36,7 @@ pub struct Scenario {
     pub bounds: Bounds,
     /// The format level of the nodes and the state machine. Defaults to one below [`LEVEL_RESEND_TRACKING`], which only
     /// adds resend tracking but produces up to four times as many states.
-    pub level: u32,
+    pub format_level: u32,
     pub limits: Limits,
     /// Whether clients send their lowest unanswered counter.
     pub sends_low_water_mark: bool,
@@ -57,7 +57,7 @@ impl Scenario {
             step_ms: 10,
             commands_advance_time: false,
             bounds: Bounds::default(),
-            level: LEVEL_RESEND_TRACKING - 1,
+            format_level: LEVEL_RESEND_TRACKING - 1,
             limits: Limits { ttl_ms_min: 1, wait_ms_max: 1 << 30, ..Limits::default() },
             sends_low_water_mark: false,
             seeded_bug: None,
@@ -66,14 +66,14 @@ impl Scenario {
     }
 
     #[must_use]
-    pub fn must_cover(mut self, points: &[CoveragePoint]) -> Self {
+    pub fn require_coverage(mut self, points: &[CoveragePoint]) -> Self {
         self.required_coverage.extend_from_slice(points);
         self
     }
 
     #[must_use]
-    pub fn at_level(self, level: u32) -> Self {
-        Self { level, ..self }
+    pub fn at_level(self, format_level: u32) -> Self {
+        Self { format_level, ..self }
     }
 
     #[must_use]
@@ -114,7 +114,7 @@ impl Scenario {
 
     /// Returns whether request records can expire within the scenario.
     #[must_use]
-    pub fn may_expire_request_ids(&self) -> bool {
+    pub fn can_request_ids_expire(&self) -> bool {
         u64::from(self.steps_max) * self.step_ms >= REQUEST_RETENTION_MS
     }
 
@@ -155,12 +155,12 @@ pub struct ClientPlan {
     /// Whether the client may close its session or a dedicated lease.
     pub may_close: bool,
     /// A lock whose holder the client may look up and force-release once.
-    pub may_force_release: Option<LockIndex>,
+    pub force_release_target: Option<LockIndex>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct SessionPlan {
-    pub ttl: u8,
+    pub ttl_steps: u8,
     pub initially_open: bool,
 }
 
@@ -180,7 +180,7 @@ pub struct AcquirePlan {
     pub wait_steps: u8,
     pub attempts_max: u8,
     /// The lock delay, in steps. See [`leasehold_state_machine::Acquire::lock_delay_ms`].
-    pub lock_delay: u8,
+    pub lock_delay_steps: u8,
     pub may_cancel: bool,
     /// Whether a call may be aborted. The node then cancels the attempt, and the client sends the next one to another
     /// node.
@@ -190,7 +190,7 @@ pub struct AcquirePlan {
     /// them may be aborted. With 0, only one call is open at a time.
     pub sends_per_attempt: u8,
     pub may_release: bool,
-    pub only_while_holding: bool,
+    pub requires_held_lock: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -212,15 +212,15 @@ impl ClientPlan {
 
     /// Creates a client with one task and a session that is initially open.
     #[must_use]
-    pub fn with_session(ttl: u8, acquires: Vec<AcquirePlan>) -> Self {
-        Self { session: Some(SessionPlan { ttl, initially_open: true }), ..Self::without_session(acquires) }
+    pub fn with_session(ttl_steps: u8, acquires: Vec<AcquirePlan>) -> Self {
+        Self { session: Some(SessionPlan { ttl_steps, initially_open: true }), ..Self::without_session(acquires) }
     }
 
     /// Creates a client with a session and one named task for each list of acquires.
     #[must_use]
-    pub fn with_actors(ttl: u8, tasks: Vec<(&'static str, Vec<AcquirePlan>)>) -> Self {
+    pub fn with_actors(ttl_steps: u8, tasks: Vec<(&'static str, Vec<AcquirePlan>)>) -> Self {
         let tasks = tasks.into_iter().map(|(actor, acquires)| TaskPlan { actor: Some(actor), acquires }).collect();
-        Self { session: Some(SessionPlan { ttl, initially_open: true }), tasks, ..Self::default() }
+        Self { session: Some(SessionPlan { ttl_steps, initially_open: true }), tasks, ..Self::default() }
     }
 
     #[must_use]
@@ -245,7 +245,7 @@ impl ClientPlan {
 
     #[must_use]
     pub fn allow_force_release(self, lock: LockIndex) -> Self {
-        Self { may_force_release: Some(lock), ..self }
+        Self { force_release_target: Some(lock), ..self }
     }
 }
 
@@ -256,12 +256,12 @@ impl AcquirePlan {
             lease,
             wait_steps,
             attempts_max: 1,
-            lock_delay: 0,
+            lock_delay_steps: 0,
             may_cancel: false,
             may_abort: false,
             sends_per_attempt: 0,
             may_release: false,
-            only_while_holding: false,
+            requires_held_lock: false,
         }
     }
 
@@ -283,17 +283,17 @@ impl AcquirePlan {
     /// Creates a conversion of the task's grant on `lock` to `mode`.
     #[must_use]
     pub fn convert(lock: LockIndex, mode: Mode, wait: u8) -> Self {
-        Self { only_while_holding: true, ..Self::new(&[(lock, mode)], LeasePlan::Convert, wait) }
+        Self { requires_held_lock: true, ..Self::new(&[(lock, mode)], LeasePlan::Convert, wait) }
     }
 
     #[must_use]
-    pub fn attempts_max(self, attempts: u8) -> Self {
+    pub fn with_attempts(self, attempts: u8) -> Self {
         Self { attempts_max: attempts, ..self }
     }
 
     #[must_use]
-    pub fn with_lock_delay(self, lock_delay: u8) -> Self {
-        Self { lock_delay, ..self }
+    pub fn with_lock_delay(self, lock_delay_steps: u8) -> Self {
+        Self { lock_delay_steps, ..self }
     }
 
     #[must_use]
@@ -317,7 +317,7 @@ impl AcquirePlan {
     }
 
     #[must_use]
-    pub fn only_while_holding(self) -> Self {
-        Self { only_while_holding: true, ..self }
+    pub fn requires_held_lock(self) -> Self {
+        Self { requires_held_lock: true, ..self }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use leasehold_state_machine::{LEVEL_MAX, Mode};
 
 use super::coverage::CoveragePoint::{self, *};
-use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LockIndex, SHARED, Scenario, permits};
+use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LockIndex, SHARED, Scenario, permits_mode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScenarioSize {
@@ -25,7 +25,7 @@ impl ScenarioSize {
 }
 
 #[must_use]
-pub fn all(size: ScenarioSize) -> Vec<Scenario> {
+pub fn all_scenarios(size: ScenarioSize) -> Vec<Scenario> {
     vec![
         dedicated_leases(size),
         duplicate_sends(size),
@@ -77,28 +77,28 @@ fn three_actors(first: Vec<AcquirePlan>, second: Vec<AcquirePlan>, third: Vec<Ac
 /// that race with grants.
 #[must_use]
 pub fn dedicated_leases(size: ScenarioSize) -> Scenario {
-    let trying = client(dedicated(LOCK_A, EXCLUSIVE, 2, 0).attempts_max(2).allow_cancel().allow_release());
-    let waiting = dedicated(LOCK_A, EXCLUSIVE, 2, 2).attempts_max(size.pick(2, 3)).allow_abort().allow_release();
+    let trying = client(dedicated(LOCK_A, EXCLUSIVE, 2, 0).with_attempts(2).allow_cancel().allow_release());
+    let waiting = dedicated(LOCK_A, EXCLUSIVE, 2, 2).with_attempts(size.pick(2, 3)).allow_abort().allow_release();
     let waiting = client(waiting).with_renewals(1);
-    Scenario::new("own leases", size.pick(3, 4), vec![trying, waiting]).must_cover(&[
+    Scenario::new("own leases", size.pick(3, 4), vec![trying, waiting]).require_coverage(&[
         ImmediateGrant,
         GrantAfterWait,
-        GrantReturnedToResend,
+        GrantReplayedOnResend,
         TryLockDenied,
         AttemptSuperseded,
         AttemptAlreadyCancelled,
         AttemptAlreadyEnded,
-        CancelLeftQueue,
+        CancelDequeuedWaiter,
         CancelReleasedGrant,
         CancelSuperseded,
         CancelNotFound,
         GrantAfterCancel,
         LeaseExpired,
         WaitTimedOut,
-        WaitRearmed,
-        RenewedInTime,
+        WaitDeadlineReset,
+        LeaseRenewed,
         Released,
-        ReleasedTooLate,
+        StaleRelease,
     ])
 }
 
@@ -106,19 +106,27 @@ pub fn dedicated_leases(size: ScenarioSize) -> Scenario {
 /// aborted.
 #[must_use]
 pub fn duplicate_sends(size: ScenarioSize) -> Scenario {
-    let points =
-        [ImmediateGrant, GrantAfterWait, GrantReturnedToResend, CancelReleasedGrant, CancelLeftQueue, CancelSuperseded];
-    Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2)).at_level(LEVEL_MAX).must_cover(&points)
+    let points = [
+        ImmediateGrant,
+        GrantAfterWait,
+        GrantReplayedOnResend,
+        CancelReleasedGrant,
+        CancelDequeuedWaiter,
+        CancelSuperseded,
+    ];
+    Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2))
+        .at_level(LEVEL_MAX)
+        .require_coverage(&points)
 }
 
 /// A client sends its next attempt before the first has a response, and accepts a response on either call.
 #[must_use]
 pub fn hedged_attempts(size: ScenarioSize) -> Scenario {
     let scenario = Scenario::new("second sends", size.pick(2, 3), resending_clients(2, 1)).at_level(LEVEL_MAX);
-    scenario.must_cover(&[
+    scenario.require_coverage(&[
         ImmediateGrant,
         GrantAfterWait,
-        GrantReturnedToResend,
+        GrantReplayedOnResend,
         AttemptSuperseded,
         CancelReleasedGrant,
         CancelSuperseded,
@@ -129,12 +137,13 @@ pub fn hedged_attempts(size: ScenarioSize) -> Scenario {
 #[must_use]
 pub fn hedged_attempts_at_old_level(size: ScenarioSize) -> Scenario {
     let scenario = Scenario::new("second sends to old nodes", size.pick(2, 3), resending_clients(2, 1)).at_level(2);
-    scenario.must_cover(&[GrantReturnedToResend, AttemptSuperseded, CancelReleasedGrant, CancelLeftQueue])
+    scenario.require_coverage(&[GrantReplayedOnResend, AttemptSuperseded, CancelReleasedGrant, CancelDequeuedWaiter])
 }
 
 /// Returns one client that sends each attempt up to `sends` times, and one that waits for the same lock.
 fn resending_clients(attempts: u8, sends: u8) -> Vec<ClientPlan> {
-    let first = dedicated(LOCK_A, EXCLUSIVE, 2, 1).attempts_max(attempts).with_sends_per_attempt(sends).allow_release();
+    let first =
+        dedicated(LOCK_A, EXCLUSIVE, 2, 1).with_attempts(attempts).with_sends_per_attempt(sends).allow_release();
     let second = dedicated(LOCK_A, EXCLUSIVE, 1, 1);
     vec![client(first).with_renewals(1), client(second)]
 }
@@ -143,12 +152,18 @@ fn resending_clients(attempts: u8, sends: u8) -> Vec<ClientPlan> {
 #[must_use]
 pub fn three_client_queue(size: ScenarioSize) -> Scenario {
     let acquire = |ttl, wait| dedicated(LOCK_A, EXCLUSIVE, ttl, wait);
-    let first = client(acquire(1, 1).allow_abort().attempts_max(size.pick(1, 2))).allow_crash();
+    let first = client(acquire(1, 1).allow_abort().with_attempts(size.pick(1, 2))).allow_crash();
     let second = client(acquire(1, 2).allow_cancel()).with_renewals(size.pick(0, 1));
     let third = client(acquire(2, 2).allow_release()).with_renewals(1);
-    let points =
-        [GrantAfterWait, CancelLeftQueue, CancelReleasedGrant, CrashedClientLeaseExpired, WaitTimedOut, RenewedInTime];
-    Scenario::new("queue", size.pick(3, 4), vec![first, second, third]).must_cover(&points)
+    let points = [
+        GrantAfterWait,
+        CancelDequeuedWaiter,
+        CancelReleasedGrant,
+        CrashedClientLeaseExpired,
+        WaitTimedOut,
+        LeaseRenewed,
+    ];
+    Scenario::new("queue", size.pick(3, 4), vec![first, second, third]).require_coverage(&points)
 }
 
 /// Two sessions are opened, renewed and closed while a lock passes between them.
@@ -157,16 +172,16 @@ pub fn sessions(size: ScenarioSize) -> Scenario {
     let acquire = |wait| in_session(LOCK_A, EXCLUSIVE, wait);
     let first = ClientPlan::with_session(1, vec![acquire(1).allow_release()]);
     let first = first.with_unopened_session().with_renewals(1).allow_close();
-    let second = acquire(2).attempts_max(size.pick(1, 2)).allow_release();
+    let second = acquire(2).with_attempts(size.pick(1, 2)).allow_release();
     let second = ClientPlan::with_session(1, vec![second]).with_renewals(1).allow_crash();
-    Scenario::new("sessions", size.pick(2, 4), vec![first, second]).must_cover(&[
+    Scenario::new("sessions", size.pick(2, 4), vec![first, second]).require_coverage(&[
         SessionOpened,
         DuplicateSessionOpen,
         EndedSessionNotReopened,
         SessionClosed,
         SessionExpiredWithWaiter,
-        RenewedInTime,
-        RenewedTooLate,
+        LeaseRenewed,
+        StaleRenewal,
         GrantAfterWait,
         CrashedClientLeaseExpired,
     ])
@@ -182,7 +197,7 @@ pub fn expiring_sessions(size: ScenarioSize) -> Scenario {
     let second = ClientPlan::with_session(2, vec![acquire(3)]).allow_crash();
     let third = ClientPlan::with_session(2, vec![acquire(2)]).with_renewals(size.pick(0, 1)).allow_close();
     let points = [SessionExpiredWithWaiter, CrashedClientLeaseExpired, SessionClosed, GrantAfterWait];
-    Scenario::new("dying sessions", 3, vec![first, second, third]).must_cover(&points)
+    Scenario::new("dying sessions", 3, vec![first, second, third]).require_coverage(&points)
 }
 
 /// Two readers and a writer.
@@ -190,25 +205,25 @@ pub fn expiring_sessions(size: ScenarioSize) -> Scenario {
 pub fn readers_and_writer(size: ScenarioSize) -> Scenario {
     let reader = |releases| {
         let acquire = dedicated(LOCK_A, SHARED, 2, 2);
-        if releases { acquire.allow_release() } else { acquire.attempts_max(2) }
+        if releases { acquire.allow_release() } else { acquire.with_attempts(2) }
     };
     let writer = dedicated(LOCK_A, EXCLUSIVE, 1, 2).allow_cancel().allow_release();
     let clients = [reader(true), reader(false), writer].map(client);
-    let points = [MultipleGrantsInOneEntry, GrantAfterWait, CancelLeftQueue, LeaseExpired];
-    Scenario::new("readers and writer", size.pick(3, 5), clients.into()).must_cover(&points)
+    let points = [MultipleGrantsInOneEntry, GrantAfterWait, CancelDequeuedWaiter, LeaseExpired];
+    Scenario::new("readers and writer", size.pick(3, 5), clients.into()).require_coverage(&points)
 }
 
 /// A semaphore with two permits. Clients request one permit, both permits, or a conflicting limit.
 #[must_use]
 pub fn two_permit_semaphore(size: ScenarioSize) -> Scenario {
     let other = Mode::Permits { permits: 1, limit: 3 };
-    let one = client(dedicated(LOCK_A, permits(1), 2, 2).allow_release()).with_renewals(1);
-    let both = client(dedicated(LOCK_A, permits(2), 1, 2).allow_cancel());
-    let follow_up = dedicated(LOCK_A, permits(1), 1, 1).allow_release();
-    let conflicting = dedicated(LOCK_A, other, 1, 0).attempts_max(size.pick(1, 2));
+    let one = client(dedicated(LOCK_A, permits_mode(1), 2, 2).allow_release()).with_renewals(1);
+    let both = client(dedicated(LOCK_A, permits_mode(2), 1, 2).allow_cancel());
+    let follow_up = dedicated(LOCK_A, permits_mode(1), 1, 1).allow_release();
+    let conflicting = dedicated(LOCK_A, other, 1, 0).with_attempts(size.pick(1, 2));
     let conflicting = ClientPlan::without_session(vec![conflicting, follow_up]);
-    let points = [LimitConflict, MultipleGrantsInOneEntry, GrantAfterWait, WaitTimedOut];
-    Scenario::new("permits", size.pick(3, 4), vec![one, both, conflicting]).must_cover(&points)
+    let points = [PermitLimitConflict, MultipleGrantsInOneEntry, GrantAfterWait, WaitTimedOut];
+    Scenario::new("permits", size.pick(3, 4), vec![one, both, conflicting]).require_coverage(&points)
 }
 
 /// Multi-lock requests in mixed modes, competing with requests for the individual locks.
@@ -218,41 +233,42 @@ pub fn multi_lock_requests(size: ScenarioSize) -> Scenario {
     let first = client(both.allow_release().allow_cancel());
     let second = ClientPlan::without_session(vec![
         dedicated(LOCK_B, EXCLUSIVE, 1, 1),
-        dedicated(LOCK_A, SHARED, 1, 1).only_while_holding(),
+        dedicated(LOCK_A, SHARED, 1, 1).requires_held_lock(),
     ]);
     let third = AcquirePlan::with_dedicated_lease(&[(LOCK_B, SHARED), (LOCK_A, SHARED)], 2, size.pick(0, 2));
     let third = client(third.allow_release());
-    let points = [ImmediateGrant, GrantAfterWait, CancelLeftQueue, CancelReleasedGrant, Released, WaitTimedOut];
-    Scenario::new("several locks", size.pick(3, 4), vec![first, second, third]).must_cover(&points)
+    let points = [ImmediateGrant, GrantAfterWait, CancelDequeuedWaiter, CancelReleasedGrant, Released, WaitTimedOut];
+    Scenario::new("several locks", size.pick(3, 4), vec![first, second, third]).require_coverage(&points)
 }
 
 /// Two shared holders both try to upgrade while a third request waits.
 #[must_use]
 pub fn upgrades(size: ScenarioSize) -> Scenario {
     let upgrader = |wait, attempts| {
-        let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, wait).attempts_max(attempts).allow_cancel();
+        let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, wait).with_attempts(attempts).allow_cancel();
         ClientPlan::with_session(3, vec![in_session(LOCK_A, SHARED, 0).allow_release(), upgrade])
     };
     let writer = in_session(LOCK_A, EXCLUSIVE, 2);
     let third = ClientPlan::with_session(2, vec![writer]);
     let first = upgrader(2, size.pick(1, 2)).allow_crash();
-    let points = [Upgraded, SecondUpgradeRejected, CancelLeftQueue, CancelKeptConversion, GrantAfterWait, Released];
-    Scenario::new("upgrades", size.pick(3, 4), vec![first, upgrader(2, 1), third]).must_cover(&points)
+    let points =
+        [Upgraded, SecondUpgradeRejected, CancelDequeuedWaiter, CancelKeptConversion, GrantAfterWait, Released];
+    Scenario::new("upgrades", size.pick(3, 4), vec![first, upgrader(2, 1), third]).require_coverage(&points)
 }
 
 /// A holder converts from exclusive to shared and back, competing with a reader.
 #[must_use]
 pub fn downgrades(size: ScenarioSize) -> Scenario {
-    let downgrade = AcquirePlan::convert(LOCK_A, SHARED, 0).attempts_max(2);
+    let downgrade = AcquirePlan::convert(LOCK_A, SHARED, 0).with_attempts(2);
     let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).allow_cancel();
     let first = vec![in_session(LOCK_A, EXCLUSIVE, 1).allow_release(), downgrade, upgrade];
     let first = ClientPlan::with_session(3, first).allow_close();
     let reader = ClientPlan::with_session(2, vec![in_session(LOCK_A, SHARED, 2).allow_release()]).with_renewals(1);
-    Scenario::new("downgrades", size.pick(3, 4), vec![first, reader]).must_cover(&[
+    Scenario::new("downgrades", size.pick(3, 4), vec![first, reader]).require_coverage(&[
         Downgraded,
         Upgraded,
         UpgradedAfterWait,
-        GrantReturnedToResend,
+        GrantReplayedOnResend,
         GrantAfterWait,
         CancelKeptConversion,
         ConversionOfLostGrant,
@@ -262,20 +278,20 @@ pub fn downgrades(size: ScenarioSize) -> Scenario {
 /// Conversions of grants with dedicated leases, including aborted calls.
 #[must_use]
 pub fn dedicated_lease_conversions(size: ScenarioSize) -> Scenario {
-    let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).attempts_max(2).allow_abort();
+    let upgrade = AcquirePlan::convert(LOCK_A, EXCLUSIVE, 1).with_attempts(2).allow_abort();
     let shared = dedicated(LOCK_A, SHARED, 2, 0).allow_release();
     let first = ClientPlan::without_session(vec![shared, upgrade]).with_renewals(1);
     let second = client(dedicated(LOCK_A, SHARED, 1, 1).allow_release());
     let third = client(dedicated(LOCK_A, EXCLUSIVE, 1, 1));
     let clients = size.pick(vec![first.clone(), second.clone()], vec![first, second, third]);
-    Scenario::new("own converts", size.pick(3, 3), clients).must_cover(&[
+    Scenario::new("own converts", size.pick(3, 3), clients).require_coverage(&[
         Upgraded,
         UpgradedAfterWait,
         CancelKeptConversion,
-        CancelLeftQueue,
+        CancelDequeuedWaiter,
         CancelSuperseded,
         ConversionOfLostGrant,
-        RenewedInTime,
+        LeaseRenewed,
     ])
 }
 
@@ -284,13 +300,13 @@ pub fn dedicated_lease_conversions(size: ScenarioSize) -> Scenario {
 #[must_use]
 pub fn deadlocks(size: ScenarioSize) -> Scenario {
     let nested_acquire = |lock, mode| {
-        in_session(lock, mode, 2).only_while_holding().attempts_max(size.pick(1, 2)).allow_cancel().allow_release()
+        in_session(lock, mode, 2).requires_held_lock().with_attempts(size.pick(1, 2)).allow_cancel().allow_release()
     };
     let first = vec![in_session(LOCK_A, EXCLUSIVE, 1).allow_release(), nested_acquire(LOCK_B, SHARED)];
     let second = vec![in_session(LOCK_B, SHARED, 1).allow_release(), nested_acquire(LOCK_A, EXCLUSIVE)];
     let third = vec![in_session(LOCK_B, EXCLUSIVE, 2)];
     let clients = three_actors(first, second, third);
-    Scenario::new("deadlocks", size.pick(1, 2), clients).must_cover(&[ThreeWayDeadlock, GrantAfterWait, Released])
+    Scenario::new("deadlocks", size.pick(1, 2), clients).require_coverage(&[ThreeWayDeadlock, GrantAfterWait, Released])
 }
 
 /// An upgrade waits for a reader, which waits for a lock that the upgrader holds. The upgrade goes ahead of a writer.
@@ -298,41 +314,42 @@ pub fn deadlocks(size: ScenarioSize) -> Scenario {
 pub fn upgrade_cycles(size: ScenarioSize) -> Scenario {
     let first = vec![
         in_session(LOCK_A, SHARED, 0).allow_release(),
-        in_session(LOCK_B, EXCLUSIVE, 1).only_while_holding().allow_release(),
-        AcquirePlan::convert(LOCK_A, EXCLUSIVE, 2).attempts_max(size.pick(1, 2)).allow_cancel(),
+        in_session(LOCK_B, EXCLUSIVE, 1).requires_held_lock().allow_release(),
+        AcquirePlan::convert(LOCK_A, EXCLUSIVE, 2).with_attempts(size.pick(1, 2)).allow_cancel(),
     ];
     let second = vec![
         in_session(LOCK_A, SHARED, 1).allow_release(),
-        in_session(LOCK_B, SHARED, 2).only_while_holding().attempts_max(size.pick(1, 2)).allow_cancel(),
+        in_session(LOCK_B, SHARED, 2).requires_held_lock().with_attempts(size.pick(1, 2)).allow_cancel(),
     ];
     let third = vec![in_session(LOCK_A, EXCLUSIVE, 2)];
     let clients = three_actors(first, second, third);
     let points = [Deadlock, Upgraded, UpgradedAfterWait, GrantAfterWait];
-    Scenario::new("upgrade cycles", size.pick(1, 2), clients).must_cover(&points)
+    Scenario::new("upgrade cycles", size.pick(1, 2), clients).require_coverage(&points)
 }
 
 /// Two tasks in one session and one in another. The tasks can wait for each other both with and without a deadlock.
 #[must_use]
 pub fn actors_in_one_session(size: ScenarioSize) -> Scenario {
     let outer_acquire = |lock| in_session(lock, EXCLUSIVE, 2).allow_release();
-    let nested_acquire = |lock| in_session(lock, EXCLUSIVE, 2).only_while_holding().allow_release();
+    let nested_acquire = |lock| in_session(lock, EXCLUSIVE, 2).requires_held_lock().allow_release();
     let both = vec![
         ("x", vec![outer_acquire(LOCK_A), nested_acquire(LOCK_B)]),
         ("y", vec![outer_acquire(LOCK_B), nested_acquire(LOCK_A)]),
     ];
     let first = ClientPlan::with_actors(3, both);
     let second = ClientPlan::with_actors(2, vec![("z", vec![outer_acquire(LOCK_A)])]);
-    Scenario::new("tasks of one session", size.pick(2, 4), vec![first, second]).must_cover(&[Deadlock, GrantAfterWait])
+    Scenario::new("tasks of one session", size.pick(2, 4), vec![first, second])
+        .require_coverage(&[Deadlock, GrantAfterWait])
 }
 
 /// A lock delay after an expiry.
 #[must_use]
 pub fn lock_delays(size: ScenarioSize) -> Scenario {
     let first = client(dedicated(LOCK_A, EXCLUSIVE, 1, 0).with_lock_delay(2).allow_release()).allow_crash();
-    let second = client(dedicated(LOCK_A, EXCLUSIVE, 1, 3).with_lock_delay(1).attempts_max(size.pick(1, 2)));
+    let second = client(dedicated(LOCK_A, EXCLUSIVE, 1, 3).with_lock_delay(1).with_attempts(size.pick(1, 2)));
     let third = client(dedicated(LOCK_A, SHARED, 1, 0).with_lock_delay(1));
     let points = [BlockedByLockDelay, LeaseExpired, GrantAfterWait, Released];
-    Scenario::new("lock-delays", size.pick(5, 6), vec![first, second, third]).must_cover(&points)
+    Scenario::new("lock-delays", size.pick(5, 6), vec![first, second, third]).require_coverage(&points)
 }
 
 /// Force-releases with lock delays that outlast the leases. A lock must not get a new holder while the previous one may
@@ -341,23 +358,23 @@ pub fn lock_delays(size: ScenarioSize) -> Scenario {
 pub fn force_releases(size: ScenarioSize) -> Scenario {
     let first = AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 1, 0).with_lock_delay(2);
     let first = client(first).with_renewals(1);
-    let second = in_session(LOCK_A, EXCLUSIVE, 1).with_lock_delay(2).attempts_max(size.pick(1, 2));
+    let second = in_session(LOCK_A, EXCLUSIVE, 1).with_lock_delay(2).with_attempts(size.pick(1, 2));
     let second = ClientPlan::with_session(2, vec![second]).with_renewals(1);
     let third = dedicated(LOCK_A, SHARED, 1, 0).with_lock_delay(1);
     let third = client(third).allow_force_release(LOCK_A);
     let clients = size.pick(vec![second.clone(), third.clone()], vec![first, second, third]);
-    let points = [ForceReleased, ForceReleasedTooLate, RenewalReportsForceRelease, BlockedByLockDelay, GrantAfterWait];
-    Scenario::new("force", 4, clients).must_cover(&points)
+    let points = [ForceReleased, StaleForceRelease, RenewalReportsForceRelease, BlockedByLockDelay, GrantAfterWait];
+    Scenario::new("force", 4, clients).require_coverage(&points)
 }
 
 /// A queue that is limited to one waiter.
 #[must_use]
 pub fn full_queue(size: ScenarioSize) -> Scenario {
-    let acquire = |wait| dedicated(LOCK_A, EXCLUSIVE, 1, wait).attempts_max(2);
+    let acquire = |wait| dedicated(LOCK_A, EXCLUSIVE, 1, wait).with_attempts(2);
     let first = client(dedicated(LOCK_A, EXCLUSIVE, 2, 0).allow_release());
     let clients = vec![first, client(acquire(1).allow_cancel()), client(acquire(2))];
     let points = [LimitReached, GrantAfterWait];
-    Scenario::new("full queue", size.pick(3, 5), clients).with_queue_limit(1).must_cover(&points)
+    Scenario::new("full queue", size.pick(3, 5), clients).with_queue_limit(1).require_coverage(&points)
 }
 
 /// Each entry can expire only one item.
@@ -365,9 +382,11 @@ pub fn full_queue(size: ScenarioSize) -> Scenario {
 pub fn deferred_expiry(size: ScenarioSize) -> Scenario {
     let first = ClientPlan::with_session(1, vec![in_session(LOCK_A, EXCLUSIVE, 0).allow_release()]);
     let second = ClientPlan::with_session(2, vec![in_session(LOCK_A, EXCLUSIVE, 2).allow_cancel()]).with_renewals(1);
-    let third = client(dedicated(LOCK_A, EXCLUSIVE, 1, 1).attempts_max(size.pick(1, 2)));
+    let third = client(dedicated(LOCK_A, EXCLUSIVE, 1, 1).with_attempts(size.pick(1, 2)));
     let points = [ExpiryDeferred, GrantAfterWait, WaitTimedOut, SessionExpiredWithWaiter];
-    Scenario::new("late expiry", size.pick(3, 4), vec![first, second, third]).with_expiry_limit(1).must_cover(&points)
+    Scenario::new("late expiry", size.pick(3, 4), vec![first, second, third])
+        .with_expiry_limit(1)
+        .require_coverage(&points)
 }
 
 /// Clients send low-water marks, so tombstones are removed early.
@@ -375,21 +394,21 @@ pub fn deferred_expiry(size: ScenarioSize) -> Scenario {
 pub fn low_water_marks(size: ScenarioSize) -> Scenario {
     let acquires = |wait, attempts| {
         let acquire = dedicated(LOCK_A, EXCLUSIVE, 1, wait).allow_cancel().allow_release();
-        vec![acquire.clone().attempts_max(attempts), acquire.attempts_max(1)]
+        vec![acquire.clone().with_attempts(attempts), acquire.with_attempts(1)]
     };
     let clients = [acquires(0, 2), acquires(1, size.pick(1, 2))].map(ClientPlan::without_session).into();
-    let points = [AttemptBelowLowWaterMark, GrantReturnedToResend, CancelReleasedGrant, Released];
-    Scenario::new("marks", size.pick(1, 3), clients).with_low_water_marks().must_cover(&points)
+    let points = [AttemptBelowLowWaterMark, GrantReplayedOnResend, CancelReleasedGrant, Released];
+    Scenario::new("marks", size.pick(1, 3), clients).with_low_water_marks().require_coverage(&points)
 }
 
 /// Request records expire while duplicates of the requests are still in flight.
 #[must_use]
 pub fn request_id_expiry(size: ScenarioSize) -> Scenario {
     let acquire =
-        |wait| dedicated(LOCK_A, EXCLUSIVE, 1, wait).attempts_max(size.pick(1, 2)).allow_cancel().allow_release();
+        |wait| dedicated(LOCK_A, EXCLUSIVE, 1, wait).with_attempts(size.pick(1, 2)).allow_cancel().allow_release();
     let clients = vec![client(acquire(0)), client(acquire(1))];
     let scenario = Scenario::new("forgetting", 5, clients).with_request_id_expiry();
-    scenario.must_cover(&[AttemptTooLate, AttemptAlreadyEnded, CancelNotFound])
+    scenario.require_coverage(&[AttemptPastDeadline, AttemptAlreadyEnded, CancelNotFound])
 }
 
 /// Returns the union of the scenarios' required coverage points.

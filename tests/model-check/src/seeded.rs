@@ -11,7 +11,7 @@ pub enum SeededBug {
     /// When a call is aborted, its node cancels the whole request instead of one attempt.
     CancelsEveryAttempt,
     /// A node responds to a wait based on another node's send, before its own has been applied.
-    RespondsBeforeOwnSendIsApplied,
+    RespondsBeforeApply,
     /// A release ends the current holder's grant regardless of the token.
     ReleasesByName,
     /// Calls carry no `not_after`.

@@ -7,7 +7,7 @@ use super::client::{AcquirePhase, CallId, Client, SessionState, Task};
 use super::invariant::{Invariant, Violation};
 use super::machine_state::{self, MachineState};
 use super::message::{Message, MessageKind, RequestKey};
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::scenario::{LOCK_NAMES, Scenario};
 
 /// The state machine, the clients and the network.
@@ -56,27 +56,27 @@ pub(super) struct RequestHistory {
 }
 
 impl State {
-    pub(super) fn initial(run: &CheckRun) -> Self {
+    pub(super) fn initial(run: &RunContext) -> Self {
         let scenario = &run.scenario;
-        let task = Task { acquire_index: 0, counter: 0, phase: AcquirePhase::Ready, held_grants: Vec::new() };
+        let task = Task { acquire_index: 0, request_counter: 0, phase: AcquirePhase::Ready, held_grants: Vec::new() };
         let clients = scenario.clients.iter().map(|plan| Client {
             crashed: false,
             session: match plan.session {
-                None => SessionState::Unused,
+                None => SessionState::NotConfigured,
                 Some(session) if session.initially_open => {
-                    SessionState::Open { local_deadline: Some(session.ttl.min(scenario.steps_max)) }
+                    SessionState::Open { local_deadline: Some(session.ttl_steps.min(scenario.steps_max)) }
                 }
                 Some(_) => SessionState::Unopened,
             },
             tasks: vec![task.clone(); plan.tasks.len()],
             renewals_sent: 0,
             has_force_released: false,
-            known_force_releases: BTreeMap::new(),
-            next_counter: 1,
+            force_release_counts: BTreeMap::new(),
+            next_request_counter: 1,
         });
         let open_sessions = (0..).zip(&scenario.clients).filter_map(|(client, plan)| {
             let session = plan.session.filter(|session| session.initially_open)?;
-            Some((client, session.ttl.min(scenario.steps_max)))
+            Some((client, session.ttl_steps.min(scenario.steps_max)))
         });
         Self {
             machine_state: machine_state::initial_state(run),

@@ -3,20 +3,20 @@
 use std::fmt::Write;
 
 use super::action::Action;
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::state::State;
 use super::transition::apply_action;
 
 /// Formats each action, with the outcomes and events of the entries that were applied.
-pub(super) fn format_trace(run: &CheckRun, actions: &[Action]) -> String {
+pub(super) fn format_trace(run: &RunContext, actions: &[Action]) -> String {
     let mut state = State::initial(run);
     let mut text = String::new();
     for (number, action) in (1..).zip(actions) {
         let _ = writeln!(text, "  {number:>2}. [time {}] {action}", state.now);
         let before = &state.machine_state;
         let applied = match action {
-            Action::Deliver { message, time_steps } => Some(before.after_entry(run, Some(message), *time_steps)),
-            Action::Tick { time_steps } => Some(before.after_entry(run, None, *time_steps)),
+            Action::Deliver { message, time_steps } => Some(before.next_state(run, Some(message), *time_steps)),
+            Action::Tick { time_steps } => Some(before.next_state(run, None, *time_steps)),
             _ => None,
         };
         if let Some(Ok((_, effects))) = applied.as_deref() {

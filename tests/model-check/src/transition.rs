@@ -7,13 +7,13 @@ use super::checks;
 use super::client::{AcquirePhase, Call, CallId, Response, SessionState, Task};
 use super::delivery;
 use super::message::{Message, MessageKind, last_sent_call, session_id};
-use super::run::CheckRun;
+use super::run::RunContext;
 use super::scenario::{AcquirePlan, LeasePlan, SHARED, Scenario};
 use super::seeded::SeededBug;
 use super::state::State;
 
 /// Returns the state after `action`, or `None` if nothing changed.
-pub(super) fn apply_action(run: &CheckRun, before: &State, action: &Action) -> Option<State> {
+pub(super) fn apply_action(run: &RunContext, before: &State, action: &Action) -> Option<State> {
     let scenario = &run.scenario;
     let mut state = before.clone();
     match action {
@@ -43,15 +43,15 @@ fn apply_client_action(scenario: &Scenario, state: &mut State, action: &Action) 
         Action::Acquire { client, task } => start_acquire(scenario, state, client, task),
         Action::Retry { client, task, after_abort } => send_next_attempt(scenario, state, client, task, after_abort),
         Action::Cancel { client, task } => {
-            let counter = task_mut(state, client, task).counter;
+            let counter = task_mut(state, client, task).request_counter;
             let attempt = last_sent_call(&state.sent_messages, (client, counter)).attempt;
             task_mut(state, client, task).phase = AcquirePhase::Cancelling { attempt };
             send(scenario, state, MessageKind::Cancel { client, task, counter, attempt });
         }
         Action::Resend { client, task, call } => {
             let new = Call::new(call, state.now);
-            if let AcquirePhase::InFlight { last, earlier } = &mut task_mut(state, client, task).phase {
-                earlier.push(std::mem::replace(last, new));
+            if let AcquirePhase::InFlight { last_call, earlier_calls } = &mut task_mut(state, client, task).phase {
+                earlier_calls.push(std::mem::replace(last_call, new));
                 send_acquire(scenario, state, client, task, call);
             }
         }
@@ -82,18 +82,18 @@ pub(super) fn task_mut(state: &mut State, client: u8, task: u8) -> &mut Task {
 }
 
 fn send(scenario: &Scenario, state: &mut State, kind: MessageKind) {
-    let sent_at = if scenario.may_expire_request_ids() { state.now } else { 0 };
+    let sent_at = if scenario.can_request_ids_expire() { state.now } else { 0 };
     Arc::make_mut(&mut state.sent_messages).insert(Message { sent_at, kind });
 }
 
 /// Crashes a client. The nodes handling its open calls detect that and abandon them.
 fn crash(scenario: &Scenario, state: &mut State, client: u8) {
     for task in 0..scenario.clients[usize::from(client)].tasks.len() as u8 {
-        let Task { acquire_index, counter, ref phase, .. } = *task_mut(state, client, task);
+        let Task { acquire_index, request_counter, ref phase, .. } = *task_mut(state, client, task);
         let plan = scenario.acquire_plan(client, task, acquire_index);
         let open_calls: Vec<CallId> = phase.calls().map(|call| call.id).filter(|_| plan.is_abortable()).collect();
         for call in open_calls {
-            send(scenario, state, MessageKind::Abandon { client, counter, call });
+            send(scenario, state, MessageKind::Abandon { client, counter: request_counter, call });
         }
     }
     state.client_mut(client).crash(session_id(client).0);
@@ -101,7 +101,7 @@ fn crash(scenario: &Scenario, state: &mut State, client: u8) {
 
 /// Aborts a call. Its node eventually detects that and abandons it.
 fn abort_call(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
-    let counter = task_mut(state, client, task).counter;
+    let counter = task_mut(state, client, task).request_counter;
     let attempts = last_sent_call(&state.sent_messages, (client, counter)).attempt;
     task_mut(state, client, task).phase.remove_call(call, attempts);
     send(scenario, state, MessageKind::Abandon { client, counter, call });
@@ -109,16 +109,16 @@ fn abort_call(scenario: &Scenario, state: &mut State, client: u8, task: u8, call
 
 fn start_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8) {
     let client_state = state.client_mut(client);
-    let counter = client_state.next_counter;
+    let counter = client_state.next_request_counter;
     if scenario.seeded_bug != Some(SeededBug::ReusesRequestIds) {
-        client_state.next_counter += 1;
+        client_state.next_request_counter += 1;
     }
     let task_state = &mut client_state.tasks[usize::from(task)];
     if task_state.phase != AcquirePhase::Ready {
         task_state.acquire_index += 1;
     }
-    task_state.counter = counter;
-    task_state.phase = AcquirePhase::Finished { attempt: 0, granted: false };
+    task_state.request_counter = counter;
+    task_state.phase = AcquirePhase::Finished { attempt: 0, was_granted: false };
     let plan = scenario.acquire_plan(client, task, task_state.acquire_index);
     // A downgrade can take effect at any time after it is sent.
     if plan.lease == LeasePlan::Convert && scenario.seeded_bug != Some(SeededBug::AppliesDowngradeLate) {
@@ -134,23 +134,23 @@ fn start_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8) {
 fn send_next_attempt(scenario: &Scenario, state: &mut State, client: u8, task: u8, after_abort: bool) {
     let sent = state.now;
     let task_state = task_mut(state, client, task);
-    let counter = task_state.counter;
-    let last = match task_state.phase {
-        AcquirePhase::InFlight { ref last, .. } => last.id,
+    let counter = task_state.request_counter;
+    let last_call = match task_state.phase {
+        AcquirePhase::InFlight { ref last_call, .. } => last_call.id,
         AcquirePhase::Finished { attempt, .. } => CallId { attempt, duplicate_index: 0 },
         AcquirePhase::Ready | AcquirePhase::Cancelling { .. } => return,
     };
-    let call = CallId { attempt: last.attempt + 1, duplicate_index: 0 };
-    task_state.phase = AcquirePhase::InFlight { last: Call::new(call, sent), earlier: Vec::new() };
+    let call = CallId { attempt: last_call.attempt + 1, duplicate_index: 0 };
+    task_state.phase = AcquirePhase::InFlight { last_call: Call::new(call, sent), earlier_calls: Vec::new() };
     if after_abort {
-        send(scenario, state, MessageKind::Abandon { client, counter, call: last });
+        send(scenario, state, MessageKind::Abandon { client, counter, call: last_call });
     }
     send_acquire(scenario, state, client, task, call);
 }
 
 fn send_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
     let task_state = task_mut(state, client, task);
-    let (acquire_index, counter) = (task_state.acquire_index, task_state.counter);
+    let (acquire_index, counter) = (task_state.acquire_index, task_state.request_counter);
     let plan = scenario.acquire_plan(client, task, acquire_index);
     let held = task_state.held_grants.iter().find(|held| held.lock == plan.locks[0].0);
     let converted_token = held.map(|held| held.token).filter(|_| plan.lease == LeasePlan::Convert);
@@ -162,7 +162,7 @@ fn send_acquire(scenario: &Scenario, state: &mut State, client: u8, task: u8, ca
 /// Delivers a response to a task. On a grant, the task aborts its other calls; otherwise it keeps waiting on them.
 fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8, call: CallId) {
     let task_state = task_mut(state, client, task);
-    let (counter, plan) = (task_state.counter, scenario.acquire_plan(client, task, task_state.acquire_index));
+    let (counter, plan) = (task_state.request_counter, scenario.acquire_plan(client, task, task_state.acquire_index));
     let open_call = task_state.phase.calls().find(|open| open.id == call);
     let Some(response) = open_call.and_then(|open| open.response.clone()) else { return };
     let attempts = if plan.sends_per_attempt > 0 {
@@ -175,7 +175,7 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
     if matches!(response, Response::Granted { .. }) {
         let others: Vec<CallId> = task_state.phase.calls().map(|other| other.id).collect();
         others.into_iter().for_each(|other| abort_call(scenario, state, client, task, other));
-        task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: attempts, granted: true };
+        task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: attempts, was_granted: true };
     }
     let task_state = task_mut(state, client, task);
     match response {
@@ -187,7 +187,7 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
             history.rejected_attempt = history.rejected_attempt.max(u32::from(call.attempt));
         }
         Response::Granted { lease, mut grants, local_deadline, forced_releases } => {
-            let local_deadline = deadline_with_seeded_bug(scenario, plan, state.now, local_deadline);
+            let local_deadline = apply_deadline_bug(scenario, plan, state.now, local_deadline);
             let live_tokens = state.live_tokens();
             let client_state = state.client_mut(client);
             let must_recheck = client_state.reconcile_force_releases(lease, forced_releases, &live_tokens)
@@ -208,7 +208,7 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
 }
 
 /// Returns the local deadline of a grant, as altered by the seeded bug, if any.
-fn deadline_with_seeded_bug(scenario: &Scenario, plan: &AcquirePlan, now: u8, deadline: Option<u8>) -> Option<u8> {
+fn apply_deadline_bug(scenario: &Scenario, plan: &AcquirePlan, now: u8, deadline: Option<u8>) -> Option<u8> {
     let LeasePlan::Dedicated(ttl) = plan.lease else { return deadline };
     match scenario.seeded_bug {
         Some(SeededBug::MeasuresLeaseFromResponse) if deadline.is_some() => Some(now + ttl),

@@ -14,7 +14,7 @@ pub(super) struct MachineView {
     /// The live leases of holders and waiters, and the open sessions.
     pub(super) leases: Vec<u128>,
     /// Whether an item is past its deadline but has not expired yet.
-    pub(super) has_overdue_item: bool,
+    pub(super) has_overdue_expiry: bool,
     pub(super) has_deadline: bool,
 }
 
@@ -68,7 +68,7 @@ impl MachineView {
 pub(super) fn read_view(scenario: &Scenario, machine: &StateMachine) -> MachineView {
     let mut machine_view = MachineView::default();
     for (lock, name) in machine_view.locks.iter_mut().zip(LOCK_NAMES) {
-        let Some(lock_view) = machine.lock(NAMESPACE, name) else { continue };
+        let Some(lock_view) = machine.get_lock(NAMESPACE, name) else { continue };
         assert_eq!(lock_view.waiter_count, lock_view.waiters.len(), "small queues are listed in full");
         let to_holder =
             |h: &HolderView| Holder { token: h.token.0, lease: h.lease.0, mode: h.mode, actor: h.actor.clone() };
@@ -85,21 +85,21 @@ pub(super) fn read_view(scenario: &Scenario, machine: &StateMachine) -> MachineV
     for (client, plan) in (0..).zip(&scenario.clients) {
         let acquire_count: usize = plan.tasks.iter().map(|task| task.acquires.len()).sum();
         for counter in 1..=acquire_count as u8 {
-            let status = match machine.request(request_id((client, counter))) {
+            let status = match machine.request_status(request_id((client, counter))) {
                 RequestView::Unknown => continue,
                 RequestView::Waiting { attempt } => RequestStatus::Waiting { attempt },
-                RequestView::Granted { attempt, granted } => RequestStatus::Granted {
+                RequestView::Granted { attempt, grant: granted } => RequestStatus::Granted {
                     attempt,
                     tokens: granted.grants.iter().map(|grant| grant.token.0).collect(),
                 },
-                RequestView::Ended { attempt, ended } => RequestStatus::Ended { attempt, reason: ended.reason },
+                RequestView::Ended { attempt, outcome } => RequestStatus::Ended { attempt, reason: outcome.reason },
             };
             machine_view.requests.push(((client, counter), status));
         }
     }
     machine_view.leases = live_leases(scenario, machine, &machine_view);
     let earliest = machine.earliest_deadline();
-    machine_view.has_overdue_item = earliest.is_some_and(|earliest| earliest < machine.now());
+    machine_view.has_overdue_expiry = earliest.is_some_and(|earliest| earliest < machine.now());
     machine_view.has_deadline = earliest.is_some();
     machine_view
 }

@@ -10,7 +10,7 @@ use leasehold_state_machine::{
 
 use crate::rows::RequestState;
 use crate::validate::is_invalid_text;
-use crate::{Model, invalid, limit_reached};
+use crate::{Model, invalid_field, limit_reached};
 
 /// The result of a permission check.
 type Authorization = Result<(), DenialReason>;
@@ -20,7 +20,7 @@ type Authorization = Result<(), DenialReason>;
 pub(crate) enum ClientIdentity {
     #[default]
     Anonymous,
-    Secret,
+    ClusterSecret,
     /// A principal, by ID.
     Principal(u64),
 }
@@ -75,7 +75,7 @@ impl AccessTable {
                 tokens == entry.tokens && tokens.len() <= 2 && (entry.configured || !tokens.is_empty());
             let is_duplicate = tokens.iter().any(|token| self.find_by_token(*token).is_some());
             if is_well_formed && !is_duplicate && self.find_by_name_mut(&entry.name).is_none() {
-                self.insert(AccessEntry { since: LogTime(now), ..entry.clone() });
+                self.insert(AccessEntry { created_at: LogTime(now), ..entry.clone() });
             }
         }
     }
@@ -108,7 +108,7 @@ impl Model {
 
     /// Returns whether a principal may see the ID of a lease or session.
     #[must_use]
-    pub fn may_see_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
+    pub fn may_view_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
         let (Some(lease_row), true) = (self.tables.leases.get(&lease), self.access.token_required) else { return true };
         let Ok(identity) = self.authenticate(principal) else { return false };
         let is_owner = identity != ClientIdentity::Anonymous && identity == lease_row.acquired_by;
@@ -119,10 +119,10 @@ impl Model {
         match principal {
             Some(_) | None if self.level < LEVEL_ACCESS => Ok(ClientIdentity::Anonymous),
             None => Ok(ClientIdentity::Anonymous),
-            Some(Principal::Secret) => Ok(ClientIdentity::Secret),
+            Some(Principal::ClusterSecret) => Ok(ClientIdentity::ClusterSecret),
             Some(Principal::Token(token)) => match self.access.find_by_token(*token) {
                 Some(principal) => Ok(ClientIdentity::Principal(principal.id)),
-                None => Err(DenialReason::Unknown),
+                None => Err(DenialReason::UnknownToken),
             },
         }
     }
@@ -131,9 +131,9 @@ impl Model {
     pub(crate) fn authorize(&mut self, command: &Command) -> Authorization {
         let principal = command.principal.as_deref().map(Principal::from_text);
         if self.level >= LEVEL_ACCESS && principal == Some(None) {
-            return Err(DenialReason::Unknown);
+            return Err(DenialReason::UnknownToken);
         }
-        self.identity = self.authenticate(principal.flatten().as_ref())?;
+        self.sender = self.authenticate(principal.flatten().as_ref())?;
         let permissions = self.required_permissions(&command.operation);
         permissions.iter().try_for_each(|permission| self.check_required_permission(permission))
     }
@@ -146,7 +146,7 @@ impl Model {
         match operation {
             Operation::Acquire(acquire) => {
                 let lease = match acquire.lease {
-                    LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => None,
+                    LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => None,
                     LeaseRequest::Session { session } => Some(session),
                     LeaseRequest::Convert { token } => lease_of(token),
                 };
@@ -159,8 +159,7 @@ impl Model {
             Operation::Release(release) => {
                 let leases = release.locks.iter().take(RELEASES_MAX).filter_map(|held| lease_of(held.token));
                 // An anonymous client may still release what it acquired before tokens became required.
-                let use_role =
-                    (self.identity != ClientIdentity::Anonymous).then(|| role(Role::Use, &release.namespace));
+                let use_role = (self.sender != ClientIdentity::Anonymous).then(|| role(Role::Use, &release.namespace));
                 use_role.into_iter().chain(leases.map(Permission::RenewOrRelease)).collect()
             }
             Operation::CloseLease(close) => vec![Permission::RenewOrRelease(close.lease)],
@@ -170,23 +169,23 @@ impl Model {
             Operation::ForceRelease(force) => vec![role(Role::Admin, &force.namespace)],
             Operation::SetLimits(set) => limits_permission(&set.namespace),
             Operation::ChangeLimits(change) => limits_permission(&change.namespace),
-            Operation::Found(_)
-            | Operation::Refound(_)
-            | Operation::Open
+            Operation::Bootstrap(_)
+            | Operation::Restore(_)
+            | Operation::EndGracePeriod
             | Operation::Tick
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)
-            | Operation::ShortenQuiet(_)
+            | Operation::ShortenGracePeriod(_)
             | Operation::AbandonAcquire(_)
             | Operation::Renew(_)
-            | Operation::RenewSeen(_)
+            | Operation::ConditionalRenew(_)
             | Operation::ChangeAccess(_) => Vec::new(),
         }
     }
 
     fn check_required_permission(&self, permission: &Permission) -> Authorization {
         match permission {
-            Permission::Role(needed, namespace) => self.check_role(self.identity, *needed, namespace),
+            Permission::Role(needed, namespace) => self.check_role(self.sender, *needed, namespace),
             Permission::ModifyLease(lease) | Permission::RenewOrRelease(lease) => {
                 let Some(lease_row) = self.tables.leases.get(lease) else { return Ok(()) };
                 let is_renew_or_release = matches!(permission, Permission::RenewOrRelease(_));
@@ -198,8 +197,8 @@ impl Model {
 
     fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Authorization {
         let principal_id = match identity {
-            ClientIdentity::Anonymous if self.access.token_required => return Err(DenialReason::Unnamed),
-            ClientIdentity::Anonymous | ClientIdentity::Secret => return Ok(()),
+            ClientIdentity::Anonymous if self.access.token_required => return Err(DenialReason::TokenRequired),
+            ClientIdentity::Anonymous | ClientIdentity::ClusterSecret => return Ok(()),
             ClientIdentity::Principal(principal_id) => principal_id,
         };
         let entry = self.access.find_by_id(principal_id).expect("the principal was found by token");
@@ -208,24 +207,23 @@ impl Model {
         if has_role && any_pattern_matches(&entry.namespaces, namespace) {
             return Ok(());
         }
-        Err(DenialReason::Role { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
+        Err(DenialReason::MissingRole { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
     }
 
     /// Checks that the current client may modify something that `acquired_by` owns.
     fn check_owner(&self, acquired_by: ClientIdentity, namespace: &str, is_renew_or_release: bool) -> Authorization {
-        if self.identity == acquired_by && (is_renew_or_release || self.identity != ClientIdentity::Anonymous) {
+        if self.sender == acquired_by && (is_renew_or_release || self.sender != ClientIdentity::Anonymous) {
             return Ok(());
         }
         let is_other_principal =
-            acquired_by != ClientIdentity::Anonymous && matches!(self.identity, ClientIdentity::Principal(_));
-        let checked =
-            self.check_role(self.identity, if is_other_principal { Role::Admin } else { Role::Use }, namespace);
+            acquired_by != ClientIdentity::Anonymous && matches!(self.sender, ClientIdentity::Principal(_));
+        let checked = self.check_role(self.sender, if is_other_principal { Role::Admin } else { Role::Use }, namespace);
         if is_other_principal { checked.map_err(|_| DenialReason::NotOwner) } else { checked }
     }
 
     /// Anonymous cancels are always allowed, because nodes send them without a principal.
     fn check_cancel(&self, request: RequestId) -> Authorization {
-        let ClientIdentity::Principal(principal_id) = self.identity else { return Ok(()) };
+        let ClientIdentity::Principal(principal_id) = self.sender else { return Ok(()) };
         let state = self.tables.requests.get(&request).map(|record| &record.state);
         if let Some(RequestState::Waiting(waiter)) = state {
             let waiter = &self.tables.waiters[waiter];
@@ -235,7 +233,7 @@ impl Model {
             return self.check_required_permission(&Permission::RenewOrRelease(self.tables.grants[token].lease));
         }
         let entry = self.access.find_by_id(principal_id).expect("the principal was found by token");
-        self.check_role(self.identity, Role::Use, &entry.namespaces[0])
+        self.check_role(self.sender, Role::Use, &entry.namespaces[0])
     }
 
     /// Returns whether the current client may renew this lease.
@@ -245,17 +243,17 @@ impl Model {
 
     /// Returns the owner to record for what the current command acquires. No owner is recorded while access control is
     /// unused.
-    pub(crate) fn acquiring_identity(&self) -> ClientIdentity {
+    pub(crate) fn owner_identity(&self) -> ClientIdentity {
         let is_access_enabled = self.access.token_required || !self.access.principals.is_empty();
-        match self.identity {
-            ClientIdentity::Secret if !is_access_enabled => ClientIdentity::Anonymous,
+        match self.sender {
+            ClientIdentity::ClusterSecret if !is_access_enabled => ClientIdentity::Anonymous,
             identity => identity,
         }
     }
 
     /// Returns the current principal's ID, which is part of a request's identity.
     pub(crate) fn principal_id(&self) -> Option<u64> {
-        if let ClientIdentity::Principal(principal_id) = self.identity { Some(principal_id) } else { None }
+        if let ClientIdentity::Principal(principal_id) = self.sender { Some(principal_id) } else { None }
     }
 
     /// Returns the principal name to record in grants.
@@ -269,7 +267,7 @@ impl Model {
     pub(crate) fn is_waiter_authorized(&self, waiter: u64) -> bool {
         match self.tables.waiters[&waiter].acquired_by {
             ClientIdentity::Anonymous => !self.access.token_required,
-            ClientIdentity::Secret => true,
+            ClientIdentity::ClusterSecret => true,
             ClientIdentity::Principal(principal_id) => {
                 self.access.find_by_id(principal_id).is_some_and(|entry| !entry.tokens.is_empty())
             }
@@ -277,23 +275,25 @@ impl Model {
     }
 
     pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Outcome {
-        if self.identity != ClientIdentity::Secret {
-            return Outcome::Refused(Rejection::Denied(DenialReason::SecretNeeded));
+        if self.sender != ClientIdentity::ClusterSecret {
+            return Outcome::Rejected(Rejection::Denied(DenialReason::SecretRequired));
         }
         let rejection = match change {
             ChangeAccess::Grant { name, token, role, namespaces } => self.grant_access(name, *token, *role, namespaces),
-            ChangeAccess::Configured { name, token, namespaces } => self.register_password(name, *token, namespaces),
-            ChangeAccess::Rotate { name, token } => self.rotate(name, *token),
-            ChangeAccess::DropOld { name } => match self.access.find_by_name_mut(name) {
+            ChangeAccess::RegisterPassword { name, token, namespaces } => {
+                self.register_password(name, *token, namespaces)
+            }
+            ChangeAccess::Rotate { name, token } => self.rotate_token(name, *token),
+            ChangeAccess::FinishRotation { name } => match self.access.find_by_name_mut(name) {
                 Some(entry) if !entry.tokens.is_empty() => {
                     entry.tokens.truncate(1);
                     None
                 }
-                _ => Some(invalid("name")),
+                _ => Some(invalid_field("name")),
             },
-            ChangeAccess::Revoke { name } => self.revoke(name),
-            ChangeAccess::Require { on } => {
-                self.access.token_required = *on;
+            ChangeAccess::Revoke { name } => self.revoke_access(name),
+            ChangeAccess::RequireToken { enabled } => {
+                self.access.token_required = *enabled;
                 None
             }
         };
@@ -301,9 +301,9 @@ impl Model {
     }
 
     /// Removes a principal's tokens and cancels its waits.
-    fn revoke(&mut self, name: &str) -> Option<Outcome> {
+    fn revoke_access(&mut self, name: &str) -> Option<Outcome> {
         let Some(index) = self.access.principals.iter().position(|principal| principal.entry.name == name) else {
-            return Some(invalid("name"));
+            return Some(invalid_field("name"));
         };
         let revoked = ClientIdentity::Principal(self.access.principals[index].id);
         if self.access.principals[index].entry.configured {
@@ -314,7 +314,7 @@ impl Model {
         let revoked_waiters = self.tables.waiters.iter().filter(|(_, waiter)| waiter.acquired_by == revoked);
         let waits: Vec<u64> = revoked_waiters.map(|(waiter_id, _)| *waiter_id).collect();
         for waiter_id in waits {
-            if self.side_effects_left > 0 {
+            if self.side_effect_budget > 0 {
                 self.consume_side_effect_budget(1);
                 self.end_wait(waiter_id, LossReason::Cancelled, false);
             }
@@ -329,19 +329,19 @@ impl Model {
         if let Some(existing) = self.access.find_by_name_mut(name) {
             let repeated =
                 existing.tokens.contains(&token) && existing.role == role && existing.namespaces == namespaces;
-            return (!repeated).then(|| invalid("name"));
+            return (!repeated).then(|| invalid_field("name"));
         }
         self.register_principal(self.new_entry(name, token, role, namespaces))
     }
 
     fn new_entry(&self, name: &str, token: TokenHash, role: Role, namespaces: &[String]) -> AccessEntry {
         let (name, namespaces) = (name.to_owned(), namespaces.to_vec());
-        AccessEntry { name, role, namespaces, tokens: vec![token], configured: false, since: LogTime(self.now) }
+        AccessEntry { name, role, namespaces, tokens: vec![token], configured: false, created_at: LogTime(self.now) }
     }
 
     fn register_principal(&mut self, entry: AccessEntry) -> Option<Outcome> {
         if self.access.find_by_token(entry.tokens[0]).is_some() {
-            return Some(invalid("token"));
+            return Some(invalid_field("token"));
         }
         let max = self.bounds.access_entries_max;
         if self.access.principals.len() >= max {
@@ -391,27 +391,27 @@ impl Model {
         rejection
     }
 
-    fn rotate(&mut self, name: &str, token: TokenHash) -> Option<Outcome> {
+    fn rotate_token(&mut self, name: &str, token: TokenHash) -> Option<Outcome> {
         let is_token_in_use = self.access.find_by_token(token).is_some();
         match self.access.find_by_name_mut(name) {
             Some(entry) if entry.tokens.first() == Some(&token) => None,
-            Some(entry) if entry.tokens.is_empty() => Some(invalid("name")),
-            Some(_) if is_token_in_use => Some(invalid("token")),
+            Some(entry) if entry.tokens.is_empty() => Some(invalid_field("name")),
+            Some(_) if is_token_in_use => Some(invalid_field("token")),
             Some(entry) if entry.tokens.len() == 1 => {
                 entry.tokens.insert(0, token);
                 None
             }
-            _ => Some(invalid("name")),
+            _ => Some(invalid_field("name")),
         }
     }
 }
 
 fn validate_entry(name: &str, namespaces: &[String]) -> Option<Outcome> {
     if is_invalid_text(name, ACCESS_NAME_BYTES_MAX) {
-        return Some(invalid("name"));
+        return Some(invalid_field("name"));
     }
     if namespaces.is_empty() || namespaces.len() > ACCESS_PATTERNS_MAX {
-        return Some(invalid("namespaces"));
+        return Some(invalid_field("namespaces"));
     }
     let is_invalid = |pattern: &String| {
         let stars = pattern.matches('*').count();
@@ -419,5 +419,5 @@ fn validate_entry(name: &str, namespaces: &[String]) -> Option<Outcome> {
         pattern != "*"
             && (stars > 1 || stars == 1 && !pattern.ends_with('*') || is_invalid_text(name, NAMESPACE_BYTES_MAX))
     };
-    namespaces.iter().position(is_invalid).map(|index| invalid(format!("namespaces[{index}]")))
+    namespaces.iter().position(is_invalid).map(|index| invalid_field(format!("namespaces[{index}]")))
 }

@@ -5,67 +5,76 @@ use leasehold_state_machine::{
     LossReason, Mode, Outcome, QueueOutcome, Rejection, Wait,
 };
 
-use crate::rows::{Claim, GrantLease, LockKey, RequestState, Waiter};
+use crate::rows::{Claim, LeaseTarget, LockKey, RequestState, Waiter};
 use crate::validate::is_invalid_wait;
-use crate::{Model, invalid, limit_reached};
+use crate::{Model, invalid_field, limit_reached};
 
 impl Model {
     pub(crate) fn acquire(&mut self, acquire: &Acquire) -> Outcome {
         let id = acquire.request;
         if id.counter == 0 {
-            return invalid("request_id.counter");
+            return invalid_field("request_id.counter");
         }
         if acquire.attempt == 0 {
-            return invalid("attempt");
+            return invalid_field("attempt");
         }
         if acquire.lowest_unanswered > id.counter {
-            return invalid("lowest_unanswered");
+            return invalid_field("lowest_unanswered");
         }
         self.expire_request_if_due(id);
-        if let Some(mark) = self.covering_low_water_mark(id) {
-            return Outcome::Refused(Rejection::AlreadyAnswered { counter: id.counter, mark });
+        if let Some(low_water_mark) = self.low_water_mark_above(id) {
+            return Outcome::Rejected(Rejection::BelowLowWaterMark { counter: id.counter, low_water_mark });
         }
-        if self.tables.requests.contains_key(&id) { self.acquire_resent(acquire) } else { self.acquire_new(acquire) }
+        if self.tables.requests.contains_key(&id) {
+            self.handle_resent_acquire(acquire)
+        } else {
+            self.handle_new_acquire(acquire)
+        }
     }
 
-    fn acquire_resent(&mut self, acquire: &Acquire) -> Outcome {
+    fn handle_resent_acquire(&mut self, acquire: &Acquire) -> Outcome {
         let id = acquire.request;
         let record = self.tables.requests[&id].clone();
         if self.is_body_mismatch(&record, acquire) {
-            return Outcome::Refused(Rejection::BodyMismatch);
+            return Outcome::Rejected(Rejection::BodyMismatch);
         }
         let cancelled =
-            matches!(&record.state, RequestState::Ended { ended, .. } if ended.reason == LossReason::Cancelled);
+            matches!(&record.state, RequestState::Ended { outcome, .. } if outcome.reason == LossReason::Cancelled);
         if acquire.attempt < record.attempt && !cancelled {
-            return Outcome::Refused(Rejection::Superseded { attempt: acquire.attempt, by: record.attempt });
+            return Outcome::Rejected(Rejection::Superseded {
+                attempt: acquire.attempt,
+                latest_attempt: record.attempt,
+            });
         }
         let is_later_attempt = acquire.attempt > record.attempt;
         let attempt = record.attempt.max(acquire.attempt);
         match record.state {
-            RequestState::Waiting(waiter_id) => self.rearm_wait(acquire, waiter_id, is_later_attempt),
+            RequestState::Waiting(waiter_id) => self.update_wait(acquire, waiter_id, is_later_attempt),
             RequestState::Granted { .. } => {
                 self.upsert_request(id, attempt, record.body, record.state);
                 self.record_resend(id);
                 self.update_low_water_mark(id.client, acquire.lowest_unanswered);
                 Outcome::Granted(self.grant_outcome(id))
             }
-            RequestState::Held { .. } | RequestState::Rejected { .. } if is_later_attempt => self.acquire_new(acquire),
-            RequestState::Held { .. } => self.deny_try_lock(acquire),
-            RequestState::Rejected { outcome: recorded, .. } => self.record_rejection(acquire, recorded),
-            RequestState::Ended { ended, .. } if is_later_attempt && (cancelled || ended.token.is_none()) => {
-                self.acquire_new(acquire)
+            RequestState::Denied { .. } | RequestState::Rejected { .. } if is_later_attempt => {
+                self.handle_new_acquire(acquire)
             }
-            RequestState::Ended { ended, .. } => {
-                self.upsert_request(id, attempt, record.body, self.ended_state(ended));
+            RequestState::Denied { .. } => self.deny_try_lock(acquire),
+            RequestState::Rejected { outcome: recorded, .. } => self.record_rejection(acquire, recorded),
+            RequestState::Ended { outcome, .. } if is_later_attempt && (cancelled || outcome.token.is_none()) => {
+                self.handle_new_acquire(acquire)
+            }
+            RequestState::Ended { outcome, .. } => {
+                self.upsert_request(id, attempt, record.body, self.ended_state(outcome));
                 self.update_low_water_mark(id.client, acquire.lowest_unanswered);
-                Outcome::Ended(ended)
+                Outcome::Ended(outcome)
             }
         }
     }
 
     /// Handles a resend of a waiting request. A later attempt gets a new deadline and keeps its queue position, or
     /// leaves the queue if it is a try-lock.
-    fn rearm_wait(&mut self, acquire: &Acquire, waiter_id: u64, is_later_attempt: bool) -> Outcome {
+    fn update_wait(&mut self, acquire: &Acquire, waiter_id: u64, is_later_attempt: bool) -> Outcome {
         if is_later_attempt {
             match acquire.wait {
                 Wait::Try => {
@@ -74,7 +83,7 @@ impl Model {
                     return self.deny_try_lock(acquire);
                 }
                 Wait::For { wait_ms } if is_invalid_wait(wait_ms, self.limits_of(&acquire.namespace)) => {
-                    return invalid("wait_ms");
+                    return invalid_field("wait_ms");
                 }
                 Wait::For { wait_ms } => {
                     self.tables.set_waiter_deadline(waiter_id, self.now + wait_ms);
@@ -89,17 +98,17 @@ impl Model {
             self.record_resend(acquire.request);
         }
         self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
-        self.queue_outcome(waiter_id)
+        self.queued_outcome(waiter_id)
     }
 
-    pub(crate) fn queue_outcome(&self, waiter_id: u64) -> Outcome {
+    pub(crate) fn queued_outcome(&self, waiter_id: u64) -> Outcome {
         let waiter = &self.tables.waiters[&waiter_id];
         let ahead_at = |key| self.tables.queue(&key).take_while(|(other, _)| *other != waiter_id).count();
         let ahead = waiter.claim.lock_keys().map(ahead_at).max().unwrap_or(0) as u32;
         Outcome::Queued(QueueOutcome { ahead, deadline: LogTime(waiter.deadline) })
     }
 
-    pub(crate) fn acquire_new(&mut self, acquire: &Acquire) -> Outcome {
+    pub(crate) fn handle_new_acquire(&mut self, acquire: &Acquire) -> Outcome {
         if let Some(rejection) = self.reject_invalid_fields(&self.validate_acquire(acquire)) {
             return rejection;
         }
@@ -114,7 +123,7 @@ impl Model {
             self.grant_freed_locks();
         }
         for lock in &acquire.locks {
-            self.expire_due_on_lock(&(acquire.namespace.clone(), lock.name.clone()), lock.mode);
+            self.expire_overdue_on_lock(&(acquire.namespace.clone(), lock.name.clone()), lock.mode);
         }
         self.grant_freed_locks();
         if let Some(rejection) = self.check_request_capacity(acquire.request) {
@@ -127,19 +136,19 @@ impl Model {
             Ok(claim) => claim,
             // The session may be opened later, and a duplicate of this attempt must not get the lock then. A token that
             // is not held can never be held again, so that rejection need not be recorded.
-            Err(rejection @ Outcome::Refused(Rejection::NoSession { .. })) => {
+            Err(rejection @ Outcome::Rejected(Rejection::NoSession { .. })) => {
                 return self.record_rejection(acquire, rejection);
             }
             Err(rejection) => return rejection,
         };
-        if let Some(rejection) = self.permit_limit_conflict(&claim) {
+        if let Some(rejection) = self.check_permit_limit(&claim) {
             return self.record_rejection(acquire, rejection);
         }
         let is_grantable = self.is_grantable(&claim, None);
         if !is_grantable && acquire.wait == Wait::Try {
             return self.deny_try_lock(acquire);
         }
-        let queue_rejection = || if is_grantable { None } else { self.check_may_queue(&claim) };
+        let queue_rejection = || if is_grantable { None } else { self.check_enqueue(&claim) };
         if let Some(rejection) = self.check_capacity_limits(&claim).or_else(queue_rejection) {
             return self.record_rejection(acquire, rejection);
         }
@@ -153,12 +162,12 @@ impl Model {
         let ahead = if is_upgrade { 0 } else { self.longest_queue_len(&claim) };
         self.record_attempt(acquire, RequestState::Waiting(0));
         if is_grantable {
-            self.grant_claim(&claim, None, self.acquiring_identity());
+            self.grant_claim(&claim, None, self.owner_identity());
             return Outcome::Granted(self.grant_outcome(id));
         }
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try-lock never waits") };
         let deadline = self.now + wait_ms;
-        let waiter = Waiter { claim, queued_at: self.now, deadline, acquired_by: self.acquiring_identity() };
+        let waiter = Waiter { claim, queued_at: self.now, deadline, acquired_by: self.owner_identity() };
         let waiter_id = self.tables.add_waiter(waiter, is_upgrade);
         self.tables.set_request_state(id, RequestState::Waiting(waiter_id));
         self.emit_queued(acquire, waiter_id);
@@ -166,7 +175,7 @@ impl Model {
     }
 
     /// Builds a claim from the request's fields alone.
-    fn unresolved_claim(&self, acquire: &Acquire) -> Claim {
+    fn claim_from_request(&self, acquire: &Acquire) -> Claim {
         Claim {
             request: acquire.request,
             namespace: acquire.namespace.clone(),
@@ -177,33 +186,33 @@ impl Model {
             principal: self.principal_name(),
             lock_delay_ms: acquire.lock_delay_ms,
             value: acquire.value.clone(),
-            grant_lease: match acquire.lease {
-                LeaseRequest::Own { ttl_ms } => GrantLease::Dedicated { ttl_ms },
-                LeaseRequest::Hold { ttl_ms } => GrantLease::Hold { ttl_ms },
-                LeaseRequest::Session { session } => GrantLease::Session(session),
-                LeaseRequest::Convert { token } => GrantLease::Convert { token: token.0, lease: LeaseId::default() },
+            lease_target: match acquire.lease {
+                LeaseRequest::Dedicated { ttl_ms } => LeaseTarget::Dedicated { ttl_ms },
+                LeaseRequest::Hold { ttl_ms } => LeaseTarget::Hold { ttl_ms },
+                LeaseRequest::Session { session } => LeaseTarget::Session(session),
+                LeaseRequest::Convert { token } => LeaseTarget::Convert { token: token.0, lease: LeaseId::default() },
             },
         }
     }
 
     /// Builds a claim, looking up its session or the grant that it converts.
     fn resolve_claim(&self, acquire: &Acquire) -> Result<Claim, Outcome> {
-        let mut claim = self.unresolved_claim(acquire);
-        match claim.grant_lease {
-            GrantLease::Dedicated { .. } | GrantLease::Hold { .. } => {}
-            GrantLease::Session(session) => {
+        let mut claim = self.claim_from_request(acquire);
+        match claim.lease_target {
+            LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. } => {}
+            LeaseTarget::Session(session) => {
                 let Some(lease) = self.tables.leases.get(&session).filter(|lease| lease.session.is_some()) else {
                     let reason = self.lease_end_reason(session);
-                    return Err(Outcome::Refused(Rejection::NoSession { session, reason }));
+                    return Err(Outcome::Rejected(Rejection::NoSession { session, reason }));
                 };
                 if lease.namespace != acquire.namespace {
-                    return Err(invalid("session"));
+                    return Err(invalid_field("session"));
                 }
                 if claim.owner.is_empty() {
                     claim.owner.clone_from(&lease.owner);
                 }
             }
-            GrantLease::Convert { token, .. } => self.resolve_conversion(&mut claim, token)?,
+            LeaseTarget::Convert { token, .. } => self.resolve_conversion(&mut claim, token)?,
         }
         Ok(claim)
     }
@@ -213,34 +222,34 @@ impl Model {
         self.check_token_matches_lock(&key, token)?;
         let Some(grant) = self.tables.grants.get(&token) else {
             let (token, name, reason) = (FencingToken(token), key.1.clone(), self.loss_reason(&key, token));
-            return Err(Outcome::Refused(Rejection::NotHeld { token, name, reason }));
+            return Err(Outcome::Rejected(Rejection::NotHeld { token, name, reason }));
         };
         if grant.mode == claim.locks[0].mode || matches!(grant.mode, Mode::Permits { .. }) {
-            return Err(invalid("locks[0].mode"));
+            return Err(invalid_field("locks[0].mode"));
         }
         if claim.actor.is_some() && claim.actor != grant.actor {
-            return Err(invalid("actor"));
+            return Err(invalid_field("actor"));
         }
         claim.owner.clone_from(&grant.owner);
         claim.metadata.clone_from(&grant.metadata);
         claim.actor.clone_from(&grant.actor);
-        claim.grant_lease = GrantLease::Convert { token, lease: grant.lease };
+        claim.lease_target = LeaseTarget::Convert { token, lease: grant.lease };
         Ok(())
     }
 
     /// Rejects a permit limit that differs from the lock's current one.
-    fn permit_limit_conflict(&self, claim: &Claim) -> Option<Outcome> {
+    fn check_permit_limit(&self, claim: &Claim) -> Option<Outcome> {
         for lock in &claim.locks {
-            let Mode::Permits { limit: asked, .. } = lock.mode else { continue };
+            let Mode::Permits { limit: requested, .. } = lock.mode else { continue };
             let key = (claim.namespace.clone(), lock.name.clone());
             let holders = self.tables.holders(&key).map(|(_, grant)| grant.mode);
             let waiters = self.tables.queue(&key).map(|(_, waiter)| waiter.claim.mode_for(&key.1));
             for mode in holders.chain(waiters) {
                 if let Mode::Permits { limit, .. } = mode
-                    && limit != asked
+                    && limit != requested
                 {
                     let name = lock.name.clone();
-                    return Some(Outcome::Refused(Rejection::LimitConflict { name, limit, asked }));
+                    return Some(Outcome::Rejected(Rejection::PermitLimitConflict { name, limit, requested }));
                 }
             }
         }
@@ -250,13 +259,13 @@ impl Model {
     /// Rejects a request that would exceed a capacity limit now or when granted. A conversion needs no capacity.
     fn check_capacity_limits(&self, claim: &Claim) -> Option<Outcome> {
         let limits = self.limits_of(&claim.namespace);
-        match claim.grant_lease {
-            GrantLease::Dedicated { .. } | GrantLease::Hold { .. }
+        match claim.lease_target {
+            LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. }
                 if self.tables.lease_count_in(&claim.namespace) >= limits.leases_max =>
             {
                 return Some(limit_reached("leases_max", limits.leases_max));
             }
-            GrantLease::Session(session) => {
+            LeaseTarget::Session(session) => {
                 let lease = &self.tables.leases[&session];
                 let waiters = lease.waiters.iter().map(|waiter_id| &self.tables.waiters[waiter_id].claim);
                 // An upgrade's lock is already counted with the grant that it converts.
@@ -268,7 +277,7 @@ impl Model {
                     return Some(limit_reached("locks_per_lease_max", max));
                 }
             }
-            GrantLease::Dedicated { .. } | GrantLease::Hold { .. } | GrantLease::Convert { .. } => {}
+            LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. } | LeaseTarget::Convert { .. } => {}
         }
         let max = self.bounds.lock_delays_max;
         let is_over_limit =
@@ -276,8 +285,8 @@ impl Model {
         is_over_limit.then(|| limit_reached("lock_delays_max", max as u64))
     }
 
-    fn check_may_queue(&self, claim: &Claim) -> Option<Outcome> {
-        if let Some(deadlock) = self.upgrade_deadlock(claim) {
+    fn check_enqueue(&self, claim: &Claim) -> Option<Outcome> {
+        if let Some(deadlock) = self.find_upgrade_deadlock(claim) {
             return Some(Outcome::Deadlock(deadlock));
         }
         let max = self.limits_of(&claim.namespace).waiters_per_lock_max;
@@ -305,27 +314,27 @@ impl Model {
     }
 
     pub(crate) fn deny_try_lock(&mut self, acquire: &Acquire) -> Outcome {
-        self.record_attempt(acquire, RequestState::Held { retention_deadline: self.retention_deadline() });
-        Outcome::Held(self.held_outcome(acquire))
+        self.record_attempt(acquire, RequestState::Denied { retention_deadline: self.retention_deadline() });
+        Outcome::Held(self.denial_outcome(acquire))
     }
 
     /// Describes the first lock that blocks the request. For a duplicate there may be none, so this falls back to the
     /// first lock.
-    fn held_outcome(&self, acquire: &Acquire) -> HeldOutcome {
-        let claim = self.unresolved_claim(acquire);
+    fn denial_outcome(&self, acquire: &Acquire) -> HeldOutcome {
+        let claim = self.claim_from_request(acquire);
         let keys: Vec<LockKey> = claim.lock_keys().collect();
         let key = keys.iter().find(|key| !self.is_grantable_on_lock(&claim, key, None)).unwrap_or(&keys[0]);
         let requester_lease = match acquire.lease {
-            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => None,
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => None,
             LeaseRequest::Session { session } => Some(session),
             LeaseRequest::Convert { token } => self.tables.grants.get(&token.0).map(|grant| grant.lease),
         };
         HeldOutcome {
             name: key.1.clone(),
-            holders: self.listed_holders(key),
-            waiters: self.tables.queue_length(key) as u32,
+            holders: self.holders_for_denial(key),
+            waiter_count: self.tables.queue_length(key) as u32,
             by_self: self.tables.holders(key).any(|(_, grant)| Some(grant.lease) == requester_lease),
-            delay_left_ms: self.delay_left_ms(key),
+            delay_left_ms: self.lock_delay_left_ms(key),
         }
     }
 

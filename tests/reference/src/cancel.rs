@@ -6,21 +6,21 @@ use leasehold_state_machine::{
 };
 
 use crate::rows::RequestState;
-use crate::{Model, invalid};
+use crate::{Model, invalid_field};
 
 impl Model {
     pub(crate) fn cancel(&mut self, cancel: CancelAcquire) -> Outcome {
         let CancelAcquire { request: id, attempt, unless_renewed } = cancel;
         if id.counter == 0 {
-            return invalid("request_id.counter");
+            return invalid_field("request_id.counter");
         }
         if attempt == 0 {
-            return invalid("attempt");
+            return invalid_field("attempt");
         }
         self.expire_request_if_due(id);
         let cancelled_without_grant = EndedOutcome { reason: LossReason::Cancelled, token: None };
         let Some(record) = self.tables.requests.get(&id).cloned() else {
-            if self.covering_low_water_mark(id).is_none() {
+            if self.low_water_mark_above(id).is_none() {
                 if let Some(rejection) = self.check_request_capacity(id) {
                     return rejection;
                 }
@@ -33,28 +33,28 @@ impl Model {
             return Outcome::Cancelled(CancelOutcome::Superseded);
         }
         self.update_low_water_mark(id.client, 0);
-        let (cancelled, ended) = match record.state {
+        let (cancelled, outcome) = match record.state {
             RequestState::Waiting(waiter_id) => {
                 self.end_wait(waiter_id, LossReason::Cancelled, false);
                 (CancelOutcome::LeftQueue, cancelled_without_grant)
             }
             RequestState::Granted { first_token } => {
-                if let Some(kept_outcome) = self.kept_grant_outcome(id, first_token, unless_renewed) {
+                if let Some(kept_outcome) = self.outcome_if_grant_kept(id, first_token, unless_renewed) {
                     return Outcome::Cancelled(kept_outcome);
                 }
                 for token in self.tokens_of(id) {
                     self.end_grant(token, LossReason::Cancelled, "");
                 }
                 let token = Some(FencingToken(first_token));
-                (CancelOutcome::UndidGrant, EndedOutcome { token, ..cancelled_without_grant })
+                (CancelOutcome::GrantReleased, EndedOutcome { token, ..cancelled_without_grant })
             }
-            RequestState::Ended { ended, .. } if ended.token.is_some() => (CancelOutcome::NotFound, ended),
-            RequestState::Ended { .. } | RequestState::Held { .. } | RequestState::Rejected { .. } => {
+            RequestState::Ended { outcome, .. } if outcome.token.is_some() => (CancelOutcome::NotFound, outcome),
+            RequestState::Ended { .. } | RequestState::Denied { .. } | RequestState::Rejected { .. } => {
                 (CancelOutcome::NotFound, cancelled_without_grant)
             }
         };
-        if self.covering_low_water_mark(id).is_none() {
-            self.upsert_request(id, attempt, record.body, self.ended_state(ended));
+        if self.low_water_mark_above(id).is_none() {
+            self.upsert_request(id, attempt, record.body, self.ended_state(outcome));
         }
         Outcome::Cancelled(cancelled)
     }
@@ -65,14 +65,16 @@ impl Model {
         self.expire_request_if_due(request);
         match self.tables.requests.get(&request) {
             None => Outcome::Cancelled(CancelOutcome::NotFound),
-            Some(record) if record.resent || record.attempt != attempt => Outcome::Cancelled(CancelOutcome::Superseded),
+            Some(record) if record.was_resent || record.attempt != attempt => {
+                Outcome::Cancelled(CancelOutcome::Superseded)
+            }
             Some(_) => self.cancel(CancelAcquire { request, attempt, unless_renewed: true }),
         }
     }
 
     /// A granted conversion is kept because the lock was already held. With `unless_renewed`, so is a grant whose lease
     /// was renewed.
-    fn kept_grant_outcome(&self, id: RequestId, first_token: u64, unless_renewed: bool) -> Option<CancelOutcome> {
+    fn outcome_if_grant_kept(&self, id: RequestId, first_token: u64, unless_renewed: bool) -> Option<CancelOutcome> {
         let token = if self.tables.grants.get(&first_token).is_some_and(|grant| grant.is_converted) {
             first_token
         } else {

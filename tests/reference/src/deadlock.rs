@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use leasehold_state_machine::{DEADLOCK_CYCLE_MAX, Deadlock, DeadlockStep, LeaseId, Outcome};
+use leasehold_state_machine::{DEADLOCK_CYCLE_LEN_MAX, Deadlock, DeadlockStep, LeaseId, Outcome};
 
 use crate::Model;
 use crate::queue::are_compatible;
-use crate::rows::{Claim, GrantLease, LockKey};
+use crate::rows::{Claim, LeaseTarget, LockKey};
 
 type ActorRef = (LeaseId, String);
 
@@ -20,7 +20,7 @@ const HOLD_ACTOR_SCOPE: LeaseId = LeaseId(0);
 /// A request waiting for an actor at one lock.
 struct WaitEdge {
     step: DeadlockStep,
-    to: ActorRef,
+    target: ActorRef,
     is_from_new_request: bool,
 }
 
@@ -42,11 +42,11 @@ impl Model {
     }
 
     /// Two upgrades of the same lock always deadlock, with or without actors.
-    pub(crate) fn upgrade_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
+    pub(crate) fn find_upgrade_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
         claim.converted_token()?;
         let key = claim.lock_keys().next()?;
         let (_, other) = self.tables.queue(&key).find(|(_, waiter)| waiter.claim.converted_token().is_some())?;
-        Some(Deadlock { cycle: vec![describe_step(claim, &key.1), describe_step(&other.claim, &key.1)], more: 0 })
+        Some(Deadlock { cycle: vec![deadlock_step(claim, &key.1), deadlock_step(&other.claim, &key.1)], more: 0 })
     }
 
     /// Builds the graph with the new request at the back of its queues, or at the front if it is an upgrade.
@@ -72,12 +72,12 @@ impl Model {
                 let ahead = ahead.filter_map(|claim| Some((claim.mode_for(&key.1), self.actor_ref_of(claim)?)));
                 // With holds, the same actor's earlier waits are assumed to have been abandoned.
                 let is_own_earlier_wait =
-                    |to: &ActorRef| waiting.request == new.request && from.0 == HOLD_ACTOR_SCOPE && *to == from;
-                let ahead = ahead.filter(|(_, to)| !is_own_earlier_wait(to));
-                for (_, to) in holders.chain(ahead).filter(|(other, _)| !are_compatible(mode, *other)) {
+                    |target: &ActorRef| waiting.request == new.request && from.0 == HOLD_ACTOR_SCOPE && *target == from;
+                let ahead = ahead.filter(|(_, target)| !is_own_earlier_wait(target));
+                for (_, target) in holders.chain(ahead).filter(|(other, _)| !are_compatible(mode, *other)) {
                     let is_from_new_request = waiting.request == new.request;
-                    let step = DeadlockStep { lease: from.0, ..describe_step(waiting, &key.1) };
-                    let edge = WaitEdge { step, to, is_from_new_request };
+                    let step = DeadlockStep { lease: from.0, ..deadlock_step(waiting, &key.1) };
+                    let edge = WaitEdge { step, target, is_from_new_request };
                     graph.entry(from.clone()).or_default().push(edge);
                 }
             }
@@ -87,10 +87,10 @@ impl Model {
 
     /// Returns `None` if the claim has no actor or uses a dedicated lease.
     fn actor_ref_of(&self, claim: &Claim) -> Option<ActorRef> {
-        let scope = match claim.grant_lease {
-            GrantLease::Dedicated { .. } => return None,
-            GrantLease::Hold { .. } => HOLD_ACTOR_SCOPE,
-            GrantLease::Session(lease) | GrantLease::Convert { lease, .. } => self.actor_scope(lease),
+        let scope = match claim.lease_target {
+            LeaseTarget::Dedicated { .. } => return None,
+            LeaseTarget::Hold { .. } => HOLD_ACTOR_SCOPE,
+            LeaseTarget::Session(lease) | LeaseTarget::Convert { lease, .. } => self.actor_scope(lease),
         };
         Some((scope, claim.actor.clone()?))
     }
@@ -101,7 +101,7 @@ impl Model {
     }
 }
 
-fn describe_step(claim: &Claim, name: &str) -> DeadlockStep {
+fn deadlock_step(claim: &Claim, name: &str) -> DeadlockStep {
     DeadlockStep {
         lease: claim.lease().unwrap_or_default(),
         actor: claim.actor.clone().unwrap_or_default(),
@@ -117,11 +117,11 @@ fn find_shortest_cycle(graph: &WaitGraph, start: &ActorRef, is_upgrade: bool) ->
     let mut paths: VecDeque<_> = first.map(|edge| (edge, vec![edge.step.clone()])).collect();
     let mut visited: BTreeSet<&ActorRef> = BTreeSet::new();
     while let Some((last, path)) = paths.pop_front() {
-        if last.to == *start {
+        if last.target == *start {
             return Some(Deadlock { cycle: path, more: 0 });
         }
-        if path.len() < DEADLOCK_CYCLE_MAX && visited.insert(&last.to) {
-            for edge in edges(&last.to) {
+        if path.len() < DEADLOCK_CYCLE_LEN_MAX && visited.insert(&last.target) {
+            for edge in edges(&last.target) {
                 let longer = path.iter().cloned().chain([edge.step.clone()]);
                 paths.push_back((edge, longer.collect()));
             }
@@ -138,12 +138,12 @@ fn is_valid_cycle(graph: &WaitGraph, start: &ActorRef, observed: &Deadlock, is_u
     let edges = |index: usize| {
         let next = nodes[(index + 1) % nodes.len()].clone();
         let edges = graph.get(&nodes[index]).into_iter().flatten();
-        edges.filter(move |edge| edge.step == observed.cycle[index] && edge.to == next)
+        edges.filter(move |edge| edge.step == observed.cycle[index] && edge.target == next)
     };
     if nodes.is_empty() {
         return false;
     }
     let is_new = is_upgrade || edges(0).any(|edge| edge.is_from_new_request);
     let all_edges_exist = (0..nodes.len()).all(|index| edges(index).next().is_some());
-    nodes[0] == *start && distinct && nodes.len() <= DEADLOCK_CYCLE_MAX && all_edges_exist && is_new
+    nodes[0] == *start && distinct && nodes.len() <= DEADLOCK_CYCLE_LEN_MAX && all_edges_exist && is_new
 }

@@ -1,7 +1,7 @@
 //! Request deduplication: a record for each request, and a low-water mark for each client instance.
 
 use leasehold_state_machine::{
-    Acquire, Attempt, Bounds, EndedOutcome, LEVEL_HOLD_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome,
+    Acquire, Attempt, Bounds, EndedOutcome, LEVEL_HOLD_SEND_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome,
     REQUEST_RETENTION_MS, RequestId, Wait,
 };
 
@@ -15,14 +15,14 @@ impl Model {
             *ttl_ms = 0;
             normalized.owner.clear();
             normalized.metadata.clear();
-            if self.level >= LEVEL_HOLD_ORDER {
+            if self.level >= LEVEL_HOLD_SEND_ORDER {
                 normalized.locks.sort();
             }
         }
         RequestBody { acquire: normalized, principal_id: self.principal_id() }
     }
 
-    /// Returns whether the record belongs to a different request. Holds recorded below [`LEVEL_HOLD_ORDER`] have
+    /// Returns whether the record belongs to a different request. Holds recorded below [`LEVEL_HOLD_SEND_ORDER`] have
     /// unsorted locks.
     pub(crate) fn is_body_mismatch(&self, record: &RequestRecord, acquire: &Acquire) -> bool {
         let body = self.request_body(acquire);
@@ -35,12 +35,12 @@ impl Model {
         self.now + REQUEST_RETENTION_MS
     }
 
-    pub(crate) fn ended_state(&self, ended: EndedOutcome) -> RequestState {
-        RequestState::Ended { ended, retention_deadline: self.retention_deadline() }
+    pub(crate) fn ended_state(&self, outcome: EndedOutcome) -> RequestState {
+        RequestState::Ended { outcome, retention_deadline: self.retention_deadline() }
     }
 
     /// Returns the instance's low-water mark if `id` is below it.
-    pub(crate) fn covering_low_water_mark(&self, id: RequestId) -> Option<u64> {
+    pub(crate) fn low_water_mark_above(&self, id: RequestId) -> Option<u64> {
         let mark = self.tables.low_water_marks.get(&id.client).filter(|mark| mark.retention_deadline >= self.now)?;
         (id.counter < mark.lowest_unanswered).then_some(mark.lowest_unanswered)
     }
@@ -52,7 +52,7 @@ impl Model {
         body: Option<RequestBody>,
         state: RequestState,
     ) {
-        self.tables.set_request(id, RequestRecord { attempt, resent: false, body, state });
+        self.tables.set_request(id, RequestRecord { attempt, was_resent: false, body, state });
     }
 
     /// Records a resend of a request that is waiting or holds locks.
@@ -60,7 +60,7 @@ impl Model {
         if self.level >= LEVEL_RESEND_TRACKING
             && let Some(record) = self.tables.requests.get_mut(&id)
         {
-            record.resent = true;
+            record.was_resent = true;
         }
     }
 

@@ -8,23 +8,23 @@ use crate::rows::LockKey;
 
 /// The most recent loss of each lock.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Losses {
-    by_lock: BTreeMap<LockKey, (u64, LossRecord)>,
+pub(crate) struct LostGrants {
+    by_lock: BTreeMap<LockKey, (u64, LostGrant)>,
     by_token: BTreeMap<u64, LockKey>,
     by_sequence: BTreeMap<u64, LockKey>,
     last_sequence: u64,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct LossRecord {
+pub(crate) struct LostGrant {
     pub(crate) token: u64,
     pub(crate) reason: LossReason,
     pub(crate) note: String,
-    pub(crate) at: u64,
+    pub(crate) lost_at: u64,
 }
 
-impl Losses {
-    pub(crate) fn record(&mut self, lock: &LockKey, loss: LossRecord, max: usize) {
+impl LostGrants {
+    pub(crate) fn record(&mut self, lock: &LockKey, loss: LostGrant, max: usize) {
         self.remove(lock);
         self.last_sequence += 1;
         self.by_token.insert(loss.token, lock.clone());
@@ -43,7 +43,7 @@ impl Losses {
         }
     }
 
-    pub(crate) fn get_by_lock(&self, lock: &LockKey) -> Option<&LossRecord> {
+    pub(crate) fn get_by_lock(&self, lock: &LockKey) -> Option<&LostGrant> {
         self.by_lock.get(lock).map(|(_, loss)| loss)
     }
 
@@ -54,13 +54,13 @@ impl Losses {
 
 /// The reasons why leases ended.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LeaseEnds {
+pub(crate) struct EndedLeases {
     by_lease: BTreeMap<LeaseId, (u64, LossReason)>,
     by_sequence: BTreeMap<u64, LeaseId>,
     last_sequence: u64,
 }
 
-impl LeaseEnds {
+impl EndedLeases {
     pub(crate) fn record(&mut self, lease: LeaseId, reason: LossReason, max: usize) {
         self.last_sequence += 1;
         if let Some((replaced, _)) = self.by_lease.insert(lease, (self.last_sequence, reason)) {

@@ -1,7 +1,7 @@
 //! Expiry in log time. Overdue items expire in deadline order, or earlier if a command accesses them.
 
 use leasehold_state_machine::{
-    Bounds, Command, EXPIRIES_WITH_MANY_COMMANDS_MAX, LeaseId, LossReason, Mode, Operation, RequestId,
+    Bounds, Command, LARGE_ENTRY_EXPIRIES_MAX, LeaseId, LossReason, Mode, Operation, RequestId,
 };
 
 use crate::Model;
@@ -10,8 +10,8 @@ use crate::rows::{ExpiryItem, Lease, LockKey, RequestState};
 
 impl Model {
     /// Expires overdue items, up to the budget of an entry with these commands.
-    pub(crate) fn expire_due(&mut self, commands: &[Command]) {
-        let Bounds { expiries_per_entry_max, expiries_with_commands_max, expiries_per_command, .. } = self.bounds;
+    pub(crate) fn expire_overdue(&mut self, commands: &[Command]) {
+        let Bounds { expiries_per_entry_max, command_entry_expiries_max, expiries_per_command, .. } = self.bounds;
         let mut budget = expiries_per_entry_max;
         if !commands.is_empty() {
             let locks = |command: &Command| match &command.operation {
@@ -19,8 +19,8 @@ impl Model {
                 _ => 1,
             };
             let lock_count: usize = commands.iter().map(|command| locks(command).max(1)).sum();
-            budget = budget.min(expiries_with_commands_max);
-            budget = budget.max((lock_count * expiries_per_command).min(EXPIRIES_WITH_MANY_COMMANDS_MAX));
+            budget = budget.min(command_entry_expiries_max);
+            budget = budget.max((lock_count * expiries_per_command).min(LARGE_ENTRY_EXPIRIES_MAX));
         }
         while budget > 0 {
             let first = self.tables.earliest_deadline().filter(|(deadline, _)| *deadline < self.now).cloned();
@@ -35,7 +35,7 @@ impl Model {
                 ExpiryItem::Wait(waiter_id) => self.end_wait(waiter_id, LossReason::Expired, true),
                 ExpiryItem::Request(request) => self.tables.remove_request(request),
                 ExpiryItem::LowWaterMark(client) => self.tables.remove_low_water_mark(client),
-                ExpiryItem::LockDelay(_, lock) => self.tables.end_delay(&lock),
+                ExpiryItem::LockDelay(_, lock) => self.tables.end_lock_delay(&lock),
             }
         }
     }
@@ -50,7 +50,7 @@ impl Model {
 
     /// Charges for work that an entry does beyond its commands and regular expiries.
     pub(crate) fn consume_side_effect_budget(&mut self, count: usize) {
-        self.side_effects_left = self.side_effects_left.saturating_sub(count);
+        self.side_effect_budget = self.side_effect_budget.saturating_sub(count);
     }
 
     /// Expires a lease that is overdue but has not been reached by regular expiry.
@@ -69,14 +69,15 @@ impl Model {
 
     /// Expires a lock's overdue lock delay, holders and pending upgrade. Other waiters are checked only if neither the
     /// holders nor a lock delay block `mode`.
-    pub(crate) fn expire_due_on_lock(&mut self, key: &LockKey, mode: Mode) {
-        if self.side_effects_left > 0 && self.tables.lock_delays.get(key).is_some_and(|delay| delay.until < self.now) {
-            self.tables.end_delay(key);
+    pub(crate) fn expire_overdue_on_lock(&mut self, key: &LockKey, mode: Mode) {
+        if self.side_effect_budget > 0 && self.tables.lock_delays.get(key).is_some_and(|delay| delay.ends_at < self.now)
+        {
+            self.tables.end_lock_delay(key);
         }
         let first = self.tables.holders(key).take(self.bounds.expiry_checks_per_lock_max);
         let holders: Vec<u64> = first.map(|(token, _)| token).collect();
         for token in holders {
-            if self.side_effects_left > 0 {
+            if self.side_effect_budget > 0 {
                 self.expire_grant_if_due(token);
             }
         }
@@ -91,7 +92,7 @@ impl Model {
             self.expire_waiter_if_due(waiter_id);
         }
         for waiter_id in waiter_ids {
-            if self.side_effects_left > 0 {
+            if self.side_effect_budget > 0 {
                 self.expire_waiter_if_due(waiter_id);
             }
         }
@@ -121,7 +122,7 @@ impl Model {
                     self.expire_grant_if_due(token);
                 }
             }
-            RequestState::Held { .. } | RequestState::Rejected { .. } | RequestState::Ended { .. } => {
+            RequestState::Denied { .. } | RequestState::Rejected { .. } | RequestState::Ended { .. } => {
                 if record.state.retention_deadline().is_some_and(|deadline| deadline < self.now) {
                     self.tables.remove_request(id);
                 }

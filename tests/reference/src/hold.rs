@@ -2,43 +2,43 @@
 
 use leasehold_state_machine::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_ORDER, LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease,
-    RenewOutcome, RequestId, Wait,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome,
+    RenewLease, RenewOutcome, RequestId, Wait,
 };
 
-use crate::rows::{GrantLease, RequestBody, RequestRecord, RequestState};
-use crate::{Model, invalid};
+use crate::rows::{LeaseTarget, RequestBody, RequestRecord, RequestState};
+use crate::{Model, invalid_field};
 
 impl Model {
     pub(crate) fn hold(&mut self, hold: &Hold) -> Outcome {
         let acquire = &hold.acquire;
-        let LeaseRequest::Hold { ttl_ms } = acquire.lease else { return invalid("lease") };
+        let LeaseRequest::Hold { ttl_ms } = acquire.lease else { return invalid_field("lease") };
         let id = acquire.request;
         self.expire_request_if_due(id);
         self.grant_freed_locks();
         let existing = self.tables.requests.get(&id).cloned();
         if let Some(record) = &existing {
             if self.is_body_mismatch(record, acquire) {
-                return Outcome::Refused(Rejection::BodyMismatch);
+                return Outcome::Rejected(Rejection::BodyMismatch);
             }
             match &record.state {
                 RequestState::Granted { .. } => return self.renew_hold(id, ttl_ms),
-                RequestState::Ended { ended, .. } if record.attempt == Attempt::MAX || ended.token.is_some() => {
-                    self.record_hold_end(id, record.body.clone(), *ended);
-                    return Outcome::Ended(*ended);
+                RequestState::Ended { outcome, .. } if record.attempt == Attempt::MAX || outcome.token.is_some() => {
+                    self.record_hold_end(id, record.body.clone(), *outcome);
+                    return Outcome::Ended(*outcome);
                 }
                 _ => {}
             }
         }
         if let Some(token) = hold.token {
             // The hold has lost its locks and must not silently reacquire them.
-            let lock = self.tables.losses.lock_of_token(token.0);
+            let lock = self.tables.lost_grants.lock_of_token(token.0);
             let reason = lock.and_then(|lock| self.loss_reason(lock, token.0));
             let name = acquire.locks.first().map_or_else(String::new, |lock| lock.name.clone());
-            return Outcome::Refused(Rejection::NotHeld { token, name, reason });
+            return Outcome::Rejected(Rejection::NotHeld { token, name, reason });
         }
-        if let Some(record) = existing.as_ref().filter(|_| self.level >= LEVEL_HOLD_ORDER) {
-            return self.resend_hold(acquire, ttl_ms, record);
+        if let Some(record) = existing.as_ref().filter(|_| self.level >= LEVEL_HOLD_SEND_ORDER) {
+            return self.handle_resent_hold(acquire, ttl_ms, record);
         }
         let attempt = match (acquire.attempt, existing) {
             (attempt, Some(record)) if attempt == 0 || matches!(acquire.wait, Wait::For { .. }) => {
@@ -48,27 +48,30 @@ impl Model {
             (attempt, _) => attempt,
         };
         if attempt == Attempt::MAX {
-            return invalid("send");
+            return invalid_field("send");
         }
         self.acquire(&Acquire { attempt, ..acquire.clone() })
     }
 
     /// Handles a repeated request for a hold that has not been granted. A request with a lower `send` than the recorded
     /// one cannot change the outcome.
-    fn resend_hold(&mut self, acquire: &Acquire, ttl_ms: u64, record: &RequestRecord) -> Outcome {
+    fn handle_resent_hold(&mut self, acquire: &Acquire, ttl_ms: u64, record: &RequestRecord) -> Outcome {
         if acquire.attempt == Attempt::MAX {
-            return invalid("send");
+            return invalid_field("send");
         }
         let is_latest_send = acquire.attempt == 0 || acquire.attempt >= record.attempt;
         let newest = Acquire { attempt: acquire.attempt.max(record.attempt), ..acquire.clone() };
         let waiter_id = match (&record.state, is_latest_send) {
             (RequestState::Waiting(waiter_id), _) => *waiter_id,
             (RequestState::Ended { .. }, false) => {
-                return Outcome::Refused(Rejection::Superseded { attempt: acquire.attempt, by: record.attempt });
+                return Outcome::Rejected(Rejection::Superseded {
+                    attempt: acquire.attempt,
+                    latest_attempt: record.attempt,
+                });
             }
-            (RequestState::Ended { .. }, true) => return self.acquire_new(&newest),
+            (RequestState::Ended { .. }, true) => return self.handle_new_acquire(&newest),
             (_, true) if acquire.attempt != record.attempt || acquire.wait != Wait::Try => {
-                return self.acquire_new(&newest);
+                return self.handle_new_acquire(&newest);
             }
             _ => return self.acquire(&newest),
         };
@@ -86,20 +89,20 @@ impl Model {
             return held;
         }
         if is_latest_send {
-            self.tables.waiters.get_mut(&waiter_id).expect("the waiter exists").claim.grant_lease =
-                GrantLease::Hold { ttl_ms };
+            self.tables.waiters.get_mut(&waiter_id).expect("the waiter exists").claim.lease_target =
+                LeaseTarget::Hold { ttl_ms };
         }
         self.tables.set_request(acquire.request, RequestRecord { attempt: newest.attempt, ..record.clone() });
         self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
-        self.queue_outcome(waiter_id)
+        self.queued_outcome(waiter_id)
     }
 
     fn renew_hold(&mut self, id: RequestId, ttl_ms: u64) -> Outcome {
-        let renewal = RenewLease { lease: self.grant_outcome(id).lease, ttl_ms: Some(ttl_ms), exact: None };
+        let renewal = RenewLease { lease: self.grant_outcome(id).lease, ttl_ms: Some(ttl_ms), exact_for_token: None };
         match self.renewal_failure(&renewal) {
             None => self.renew_one(&renewal),
-            Some(RenewOutcome::TtlOutOfRange { .. }) => return invalid("ttl_ms"),
-            Some(_) => return Outcome::Refused(Rejection::Denied(DenialReason::NotOwner)),
+            Some(RenewOutcome::TtlOutOfRange { .. }) => return invalid_field("ttl_ms"),
+            Some(_) => return Outcome::Rejected(Rejection::Denied(DenialReason::NotOwner)),
         };
         Outcome::Granted(self.grant_outcome(id))
     }
@@ -107,7 +110,7 @@ impl Model {
     pub(crate) fn end_hold(&mut self, end: EndHold) -> Outcome {
         let id = end.request;
         if id.counter == 0 {
-            return invalid("request_id.counter");
+            return invalid_field("request_id.counter");
         }
         self.expire_request_if_due(id);
         self.grant_freed_locks();
@@ -126,11 +129,11 @@ impl Model {
                 }
                 ended.token = Some(FencingToken(*first_token));
             }
-            Some(RequestState::Ended { ended: before, .. }) if before.token.is_some() => ended = *before,
-            Some(RequestState::Ended { .. } | RequestState::Held { .. } | RequestState::Rejected { .. }) => {}
+            Some(RequestState::Ended { outcome: before, .. }) if before.token.is_some() => ended = *before,
+            Some(RequestState::Ended { .. } | RequestState::Denied { .. } | RequestState::Rejected { .. }) => {}
         }
         let body = existing.and_then(|record| record.body);
-        let was_requested = body.is_some() || self.level < LEVEL_HOLD_ORDER;
+        let was_requested = body.is_some() || self.level < LEVEL_HOLD_SEND_ORDER;
         self.record_hold_end(id, body, ended);
         let is_released = ended.reason == LossReason::Released;
         let reason = (!is_released).then_some(ended.reason);
@@ -138,10 +141,10 @@ impl Model {
     }
 
     /// Records the end with the maximum attempt number, so that no later attempt can supersede it.
-    fn record_hold_end(&mut self, id: RequestId, body: Option<RequestBody>, ended: EndedOutcome) {
-        if self.covering_low_water_mark(id).is_none() {
+    fn record_hold_end(&mut self, id: RequestId, body: Option<RequestBody>, outcome: EndedOutcome) {
+        if self.low_water_mark_above(id).is_none() {
             let mut retention_deadline = self.retention_deadline();
-            if body.is_none() && self.level >= LEVEL_HOLD_ORDER {
+            if body.is_none() && self.level >= LEVEL_HOLD_SEND_ORDER {
                 let has_room = self.tables.requests.len() < self.bounds.requests_max / EARLY_RELEASE_CAPACITY_DIVISOR;
                 let before = self.tables.requests.get(&id).and_then(|record| record.state.retention_deadline());
                 retention_deadline = if has_room {
@@ -150,7 +153,7 @@ impl Model {
                     retention_deadline.max(before.unwrap_or(0))
                 };
             }
-            let state = RequestState::Ended { ended, retention_deadline };
+            let state = RequestState::Ended { outcome, retention_deadline };
             self.upsert_request(id, Attempt::MAX, body, state);
         }
         self.update_low_water_mark(id.client, 0);

@@ -64,11 +64,11 @@ pub struct Model {
     tables: Tables,
     access: access::AccessTable,
     /// The sender of the command being applied.
-    identity: access::ClientIdentity,
+    sender: access::ClientIdentity,
     /// The log time at which each released token was released.
-    released_at: BTreeMap<u64, u64>,
+    release_times: BTreeMap<u64, u64>,
     /// Remaining side effect budget of the entry being applied.
-    side_effects_left: usize,
+    side_effect_budget: usize,
     /// Events of the entry being applied.
     events: Vec<Event>,
     /// The state machine's outcome for the command being applied.
@@ -92,9 +92,9 @@ impl Model {
             grace_period_end: None,
             tables: Tables::default(),
             access: access::AccessTable::default(),
-            identity: access::ClientIdentity::Anonymous,
-            released_at: BTreeMap::new(),
-            side_effects_left: 0,
+            sender: access::ClientIdentity::Anonymous,
+            release_times: BTreeMap::new(),
+            side_effect_budget: 0,
             events: Vec::new(),
             observed_outcome: None,
         }
@@ -105,16 +105,16 @@ impl Model {
     pub fn apply(&mut self, entry: EntryId, batch: &Batch, observed: &[Outcome]) -> ModelEffects {
         self.index = entry.index;
         if batch.stamped_by == entry.leader {
-            self.now = self.now.max(batch.at.0);
+            self.now = self.now.max(batch.time.0);
         }
-        self.side_effects_left = self.bounds.side_effects_per_entry_max;
+        self.side_effect_budget = self.bounds.side_effects_per_entry_max;
         // Raise the counters first, so that grants caused by this entry's expiries already get new tokens.
         if let [first, ..] = &batch.commands[..]
             && matches!(first.operation, Operation::RaiseCounters(_))
         {
             self.apply_command(first);
         }
-        self.expire_due(&batch.commands);
+        self.expire_overdue(&batch.commands);
         self.grant_freed_locks();
         let mut outcomes = Vec::new();
         for (index, command) in batch.commands.iter().enumerate() {
@@ -127,28 +127,28 @@ impl Model {
 
     fn apply_command(&mut self, command: &Command) -> Outcome {
         let operation = &command.operation;
-        if !self.is_bootstrapped && !matches!(operation, Operation::Found(_) | Operation::Refound(_)) {
-            return Outcome::Refused(Rejection::NotFounded);
+        if !self.is_bootstrapped && !matches!(operation, Operation::Bootstrap(_) | Operation::Restore(_)) {
+            return Outcome::Rejected(Rejection::NotBootstrapped);
         }
         if let Some(not_after) = command.not_after.filter(|not_after| self.now > not_after.0) {
-            return Outcome::Refused(Rejection::TooLate { not_after, now: LogTime(self.now) });
+            return Outcome::Rejected(Rejection::DeadlineExceeded { not_after, now: LogTime(self.now) });
         }
-        let needed = required_level(operation);
-        if self.is_bootstrapped && needed > self.level {
-            return Outcome::Refused(Rejection::Level { needed, level: self.level });
+        let required = required_level(operation);
+        if self.is_bootstrapped && required > self.level {
+            return Outcome::Rejected(Rejection::FormatLevel { required, current: self.level });
         }
         if self.is_bootstrapped
             && let Err(denied) = self.authorize(command)
         {
-            return Outcome::Refused(Rejection::Denied(denied));
+            return Outcome::Rejected(Rejection::Denied(denied));
         }
         match operation {
-            Operation::Found(bootstrap) => self.bootstrap(bootstrap),
+            Operation::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             Operation::Acquire(acquire) => self.acquire(acquire),
             Operation::CancelAcquire(cancel) => self.cancel(*cancel),
             Operation::Release(release) => self.release(release),
             Operation::Renew(renew) => self.renew(renew, &BTreeSet::new()),
-            Operation::RenewSeen(renew) => self.renew_conditionally(renew),
+            Operation::ConditionalRenew(renew) => self.renew_conditionally(renew),
             Operation::CloseLease(close) => self.close_lease(close.lease),
             Operation::Tick => Outcome::Done,
             Operation::SetLimits(set) => self.set_limits(set),
@@ -158,19 +158,19 @@ impl Model {
             Operation::ForceRelease(force) => self.force_release(force),
             Operation::AbandonAcquire(abandon) => self.abandon(*abandon),
             Operation::ChangeLimits(change) => self.change_limits(change),
-            Operation::Refound(restore) => self.restore_cluster(restore),
-            Operation::Open => self.end_grace_period(),
+            Operation::Restore(restore) => self.restore_cluster(restore),
+            Operation::EndGracePeriod => self.end_grace_period(),
             Operation::ChangeAccess(change) => self.change_access(change),
             Operation::Hold(hold) => self.hold(hold),
             Operation::EndHold(end) => self.end_hold(*end),
-            Operation::RaiseCounters(raise) => self.raise_counters(raise.to),
-            Operation::ShortenQuiet(shorten) => self.shorten_grace_period(shorten.until.0),
+            Operation::RaiseCounters(raise) => self.raise_counters(raise.minimum),
+            Operation::ShortenGracePeriod(shorten) => self.shorten_grace_period(shorten.until.0),
         }
     }
 
     fn emit(&mut self, namespace: &str, kind: EventKind) {
         let revision = Revision { index: self.index, ordinal: self.events.len() as u32 };
-        self.events.push(Event { revision, at: LogTime(self.now), namespace: namespace.into(), kind });
+        self.events.push(Event { revision, time: LogTime(self.now), namespace: namespace.into(), kind });
     }
 }
 
@@ -184,16 +184,18 @@ fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         Operation::Acquire(acquire) if matches!(acquire.lease, LeaseRequest::Hold { .. }) => return LEVEL_HOLDS,
         Operation::Acquire(acquire) => {
-            !matches!(acquire.lease, LeaseRequest::Own { .. })
+            !matches!(acquire.lease, LeaseRequest::Dedicated { .. })
                 || acquire.locks.iter().any(|lock| lock.mode != Mode::Exclusive)
                 || acquire.actor.is_some()
                 || acquire.lock_delay_ms > 0
                 || !acquire.value.is_empty()
         }
         Operation::Release(release) => release.all_or_nothing || release.locks.len() != 1,
-        Operation::Renew(renew) => renew.all_or_nothing || renew.leases.iter().any(|renewal| renewal.exact.is_some()),
+        Operation::Renew(renew) => {
+            renew.all_or_nothing || renew.leases.iter().any(|renewal| renewal.exact_for_token.is_some())
+        }
         Operation::OpenSession(_) | Operation::SetValue(_) | Operation::ForceRelease(_) => true,
-        Operation::Found(_)
+        Operation::Bootstrap(_)
         | Operation::CancelAcquire(_)
         | Operation::CloseLease(_)
         | Operation::Tick
@@ -201,20 +203,20 @@ fn required_level(operation: &Operation) -> u32 {
         | Operation::SetLevel(_) => false,
         Operation::AbandonAcquire(_) => return LEVEL_RESEND_TRACKING,
         Operation::ChangeLimits(_) => return LEVEL_CHANGE_LIMITS,
-        Operation::RenewSeen(_) => return LEVEL_RENEWAL_COUNTS,
-        Operation::Refound(_) | Operation::Open => return LEVEL_RESTORE,
+        Operation::ConditionalRenew(_) => return LEVEL_RENEWAL_COUNTS,
+        Operation::Restore(_) | Operation::EndGracePeriod => return LEVEL_RESTORE,
         Operation::ChangeAccess(_) => return LEVEL_ACCESS,
         Operation::Hold(_) | Operation::EndHold(_) => return LEVEL_HOLDS,
         Operation::RaiseCounters(_) => return LEVEL_RAISE_COUNTERS,
-        Operation::ShortenQuiet(_) => return LEVEL_SHORTEN_GRACE_PERIOD,
+        Operation::ShortenGracePeriod(_) => return LEVEL_SHORTEN_GRACE_PERIOD,
     };
     if needs_level_2 { 2 } else { 1 }
 }
 
-fn invalid(field: impl Into<String>) -> Outcome {
-    Outcome::Refused(Rejection::Invalid { field: field.into(), problem: String::new() })
+fn invalid_field(field: impl Into<String>) -> Outcome {
+    Outcome::Rejected(Rejection::Invalid { field: field.into(), problem: String::new() })
 }
 
 fn limit_reached(limit: &str, max: u64) -> Outcome {
-    Outcome::Refused(Rejection::LimitReached { limit: limit.to_owned(), max })
+    Outcome::Rejected(Rejection::LimitReached { limit: limit.to_owned(), max })
 }

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_ORDER, LeaseId, LossReason, Mode, RequestId,
+    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LeaseId, LossReason, Mode, RequestId,
 };
 
 use crate::Model;
 use crate::access::ClientIdentity;
-use crate::rows::{Claim, Grant, GrantLease, Lease, LockKey, RequestState};
+use crate::rows::{Claim, Grant, Lease, LeaseTarget, LockKey, RequestState};
 
 /// Returns whether `mode` is compatible with all of `others` together.
 pub(crate) fn is_compatible(mut others: impl Iterator<Item = Mode>, mode: Mode) -> bool {
@@ -82,7 +82,7 @@ impl Model {
         while !self.tables.freed_locks.is_empty() {
             freed_locks.append(&mut self.tables.freed_locks);
             for waiter_id in self.grantable_waiters(&freed_locks) {
-                if self.side_effects_left == 0 {
+                if self.side_effect_budget == 0 {
                     self.postpone_grant(waiter_id);
                     continue;
                 }
@@ -120,19 +120,19 @@ impl Model {
     pub(crate) fn grant_claim(&mut self, claim: &Claim, wait_deadline: Option<u64>, acquired_by: ClientIdentity) {
         let now = self.now;
         let new_lease = |ttl_ms| Lease { acquired_by, ..Lease::new(&claim.namespace, &claim.owner, ttl_ms, now) };
-        let lease = match claim.grant_lease {
-            GrantLease::Dedicated { ttl_ms } => {
+        let lease = match claim.lease_target {
+            LeaseTarget::Dedicated { ttl_ms } => {
                 self.create_dedicated_lease(Lease { needs_confirmation: wait_deadline.is_some(), ..new_lease(ttl_ms) })
             }
-            GrantLease::Hold { ttl_ms } => {
+            LeaseTarget::Hold { ttl_ms } => {
                 let lease = self.create_dedicated_lease(Lease { is_hold: true, ..new_lease(ttl_ms) });
-                if let Some(until) = wait_deadline.filter(|_| self.level >= LEVEL_HOLD_ORDER) {
+                if let Some(until) = wait_deadline.filter(|_| self.level >= LEVEL_HOLD_SEND_ORDER) {
                     self.tables.set_lease_deadline(lease, until.min(self.now + ttl_ms));
                 }
                 lease
             }
-            GrantLease::Session(lease) => lease,
-            GrantLease::Convert { token, .. } => return self.convert(claim, token),
+            LeaseTarget::Session(lease) => lease,
+            LeaseTarget::Convert { token, .. } => return self.convert(claim, token),
         };
         let first_token = self.next_token;
         for lock in &claim.locks {
@@ -178,7 +178,7 @@ impl Model {
         self.tables.remove_grant(replaced);
         let kind = EventKind::Converted {
             name: old.lock.1.clone(),
-            replaced: FencingToken(replaced),
+            old_token: FencingToken(replaced),
             token: FencingToken(token),
             mode,
             lease: old.lease,
@@ -192,8 +192,8 @@ impl Model {
 
     fn emit_granted(&mut self, claim: &Claim) {
         let attempt = self.tables.requests[&claim.request].attempt;
-        let granted = self.grant_outcome(claim.request);
-        let kind = EventKind::Granted { request: claim.request, attempt, granted, owner: claim.owner.as_str().into() };
+        let grant = self.grant_outcome(claim.request);
+        let kind = EventKind::Granted { request: claim.request, attempt, grant, owner: claim.owner.as_str().into() };
         self.emit(&claim.namespace, kind);
     }
 

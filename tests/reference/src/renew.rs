@@ -6,44 +6,46 @@ use leasehold_state_machine::{
     ConditionalRenew, LEVEL_RENEWAL_COUNTS, LossReason, Outcome, RENEWALS_MAX, Renew, RenewLease, RenewOutcome,
 };
 
-use crate::{Model, invalid};
+use crate::{Model, invalid_field};
 
 impl Model {
     /// An exact renewal is stale if its lease has been renewed since the sender read the renewal count.
     pub(crate) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Outcome {
-        let ConditionalRenew { renew, seen } = command;
-        if seen.len() != renew.leases.len() {
-            return invalid("seen");
+        let ConditionalRenew { renew, renewal_counts } = command;
+        if renewal_counts.len() != renew.leases.len() {
+            return invalid_field("seen");
         }
-        let is_stale = |entry: &RenewLease, seen| entry.exact.is_some() && self.renewal_count(entry.lease) != seen;
-        let stale = (0..seen.len()).filter(|&index| is_stale(&renew.leases[index], seen[index])).collect();
+        let is_stale = |entry: &RenewLease, renewal_counts| {
+            entry.exact_for_token.is_some() && self.renewal_count(entry.lease) != renewal_counts
+        };
+        let stale =
+            (0..renewal_counts.len()).filter(|&index| is_stale(&renew.leases[index], renewal_counts[index])).collect();
         self.renew(renew, &stale)
     }
 
     /// `stale` contains the indexes of renewals that must have no effect.
     pub(crate) fn renew(&mut self, renew: &Renew, stale: &BTreeSet<usize>) -> Outcome {
         if renew.leases.len() > RENEWALS_MAX {
-            return invalid("leases");
+            return invalid_field("leases");
         }
-        let lacks_ttl = |renewal: &RenewLease| renewal.exact.is_some() && renewal.ttl_ms.is_none();
+        let lacks_ttl = |renewal: &RenewLease| renewal.exact_for_token.is_some() && renewal.ttl_ms.is_none();
         if let Some(index) = renew.leases.iter().position(lacks_ttl) {
-            return invalid(format!("leases[{index}].ttl_ms"));
+            return invalid_field(format!("leases[{index}].ttl_ms"));
         }
         let mut renewed = Vec::new();
         for (index, renewal) in renew.leases.iter().enumerate() {
-            if self.side_effects_left > 0 {
+            if self.side_effect_budget > 0 {
                 self.expire_lease_if_due(renewal.lease);
             }
             renewed.push(match self.renewal_failure(renewal) {
                 Some(failure @ (RenewOutcome::Gone { .. } | RenewOutcome::Denied)) => failure,
-                _ if stale.contains(&index) => RenewOutcome::Untouched,
+                _ if stale.contains(&index) => RenewOutcome::Skipped,
                 Some(invalid_ttl) => invalid_ttl,
-                None if renew.all_or_nothing => RenewOutcome::Untouched,
+                None if renew.all_or_nothing => RenewOutcome::Skipped,
                 None => self.renew_one(renewal),
             });
         }
-        if renew.all_or_nothing && stale.is_empty() && renewed.iter().all(|renewal| *renewal == RenewOutcome::Untouched)
-        {
+        if renew.all_or_nothing && stale.is_empty() && renewed.iter().all(|renewal| *renewal == RenewOutcome::Skipped) {
             // Use the TTLs that were validated, because a lease can be listed twice.
             let ttl_ms = |renewal: &RenewLease| renewal.ttl_ms.unwrap_or(self.tables.leases[&renewal.lease].ttl_ms);
             let validated = renew.leases.iter().map(|renewal| RenewLease { ttl_ms: Some(ttl_ms(renewal)), ..*renewal });
@@ -62,10 +64,10 @@ impl Model {
         if !self.may_renew(renewal.lease) {
             return Some(RenewOutcome::Denied);
         }
-        if let Some(token) = renewal.exact
+        if let Some(token) = renewal.exact_for_token
             && !lease.grants.contains(&token.0)
         {
-            let lock = self.tables.losses.lock_of_token(token.0);
+            let lock = self.tables.lost_grants.lock_of_token(token.0);
             let reason = lock.and_then(|lock| self.loss_reason(lock, token.0));
             return Some(RenewOutcome::Gone { reason });
         }
@@ -82,7 +84,7 @@ impl Model {
         lease.renewal_count = if self.level >= LEVEL_RENEWAL_COUNTS { lease.renewal_count + 1 } else { 1 };
         let forced = lease.forced_releases;
         let requested = self.now + lease.ttl_ms;
-        let deadline = if renewal.exact.is_some() { requested } else { lease.deadline.max(requested) };
+        let deadline = if renewal.exact_for_token.is_some() { requested } else { lease.deadline.max(requested) };
         self.tables.set_lease_deadline(renewal.lease, deadline);
         RenewOutcome::Alive { left_ms: deadline - self.now, forced }
     }

@@ -15,7 +15,7 @@ pub(crate) type LockKey = (String, String);
 /// Blocks a lock through log time `until`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LockDelay {
-    pub(crate) until: u64,
+    pub(crate) ends_at: u64,
     /// Orders delays by when they started.
     pub(crate) sequence: u64,
 }
@@ -107,12 +107,12 @@ pub(crate) struct Claim {
     pub(crate) principal: String,
     pub(crate) lock_delay_ms: u64,
     pub(crate) value: Bytes,
-    pub(crate) grant_lease: GrantLease,
+    pub(crate) lease_target: LeaseTarget,
 }
 
 /// The lease that a claim's grants will be attached to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GrantLease {
+pub(crate) enum LeaseTarget {
     /// A new lease that ends with its last grant.
     Dedicated { ttl_ms: u64 },
     /// A dedicated lease that ends as soon as any of its grants does.
@@ -130,16 +130,16 @@ impl Claim {
 
     /// Returns the lease if it exists before the grant.
     pub(crate) fn lease(&self) -> Option<LeaseId> {
-        match self.grant_lease {
-            GrantLease::Dedicated { .. } | GrantLease::Hold { .. } => None,
-            GrantLease::Session(lease) | GrantLease::Convert { lease, .. } => Some(lease),
+        match self.lease_target {
+            LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. } => None,
+            LeaseTarget::Session(lease) | LeaseTarget::Convert { lease, .. } => Some(lease),
         }
     }
 
     pub(crate) fn converted_token(&self) -> Option<u64> {
-        match self.grant_lease {
-            GrantLease::Convert { token, .. } => Some(token),
-            GrantLease::Dedicated { .. } | GrantLease::Hold { .. } | GrantLease::Session(_) => None,
+        match self.lease_target {
+            LeaseTarget::Convert { token, .. } => Some(token),
+            LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. } | LeaseTarget::Session(_) => None,
         }
     }
 
@@ -157,7 +157,7 @@ impl Claim {
 pub(crate) struct RequestRecord {
     pub(crate) attempt: Attempt,
     /// Whether a duplicate was applied: of the same attempt while waiting, or of any attempt after the grant.
-    pub(crate) resent: bool,
+    pub(crate) was_resent: bool,
     /// `None` if a cancel was applied first.
     pub(crate) body: Option<RequestBody>,
     pub(crate) state: RequestState,
@@ -178,18 +178,18 @@ pub(crate) enum RequestState {
     /// Holds locks. Its tokens are consecutive.
     Granted { first_token: u64 },
     /// A try-lock that was denied because a lock was held.
-    Held { retention_deadline: u64 },
+    Denied { retention_deadline: u64 },
     /// An attempt that was permanently rejected.
     Rejected { outcome: Outcome, retention_deadline: u64 },
     /// The wait or all grants have ended, or a cancel was applied first.
-    Ended { ended: EndedOutcome, retention_deadline: u64 },
+    Ended { outcome: EndedOutcome, retention_deadline: u64 },
 }
 
 impl RequestState {
     pub(crate) fn retention_deadline(&self) -> Option<u64> {
         match self {
             Self::Waiting(_) | Self::Granted { .. } => None,
-            Self::Held { retention_deadline }
+            Self::Denied { retention_deadline }
             | Self::Rejected { retention_deadline, .. }
             | Self::Ended { retention_deadline, .. } => Some(*retention_deadline),
         }

@@ -15,12 +15,12 @@ impl Model {
         self.expire_lease_if_due(open.session);
         if let Some(lease) = self.tables.leases.get(&open.session) {
             if lease.session.as_ref() != Some(open) || lease.principal_id != self.principal_id() {
-                return Outcome::Refused(Rejection::BodyMismatch);
+                return Outcome::Rejected(Rejection::BodyMismatch);
             }
-            return Outcome::Opened(OpenSessionOutcome { left_ms: lease.deadline - self.now });
+            return Outcome::SessionOpened(OpenSessionOutcome { left_ms: lease.deadline - self.now });
         }
         if let Some(reason) = self.lease_end_reason(open.session) {
-            return Outcome::Refused(Rejection::NoSession { session: open.session, reason: Some(reason) });
+            return Outcome::Rejected(Rejection::NoSession { session: open.session, reason: Some(reason) });
         }
         if let Some(rejection) = self.reject_invalid_fields(&self.validate_session(open)) {
             return rejection;
@@ -37,13 +37,13 @@ impl Model {
         }
         let lease = Lease {
             session: Some(open.clone()),
-            acquired_by: self.acquiring_identity(),
+            acquired_by: self.owner_identity(),
             principal_id: self.principal_id(),
             ..Lease::new(&open.namespace, &open.owner, open.ttl_ms, self.now)
         };
         self.tables.add_lease(open.session, lease);
         self.emit(&open.namespace, EventKind::SessionOpened { lease: open.session, owner: open.owner.as_str().into() });
-        Outcome::Opened(OpenSessionOutcome { left_ms: open.ttl_ms })
+        Outcome::SessionOpened(OpenSessionOutcome { left_ms: open.ttl_ms })
     }
 
     fn validate_session(&self, open: &OpenSession) -> InvalidFields {
@@ -62,6 +62,6 @@ impl Model {
         let lease = self.tables.leases.get(&id);
         let (closed, grants_ended) = (lease.is_some(), lease.map_or(0, |lease| lease.grants.len() as u32));
         self.end_lease(id, LossReason::LeaseClosed);
-        Outcome::Closed(CloseLeaseOutcome { closed, grants_ended })
+        Outcome::LeaseClosed(CloseLeaseOutcome { closed, grants_ended })
     }
 }

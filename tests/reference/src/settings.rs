@@ -8,13 +8,13 @@ use leasehold_state_machine::{
 };
 
 use crate::validate::is_invalid_text;
-use crate::{Model, invalid, limit_reached};
+use crate::{Model, invalid_field, limit_reached};
 
 /// The effective limits of a namespace with overrides, and which of them are overridden.
 #[derive(Debug, Clone)]
 pub(crate) struct LimitOverrides {
-    effective: Limits,
-    overridden: BTreeSet<Limit>,
+    effective_limits: Limits,
+    overridden_limits: BTreeSet<Limit>,
 }
 
 impl Model {
@@ -26,29 +26,30 @@ impl Model {
             self.limits = command.limits.clone();
             self.level = command.level;
         }
-        Outcome::Founded
+        Outcome::Bootstrapped
     }
 
     /// Like `bootstrap`, but also imports namespace limits and principals, and starts the grace period.
     pub(crate) fn restore_cluster(&mut self, command: &RestoreCluster) -> Outcome {
         if !self.is_bootstrapped {
-            self.bootstrap(&command.found);
+            self.bootstrap(&command.bootstrap);
             self.level = self.level.max(LEVEL_RESTORE);
-            for (namespace, limits) in command.own_limits.iter().filter(|(_, limits)| !limits.is_empty()) {
-                let mut effective = self.limits.clone();
-                limits.iter().for_each(|(limit, value)| set_limit(&mut effective, *limit, *value));
-                let overrides = LimitOverrides { effective, overridden: limits.keys().copied().collect() };
+            for (namespace, limits) in command.limit_overrides.iter().filter(|(_, limits)| !limits.is_empty()) {
+                let mut effective_limits = self.limits.clone();
+                limits.iter().for_each(|(limit, value)| set_limit(&mut effective_limits, *limit, *value));
+                let overrides =
+                    LimitOverrides { effective_limits, overridden_limits: limits.keys().copied().collect() };
                 self.limit_overrides.insert(namespace.clone(), overrides);
             }
-            self.access.import_entries(&command.access, command.access_required, self.now);
-            self.grace_period_end = Some(self.now + command.quiet_ms);
+            self.access.import_entries(&command.access_entries, command.token_required, self.now);
+            self.grace_period_end = Some(self.now + command.grace_period_ms);
         }
-        Outcome::Founded
+        Outcome::Bootstrapped
     }
 
     pub(crate) fn end_grace_period(&mut self) -> Outcome {
         if let Some(left_ms) = self.grace_period_left_ms().filter(|left| *left > 0) {
-            return Outcome::Refused(Rejection::Quiet { left_ms });
+            return Outcome::Rejected(Rejection::GracePeriod { left_ms });
         }
         self.grace_period_end = None;
         Outcome::Done
@@ -61,12 +62,12 @@ impl Model {
 
     /// Returns the rejection for acquires and new sessions during the grace period.
     pub(crate) fn grace_period_rejection(&self) -> Option<Outcome> {
-        self.grace_period_left_ms().map(|left_ms| Outcome::Refused(Rejection::Quiet { left_ms }))
+        self.grace_period_left_ms().map(|left_ms| Outcome::Rejected(Rejection::GracePeriod { left_ms }))
     }
 
     pub(crate) fn set_level(&mut self, level: u32) -> Outcome {
         if level < self.level {
-            return Outcome::Refused(Rejection::Level { needed: level, level: self.level });
+            return Outcome::Rejected(Rejection::FormatLevel { required: level, current: self.level });
         }
         self.level = level;
         Outcome::Done
@@ -82,32 +83,33 @@ impl Model {
 
     pub(crate) fn set_limits(&mut self, set: &SetLimits) -> Outcome {
         if set.limits.ttl_ms_min == 0 {
-            return invalid("limits.ttl_ms_min");
+            return invalid_field("limits.ttl_ms_min");
         }
         if set.limits.ttl_ms_max < set.limits.ttl_ms_min {
-            return invalid("limits.ttl_ms_max");
+            return invalid_field("limits.ttl_ms_max");
         }
         let Some(namespace) = &set.namespace else {
             Limit::ALL.into_iter().for_each(|limit| self.set_cluster_limit(limit, limit.get(&set.limits)));
             return Outcome::Done;
         };
         if is_invalid_text(namespace, NAMESPACE_BYTES_MAX) {
-            return invalid("namespace");
+            return invalid_field("namespace");
         }
-        let overrides = LimitOverrides { effective: set.limits.clone(), overridden: Limit::ALL.into() };
+        let overrides = LimitOverrides { effective_limits: set.limits.clone(), overridden_limits: Limit::ALL.into() };
         self.set_limit_overrides(namespace, overrides).unwrap_or(Outcome::Done)
     }
 
     /// Sets a limit for the cluster and for the namespaces that inherit it.
     fn set_cluster_limit(&mut self, limit: Limit, value: u64) {
         set_limit(&mut self.limits, limit, value);
-        let inheriting = self.limit_overrides.values_mut().filter(|overrides| !overrides.overridden.contains(&limit));
-        inheriting.for_each(|overrides| set_limit(&mut overrides.effective, limit, value));
+        let inheriting =
+            self.limit_overrides.values_mut().filter(|overrides| !overrides.overridden_limits.contains(&limit));
+        inheriting.for_each(|overrides| set_limit(&mut overrides.effective_limits, limit, value));
     }
 
     /// Replaces a namespace's overrides. Returns a rejection if too many namespaces have overrides.
     fn set_limit_overrides(&mut self, namespace: &str, overrides: LimitOverrides) -> Option<Outcome> {
-        if overrides.overridden.is_empty() {
+        if overrides.overridden_limits.is_empty() {
             self.limit_overrides.remove(namespace);
             return None;
         }
@@ -121,12 +123,12 @@ impl Model {
 
     pub(crate) fn change_limits(&mut self, change: &ChangeLimits) -> Outcome {
         if change.changes.is_empty() || change.changes.len() > 14 {
-            return invalid("changes");
+            return invalid_field("changes");
         }
         for (index, requested) in change.changes.iter().enumerate() {
             let (lowest, highest) = allowed_range(requested.limit);
             if requested.value.map_or(change.namespace.is_none(), |value| value < lowest || value > highest) {
-                return invalid(format!("changes[{index}].value"));
+                return invalid_field(format!("changes[{index}].value"));
             }
         }
         let (before, now) = match &change.namespace {
@@ -137,19 +139,20 @@ impl Model {
                 }
                 (before, self.limits.clone())
             }
-            Some(namespace) if is_invalid_text(namespace, NAMESPACE_BYTES_MAX) => return invalid("namespace"),
+            Some(namespace) if is_invalid_text(namespace, NAMESPACE_BYTES_MAX) => return invalid_field("namespace"),
             Some(namespace) => {
                 let before = self.limits_of(namespace).clone();
-                let inherited = LimitOverrides { effective: self.limits.clone(), overridden: BTreeSet::new() };
+                let inherited =
+                    LimitOverrides { effective_limits: self.limits.clone(), overridden_limits: BTreeSet::new() };
                 let mut overrides = self.limit_overrides.get(namespace).cloned().unwrap_or(inherited);
                 for requested in &change.changes {
                     if requested.value.is_some() {
-                        overrides.overridden.insert(requested.limit);
+                        overrides.overridden_limits.insert(requested.limit);
                     } else {
-                        overrides.overridden.remove(&requested.limit);
+                        overrides.overridden_limits.remove(&requested.limit);
                     }
                     let value = requested.value.unwrap_or(requested.limit.get(&self.limits));
-                    set_limit(&mut overrides.effective, requested.limit, value);
+                    set_limit(&mut overrides.effective_limits, requested.limit, value);
                 }
                 if let Some(rejection) = self.set_limit_overrides(namespace, overrides) {
                     return rejection;
@@ -157,14 +160,15 @@ impl Model {
                 (before, self.limits_of(namespace).clone())
             }
         };
-        let changed = |limit: Limit| LimitChangeOutcome { limit, before: limit.get(&before), now: limit.get(&now) };
+        let changed =
+            |limit: Limit| LimitChangeOutcome { limit, old_value: limit.get(&before), new_value: limit.get(&now) };
         Outcome::LimitsChanged(change.changes.iter().map(|requested| changed(requested.limit)).collect())
     }
 
     /// Returns the effective limits of a namespace.
     #[must_use]
     pub fn limits_of(&self, namespace: &str) -> &Limits {
-        self.limit_overrides.get(namespace).map_or(&self.limits, |overrides| &overrides.effective)
+        self.limit_overrides.get(namespace).map_or(&self.limits, |overrides| &overrides.effective_limits)
     }
 }
 

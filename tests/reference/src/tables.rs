@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{LeaseId, RequestId};
 
-use crate::end_records::{LeaseEnds, Losses};
+use crate::end_records::{EndedLeases, LostGrants};
 use crate::rows::{
     ExpiryItem, Grant, Lease, Lock, LockDelay, LockKey, LowWaterMark, RequestRecord, RequestState, Waiter,
 };
@@ -20,8 +20,8 @@ pub(crate) struct Tables {
     pub(crate) requests: BTreeMap<RequestId, RequestRecord>,
     pub(crate) low_water_marks: BTreeMap<u64, LowWaterMark>,
     pub(crate) lock_delays: BTreeMap<LockKey, LockDelay>,
-    pub(crate) losses: Losses,
-    pub(crate) lease_ends: LeaseEnds,
+    pub(crate) lost_grants: LostGrants,
+    pub(crate) ended_leases: EndedLeases,
     /// Dedicated leases that were released.
     pub(crate) released_leases: BTreeSet<LeaseId>,
     /// Locks with a non-empty queue.
@@ -30,7 +30,7 @@ pub(crate) struct Tables {
     /// become grantable.
     pub(crate) freed_locks: BTreeSet<LockKey>,
     /// Number of leases per namespace, including waiters that will create one.
-    lease_count_in: BTreeMap<String, u64>,
+    lease_counts: BTreeMap<String, u64>,
     /// Number of held or requested locks that may cause a lock delay.
     potential_lock_delays: usize,
     deadlines: BTreeSet<(u64, ExpiryItem)>,
@@ -45,7 +45,7 @@ impl Tables {
 
     pub(crate) fn add_lease(&mut self, id: LeaseId, lease: Lease) {
         self.deadlines.insert((lease.deadline, ExpiryItem::Lease(id)));
-        *self.lease_count_in.entry(lease.namespace.clone()).or_default() += 1;
+        *self.lease_counts.entry(lease.namespace.clone()).or_default() += 1;
         self.leases.insert(id, lease);
     }
 
@@ -65,11 +65,11 @@ impl Tables {
     }
 
     pub(crate) fn lease_count_in(&self, namespace: &str) -> u64 {
-        self.lease_count_in.get(namespace).copied().unwrap_or(0)
+        self.lease_counts.get(namespace).copied().unwrap_or(0)
     }
 
     fn decrement_lease_count(&mut self, namespace: &str) {
-        *self.lease_count_in.get_mut(namespace).expect("the namespace has a lease") -= 1;
+        *self.lease_counts.get_mut(namespace).expect("the namespace has a lease") -= 1;
     }
 
     pub(crate) fn add_grant(&mut self, token: u64, grant: Grant) {
@@ -89,22 +89,22 @@ impl Tables {
         Some(grant)
     }
 
-    pub(crate) fn lock(&self, key: &LockKey) -> Option<&Lock> {
+    pub(crate) fn get_lock(&self, key: &LockKey) -> Option<&Lock> {
         self.locks.get(key)
     }
 
     pub(crate) fn holders(&self, key: &LockKey) -> impl Iterator<Item = (u64, &Grant)> {
-        let tokens = self.lock(key).into_iter().flat_map(|lock| &lock.holders);
+        let tokens = self.get_lock(key).into_iter().flat_map(|lock| &lock.holders);
         tokens.map(|token| (*token, &self.grants[token]))
     }
 
     pub(crate) fn queue(&self, key: &LockKey) -> impl Iterator<Item = (u64, &Waiter)> {
-        let queue = self.lock(key).into_iter().flat_map(|lock| &lock.queue);
+        let queue = self.get_lock(key).into_iter().flat_map(|lock| &lock.queue);
         queue.map(|waiter_id| (*waiter_id, &self.waiters[waiter_id]))
     }
 
     pub(crate) fn queue_length(&self, key: &LockKey) -> usize {
-        self.lock(key).map_or(0, |lock| lock.queue.len())
+        self.get_lock(key).map_or(0, |lock| lock.queue.len())
     }
 
     /// Removes a lock that has no holders or waiters.
@@ -132,7 +132,7 @@ impl Tables {
             Some(lease) => {
                 self.leases.get_mut(&lease).expect("the waiter's lease exists").waiters.insert(waiter_id);
             }
-            None => *self.lease_count_in.entry(waiter.claim.namespace.clone()).or_default() += 1,
+            None => *self.lease_counts.entry(waiter.claim.namespace.clone()).or_default() += 1,
         }
         self.potential_lock_delays += waiter.claim.lock_delay_count();
         self.deadlines.insert((waiter.deadline, ExpiryItem::Wait(waiter_id)));
@@ -175,8 +175,9 @@ impl Tables {
 
     pub(crate) fn set_request_state(&mut self, id: RequestId, state: RequestState) {
         if let Some(record) = self.requests.get(&id).cloned() {
-            let resent = record.resent && matches!(state, RequestState::Waiting(_) | RequestState::Granted { .. });
-            self.set_request(id, RequestRecord { state, resent, ..record });
+            let was_resent =
+                record.was_resent && matches!(state, RequestState::Waiting(_) | RequestState::Granted { .. });
+            self.set_request(id, RequestRecord { state, was_resent, ..record });
         }
     }
 
@@ -199,20 +200,20 @@ impl Tables {
     }
 
     /// If the lock already has a delay, the later deadline wins.
-    pub(crate) fn start_or_extend_delay(&mut self, key: &LockKey, until: u64) {
-        if self.lock_delays.get(key).is_some_and(|delay| delay.until >= until) {
+    pub(crate) fn start_or_extend_delay(&mut self, key: &LockKey, ends_at: u64) {
+        if self.lock_delays.get(key).is_some_and(|delay| delay.ends_at >= ends_at) {
             return;
         }
-        self.end_delay(key);
+        self.end_lock_delay(key);
         self.last_delay_sequence += 1;
         let sequence = self.last_delay_sequence;
-        self.deadlines.insert((until, ExpiryItem::LockDelay(sequence, key.clone())));
-        self.lock_delays.insert(key.clone(), LockDelay { until, sequence });
+        self.deadlines.insert((ends_at, ExpiryItem::LockDelay(sequence, key.clone())));
+        self.lock_delays.insert(key.clone(), LockDelay { ends_at, sequence });
     }
 
-    pub(crate) fn end_delay(&mut self, key: &LockKey) {
-        if let Some(LockDelay { until, sequence }) = self.lock_delays.remove(key) {
-            self.deadlines.remove(&(until, ExpiryItem::LockDelay(sequence, key.clone())));
+    pub(crate) fn end_lock_delay(&mut self, key: &LockKey) {
+        if let Some(LockDelay { ends_at, sequence }) = self.lock_delays.remove(key) {
+            self.deadlines.remove(&(ends_at, ExpiryItem::LockDelay(sequence, key.clone())));
             self.freed_locks.insert(key.clone());
         }
     }

@@ -3,7 +3,7 @@
 use leasehold_state_machine::{EndedOutcome, EventKind, FencingToken, LeaseId, LossReason, RequestId};
 
 use crate::Model;
-use crate::end_records::LossRecord;
+use crate::end_records::LostGrant;
 use crate::rows::{Grant, RequestState, Waiter};
 
 impl Model {
@@ -18,10 +18,10 @@ impl Model {
         for waiter_id in lease.waiters.clone() {
             self.end_wait(waiter_id, reason, false);
         }
-        self.finish_lease(id, reason);
+        self.remove_ended_lease(id, reason);
     }
 
-    fn finish_lease(&mut self, id: LeaseId, reason: LossReason) {
+    fn remove_ended_lease(&mut self, id: LeaseId, reason: LossReason) {
         let Some(lease) = self.tables.remove_lease(id) else { return };
         if id.is_session() {
             self.emit(&lease.namespace, EventKind::SessionEnded { lease: id, owner: lease.owner.into(), reason });
@@ -31,7 +31,7 @@ impl Model {
             self.tables.released_leases.insert(id);
             return;
         }
-        self.tables.lease_ends.record(id, reason, max);
+        self.tables.ended_leases.record(id, reason, max);
     }
 
     /// Returns whether the release of this lease is still on record. Leases are grouped by number in blocks of 1,024,
@@ -49,10 +49,11 @@ impl Model {
         let (namespace, name) = grant.lock.clone();
         let Grant { mode, lease, .. } = grant;
         let owner = grant.owner.as_str().into();
-        let kind = EventKind::Lost { name, token: FencingToken(token), mode, lease, owner, reason, note: note.into() };
+        let kind =
+            EventKind::GrantEnded { name, token: FencingToken(token), mode, lease, owner, reason, note: note.into() };
         self.emit(&namespace, kind);
-        let loss = LossRecord { token, reason, note: note.to_owned(), at: self.now };
-        self.tables.losses.record(&grant.lock, loss, self.bounds.end_records_max);
+        let loss = LostGrant { token, reason, note: note.to_owned(), lost_at: self.now };
+        self.tables.lost_grants.record(&grant.lock, loss, self.bounds.end_records_max);
         if grant.lock_delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
             self.tables.start_or_extend_delay(&grant.lock, self.now + grant.lock_delay_ms);
         }
@@ -63,7 +64,7 @@ impl Model {
         self.end_pending_upgrade(token, grant.lease, reason);
         let Some(lease) = self.tables.leases.get(&grant.lease) else { return };
         if lease.session.is_none() && lease.grants.is_empty() {
-            self.finish_lease(grant.lease, reason);
+            self.remove_ended_lease(grant.lease, reason);
         } else if lease.is_hold {
             self.end_lease(grant.lease, reason);
         }
@@ -96,7 +97,7 @@ impl Model {
 
     /// Records that the request has ended, unless its ID is below the low-water mark.
     fn record_request_end(&mut self, id: RequestId, ended: EndedOutcome) {
-        if self.covering_low_water_mark(id).is_some() {
+        if self.low_water_mark_above(id).is_some() {
             self.tables.remove_request(id);
         } else {
             self.tables.set_request_state(id, self.ended_state(ended));

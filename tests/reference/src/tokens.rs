@@ -17,23 +17,25 @@ impl Model {
         let never_issued = token == 0 || token >= self.next_token;
         let belongs_to_other_lock = match self.tables.grants.get(&token) {
             Some(grant) => grant.lock != *key,
-            None => self.tables.losses.lock_of_token(token).is_some_and(|lock| lock != key),
+            None => self.tables.lost_grants.lock_of_token(token).is_some_and(|lock| lock != key),
         };
         if never_issued || belongs_to_other_lock {
-            return Err(Outcome::Refused(Rejection::WrongToken { token: FencingToken(token), name: key.1.clone() }));
+            return Err(Outcome::Rejected(Rejection::WrongToken { token: FencingToken(token), name: key.1.clone() }));
         }
         Ok(())
     }
 
     /// Returns why a token is no longer current, if that is still on record.
     pub(crate) fn loss_reason(&self, key: &LockKey, token: u64) -> Option<LossReason> {
-        let last = self.tables.losses.get_by_lock(key).filter(|loss| loss.token == token).map(|loss| loss.reason);
+        let last = self.tables.lost_grants.get_by_lock(key).filter(|loss| loss.token == token).map(|loss| loss.reason);
         last.or_else(|| self.was_recently_released(token).then_some(LossReason::Released))
     }
 
     /// A release is retained for the rest of its 61 s period of log time, and for the next period.
     fn was_recently_released(&self, token: u64) -> bool {
-        self.released_at.get(&token).is_some_and(|at| self.now / REQUEST_RETENTION_MS - at / REQUEST_RETENTION_MS <= 1)
+        self.release_times
+            .get(&token)
+            .is_some_and(|at| self.now / REQUEST_RETENTION_MS - at / REQUEST_RETENTION_MS <= 1)
     }
 
     /// Expires the grant if it is overdue, and returns the outcome that releasing it would have.
@@ -48,7 +50,7 @@ impl Model {
     fn release_grant(&mut self, token: u64) {
         self.end_grant(token, LossReason::Released, "");
         if self.level >= LEVEL_RELEASED_TOKENS {
-            self.released_at.insert(token, self.now);
+            self.release_times.insert(token, self.now);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use leasehold_state_machine::{Acquire, LeaseRequest, Limits, Mode, NAMESPACE_BYTES_MAX, Outcome, Rejection, Wait};
 
-use crate::{Model, invalid};
+use crate::{Model, invalid_field};
 
 /// Returns whether `text` is empty, too long, or contains control characters.
 pub(crate) fn is_invalid_text(text: &str, bytes_max: usize) -> bool {
@@ -30,10 +30,10 @@ impl Model {
     /// invalid, and otherwise the first.
     pub(crate) fn reject_invalid_fields(&self, fields: &InvalidFields) -> Option<Outcome> {
         let observed = match &self.observed_outcome {
-            Some(Outcome::Refused(Rejection::Invalid { field, .. })) => fields.0.iter().find(|name| *name == field),
+            Some(Outcome::Rejected(Rejection::Invalid { field, .. })) => fields.0.iter().find(|name| *name == field),
             _ => None,
         };
-        observed.or(fields.0.first()).map(|field| invalid(field.as_str()))
+        observed.or(fields.0.first()).map(|field| invalid_field(field.as_str()))
     }
 
     /// Returns all invalid fields of an acquire.
@@ -54,10 +54,10 @@ impl Model {
             fields.add_if(acquire.lock_delay_ms > limits.lock_delay_ms_max, "lock_delay_ms");
             fields.add_if(acquire.value.len() > limits.value_bytes_max as usize, "value");
         }
-        if let LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
+        if let LeaseRequest::Dedicated { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {
             fields.add_if(ttl_ms < limits.ttl_ms_min || ttl_ms > limits.ttl_ms_max, "ttl_ms");
         }
-        fields.add_if(matches!(acquire.lease, LeaseRequest::Own { .. }) && acquire.actor.is_some(), "actor");
+        fields.add_if(matches!(acquire.lease, LeaseRequest::Dedicated { .. }) && acquire.actor.is_some(), "actor");
         let is_invalid_actor = |actor: &String| is_invalid_text(actor, limits.actor_bytes_max as usize);
         fields.add_if(acquire.actor.as_ref().is_some_and(is_invalid_actor), "actor");
         if let Wait::For { wait_ms } = acquire.wait {

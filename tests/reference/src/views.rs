@@ -8,7 +8,7 @@ use leasehold_state_machine::{
 };
 
 use crate::Model;
-use crate::end_records::LossRecord;
+use crate::end_records::LostGrant;
 use crate::rows::{Grant, LockKey, RequestState, Waiter};
 
 impl Model {
@@ -52,14 +52,14 @@ impl Model {
     }
 
     #[must_use]
-    pub fn grant(&self, token: FencingToken) -> Option<HolderView> {
+    pub fn grant_view(&self, token: FencingToken) -> Option<HolderView> {
         self.tables.grants.get(&token.0).map(|grant| self.holder_view(token.0, grant))
     }
 
     /// Returns the namespace and name of the lock that an ended token belonged to, if that is still on record.
     #[must_use]
     pub fn lock_of_lost_token(&self, token: FencingToken) -> Option<(String, String)> {
-        self.tables.losses.lock_of_token(token.0).cloned()
+        self.tables.lost_grants.lock_of_token(token.0).cloned()
     }
 
     pub fn tokens_of_lease(&self, lease: LeaseId) -> impl Iterator<Item = FencingToken> {
@@ -91,19 +91,19 @@ impl Model {
     #[must_use]
     pub fn lease_end_reason(&self, lease: LeaseId) -> Option<LossReason> {
         let released = self.tables.released_leases.contains(&lease) && self.is_release_retained(lease);
-        self.tables.lease_ends.reason(lease).or(released.then_some(LossReason::Released))
+        self.tables.ended_leases.reason(lease).or(released.then_some(LossReason::Released))
     }
 
     /// Returns `None` if the model has no state for the lock.
     #[must_use]
-    pub fn lock(&self, namespace: &str, name: &str) -> Option<LockView> {
+    pub fn lock_view(&self, namespace: &str, name: &str) -> Option<LockView> {
         let key = (namespace.to_owned(), name.to_owned());
         let holders: Vec<HolderView> =
             self.tables.holders(&key).map(|(token, grant)| self.holder_view(token, grant)).collect();
         let queue = self.tables.queue(&key).zip(1..);
         let waiters: Vec<WaiterView> =
             queue.map(|((_, waiter), position)| self.waiter_view(waiter, name, position)).collect();
-        let last_lost = self.tables.losses.get_by_lock(&key).map(|loss| self.loss_view(loss));
+        let last_lost = self.tables.lost_grants.get_by_lock(&key).map(|loss| self.loss_view(loss));
         let has_delay = self.tables.lock_delays.contains_key(&key);
         let exists = !holders.is_empty() || !waiters.is_empty() || last_lost.is_some() || has_delay;
         exists.then(|| LockView {
@@ -113,7 +113,7 @@ impl Model {
             holder_count: holders.len(),
             holders,
             waiters,
-            delay_left_ms: self.delay_left_ms(&key),
+            delay_left_ms: self.lock_delay_left_ms(&key),
             last_lost,
         })
     }
@@ -122,16 +122,16 @@ impl Model {
     #[must_use]
     pub fn locks(&self, namespace: &str) -> Vec<LockView> {
         let keys: BTreeSet<&LockKey> = self.tables.locks.keys().chain(self.tables.lock_delays.keys()).collect();
-        keys.into_iter().filter(|key| key.0 == namespace).filter_map(|key| self.lock(&key.0, &key.1)).collect()
+        keys.into_iter().filter(|key| key.0 == namespace).filter_map(|key| self.lock_view(&key.0, &key.1)).collect()
     }
 
-    pub(crate) fn delay_left_ms(&self, key: &LockKey) -> u64 {
+    pub(crate) fn lock_delay_left_ms(&self, key: &LockKey) -> u64 {
         // The delay includes its last millisecond.
-        self.tables.lock_delays.get(key).map_or(0, |delay| (delay.until + 1).saturating_sub(self.now))
+        self.tables.lock_delays.get(key).map_or(0, |delay| (delay.ends_at + 1).saturating_sub(self.now))
     }
 
     /// Returns the holders to list in the outcome of a denied try-lock.
-    pub(crate) fn listed_holders(&self, key: &LockKey) -> Vec<HolderView> {
+    pub(crate) fn holders_for_denial(&self, key: &LockKey) -> Vec<HolderView> {
         let to_view = |(token, grant)| HolderView { principal: String::new(), ..self.holder_view(token, grant) };
         self.tables.holders(key).take(HOLDER_LIST_LEN_MAX).map(to_view).collect()
     }
@@ -168,13 +168,13 @@ impl Model {
         }
     }
 
-    fn loss_view(&self, loss: &LossRecord) -> LossView {
-        let LossRecord { token, reason, note, at } = loss;
-        LossView { token: FencingToken(*token), reason: *reason, note: note.clone(), ago_ms: self.now - at }
+    fn loss_view(&self, loss: &LostGrant) -> LossView {
+        let LostGrant { token, reason, note, lost_at } = loss;
+        LossView { token: FencingToken(*token), reason: *reason, note: note.clone(), ago_ms: self.now - lost_at }
     }
 
     #[must_use]
-    pub fn session(&self, id: LeaseId) -> Option<SessionView> {
+    pub fn session_view(&self, id: LeaseId) -> Option<SessionView> {
         let lease = self.tables.leases.get(&id)?;
         let open = lease.session.as_ref()?;
         let grants = lease.grants.iter().map(|token| {
@@ -191,7 +191,7 @@ impl Model {
             open_ms: self.now - lease.created_at,
             grants: grants.take(LISTED_MAX).collect(),
             grant_count: lease.grants.len(),
-            waits: lease.waiters.len(),
+            wait_count: lease.waiters.len(),
             forced: lease.forced_releases,
         })
     }
@@ -206,20 +206,20 @@ impl Model {
         if let Some(grant) = self.tables.grants.get(&token.0) {
             return TokenView::Current { mode: grant.mode, left_ms: self.lease_left_ms(grant.lease).unwrap_or(0) };
         }
-        let loss = self.tables.losses.get_by_lock(&key).filter(|loss| loss.token == token.0);
+        let loss = self.tables.lost_grants.get_by_lock(&key).filter(|loss| loss.token == token.0);
         TokenView::Ended { loss: loss.map(|loss| self.loss_view(loss)) }
     }
 
     /// Returns the status of a request. A rejected request has had no effect, so it is reported as unknown.
     #[must_use]
-    pub fn request(&self, id: RequestId) -> RequestView {
+    pub fn request_view(&self, id: RequestId) -> RequestView {
         let Some(record) = self.tables.requests.get(&id) else { return RequestView::Unknown };
         let attempt = record.attempt;
         match &record.state {
             RequestState::Waiting(_) => RequestView::Waiting { attempt },
-            RequestState::Granted { .. } => RequestView::Granted { attempt, granted: self.grant_outcome(id) },
-            RequestState::Held { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
-            RequestState::Ended { ended, .. } => RequestView::Ended { attempt, ended: *ended },
+            RequestState::Granted { .. } => RequestView::Granted { attempt, grant: self.grant_outcome(id) },
+            RequestState::Denied { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
+            RequestState::Ended { outcome, .. } => RequestView::Ended { attempt, outcome: *outcome },
         }
     }
 }

@@ -28,7 +28,7 @@ impl Moment {
 
     /// Returns the time from `earlier` to `self`, saturating at zero.
     #[must_use]
-    pub fn since(self, earlier: Self) -> Duration {
+    pub fn duration_since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
@@ -44,7 +44,7 @@ impl Moment {
 
     #[must_use]
     pub fn elapsed(self) -> Duration {
-        Self::now().since(self)
+        Self::now().duration_since(self)
     }
 }
 

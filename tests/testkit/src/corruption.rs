@@ -60,12 +60,12 @@ impl Corruption {
     pub fn inject(self, data_dir: &Path, data_file: DataFile, seed: u64) -> Result<PathBuf> {
         let missing = || format!("there is no {data_file:?} in {}", data_dir.display());
         let file = data_file.locate(data_dir).with_context(missing)?;
-        self.inject_into_file(&file, seed)?;
+        self.corrupt_file(&file, seed)?;
         Ok(file)
     }
 
     /// Corrupts `file` at a position determined by `seed`.
-    pub fn inject_into_file(self, file: &Path, seed: u64) -> Result<()> {
+    pub fn corrupt_file(self, file: &Path, seed: u64) -> Result<()> {
         let mut bytes = fs::read(file)?;
         // Ignore trailing zeros, which in some files are space that was never written.
         let content_len = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -133,7 +133,7 @@ mod tests {
             for seed in 0..20 {
                 let damaged = || {
                     fs::write(&file, &content).unwrap();
-                    corruption.inject_into_file(&file, seed).unwrap();
+                    corruption.corrupt_file(&file, seed).unwrap();
                     fs::read(&file).unwrap()
                 };
                 let once = damaged();

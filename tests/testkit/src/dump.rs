@@ -105,14 +105,14 @@ impl NodeLog {
         Ok(Self { node, entries, snapshot })
     }
 
-    pub fn committed(&self) -> impl Iterator<Item = &DumpEntry> {
+    pub fn committed_entries(&self) -> impl Iterator<Item = &DumpEntry> {
         self.entries.iter().map(|entry| &**entry).filter(|entry| entry.committed)
     }
 
     /// Returns the last entry known to be committed, or the snapshot if no such entry follows it.
     #[must_use]
-    pub fn last_committed(&self) -> Option<&DumpEntry> {
-        self.committed().last().into_iter().chain(&self.snapshot).max_by_key(|end| end.index)
+    pub fn last_committed_entry(&self) -> Option<&DumpEntry> {
+        self.committed_entries().last().into_iter().chain(&self.snapshot).max_by_key(|end| end.index)
     }
 
     #[must_use]
@@ -124,7 +124,7 @@ impl NodeLog {
     /// Marks entries as committed in every log that contains the latest entry committed on any node. A killed node may
     /// not have recorded the commit.
     pub fn propagate_commits(logs: &mut [Self]) {
-        let last = logs.iter().filter_map(|log| log.committed().last()).max_by_key(|entry| entry.index);
+        let last = logs.iter().filter_map(|log| log.committed_entries().last()).max_by_key(|entry| entry.index);
         let Some((index, term)) = last.map(|entry| (entry.index, entry.term)) else { return };
         for log in logs {
             // By Raft's log matching property, logs that share an entry also share all earlier entries.
@@ -198,8 +198,8 @@ mod tests {
         let released = ReleaseOutcome { released: false, reason: Some(LossReason::Forced), still_held: false };
         assert_eq!(entry.outcomes[1], Outcome::Released(vec![released]));
         let Outcome::Renewed(renewed) = &entry.outcomes[2] else { panic!("a renewal") };
-        assert_eq!(renewed[2], RenewOutcome::Untouched);
-        assert_eq!(entry.outcomes[3], Outcome::Closed(CloseLeaseOutcome { closed: true, grants_ended: 1 }));
+        assert_eq!(renewed[2], RenewOutcome::Skipped);
+        assert_eq!(entry.outcomes[3], Outcome::LeaseClosed(CloseLeaseOutcome { closed: true, grants_ended: 1 }));
         let kept = CancelOutcome::Kept { token: FencingToken(6), mode: Mode::Shared };
         assert_eq!(entry.outcomes[4], Outcome::Cancelled(kept));
         assert_eq!(entry.outcomes[5], Outcome::ValueSet(SetValueOutcome::Conflict { version: 3 }));
@@ -223,7 +223,7 @@ mod tests {
         let mut logs =
             [log(1, &[line(1, true), line(2, true), line(3, false)]), log(2, &[line(1, false), line(2, false)])];
         NodeLog::propagate_commits(&mut logs);
-        assert_eq!(logs.map(|log| log.committed().count()), [2, 2]);
+        assert_eq!(logs.map(|log| log.committed_entries().count()), [2, 2]);
     }
 
     /// Regression test: two of three nodes had just taken a snapshot at their last entry and appeared to have applied
@@ -236,7 +236,7 @@ mod tests {
             )
         };
         let log = |lines: &[String]| NodeLog::read(1, lines.join("\n").as_bytes()).unwrap();
-        let end = |log: &NodeLog| log.last_committed().map(|end| (end.index, end.hash.clone()));
+        let end = |log: &NodeLog| log.last_committed_entry().map(|end| (end.index, end.hash.clone()));
         let mut lines = vec![line(8, "snapshot", "\"08\""), line(7, "blank", "null"), line(8, "blank", "null")];
         let ended = log(&lines);
         assert_eq!((ended.entries.len(), end(&ended)), (0, Some((8, "08".into()))));

@@ -7,14 +7,14 @@ use leasehold_client::{Acquisition, Client, ClientOptions, Token, Wait};
 /// Tracks the fencing tokens of one client's successive grants.
 #[derive(Debug, Default)]
 pub(crate) struct TokenAudit {
-    pub(crate) grants: u64,
+    pub(crate) grant_count: u64,
     last_token: Option<Token>,
 }
 
 impl TokenAudit {
     /// Records the next token. Returns a violation if it is not greater than the previous one.
     pub(crate) fn record(&mut self, token: Token) -> Option<String> {
-        self.grants += 1;
+        self.grant_count += 1;
         let last = self.last_token.replace(token)?;
         (last >= token).then(|| format!("C2: token {token} was given out after {last}"))
     }

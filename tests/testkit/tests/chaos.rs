@@ -102,17 +102,17 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     ensure!(has_request_in_flight(&records), "the killed process should leave a request in flight");
     records.extend(more);
     cluster.wait_until_all_applied().await?;
-    let node_logs = cluster.stop_and_dump(None)?;
+    let node_logs = cluster.stop_and_dump_logs(None)?;
     let report =
         check(&CheckerInput { history: History { records, faults: Vec::new() }, node_logs, ..CheckerInput::default() });
     ensure!(report.is_clean(), "{report}");
     for invariant in [Invariant::C1, Invariant::C3, Invariant::C4, Invariant::C6] {
-        ensure!(report.checked(invariant) > 0, "{invariant} was never checked");
+        ensure!(report.checked_count(invariant) > 0, "{invariant} was never checked");
     }
     // Both processes shared the guarded resources, so no update may be lost.
     let resources = resource::replay_log(&resource::log_path(dir.path()))?;
-    let accepted: usize = resources.values().map(|pair| pair.guarded.accepted_writes()).sum();
-    let lost: usize = resources.values().map(|pair| pair.guarded.lost_updates()).sum();
+    let accepted: usize = resources.values().map(|pair| pair.fenced.accepted_writes()).sum();
+    let lost: usize = resources.values().map(|pair| pair.fenced.lost_updates()).sum();
     ensure!(accepted > 0 && lost == 0, "{accepted} changes, {lost} lost");
     Ok(())
 }
@@ -134,7 +134,7 @@ async fn competing_clients_record_non_overlapping_holds() -> Result<()> {
     second.wait_for_line(|line| line == "done")?;
     let records = [Journal::read(&one)?, Journal::read(&other)?].concat();
     let verdict = ExclusionVerdict::from_records(&records);
-    ensure!(verdict.is_clean() && verdict.grants as u64 >= 2 * GRANTS_MIN, "{verdict:?}");
+    ensure!(verdict.passed() && verdict.grants as u64 >= 2 * GRANTS_MIN, "{verdict:?}");
     Ok(())
 }
 

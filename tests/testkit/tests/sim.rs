@@ -15,7 +15,7 @@ fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
 }
 
 /// Returns the problems of all failed seeds as one string.
-fn problems(summary: &Value) -> String {
+fn violations_text(summary: &Value) -> String {
     summary["broken"].to_string()
 }
 
@@ -23,7 +23,7 @@ fn problems(summary: &Value) -> String {
 #[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {
     let (output, summary) = run_sim(&["--seeds", "6", "--seed", "1", "--steps", "8000"]).unwrap();
-    assert!(output.status.success(), "{}", problems(&summary));
+    assert!(output.status.success(), "{}", violations_text(&summary));
     assert_eq!(summary["seeds"], 6);
     assert!(summary["grants"].as_u64().unwrap() > 100, "{summary}");
     assert!(summary["hits"].as_array().unwrap().len() > 5, "{summary}");
@@ -40,7 +40,7 @@ fn excessive_clock_drift_is_detected() {
         run_sim(&["--seeds", "8", "--seed", "3", "--once", "--stop-at-first", "--jobs", "1", "--clock-ppm", "50000"])
             .unwrap();
     assert!(!output.status.success());
-    let problems = problems(&summary);
+    let problems = violations_text(&summary);
     assert!(problems.contains("C4 (a lease is never given away early)"), "{problems}");
     assert!(problems.contains("C11 (log time is monotonic and never ahead of real time)"), "{problems}");
 }
@@ -51,7 +51,7 @@ fn disks_that_drop_syncs_are_detected() {
     let (output, summary) =
         run_sim(&["--seeds", "4", "--seed", "1", "--once", "--stop-at-first", "--jobs", "1", "--lying-disks"]).unwrap();
     assert!(!output.status.success());
-    assert!(problems(&summary).contains("was acknowledged"), "{summary}");
+    assert!(violations_text(&summary).contains("was acknowledged"), "{summary}");
 }
 
 /// Takes longer than 5 s: runs several full simulations.
@@ -59,7 +59,7 @@ fn disks_that_drop_syncs_are_detected() {
 fn disk_pause_does_not_change_leader() {
     let args = ["--seeds", "4", "--seed", "1", "--once", "--fixed-members", "--only", "disk-pause"];
     let (output, summary) = run_sim(&args).unwrap();
-    assert!(output.status.success(), "{}", problems(&summary));
+    assert!(output.status.success(), "{}", violations_text(&summary));
     assert_eq!(summary["hits"].as_array().unwrap().len(), 2, "faults should hit leaders and followers: {summary}");
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
@@ -69,7 +69,7 @@ fn high_latency_cluster_keeps_its_leader() {
     let base_args =
         ["--seeds", "3", "--seed", "1", "--once", "--fixed-members", "--only", "client-kill", "--steps", "5000"];
     let (output, summary) = run_sim(&[&base_args[..], &["--round-trip", "300"]].concat()).unwrap();
-    assert!(output.status.success(), "{}", problems(&summary));
+    assert!(output.status.success(), "{}", violations_text(&summary));
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
@@ -78,7 +78,7 @@ fn high_latency_cluster_keeps_its_leader() {
 fn rejected_resend_does_not_hide_effect_of_first_send() {
     for seed in ["746", "801"] {
         let (output, summary) = run_sim(&["--seeds", "1", "--seed", seed, "--once"]).unwrap();
-        assert!(output.status.success(), "{}", problems(&summary));
+        assert!(output.status.success(), "{}", violations_text(&summary));
     }
 }
 
@@ -88,7 +88,7 @@ fn rejected_resend_does_not_hide_effect_of_first_send() {
 fn hold_violations_at_format_level_3_are_detected() {
     let base_args = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
     let (_, summary) = run_sim(&[&base_args[..], &["--steps", "15000", "--level", "3"]].concat()).unwrap();
-    let problems = problems(&summary);
+    let problems = violations_text(&summary);
     for problem in ["newest TTL", "before the promised time", "an absent client", "the greatest send was ignored"] {
         assert!(problems.contains(problem), "{problem}: {problems}");
     }
@@ -98,7 +98,7 @@ fn hold_violations_at_format_level_3_are_detected() {
 #[test]
 fn websocket_holds_keep_guarantees_under_faults() {
     let (output, summary) = run_sim(&["--seeds", "2", "--seed", "1", "--steps", "8000", "--websocket"]).unwrap();
-    assert!(output.status.success(), "{}", problems(&summary));
+    assert!(output.status.success(), "{}", violations_text(&summary));
     for event in ["granted", "granted-in-first-long-poll", "renewed", "abandoned", "cut"] {
         assert!(summary["websocket_events"][event].as_u64() > Some(0), "{event}: {summary}");
     }

@@ -13,10 +13,10 @@ const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 /// Takes longer than 5 s: it creates ten thousand locks with waiters and starts a browser.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_finds_and_force_releases_most_contended_lock() -> Result<()> {
-    let Some(browser) = tools::browser()? else { return Ok(()) };
+    let Some(browser) = tools::find_browser()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
-    let flags = vec!["--console-password".to_owned(), PASSWORD.to_owned()];
-    let cluster = Cluster::start(ClusterOptions { nodes: 1, flags, ..ClusterOptions::default() }).await?;
+    let extra_args = vec!["--console-password".to_owned(), PASSWORD.to_owned()];
+    let cluster = Cluster::start(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
     let profile = tempfile::tempdir()?;
     let mut command = browser.command();
     command.arg(tools::programs_dir().join("browser/console.js"));

@@ -21,12 +21,12 @@ use tonic::transport::Endpoint;
 use crate::checker::{Hold, check_holds, collect_holds};
 use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 
-const STORE: &str = "lockstore";
+const STORE_NAME: &str = "lockstore";
 /// Time allowed for the behavior suite to run against all nodes.
 const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Only a few locks, so that they are contended.
-const LOCKS: [&str; 2] = ["contended-a", "contended-b"];
-const WORKERS: usize = 6;
+const LOCK_NAMES: [&str; 2] = ["contended-a", "contended-b"];
+const WORKER_COUNT: usize = 6;
 /// Number of holds required before the leader is killed, while it is down, and after it restarts.
 const HOLDS_PER_PHASE: usize = 40;
 /// Number of attempts to get an entry committed late by a leader that has just lost its followers. The entry may be
@@ -34,8 +34,9 @@ const HOLDS_PER_PHASE: usize = 40;
 const LATE_COMMIT_ATTEMPTS: usize = 10;
 
 fn cluster_options() -> ClusterOptions {
-    let config = vec!["[[dapr.stores]]".into(), format!("name = \"{STORE}\""), "app-id = \"default\"".into()];
-    ClusterOptions { config, ..ClusterOptions::default() }
+    let config_lines =
+        vec!["[[dapr.stores]]".into(), format!("name = \"{STORE_NAME}\""), "app-id = \"default\"".into()];
+    ClusterOptions { config_lines, ..ClusterOptions::default() }
 }
 
 fn start_program(name: &str, python: &Launcher, script: &str, cluster: &Cluster) -> Result<Program> {
@@ -54,20 +55,20 @@ fn start_with_sidecars(
 ) -> Result<Program> {
     let mut command = python.command();
     command.arg(tools::programs_dir().join("dapr").join(script));
-    command.env("LEASEHOLD_DAPR", nodes.join(",")).env("LEASEHOLD_DAPR_STORE", STORE);
+    command.env("LEASEHOLD_DAPR", nodes.join(",")).env("LEASEHOLD_DAPR_STORE", STORE_NAME);
     command.env("LEASEHOLD_BIN", leasehold_binary()?).env("LEASEHOLD_ENDPOINTS", cluster.endpoints().join(","));
-    command.env("LEASEHOLD_LOCKS", LOCKS.join(",")).env("LEASEHOLD_WORKERS", WORKERS.to_string());
+    command.env("LEASEHOLD_LOCKS", LOCK_NAMES.join(",")).env("LEASEHOLD_WORKERS", WORKER_COUNT.to_string());
     Program::start(name, command)
 }
 
-fn python() -> Result<Option<Launcher>> {
-    tools::python(&["dapr.clients", "dapr.aio.clients"])
+fn find_dapr_python() -> Result<Option<Launcher>> {
+    tools::find_python(&["dapr.clients", "dapr.aio.clients"])
 }
 
 /// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_sdk_passes_behavior_suite_on_every_node() -> Result<()> {
-    let Some(python) = python()? else { return Ok(()) };
+    let Some(python) = find_dapr_python()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
     let cluster = Cluster::start(cluster_options()).await?;
     let output =
@@ -81,7 +82,7 @@ async fn python_sdk_passes_behavior_suite_on_every_node() -> Result<()> {
 /// Takes longer than 5 s: the leader is killed under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mutual_exclusion_holds_across_leader_kill() -> Result<()> {
-    let Some(python) = python()? else { return Ok(()) };
+    let Some(python) = find_dapr_python()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
     let mut cluster = Cluster::start(cluster_options()).await?;
     let mut program = start_program("contend", &python, "contend.py", &cluster)?;
@@ -112,7 +113,7 @@ fn component_yaml(cluster: &Cluster) -> Result<String> {
 /// Takes longer than 5 s: each node is killed in turn under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
-    let (Some(daprd), Some(python)) = (tools::daprd(), python()?) else { return Ok(()) };
+    let (Some(daprd), Some(python)) = (tools::find_daprd(), find_dapr_python()?) else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
     let mut cluster = Cluster::start(ClusterOptions { redis: true, ..cluster_options() }).await?;
     let dir = tempfile::tempdir()?;
@@ -144,7 +145,7 @@ async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sdk_reports_unhealthy_and_acquires_nothing_without_leader() -> Result<()> {
-    let Some(python) = python()? else { return Ok(()) };
+    let Some(python) = find_dapr_python()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
     let mut cluster = Cluster::start(cluster_options()).await?;
     let leader = cluster.wait_for_leader().await?;
@@ -184,7 +185,7 @@ async fn send_lock_request(http: &str, resource: &str) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(http).await?;
     let body = format!(r#"{{"resourceId":"{resource}","lockOwner":"o","expiryInSeconds":3600}}"#);
     let length = body.len();
-    let head = format!("POST /v1.0-alpha1/lock/{STORE} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
+    let head = format!("POST /v1.0-alpha1/lock/{STORE_NAME} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
     stream.write_all(format!("{head}content-length: {length}\r\n\r\n{body}").as_bytes()).await?;
     Ok(stream)
 }

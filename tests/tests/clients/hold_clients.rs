@@ -15,14 +15,14 @@ use crate::checker::{check_holds, collect_holds};
 use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 
 /// Only a few locks, so that they are contended.
-const LOCKS: &str = "contended-a,contended-b,contended-c";
-const WORKERS: &str = "4";
+const LOCK_NAMES: &str = "contended-a,contended-b,contended-c";
+const WORKER_COUNT: &str = "4";
 /// Number of holds required from each program before, during and after each fault.
 const HOLDS_PER_PHASE: usize = 60;
 /// Number of holds required while a node is unresponsive. A holder that queries that node has to wait for a timeout.
 const HOLDS_PER_SLOW_PHASE: usize = 15;
 /// Number of times that all connections are dropped.
-const DISCONNECTS: usize = 4;
+const DISCONNECT_COUNT: usize = 4;
 const TOTAL_HOLDS_MIN: usize = 1_000;
 
 fn repo_root() -> &'static Path {
@@ -44,14 +44,17 @@ fn start_contenders(addresses: &str) -> Result<Vec<Program>> {
     };
     let start = |(name, command): (&str, Option<Command>)| {
         let mut command = command?;
-        command.env("LEASEHOLD_HTTP", addresses).env("LEASEHOLD_LOCKS", LOCKS).env("LEASEHOLD_WORKERS", WORKERS);
+        command
+            .env("LEASEHOLD_HTTP", addresses)
+            .env("LEASEHOLD_LOCKS", LOCK_NAMES)
+            .env("LEASEHOLD_WORKERS", WORKER_COUNT);
         Some(Program::start(name, command))
     };
     let programs = [
-        ("contend.py", tools::python(&["http.client"])?.map(|python| script(&python, "contend.py"))),
-        ("contend.mjs", tools::typescript()?.map(|node| script(&node, "contend.mjs"))),
-        ("Contend.java", tools::java_client()?.map(|java| class(&java, "leasehold.client.Contend"))),
-        ("contend.go", tools::go("hold-contend")?.map(|program| program.command())),
+        ("contend.py", tools::find_python(&["http.client"])?.map(|python| script(&python, "contend.py"))),
+        ("contend.mjs", tools::find_typescript()?.map(|node| script(&node, "contend.mjs"))),
+        ("Contend.java", tools::find_java_client()?.map(|java| class(&java, "leasehold.client.Contend"))),
+        ("contend.go", tools::find_go_program("hold-contend")?.map(|program| program.command())),
     ];
     programs.into_iter().filter_map(start).collect()
 }
@@ -107,7 +110,7 @@ async fn wait_until_all_use_websocket(cluster: &Cluster, programs: &mut [Program
 async fn inject_faults(cluster: &mut Cluster, proxies: &[Proxy], programs: &mut [Program]) -> Result<()> {
     wait_until_all_use_websocket(cluster, programs).await?;
 
-    for _ in 0..DISCONNECTS {
+    for _ in 0..DISCONNECT_COUNT {
         let broken: usize = proxies.iter().map(Proxy::disconnect).sum();
         ensure!(broken >= programs.len(), "only {broken} connections were open");
         wait_for_holds(programs, HOLDS_PER_SLOW_PHASE, "all connections were broken").await?;

@@ -18,8 +18,8 @@ use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 /// Time allowed for one library's behavior suite to run against all nodes.
 const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Only a few locks, so that they are contended. Some libraries build a key from two or three parts.
-const LOCKS: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
-const WORKERS: usize = 4;
+const LOCK_NAMES: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
+const WORKER_COUNT: usize = 4;
 /// The master name that Sentinel clients use.
 const SENTINEL_MASTER: &str = "mymaster";
 /// Number of holds required from each program before the leader is killed, while it is down, and after it restarts.
@@ -28,68 +28,73 @@ const HOLDS_PER_PHASE: usize = 25;
 const HOLDS_PER_SENTINEL_PHASE: usize = 6;
 
 /// A lock library and the commands that run its test programs.
-struct Library {
+struct LockLibrary {
     name: &'static str,
-    runner: Launcher,
-    behavior_args: Vec<String>,
+    launcher: Launcher,
+    behavior_suite_args: Vec<String>,
     /// Arguments of the contention program. `None` if the library does not take part in the cross-library contention
     /// tests.
     contention_args: Option<Vec<String>>,
 }
 
-impl Library {
-    fn from_script(name: &'static str, runner: Launcher, dir: &str, extension: &str) -> Self {
+impl LockLibrary {
+    fn from_script(name: &'static str, launcher: Launcher, dir: &str, extension: &str) -> Self {
         let program = |suite: &str| {
             vec![tools::programs_dir().join(dir).join(suite).with_extension(extension).to_string_lossy().into_owned()]
         };
-        Self { name, runner, behavior_args: program("behaviours"), contention_args: Some(program("contend")) }
+        Self { name, launcher, behavior_suite_args: program("behaviours"), contention_args: Some(program("contend")) }
     }
 
-    fn from_binary(name: &'static str, runner: Launcher) -> Self {
-        Self { name, runner, behavior_args: vec!["behaviours".into()], contention_args: Some(vec!["contend".into()]) }
+    fn from_binary(name: &'static str, launcher: Launcher) -> Self {
+        Self {
+            name,
+            launcher,
+            behavior_suite_args: vec!["behaviours".into()],
+            contention_args: Some(vec!["contend".into()]),
+        }
     }
 
     /// Returns the arguments that run the tests of policy-gated features.
-    fn policy_args(&self) -> Vec<String> {
-        let mut arguments = self.behavior_args.clone();
+    fn policy_suite_args(&self) -> Vec<String> {
+        let mut arguments = self.behavior_suite_args.clone();
         arguments.retain(|argument| argument != "behaviours");
         arguments.push("policies".into());
         arguments
     }
 
     fn redis_py() -> Result<Option<Self>> {
-        let python = tools::python(&["redis.asyncio"])?;
+        let python = tools::find_python(&["redis.asyncio"])?;
         Ok(python.map(|runner| Self::from_script("redis-py", runner, "redis-py", "py")))
     }
 
     fn redlock() -> Result<Option<Self>> {
-        let node = tools::node(&["ioredis", "redlock", "redlock4"])?;
+        let node = tools::find_nodejs(&["ioredis", "redlock", "redlock4"])?;
         Ok(node.map(|runner| Self::from_script("redlock", runner, "redlock", "js")))
     }
 
     fn redsync() -> Result<Option<Self>> {
-        Ok(tools::go("redsync")?.map(|runner| Self::from_binary("redsync", runner)))
+        Ok(tools::find_go_program("redsync")?.map(|runner| Self::from_binary("redsync", runner)))
     }
 
-    fn lock_redis() -> Result<Option<Self>> {
-        Ok(tools::go("lock-redis")?.map(|runner| Self::from_binary("lock.redis", runner)))
+    fn dapr_redis_lock() -> Result<Option<Self>> {
+        Ok(tools::find_go_program("lock-redis")?.map(|runner| Self::from_binary("lock.redis", runner)))
     }
 
     fn java() -> Result<Option<Self>> {
         // These JVMs run for only seconds, so the optimizing compiler does not pay off.
         let program =
             |suite: &str| ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Main", suite].map(str::to_owned).to_vec();
-        let library = |runner| Self {
+        let library = |launcher| Self {
             name: "java",
-            runner,
-            behavior_args: program("behaviours"),
+            launcher,
+            behavior_suite_args: program("behaviours"),
             contention_args: Some(program("contend")),
         };
-        Ok(tools::java()?.map(library))
+        Ok(tools::find_java()?.map(library))
     }
 
     fn laravel() -> Result<Option<Self>> {
-        let php = tools::php(&["redis"])?;
+        let php = tools::find_php(&["redis"])?;
         Ok(php.map(|runner| Self { contention_args: None, ..Self::from_script("laravel", runner, "laravel", "php") }))
     }
 
@@ -104,9 +109,9 @@ impl Library {
         cluster: Option<&Cluster>,
         environment: &[(&str, &str)],
     ) -> Result<Program> {
-        let mut command: Command = self.runner.command();
+        let mut command: Command = self.launcher.command();
         command.args(arguments).env("LEASEHOLD_REDIS", addresses.join(","));
-        command.env("LEASEHOLD_LOCKS", LOCKS.join(",")).env("LEASEHOLD_WORKERS", WORKERS.to_string());
+        command.env("LEASEHOLD_LOCKS", LOCK_NAMES.join(",")).env("LEASEHOLD_WORKERS", WORKER_COUNT.to_string());
         match cluster {
             Some(cluster) => command
                 .env("LEASEHOLD_BIN", leasehold_binary()?)
@@ -118,14 +123,14 @@ impl Library {
     }
 }
 
-fn installed_libraries() -> Result<Vec<Library>> {
+fn installed_libraries() -> Result<Vec<LockLibrary>> {
     let libraries = [
-        Library::redis_py()?,
-        Library::redlock()?,
-        Library::redsync()?,
-        Library::lock_redis()?,
-        Library::java()?,
-        Library::laravel()?,
+        LockLibrary::redis_py()?,
+        LockLibrary::redlock()?,
+        LockLibrary::redsync()?,
+        LockLibrary::dapr_redis_lock()?,
+        LockLibrary::java()?,
+        LockLibrary::laravel()?,
     ];
     Ok(libraries.into_iter().flatten().collect())
 }
@@ -140,18 +145,18 @@ fn redis_addresses(cluster: &Cluster) -> Vec<String> {
 
 /// Runs the library's behavior suite against every node. If Redis is installed, runs the suite there first to confirm
 /// that its expectations match Redis.
-async fn run_behavior_suite(library: Option<Library>) -> Result<()> {
+async fn run_behavior_suite(library: Option<LockLibrary>) -> Result<()> {
     let Some(library) = library else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
-    if let Some(server) = tools::redis_server()? {
+    if let Some(server) = tools::find_redis_server()? {
         let redis = RedisServer::start(&server).await?;
-        let program = library.start(&library.behavior_args, &[redis.address()], None)?;
+        let program = library.start(&library.behavior_suite_args, &[redis.address()], None)?;
         program.finish(BEHAVIOR_SUITE_TIMEOUT).await.context("on a real redis-server")?;
     }
     let cluster = Cluster::start(options_with_redis()).await?;
     let addresses = redis_addresses(&cluster);
     let output =
-        library.start(&library.behavior_args, &addresses, Some(&cluster))?.finish(BEHAVIOR_SUITE_TIMEOUT).await?;
+        library.start(&library.behavior_suite_args, &addresses, Some(&cluster))?.finish(BEHAVIOR_SUITE_TIMEOUT).await?;
     for address in addresses {
         ensure!(output.iter().any(|line| line.contains(&address)), "no output for {address}: {output:#?}");
     }
@@ -161,37 +166,37 @@ async fn run_behavior_suite(library: Option<Library>) -> Result<()> {
 /// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_py_is_compatible_on_every_node() -> Result<()> {
-    run_behavior_suite(Library::redis_py()?).await
+    run_behavior_suite(LockLibrary::redis_py()?).await
 }
 
 /// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn npm_redlock_is_compatible_on_every_node() -> Result<()> {
-    run_behavior_suite(Library::redlock()?).await
+    run_behavior_suite(LockLibrary::redlock()?).await
 }
 
 /// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redsync_and_redislock_are_compatible_on_every_node() -> Result<()> {
-    run_behavior_suite(Library::redsync()?).await
+    run_behavior_suite(LockLibrary::redsync()?).await
 }
 
 /// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dapr_redis_lock_component_is_compatible_on_every_node() -> Result<()> {
-    run_behavior_suite(Library::lock_redis()?).await
+    run_behavior_suite(LockLibrary::dapr_redis_lock()?).await
 }
 
 /// Takes longer than 5 s: a JVM starts for each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spring_integration_and_shedlock_are_compatible_on_every_node() -> Result<()> {
-    run_behavior_suite(Library::java()?).await
+    run_behavior_suite(LockLibrary::java()?).await
 }
 
 /// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn laravel_lock_commands_are_compatible_on_every_node() -> Result<()> {
-    run_behavior_suite(Library::laravel()?).await
+    run_behavior_suite(LockLibrary::laravel()?).await
 }
 
 /// Features that are documented as requiring a policy work once it is set. The behavior suites check that they are
@@ -200,17 +205,17 @@ async fn laravel_lock_commands_are_compatible_on_every_node() -> Result<()> {
 /// Takes longer than 5 s: several libraries start, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
-    let libraries = [Library::redis_py()?, Library::java()?, Library::laravel()?];
-    let libraries: Vec<Library> = libraries.into_iter().flatten().collect();
+    let libraries = [LockLibrary::redis_py()?, LockLibrary::java()?, LockLibrary::laravel()?];
+    let libraries: Vec<LockLibrary> = libraries.into_iter().flatten().collect();
     if libraries.is_empty() {
         return Ok(());
     }
     let _permit = acquire_cluster_permit().await;
     let policies = ["set-without-ttl = \"cap\"", "set-without-ttl-cap = \"1h\"", "del-without-owner-check = \"allow\""];
-    let config = std::iter::once("[redis]").chain(policies).map(str::to_owned).collect();
-    let cluster = Cluster::start(ClusterOptions { nodes: 1, config, ..options_with_redis() }).await?;
+    let config_lines = std::iter::once("[redis]").chain(policies).map(str::to_owned).collect();
+    let cluster = Cluster::start(ClusterOptions { nodes: 1, config_lines, ..options_with_redis() }).await?;
     let addresses = redis_addresses(&cluster);
-    let start = |library: &Library| library.start(&library.policy_args(), &addresses, Some(&cluster));
+    let start = |library: &LockLibrary| library.start(&library.policy_suite_args(), &addresses, Some(&cluster));
     for program in libraries.iter().map(start).collect::<Result<Vec<Program>>>()? {
         ensure!(!program.finish(BEHAVIOR_SUITE_TIMEOUT).await?.is_empty(), "a program printed nothing");
     }
@@ -227,15 +232,20 @@ async fn password_selects_namespace_for_every_library() -> Result<()> {
         return Ok(());
     }
     let _permit = acquire_cluster_permit().await;
-    let config = ["[[redis.passwords]]", "password = \"open sesame\"", "namespace = \"orders\""];
-    let config = config.map(str::to_owned).to_vec();
-    let cluster = Cluster::start(ClusterOptions { nodes: 1, config, ..options_with_redis() }).await?;
+    let config_lines = ["[[redis.passwords]]", "password = \"open sesame\"", "namespace = \"orders\""];
+    let config_lines = config_lines.map(str::to_owned).to_vec();
+    let cluster = Cluster::start(ClusterOptions { nodes: 1, config_lines, ..options_with_redis() }).await?;
     let addresses = redis_addresses(&cluster);
     let mut programs = Vec::new();
     for library in &libraries {
         // The programs must query the native API in the same namespace.
         let environment = [("LEASEHOLD_REDIS_PASSWORD", "open sesame"), ("LEASEHOLD_NAMESPACE", "orders")];
-        programs.push(library.start_with_env(&library.behavior_args, &addresses, Some(&cluster), &environment)?);
+        programs.push(library.start_with_env(
+            &library.behavior_suite_args,
+            &addresses,
+            Some(&cluster),
+            &environment,
+        )?);
     }
     for program in programs {
         program.finish(BEHAVIOR_SUITE_TIMEOUT).await?;
@@ -250,7 +260,7 @@ async fn password_selects_namespace_for_every_library() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<()> {
     let programs = installed_libraries()?.into_iter().map(|library| (library, Vec::new())).collect();
-    run_contention(programs, 3, kill_and_restart_leader).await
+    run_contention_test(programs, 3, kill_and_restart_leader).await
 }
 
 /// Takes longer than 5 s: nodes are killed and restarted while programs in four languages contend.
@@ -258,15 +268,15 @@ async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<
 async fn libraries_fail_over_through_sentinel() -> Result<()> {
     let master = ("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER);
     let mut programs: Vec<_> = installed_libraries()?.into_iter().map(|library| (library, vec![master])).collect();
-    programs.extend(Library::java()?.map(|library| (library, vec![master, ("LEASEHOLD_JEDIS", "1")])));
+    programs.extend(LockLibrary::java()?.map(|library| (library, vec![master, ("LEASEHOLD_JEDIS", "1")])));
     // Each program has a single client, which does not report the node that it is connected to.
-    run_contention(programs, 1, kill_master_and_restart_all).await
+    run_contention_test(programs, 1, kill_master_and_restart_all).await
 }
 
 /// Runs the libraries' contention programs while `faults` injects failures. `nodes` is the number of distinct nodes
 /// that the holds must report.
-async fn run_contention(
-    libraries: Vec<(Library, Vec<(&str, &str)>)>,
+async fn run_contention_test(
+    libraries: Vec<(LockLibrary, Vec<(&str, &str)>)>,
     nodes: usize,
     faults: impl AsyncFnOnce(&mut Cluster, &mut [Program]) -> Result<()>,
 ) -> Result<()> {

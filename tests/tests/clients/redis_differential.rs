@@ -9,15 +9,15 @@ use leasehold_testkit::clients::{RedisServer, RespConnection, encode_resp_comman
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
 use leasehold_tests::{acquire_cluster_permit, test_seed};
 
-use crate::differential::generate::{Command, Generator, Step};
+use crate::differential::generate::{Command, CommandGenerator, Step};
 use crate::differential::known_differences::KnownDifference;
 use crate::differential::scripts::SCRIPTS;
 
 /// Allowed difference between TTL values. It covers the latency of a command on a busy machine.
-const TOLERANCE_MS: i64 = 10_000;
+const TTL_TOLERANCE_MS: i64 = 10_000;
 const STEPS_PER_SEED: usize = 350;
-const SEEDS: u64 = 12;
-const CONNECTIONS: usize = 3;
+const SEED_COUNT: u64 = 12;
+const CONNECTION_COUNT: usize = 3;
 const SHORT_TTL_MS: &str = "150";
 /// Number of recent commands included in a failure message.
 const RECENT_COMMANDS_MAX: usize = 12;
@@ -25,11 +25,11 @@ const RECENT_COMMANDS_MAX: usize = 12;
 /// Connections to the two servers being compared.
 struct ServerPair {
     redis: Vec<RespConnection>,
-    node: Vec<RespConnection>,
+    leasehold: Vec<RespConnection>,
     recent_commands: VecDeque<String>,
     /// Keys that may have no TTL in Redis.
-    without_ttl: BTreeSet<String>,
-    compared: u64,
+    keys_without_ttl: BTreeSet<String>,
+    replies_compared: u64,
     differences: BTreeMap<KnownDifference, u64>,
 }
 
@@ -38,14 +38,14 @@ impl ServerPair {
     async fn connect(redis: &str, nodes: &[String]) -> Result<Self> {
         let mut servers = Self {
             redis: Vec::new(),
-            node: Vec::new(),
+            leasehold: Vec::new(),
             recent_commands: VecDeque::new(),
-            without_ttl: BTreeSet::new(),
-            compared: 0,
+            keys_without_ttl: BTreeSet::new(),
+            replies_compared: 0,
             differences: BTreeMap::new(),
         };
         for (number, node) in nodes.iter().enumerate() {
-            for (address, connections) in [(redis, &mut servers.redis), (node, &mut servers.node)] {
+            for (address, connections) in [(redis, &mut servers.redis), (node, &mut servers.leasehold)] {
                 let mut connection = RespConnection::connect(address).await?;
                 if number % 2 == 1 {
                     let hello = connection.call(&["HELLO", "3"]).await?;
@@ -62,11 +62,12 @@ impl ServerPair {
             Step::Send { connection, commands } => {
                 let bytes: Vec<u8> = commands.iter().flat_map(|command| encode_resp_command(&command.args)).collect();
                 self.redis[*connection].send(&bytes).await?;
-                self.node[*connection].send(&bytes).await?;
+                self.leasehold[*connection].send(&bytes).await?;
                 let mut diverged_keys = Vec::new();
                 for command in commands {
-                    let redis = self.redis[*connection].reply().await?;
-                    let node = self.node[*connection].reply().await.with_context(|| format_command(command))?;
+                    let redis = self.redis[*connection].read_reply().await?;
+                    let node =
+                        self.leasehold[*connection].read_reply().await.with_context(|| format_command(command))?;
                     self.recent_commands.push_back(format!("[{connection}] {}", format_command(command)));
                     if self.recent_commands.len() > RECENT_COMMANDS_MAX {
                         self.recent_commands.pop_front();
@@ -81,9 +82,9 @@ impl ServerPair {
             Step::Expire { connection, key } => {
                 let args = ["SET", key, "w1", "NX", "PX", SHORT_TTL_MS];
                 let redis = self.redis[*connection].call(&args).await?;
-                let node = self.node[*connection].call(&args).await?;
+                let node = self.leasehold[*connection].call(&args).await?;
                 ensure!(redis == b"+OK\r\n" && node == redis, "{args:?} returned {}", format_reply(&node));
-                for server in [&mut self.redis[*connection], &mut self.node[*connection]] {
+                for server in [&mut self.redis[*connection], &mut self.leasehold[*connection]] {
                     let server = tokio::sync::Mutex::new(server);
                     let is_expired = || async {
                         let exists = server.lock().await.call(&["EXISTS", key]).await.ok()?;
@@ -91,7 +92,7 @@ impl ServerPair {
                     };
                     eventually(CLUSTER_TIMEOUT, "a short lock runs out", is_expired).await?;
                 }
-                self.compared += 1;
+                self.replies_compared += 1;
                 Ok(())
             }
         }
@@ -99,12 +100,12 @@ impl ServerPair {
 
     /// Compares two replies and fails on an unknown difference. Returns whether the servers' states may have diverged.
     fn compare_replies(&mut self, command: &Command, redis: &[u8], node: &[u8]) -> Result<bool> {
-        self.compared += 1;
+        self.replies_compared += 1;
         if redis == node || (command.returns_ttl && ttls_are_close(redis, node)) {
             self.track_keys_without_ttl(command, redis);
             return Ok(false);
         }
-        let without_ttl = command.keys.iter().any(|key| self.without_ttl.contains(key));
+        let without_ttl = command.keys.iter().any(|key| self.keys_without_ttl.contains(key));
         let difference = KnownDifference::classify(command, redis, node, without_ttl).with_context(|| {
             let last: Vec<&str> = self.recent_commands.iter().map(String::as_str).collect();
             let last = last.join("\n  ");
@@ -123,12 +124,12 @@ impl ServerPair {
     fn track_keys_without_ttl(&mut self, command: &Command, reply: &[u8]) {
         let succeeded = reply == b":1\r\n" || reply == b"+OK\r\n";
         match command.args[0].to_ascii_lowercase().as_slice() {
-            b"setnx" | b"msetnx" if succeeded => self.without_ttl.extend(command.keys.iter().cloned()),
-            b"persist" if succeeded => self.without_ttl.extend(command.keys.iter().cloned()),
+            b"setnx" | b"msetnx" if succeeded => self.keys_without_ttl.extend(command.keys.iter().cloned()),
+            b"persist" if succeeded => self.keys_without_ttl.extend(command.keys.iter().cloned()),
             b"set" | b"setex" | b"psetex" | b"expire" | b"pexpire" | b"del" | b"unlink"
                 if succeeded && command.keys.len() == 1 =>
             {
-                self.without_ttl.remove(&command.keys[0]);
+                self.keys_without_ttl.remove(&command.keys[0]);
             }
             _ => {}
         }
@@ -137,8 +138,8 @@ impl ServerPair {
     /// Deletes `keys` on both servers.
     async fn delete_keys(&mut self, keys: &[String]) -> Result<()> {
         for key in keys {
-            self.without_ttl.remove(key);
-            for server in [&mut self.redis[0], &mut self.node[0]] {
+            self.keys_without_ttl.remove(key);
+            for server in [&mut self.redis[0], &mut self.leasehold[0]] {
                 server.call(&["DEL", key]).await?;
                 let exists = server.call(&["EXISTS", key]).await?;
                 ensure!(exists == b":0\r\n", "{key} exists after DEL: {}", format_reply(&exists));
@@ -162,19 +163,19 @@ fn ttls_are_close(redis: &[u8], node: &[u8]) -> bool {
         std::str::from_utf8(reply).ok()?.strip_prefix(':')?.strip_suffix("\r\n")?.parse().ok()
     };
     matches!((number(redis), number(node)), (Some(redis), Some(node))
-        if redis > 0 && node > 0 && (redis - node).abs() <= TOLERANCE_MS)
+        if redis > 0 && node > 0 && (redis - node).abs() <= TTL_TOLERANCE_MS)
 }
 
 /// Returns options with permissive policies, because Redis has no such restrictions.
 fn cluster_options(nodes: u64) -> ClusterOptions {
     let config = ["[redis]", "set-without-ttl = \"allow\"", "del-without-owner-check = \"allow\""];
-    ClusterOptions { nodes, redis: true, config: config.map(str::to_owned).to_vec(), ..ClusterOptions::default() }
+    ClusterOptions { nodes, redis: true, config_lines: config.map(str::to_owned).to_vec(), ..ClusterOptions::default() }
 }
 
 /// The number of commands compared, and the count of each known difference.
 #[derive(Debug, Default)]
 struct ComparisonStats {
-    compared: u64,
+    replies_compared: u64,
     differences: BTreeMap<KnownDifference, u64>,
 }
 
@@ -189,7 +190,7 @@ async fn compare_sequences(
     let shas = load_script_shas(redis).await?;
     for seed in seeds {
         let mut servers = ServerPair::connect(redis, nodes).await?;
-        let mut generator = Generator::new(seed, nodes.len(), shas.clone());
+        let mut generator = CommandGenerator::new(seed, nodes.len(), shas.clone());
         for number in 0..STEPS_PER_SEED {
             let step = generator.next_step();
             servers.run_step(&step).await.with_context(|| {
@@ -198,7 +199,7 @@ async fn compare_sequences(
         }
         // Clean up, because the next sequence uses different keys.
         servers.delete_keys(&generator.all_keys()).await?;
-        comparison.compared += servers.compared;
+        comparison.replies_compared += servers.replies_compared;
         for (difference, count) in servers.differences {
             *comparison.differences.entry(difference).or_default() += count;
         }
@@ -220,18 +221,21 @@ async fn load_script_shas(redis: &str) -> Result<Vec<String>> {
 
 #[expect(clippy::print_stderr, reason = "prints the comparison summary")]
 async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = u64>) -> Result<()> {
-    let Some(server) = tools::redis_server()? else { return Ok(()) };
+    let Some(server) = tools::find_redis_server()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
     let redis = RedisServer::start(&server).await?;
     let cluster = Cluster::start(cluster_options(nodes)).await?;
     let ids = cluster.ids();
     let node = |number: usize| cluster.node(ids[number % ids.len()]).redis_address();
-    let addresses: Vec<String> = (0..CONNECTIONS).map(node).collect();
-    let ComparisonStats { compared, differences } =
+    let addresses: Vec<String> = (0..CONNECTION_COUNT).map(node).collect();
+    let ComparisonStats { replies_compared, differences } =
         compare_sequences(test, &redis.address(), &addresses, seeds).await?;
-    eprintln!("{compared} commands compared; meant to differ: {differences:?}");
+    eprintln!("{replies_compared} commands compared; meant to differ: {differences:?}");
     let differing: u64 = differences.values().sum();
-    ensure!(differing * 10 < compared, "too many intended differences: {differing} of {compared} replies");
+    ensure!(
+        differing * 10 < replies_compared,
+        "too many intended differences: {differing} of {replies_compared} replies"
+    );
     Ok(())
 }
 
@@ -240,15 +244,15 @@ async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = 
 /// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_redis_servers_return_identical_replies() -> Result<()> {
-    let Some(server) = tools::redis_server()? else { return Ok(()) };
+    let Some(server) = tools::find_redis_server()? else { return Ok(()) };
     let random_seed = test_seed("two_redis_servers_return_identical_replies");
     let one = RedisServer::start(&server).await?;
     let two = RedisServer::start(&server).await?;
-    let addresses = vec![two.address(); CONNECTIONS];
-    let seeds = (1..=SEEDS).chain([random_seed]);
+    let addresses = vec![two.address(); CONNECTION_COUNT];
+    let seeds = (1..=SEED_COUNT).chain([random_seed]);
     let comparison =
         compare_sequences("two_redis_servers_return_identical_replies", &one.address(), &addresses, seeds).await?;
-    ensure!(comparison.compared > 2_000 && comparison.differences.is_empty(), "{comparison:?}");
+    ensure!(comparison.replies_compared > 2_000 && comparison.differences.is_empty(), "{comparison:?}");
     Ok(())
 }
 
@@ -256,7 +260,7 @@ async fn two_redis_servers_return_identical_replies() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_replies_match_redis() -> Result<()> {
     let random_seed = test_seed("single_node_replies_match_redis");
-    compare_with_nodes("single_node_replies_match_redis", 1, (1..=SEEDS).chain([random_seed])).await
+    compare_with_nodes("single_node_replies_match_redis", 1, (1..=SEED_COUNT).chain([random_seed])).await
 }
 
 /// Takes longer than 5 s: it sends thousands of commands to two servers.
@@ -291,7 +295,7 @@ const INVALID_LENGTHS: &[&str] = &["*3000000000\r\n", "*1\r\n$2000000000\r\n", "
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn valid_and_malformed_frames_are_handled_like_redis() -> Result<()> {
-    let Some(server) = tools::redis_server()? else { return Ok(()) };
+    let Some(server) = tools::find_redis_server()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
     let redis = RedisServer::start(&server).await?;
     let cluster = Cluster::start(cluster_options(1)).await?;

@@ -13,7 +13,7 @@ use leasehold_testkit::cluster::{Cluster, ClusterOptions, free_port};
 use leasehold_tests::acquire_cluster_permit;
 use tempfile::TempDir;
 
-const STORE: &str = "lockstore";
+const STORE_NAME: &str = "lockstore";
 /// Time allowed for one program while the others run concurrently.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -34,13 +34,14 @@ impl TlsFixture {
         std::fs::write(&secret_file, secret.line())?;
         std::fs::write(&ca_file, ca_certificates_pem(&[secret]).map_err(Error::msg)?)?;
         let origin_ports = [free_port()?, free_port()?];
-        let config = ["[[dapr.stores]]".to_owned(), format!("name = \"{STORE}\""), "app-id = \"default\"".to_owned()];
+        let config =
+            ["[[dapr.stores]]".to_owned(), format!("name = \"{STORE_NAME}\""), "app-id = \"default\"".to_owned()];
         let options = ClusterOptions {
             nodes: 1,
-            config: config.to_vec(),
+            config_lines: config.to_vec(),
             redis: true,
             secret_file: Some(secret_file),
-            flags: vec!["--http-origins".to_owned(), format!("http://localhost:{}", origin_ports[1])],
+            extra_args: vec!["--http-origins".to_owned(), format!("http://localhost:{}", origin_ports[1])],
             ..ClusterOptions::default()
         };
         Ok(Self { cluster: Cluster::start(options).await?, ca_file, origin_ports, dir })
@@ -63,7 +64,7 @@ impl TlsFixture {
         let node = self.cluster.node(1);
         let mut command = runner.command();
         command.args(arguments).env("LEASEHOLD_TLS_CA", &self.ca_file).env("LEASEHOLD_REDIS", node.redis_address());
-        command.env("LEASEHOLD_DAPR_STORE", STORE).env("LEASEHOLD_HTTP", node.http_address());
+        command.env("LEASEHOLD_DAPR_STORE", STORE_NAME).env("LEASEHOLD_HTTP", node.http_address());
         command.env("LEASEHOLD_SITES", self.origin_ports.map(|port| port.to_string()).join(","));
         command.env("LEASEHOLD_PROFILE", self.dir.path().join("browser"));
         command.envs(variables.iter().map(|(name, value)| (name, value)));
@@ -120,16 +121,16 @@ async fn third_party_clients_and_browser_work_with_tls_only_node() -> Result<()>
     let _permit = acquire_cluster_permit().await;
     let fixture = TlsFixture::start().await?;
     let programs = [
-        fixture.start_program(tools::python(&["redis"])?, &[&script_path("redis-py/tls.py")])?,
-        fixture.start_program(tools::node(&["ioredis", "redlock"])?, &[&script_path("redlock/tls.js")])?,
-        fixture.start_program(tools::go("redsync")?, &["tls"])?,
+        fixture.start_program(tools::find_python(&["redis"])?, &[&script_path("redis-py/tls.py")])?,
+        fixture.start_program(tools::find_nodejs(&["ioredis", "redlock"])?, &[&script_path("redlock/tls.js")])?,
+        fixture.start_program(tools::find_go_program("redsync")?, &["tls"])?,
         fixture.start_program_with_env(
-            tools::python(&["dapr.clients"])?,
+            tools::find_python(&["dapr.clients"])?,
             &[&script_path("dapr/tls.py")],
             &dapr_tls_env(&fixture),
         )?,
     ];
-    let browser = fixture.start_program(tools::browser()?, &[&script_path("browser/pages.js")])?;
+    let browser = fixture.start_program(tools::find_browser()?, &[&script_path("browser/pages.js")])?;
     check_grpcurl(&fixture.ca_file, &fixture.cluster.node(1).client_address())?;
     for program in programs.into_iter().flatten() {
         let name = program.name().to_owned();

@@ -10,7 +10,7 @@ use tokio::process::Command;
 #[tokio::test]
 async fn all_clients_pass_transport_suite() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
-    let Some(python) = tools::python(&["asyncio", "ssl"])? else { return Ok(()) };
+    let Some(python) = tools::find_python(&["asyncio", "ssl"])? else { return Ok(()) };
     let mut suite = Command::from(python.command());
     suite.arg(tools::programs_dir().join("transport/run"));
     suite.args(["--rust-driver", env!("CARGO_BIN_EXE_transport-driver")]).env("LEASEHOLD_BIN", leasehold_binary()?);

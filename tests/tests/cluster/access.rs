@@ -20,20 +20,20 @@ use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 
-const TOKEN: &str = "lht_of-a-caller-that-is-revoked";
+const ACCESS_TOKEN: &str = "lht_of-a-caller-that-is-revoked";
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 fn acquire_request_with_token(name: &str) -> Request<v1::AcquireRequest> {
     let locks = vec![v1::LockRequest { name: name.to_owned(), ..Default::default() }];
     let owner = "worker".to_owned();
     let mut request = Request::new(v1::AcquireRequest { locks, owner, ttl_ms: 60_000, ..Default::default() });
-    let token = format!("Bearer {TOKEN}").parse().expect("a token is ASCII");
+    let token = format!("Bearer {ACCESS_TOKEN}").parse().expect("a token is ASCII");
     request.metadata_mut().insert("authorization", token);
     request
 }
 
 /// Builds a change that grants `token` the `use` role in all namespaces.
-fn grant_access(token: &str) -> Change {
+fn access_grant(token: &str) -> Change {
     Change::Grant(v1::GrantAccess {
         name: "worker".to_owned(),
         token_sha256: TokenHash::from_token(token.as_bytes()).0.to_vec(),
@@ -52,7 +52,7 @@ async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     let file = dir.path().join("secret");
     std::fs::write(&file, secret[0].line())?;
     let file = file.to_str().context("non-UTF-8 path")?;
-    let mut cluster = Cluster::prepare(&ClusterOptions::default())?;
+    let mut cluster = Cluster::new_unstarted(&ClusterOptions::default())?;
     for id in cluster.ids() {
         cluster.node_mut(id).set_extra_args(&["--secret-file", file, "--plaintext", "taken"]);
         cluster.node_mut(id).start()?;
@@ -65,7 +65,7 @@ async fn lagging_node_rejects_revoked_principal() -> Result<()> {
         Dialer::tcp().encrypted(&ClientTls::of_secrets(&secret).map_err(Error::msg)?).connect(&to_leader).await?;
     let mut access = AccessServiceClient::new(channel.clone());
     let mut change = async |change| access.change(v1::ChangeAccessRequest { change: Some(change) }).await;
-    change(grant_access(TOKEN)).await?;
+    change(access_grant(ACCESS_TOKEN)).await?;
 
     let mut locks = LockServiceClient::new(to_follower.connect().await?);
     locks.acquire(acquire_request_with_token("before")).await.context("the acquire should be allowed")?;
@@ -137,7 +137,7 @@ async fn tokens_stay_required_across_failover_and_plaintext_restart() -> Result<
     let anonymous = ClientOptions::new(cluster.endpoints()).with_authority_file(&ca_file)?;
     let token = AccessToken::generate();
     let authenticated = anonymous.clone().with_token(token.text())?;
-    change_access(&operator, grant_access(token.text())).await?;
+    change_access(&operator, access_grant(token.text())).await?;
     change_access(&operator, Change::Require(v1::RequireAccess { on: true, dry_run: false })).await?;
     ensure_token_required(&cluster, &anonymous, &authenticated, "required").await?;
 

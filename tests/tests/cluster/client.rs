@@ -310,14 +310,14 @@ async fn shutdown_releases_locks_and_crash_lets_them_expire() -> Result<()> {
 /// There are more waiters than one log entry may grant. The rest must be granted by later entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_shared_waiters_are_all_granted() -> Result<()> {
-    const CLIENTS: usize = 5;
+    const CLIENT_COUNT: usize = 5;
     const WAITERS_PER_CLIENT: usize = 1_000;
     let _permit = acquire_cluster_permit().await;
     let cluster = start_cluster("thousands_of_shared_waiters_are_all_granted", 3).await?;
     let writer = connect_as(&cluster, "writer").await?;
     let gate = writer.lock("gate").acquire().await?;
     let mut readers = Vec::new();
-    for number in 0..CLIENTS {
+    for number in 0..CLIENT_COUNT {
         let reader = connect_as(&cluster, &format!("reader-{number}")).await?;
         readers.push(tokio::spawn(async move {
             let waits = (0..WAITERS_PER_CLIENT).map(|_| reader.lock("gate").shared().acquire());
@@ -326,7 +326,7 @@ async fn thousands_of_shared_waiters_are_all_granted() -> Result<()> {
             Ok((reader, guards))
         }));
     }
-    wait_for_waiters(&writer, "gate", (CLIENTS * WAITERS_PER_CLIENT) as u32).await?;
+    wait_for_waiters(&writer, "gate", (CLIENT_COUNT * WAITERS_PER_CLIENT) as u32).await?;
     gate.release().await?;
     let mut all = Vec::new();
     for reader in readers {

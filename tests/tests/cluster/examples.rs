@@ -3,7 +3,7 @@
 use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, client_example};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, client_example_binary};
 use leasehold_tests::acquire_cluster_permit;
 
 async fn run_example(example: &'static str, cluster: &Cluster) -> Result<String> {
@@ -11,7 +11,7 @@ async fn run_example(example: &'static str, cluster: &Cluster) -> Result<String>
     let output: Output = tokio::task::spawn_blocking(move || -> Result<Output> {
         // Include literal quotes, which `docker run --env-file` does not strip.
         let endpoints = format!("\"{endpoints}\"");
-        Ok(Command::new(client_example(example)?).env("LEASEHOLD_ENDPOINTS", endpoints).output()?)
+        Ok(Command::new(client_example_binary(example)?).env("LEASEHOLD_ENDPOINTS", endpoints).output()?)
     })
     .await??;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -21,7 +21,7 @@ const ROUNDS: u32 = 6;
 /// the split vote.
 const SPLIT_VOTES_MAX: u32 = 1;
 /// Number of concurrent holders per follower.
-const HOLDERS: usize = 32;
+const HOLDERS_PER_FOLLOWER: usize = 32;
 
 /// The followers' connections to the leader are refused, so they wait for neither its lease nor an election timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,7 +53,7 @@ async fn killed_leader_is_replaced_before_its_lease_expires() -> Result<()> {
 /// State shared with the holder tasks.
 #[derive(Default)]
 struct LoadState {
-    released: AtomicUsize,
+    release_count: AtomicUsize,
     stop: AtomicBool,
 }
 
@@ -69,7 +69,7 @@ async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, s
         let release = v1::ReleaseRequest { name: name.clone(), token, ..Default::default() };
         let response = locks.release(release).await.context("the next leader should handle the release")?.into_inner();
         ensure!(response.released, "{name}, token {token}, was still held, but the release returned {response:?}");
-        state.released.fetch_add(1, Ordering::Relaxed);
+        state.release_count.fetch_add(1, Ordering::Relaxed);
     }
     Ok(())
 }
@@ -86,11 +86,12 @@ async fn shared_lock_release_reports_success_across_leader_kill() -> Result<()> 
         for id in cluster.ids().into_iter().filter(|id| *id != leader) {
             let endpoint = Endpoint::from_shared(format!("http://{}", cluster.node(id).client_address()))?;
             let locks = LockServiceClient::new(endpoint.connect().await?);
-            for _ in 0..HOLDERS {
+            for _ in 0..HOLDERS_PER_FOLLOWER {
                 holders.spawn(hold_and_release(locks.clone(), format!("shared-{round}"), Arc::clone(&state)));
             }
         }
-        let is_busy = || async { (state.released.load(Ordering::Relaxed) > 10 * HOLDERS).then_some(()) };
+        let is_busy =
+            || async { (state.release_count.load(Ordering::Relaxed) > 10 * HOLDERS_PER_FOLLOWER).then_some(()) };
         eventually(CLUSTER_TIMEOUT, "all of them are at work", is_busy).await?;
         cluster.node_mut(leader).kill()?;
         cluster.wait_for_leader().await?;

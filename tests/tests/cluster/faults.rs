@@ -145,11 +145,11 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_under_load_without_faults() -> Result<()> {
     let run = TestRun::start("faults", "invariants_hold_under_load_without_faults").await?;
-    while run.workload.grant_count() < FAULT_FREE_GRANTS.start || !run.workload.missing_kinds().is_empty() {
+    while run.workload.grant_count() < FAULT_FREE_GRANTS.start || !run.workload.missing_coverage().is_empty() {
         ensure!(
             run.workload.grant_count() < FAULT_FREE_GRANTS.end,
             "never occurred: {:?}",
-            run.workload.missing_kinds()
+            run.workload.missing_coverage()
         );
         run.wait_for_progress().await?;
     }

@@ -17,7 +17,7 @@ async fn fenced_counter_loses_no_updates() -> Result<()> {
     let counter = race_with_stalled_holder("fenced_counter_loses_no_updates", Resource::fenced()).await?;
     let mut report = Report::default();
     check_fencing("counter", &counter, &mut report);
-    ensure!(report.is_clean() && report.checked(C10) > 0, "{report}");
+    ensure!(report.is_clean() && report.checked_count(C10) > 0, "{report}");
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
-const STORE: &str = "lockstore";
+const STORE_NAME: &str = "lockstore";
 /// A follower that responds from stale state would beat the leader's next message in nearly every round.
 const ROUNDS: usize = 30;
 
@@ -30,8 +30,9 @@ async fn leader_and_follower_addresses(cluster: &Cluster) -> Result<(String, Str
 }
 
 fn options_with_dapr() -> ClusterOptions {
-    let config = vec!["[[dapr.stores]]".into(), format!("name = \"{STORE}\""), "app-id = \"default\"".into()];
-    ClusterOptions { config, ..ClusterOptions::default() }
+    let config_lines =
+        vec!["[[dapr.stores]]".into(), format!("name = \"{STORE_NAME}\""), "app-id = \"default\"".into()];
+    ClusterOptions { config_lines, ..ClusterOptions::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,7 +62,7 @@ async fn unlock_by_owner_via_follower_sees_lock_acquired_via_leader() -> Result<
     let mut leader = DaprClient::new(Endpoint::from_shared(format!("http://{leader}"))?.connect().await?);
     let mut follower = DaprClient::new(Endpoint::from_shared(format!("http://{follower}"))?.connect().await?);
     for round in 0..ROUNDS {
-        let (store_name, resource_id, lock_owner) = (STORE.to_owned(), format!("r-{round}"), "me".to_owned());
+        let (store_name, resource_id, lock_owner) = (STORE_NAME.to_owned(), format!("r-{round}"), "me".to_owned());
         let lock = TryLockRequest {
             store_name: store_name.clone(),
             resource_id: resource_id.clone(),
@@ -77,7 +78,7 @@ async fn unlock_by_owner_via_follower_sees_lock_acquired_via_leader() -> Result<
 }
 
 /// Returns the number of Redis clients connected to the node, including this one.
-async fn connected_clients(connection: &mut RespConnection) -> Result<usize> {
+async fn connected_client_count(connection: &mut RespConnection) -> Result<usize> {
     let info = String::from_utf8(connection.call(&["INFO", "clients"]).await?)?;
     let count = info.lines().find_map(|line| line.strip_prefix("connected_clients:"));
     Ok(count.context("no count in INFO")?.trim().parse()?)
@@ -109,7 +110,7 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
         // Once the node has closed the connection, it has finished processing the command.
         let mut observer = RespConnection::connect(&address).await?;
         let closed = async {
-            while connected_clients(&mut observer).await? > 1 {}
+            while connected_client_count(&mut observer).await? > 1 {}
             anyhow::Ok(())
         };
         tokio::time::timeout(CLUSTER_TIMEOUT, closed).await??;
@@ -124,7 +125,7 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
 
 /// Returns `Some` once the node has closed all earlier connections to its HTTP port. The node may notice a disconnect
 /// before it starts on that connection's request.
-async fn no_other_connections(http: &str) -> Option<()> {
+async fn poll_connections_closed(http: &str) -> Option<()> {
     let mut stream = TcpStream::connect(http).await.ok()?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").await.ok()?;
     let mut metrics = String::new();
@@ -141,7 +142,7 @@ async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
     let (address, http) = (cluster.node(leader).client_address(), cluster.node(follower).http_address());
     let via_leader = Endpoint::from_shared(format!("http://{address}"))?.connect().await?;
     let try_lock = |expiry_in_seconds| {
-        let (store_name, resource_id, lock_owner) = (STORE.to_owned(), "k".to_owned(), "me".to_owned());
+        let (store_name, resource_id, lock_owner) = (STORE_NAME.to_owned(), "k".to_owned(), "me".to_owned());
         let lock = TryLockRequest { store_name, resource_id, lock_owner, expiry_in_seconds };
         let mut via_leader = DaprClient::new(via_leader.clone());
         async move { via_leader.try_lock_alpha1(lock).await.ok()?.into_inner().success.then_some(()) }
@@ -150,13 +151,15 @@ async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
     let mut via_follower = TcpStream::connect(&http).await?;
     cluster.node_mut(follower).pause()?;
     let body = r#"{"resourceId":"k","lockOwner":"me"}"#;
-    let head =
-        format!("POST /v1.0-alpha1/unlock/{STORE} HTTP/1.1\r\nhost: test\r\ncontent-length: {}\r\n\r\n", body.len());
+    let head = format!(
+        "POST /v1.0-alpha1/unlock/{STORE_NAME} HTTP/1.1\r\nhost: test\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
     via_follower.write_all(format!("{head}{body}").as_bytes()).await?;
     drop(via_follower);
     eventually(CLUSTER_TIMEOUT, "the first hold runs out", || try_lock(60)).await?;
     cluster.node_mut(follower).resume();
-    eventually(CLUSTER_TIMEOUT, "the node has done with the unlock", || no_other_connections(&http)).await?;
+    eventually(CLUSTER_TIMEOUT, "the node has done with the unlock", || poll_connections_closed(&http)).await?;
     let lock = Client::connect(ClientOptions::new([address])).await?.get("lock||default||k").await?;
     ensure!(lock.holders.len() == 1, "the next hold was released: {lock:?}");
     Ok(())

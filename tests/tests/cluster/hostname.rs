@@ -12,20 +12,21 @@ use leasehold_platform::names::{Resolve, ResolveError};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, Proxy, eventually, free_port};
 use leasehold_tests::acquire_cluster_permit;
 
-const IPS: [Ipv4Addr; 3] = [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3), Ipv4Addr::new(127, 0, 0, 4)];
+const PROXY_IPS: [Ipv4Addr; 3] =
+    [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3), Ipv4Addr::new(127, 0, 0, 4)];
 
 struct FixedResolver;
 
 impl Resolve for FixedResolver {
     fn resolve(&self, _: String) -> BoxFuture<'static, Result<Vec<IpAddr>, ResolveError>> {
-        std::future::ready(Ok(IPS.map(IpAddr::V4).into())).boxed()
+        std::future::ready(Ok(PROXY_IPS.map(IpAddr::V4).into())).boxed()
     }
 }
 
 /// Puts a proxy in front of each node, all on the same port.
 async fn proxy_behind_one_hostname(cluster: &Cluster) -> Result<(Vec<Proxy>, ClientOptions)> {
     let (port, mut proxies) = (free_port()?, Vec::new());
-    for (ip, target) in IPS.into_iter().zip(cluster.endpoints()) {
+    for (ip, target) in PROXY_IPS.into_iter().zip(cluster.endpoints()) {
         proxies.push(Proxy::start_at(SocketAddr::from((ip, port)), target, Duration::ZERO).await?);
     }
     let mut options = ClientOptions::new([format!("locks:{port}")]).without_discovery();

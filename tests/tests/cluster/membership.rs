@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions};
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, ExitWaitOutcome, leasehold_binary};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, ExitOrCondition, leasehold_binary};
 use leasehold_tests::{TestRun, acquire_cluster_permit};
 
 const EXIT_REJECTED: i32 = 65;
@@ -69,7 +69,9 @@ fn run_cli(cluster: &Cluster, args: &[&str]) -> Result<Output> {
 
 /// Waits until the node exits with code 65, and checks that its log contains `expected_text`.
 async fn wait_for_rejection_exit(cluster: &mut Cluster, id: u64, expected_text: &str) -> Result<()> {
-    let ExitWaitOutcome::Exited { status, .. } = cluster.wait_for_exit_or(&[id], || async { None::<()> }).await? else {
+    let ExitOrCondition::Exited { status, .. } =
+        cluster.wait_for_exit_or_condition(&[id], || async { None::<()> }).await?
+    else {
         unreachable!("only an exit ends this wait")
     };
     let log_tail = cluster.node(id).log_tail();

@@ -42,7 +42,7 @@ async fn default_tls_cluster_bootstraps_and_fails_over_at_max_round_trip() -> Re
     let secret = directory.path().join("secret");
     std::fs::write(&secret, ClusterSecret::generate().map_err(Error::msg)?.line())?;
     let options = ClusterOptions { tuning: Vec::new(), secret_file: Some(secret.clone()), ..ClusterOptions::default() };
-    let mut cluster = Cluster::prepare(&options)?;
+    let mut cluster = Cluster::new_unstarted(&options)?;
     let _proxies = cluster.add_peer_latency(ROUND_TRIP).await?;
     start_all(&mut cluster)?;
 
@@ -78,7 +78,7 @@ async fn leadership_returns_to_preferred_node_except_after_manual_transfer() -> 
     // Use long election timeouts, because a spurious election on a busy machine would end the suspension of leader
     // priorities.
     let tuning = vec!["election-min = \"2s\"".to_owned(), "election-max = \"3s\"".to_owned()];
-    let mut cluster = Cluster::prepare(&ClusterOptions { tuning, ..ClusterOptions::default() })?;
+    let mut cluster = Cluster::new_unstarted(&ClusterOptions { tuning, ..ClusterOptions::default() })?;
     cluster.node_mut(3).set_extra_args(&["--leader-priority", "10"]);
     start_all(&mut cluster)?;
     let status = wait_for_status(&cluster, 1, "node 3 leads", |status| status.leader == Some(3)).await?;
@@ -103,7 +103,7 @@ async fn leadership_returns_to_preferred_node_except_after_manual_transfer() -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clock_skew_is_reported_in_log_status_and_metric_until_fixed() -> Result<()> {
-    let mut cluster = Cluster::prepare(&ClusterOptions::default())?;
+    let mut cluster = Cluster::new_unstarted(&ClusterOptions::default())?;
     let (clock, staged) = (cluster.dir().join("clock"), cluster.dir().join("clock.new"));
     let set_offset = |seconds: i64| {
         std::fs::write(&staged, format!("0 {seconds}\n"))?;

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions, Token};
 use leasehold_testkit::cluster::{
-    CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitWaitOutcome, eventually, leasehold_binary,
+    CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitOrCondition, eventually, leasehold_binary,
 };
 use leasehold_tests::acquire_cluster_permit;
 
@@ -27,7 +27,7 @@ fn run_cli_ok(cluster: &Cluster, args: &[&str]) -> Result<String> {
 }
 
 /// Returns the node's raw HTTP response to `/readyz`.
-fn readyz(cluster: &Cluster, id: u64) -> Option<String> {
+fn get_readyz(cluster: &Cluster, id: u64) -> Option<String> {
     let mut connection = TcpStream::connect(cluster.node(id).http_address()).ok()?;
     connection.write_all(b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").ok()?;
     let mut response = String::new();
@@ -72,14 +72,15 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     let file = lost.dir().join("leasehold.backup").to_string_lossy().into_owned();
     std::fs::write(&file, saved)?;
 
-    let mut new = Cluster::prepare(&ClusterOptions::default())?;
+    let mut new = Cluster::new_unstarted(&ClusterOptions::default())?;
     new.node_mut(2).set_extra_args(&["--restore", &file, "--quiet", &format!("{GRACE_PERIOD_MS}ms")]);
     for id in [1, 2] {
         new.node_mut(id).start()?;
     }
     // The cluster does not serve requests until node 3 has joined.
-    let is_waiting_for_node =
-        || async { readyz(&new, 1).filter(|response| response.contains("once these nodes in --peers have joined: 3")) };
+    let is_waiting_for_node = || async {
+        get_readyz(&new, 1).filter(|response| response.contains("once these nodes in --peers have joined: 3"))
+    };
     let readiness = eventually(CLUSTER_TIMEOUT, "the nodes say when the cluster opens", is_waiting_for_node)
         .await
         .context(new.node(2).log_tail())?;
@@ -105,7 +106,8 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     for _ in 0..2 {
         // Either node may exit first.
         let running: Vec<u64> = [1, 2].into_iter().filter(|id| lost.node(*id).is_responsive()).collect();
-        let ExitWaitOutcome::Exited { id, status } = lost.wait_for_exit_or(&running, || async { None::<()> }).await?
+        let ExitOrCondition::Exited { id, status } =
+            lost.wait_for_exit_or_condition(&running, || async { None::<()> }).await?
         else {
             unreachable!("only an exit ends this wait")
         };

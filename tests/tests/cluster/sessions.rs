@@ -18,7 +18,7 @@ use tonic::transport::Endpoint;
 /// Number of clients that the waiters are spread across.
 const WAITING_CLIENTS: usize = 20;
 /// Long enough for ten thousand handovers on a small, busy machine.
-const HANDOVERS_TIMEOUT: Duration = Duration::from_secs(300);
+const ALL_GRANTS_TIMEOUT: Duration = Duration::from_secs(300);
 
 async fn connect_with_session_ttl(endpoints: Vec<String>, ttl: Duration) -> Result<Client> {
     let mut options = ClientOptions::new(endpoints);
@@ -204,12 +204,12 @@ async fn check_fifo_grants(count: usize) -> Result<()> {
             Ok(held)
         });
     }
-    eventually(HANDOVERS_TIMEOUT, "all of them wait", || async {
+    eventually(ALL_GRANTS_TIMEOUT, "all of them wait", || async {
         (watcher.get("busy").await.ok()?.waiter_count as usize == count).then_some(())
     })
     .await?;
     first.release().await?;
-    let (queued, granted) = timeout(HANDOVERS_TIMEOUT, queue_and_grant_order(&mut watch, count))
+    let (queued, granted) = timeout(ALL_GRANTS_TIMEOUT, watch_queue_and_grant_order(&mut watch, count))
         .await
         .context("the handovers timed out")??;
     let mut held = 0;
@@ -223,7 +223,7 @@ async fn check_fifo_grants(count: usize) -> Result<()> {
 
 /// Returns the owners in the order in which they queued and in the order in which they were granted the lock, according
 /// to the watch.
-async fn queue_and_grant_order(
+async fn watch_queue_and_grant_order(
     watch: &mut leasehold_client::Watch,
     count: usize,
 ) -> Result<(Vec<String>, Vec<String>)> {

@@ -138,10 +138,10 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
         .context("no identity file")?
         .path();
     for (what, file, site) in [
-        ("a bit of the snapshot", &snapshot, CorruptionSite::Middle),
-        ("the version of the snapshot", &snapshot, CorruptionSite::Version),
-        ("a bit of the log", &log, CorruptionSite::Middle),
-        ("a bit of the identity", &identity, CorruptionSite::Middle),
+        ("a bit of the snapshot", &snapshot, BytePosition::Middle),
+        ("the version of the snapshot", &snapshot, BytePosition::FormatVersion),
+        ("a bit of the log", &log, BytePosition::Middle),
+        ("a bit of the identity", &identity, BytePosition::Middle),
     ] {
         corrupt_byte(file, site)?;
         // Remove the checkpoint to force the node to load the snapshot.
@@ -205,17 +205,17 @@ async fn corrupt_checkpoint_is_rebuilt() -> Result<()> {
 }
 
 #[derive(Clone, Copy)]
-enum CorruptionSite {
+enum BytePosition {
     Middle,
     /// The version byte, which follows the eight-byte magic.
-    Version,
+    FormatVersion,
 }
 
-fn corrupt_byte(file: &Path, site: CorruptionSite) -> Result<()> {
+fn corrupt_byte(file: &Path, site: BytePosition) -> Result<()> {
     let mut bytes = fs::read(file)?;
     let offset = match site {
-        CorruptionSite::Middle => bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / 2,
-        CorruptionSite::Version => 8,
+        BytePosition::Middle => bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / 2,
+        BytePosition::FormatVersion => 8,
     };
     let byte = bytes.get_mut(offset).with_context(|| format!("{} is too short", file.display()))?;
     *byte ^= 0x55;

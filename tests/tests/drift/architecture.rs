@@ -7,7 +7,7 @@ use crate::ensure_no_problems;
 use crate::page::{inline_code, prose_lines};
 use crate::repository::{CHECKOUT, Repository};
 
-const PAGE: &str = "ARCHITECTURE.md";
+const PAGE_PATH: &str = "ARCHITECTURE.md";
 
 /// Subdirectories of a node's data directory.
 const NODE_DATA_DIRS: [&str; 4] = ["checkpoint", "log", "snapshots", "wal"];
@@ -21,12 +21,13 @@ fn is_repo_dir(code: &str) -> bool {
 
 fn find_problems(repository: &Repository) -> Vec<String> {
     let mut problems = Vec::new();
-    let page = repository.text(PAGE);
+    let page = repository.file_text(PAGE_PATH);
     for (number, line) in prose_lines(page) {
         let missing = |path: &&str| is_repo_dir(path) && !repository.has_path_suffix(path.trim_end_matches('/'));
         let missing = inline_code(line).into_iter().filter(missing);
-        problems
-            .extend(missing.map(|path| format!("{PAGE}:{number}: {path} is not there: name what has taken its place")));
+        problems.extend(
+            missing.map(|path| format!("{PAGE_PATH}:{number}: {path} is not there: name what has taken its place")),
+        );
     }
     let crate_name = |path: &String| {
         let below = path.strip_prefix("crates/").or_else(|| path.strip_prefix("tests/"))?;
@@ -36,7 +37,8 @@ fn find_problems(repository: &Repository) -> Vec<String> {
         [format!("`{name}`"), format!("crates/{name}"), format!("tests/{name}")].iter().any(|text| page.contains(text))
     };
     let unmentioned = repository.0.keys().filter_map(crate_name).filter(|name| !is_mentioned(name));
-    problems.extend(unmentioned.map(|name| format!("{PAGE}:1: the crate `{name}` is not named: say what it is for")));
+    problems
+        .extend(unmentioned.map(|name| format!("{PAGE_PATH}:1: the crate `{name}` is not named: say what it is for")));
     problems
 }
 
@@ -48,9 +50,9 @@ fn architecture_page_matches_repository_layout() -> Result<()> {
 #[test]
 fn missing_directories_and_unmentioned_crates_are_detected() {
     let found =
-        |page: &str| find_problems(&Repository::from_files(&[(PAGE, page), ("crates/cli/Cargo.toml", "")])).len();
+        |page: &str| find_problems(&Repository::from_files(&[(PAGE_PATH, page), ("crates/cli/Cargo.toml", "")])).len();
     assert_eq!(found("`cli` lies in `crates/cli/`, and a node has `log/wal/` and `/readyz`."), 0);
     assert_eq!(found("`cli` lies in `crates/client/`."), 1);
     assert_eq!(found("There is a crate."), 1);
-    assert_eq!(find_problems(&Repository::from_files(&[(PAGE, ""), ("tests/testkit/Cargo.toml", "")])).len(), 1);
+    assert_eq!(find_problems(&Repository::from_files(&[(PAGE_PATH, ""), ("tests/testkit/Cargo.toml", "")])).len(), 1);
 }

@@ -18,8 +18,8 @@ const AMBIGUOUS_EXTENSIONS: [&str; 5] = ["patch", "proto", "py", "sh", "toml"];
 
 /// Returns the ids of the rules in RULES.md and the invariants in docs/correctness.md.
 fn rule_ids(repository: &Repository) -> BTreeSet<&str> {
-    let rules = repository.text("crates/state-machine/RULES.md").lines().filter(|line| line.starts_with("- **M"));
-    let invariants = repository.text("docs/correctness.md").lines().filter(|line| line.starts_with("| C"));
+    let rules = repository.file_text("crates/state-machine/RULES.md").lines().filter(|line| line.starts_with("- **M"));
+    let invariants = repository.file_text("docs/correctness.md").lines().filter(|line| line.starts_with("| C"));
     rules.chain(invariants).filter_map(|line| identifiers(line).find(|name| is_rule_id(name))).collect()
 }
 
@@ -29,7 +29,7 @@ fn is_rule_id(word: &str) -> bool {
 }
 
 /// Returns a problem description if `word` cites something that is not in the repository.
-fn check_word(repository: &Repository, rules: &BTreeSet<&str>, word: &str) -> Option<String> {
+fn check_citation(repository: &Repository, rules: &BTreeSet<&str>, word: &str) -> Option<String> {
     if is_rule_id(word) && !rules.contains(word) {
         return Some(format!("{word} is no rule of RULES.md or docs/correctness.md: cite one that is there"));
     }
@@ -60,7 +60,7 @@ fn find_problems(repository: &Repository) -> Vec<String> {
         let lines = if path.ends_with(".md") { (1..).zip(text.lines()).collect() } else { comment_lines(path, text) };
         for (number, line) in lines {
             let words = line.split(|c: char| !c.is_alphanumeric() && !"._/~$-".contains(c));
-            let found = words.filter_map(|word| check_word(repository, &rules, word.trim_end_matches('.')));
+            let found = words.filter_map(|word| check_citation(repository, &rules, word.trim_end_matches('.')));
             problems.extend(found.map(|problem| format!("{path}:{number}: {problem}")));
         }
     }

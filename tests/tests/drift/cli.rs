@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
 
-use crate::reference::{backticked, check_or_update_page, markdown_table};
+use crate::reference::{check_or_update_page, code_span, markdown_table};
 
 /// Options shared by at least this many commands are documented only once.
 const COMMON_OPTION_USES_MIN: usize = 10;
@@ -39,7 +39,7 @@ impl HelpEntry {
 
     fn table_row(&self) -> [String; 3] {
         let (variable, description) = self.env_var_and_description();
-        [backticked(&self.syntax), backticked(variable), description]
+        [code_span(&self.syntax), code_span(variable), description]
     }
 }
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::reference::{backticked, check_or_update_page, markdown_table};
+use crate::reference::{check_or_update_page, code_span, markdown_table};
 use crate::repository::CHECKOUT;
-use crate::source::without_tests;
+use crate::source::strip_tests;
 
 const EXPLANATIONS_PATH: &str = "crates/frontend/src/error/reasons.txt";
 /// The source file that maps the errors shared by all APIs to gRPC codes.
@@ -15,14 +15,14 @@ const GRPC_STATUS_PATH: &str = "crates/frontend/src/error/status.rs";
 const HTTP_STATUS_PATH: &str = "crates/frontend/src/http/v1/error.rs";
 /// Middleware passes these reasons to `forbidden_response` in [`HTTP_STATUS_PATH`], which uses the same status for all
 /// of them.
-const FORBIDDEN_REASONS: [&str; 2] = ["FOREIGN_PAGE", "ONLY_TLS"];
+const HTTP_403_REASONS: [&str; 2] = ["FOREIGN_PAGE", "ONLY_TLS"];
 
 /// Extracts the error reasons from `source`. Each is paired with the status code on its own line, or else with the next
 /// code in the source.
 fn parse_reasons<'a>(source: &'a str, prefix: &str) -> BTreeMap<&'a str, BTreeSet<String>> {
     let is_reason = |word: &&str| word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     let (mut found, mut pending) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
-    for line in without_tests(source).lines().filter(|line| !line.contains("==")) {
+    for line in strip_tests(source).lines().filter(|line| !line.contains("==")) {
         pending.extend(line.split('"').skip(1).step_by(2).filter(is_reason));
         if let Some(code) = line.split(prefix).nth(1).and_then(|rest| rest.split([',', ')']).next()) {
             for reason in pending.drain(..) {
@@ -45,11 +45,12 @@ fn to_screaming_snake_case(name: &str) -> String {
 
 #[test]
 fn reference_page_for_errors_is_up_to_date() -> Result<()> {
-    let mut grpc = parse_reasons(CHECKOUT.text(GRPC_STATUS_PATH), "(Code::");
-    let mut http = parse_reasons(CHECKOUT.text(HTTP_STATUS_PATH), "(StatusCode::");
-    http.extend(FORBIDDEN_REASONS.map(|reason| (reason, BTreeSet::from(["FORBIDDEN".to_owned()]))));
+    let mut grpc = parse_reasons(CHECKOUT.file_text(GRPC_STATUS_PATH), "(Code::");
+    let mut http = parse_reasons(CHECKOUT.file_text(HTTP_STATUS_PATH), "(StatusCode::");
+    http.extend(HTTP_403_REASONS.map(|reason| (reason, BTreeSet::from(["FORBIDDEN".to_owned()]))));
     let (mut common_rows, mut http_rows) = (Vec::new(), Vec::new());
-    for line in CHECKOUT.text(EXPLANATIONS_PATH).lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in CHECKOUT.file_text(EXPLANATIONS_PATH).lines().filter(|line| !line.is_empty() && !line.starts_with('#'))
+    {
         let [reason, applied, advice] = line.split(" | ").collect::<Vec<_>>()[..] else {
             bail!("{EXPLANATIONS_PATH}: {line:?} does not have three columns");
         };
@@ -59,8 +60,8 @@ fn reference_page_for_errors_is_up_to_date() -> Result<()> {
         };
         let codes =
             codes.with_context(|| format!("{EXPLANATIONS_PATH}: the code has no reason {reason}: remove it"))?;
-        let codes: Vec<String> = codes.iter().map(|code| backticked(code)).collect();
-        rows.push([backticked(reason), codes.join(", "), applied.to_owned(), advice.to_owned()]);
+        let codes: Vec<String> = codes.iter().map(|code| code_span(code)).collect();
+        rows.push([code_span(reason), codes.join(", "), applied.to_owned(), advice.to_owned()]);
     }
     let unexplained: Vec<_> = grpc.keys().chain(http.keys()).collect();
     ensure!(unexplained.is_empty(), "explain {unexplained:?} in {EXPLANATIONS_PATH}");

@@ -4,12 +4,12 @@ use anyhow::Result;
 
 use crate::ensure_no_problems;
 use crate::repository::{CHECKOUT, Repository};
-use crate::source::without_tests;
+use crate::source::strip_tests;
 
 /// Rows from bottom to top, as in ARCHITECTURE.md. Modules in one row do not import each other.
 type Layers = &'static [&'static [&'static str]];
 
-const CONSENSUS: Layers = &[
+const CONSENSUS_LAYERS: Layers = &[
     &["types"],
     &["storage"],
     &["options", "transport"],
@@ -19,10 +19,10 @@ const CONSENSUS: Layers = &[
     &["integrity"],
     &["cluster"],
     &["node"],
-    &["counted", "fuzzing", "testing"],
+    &["bench_support", "fuzzing", "testing"],
 ];
 
-const FRONTEND: Layers = &[
+const FRONTEND_LAYERS: Layers = &[
     &["options", "convert"],
     &["error", "metrics"],
     &["auth"],
@@ -64,7 +64,7 @@ fn referenced_modules(source: &str, depth: usize) -> Vec<String> {
 }
 
 /// Checks the product code under `root`. Tests and fuzz targets may use any layer.
-fn violations(repository: &Repository, root: &str, layers: Layers) -> Vec<String> {
+fn layer_violations(repository: &Repository, root: &str, layers: Layers) -> Vec<String> {
     let row = |module: &str| layers.iter().position(|row| row.contains(&module));
     let mut violations = Vec::new();
     for (path, source) in &repository.0 {
@@ -78,7 +78,7 @@ fn violations(repository: &Repository, root: &str, layers: Layers) -> Vec<String
             violations.push(format!("{path}: `{own}` is not a layer: add it to this test and to ARCHITECTURE.md"));
             continue;
         }
-        for target in referenced_modules(without_tests(source), segments.len()) {
+        for target in referenced_modules(strip_tests(source), segments.len()) {
             let is_allowed = target == own || target == "testing" || row(&target).is_some_and(|to| Some(to) < row(own));
             if !is_allowed {
                 violations.push(format!("{path}: `{own}` imports `{target}`, which is not an earlier layer"));
@@ -90,12 +90,12 @@ fn violations(repository: &Repository, root: &str, layers: Layers) -> Vec<String
 
 #[test]
 fn consensus_imports_only_from_earlier_layers() -> Result<()> {
-    ensure_no_problems(&violations(&CHECKOUT, "crates/consensus/src/", CONSENSUS))
+    ensure_no_problems(&layer_violations(&CHECKOUT, "crates/consensus/src/", CONSENSUS_LAYERS))
 }
 
 #[test]
 fn frontend_imports_only_from_earlier_layers() -> Result<()> {
-    ensure_no_problems(&violations(&CHECKOUT, "crates/frontend/src/", FRONTEND))
+    ensure_no_problems(&layer_violations(&CHECKOUT, "crates/frontend/src/", FRONTEND_LAYERS))
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn upward_and_sideways_imports_are_detected_in_every_form() {
         ("src/unlisted.rs", "", 1),
     ];
     for (path, source, expected) in cases {
-        let found = violations(&Repository::from_files(&[(path, source)]), "src/", FRONTEND);
+        let found = layer_violations(&Repository::from_files(&[(path, source)]), "src/", FRONTEND_LAYERS);
         assert_eq!(found.len(), expected, "{source}: {found:?}");
     }
 }

@@ -6,9 +6,9 @@ use anyhow::{Context, Result};
 use leasehold_frontend::FrontendOptions;
 use leasehold_state_machine::{Limit, LimitUnit, Limits};
 
-use crate::reference::{backticked, check_or_update_page, markdown_table};
+use crate::reference::{check_or_update_page, code_span, markdown_table};
 use crate::repository::{CHECKOUT, Repository};
-use crate::source::{constants, evaluate, struct_fields, without_tests};
+use crate::source::{eval_int_expr, parse_constants, parse_struct_fields, strip_tests};
 
 const LIMITS_PATH: &str = "crates/state-machine/src/limits.rs";
 const OPTIONS_PATH: &str = "crates/frontend/src/options/mod.rs";
@@ -17,7 +17,7 @@ const CALL_LIMITS_PATH: &str = "crates/frontend/src/accept/call_limits.rs";
 
 /// Limits whose name in errors matches neither a field of [`FrontendOptions`] nor a constant. Each entry gives that
 /// name, and the file and constant that define the value.
-const RENAMED_LIMITS: &[(&str, &str, &str)] = &[
+const ALIASED_LIMITS: &[(&str, &str, &str)] = &[
     ("cluster_leases_max", LIMITS_PATH, "LEASES_MAX"),
     ("connection_streams_max", CALL_LIMITS_PATH, "STREAMS_MAX"),
     ("connection_waits_max", CALL_LIMITS_PATH, "WAITS_MAX"),
@@ -42,7 +42,7 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
         "crates/frontend/src/accept/read_throttle.rs",
         "UNTHROTTLED_BYTES",
     ),
-    ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/gate.rs", "OPEN_CALLS_MAX"),
+    ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/request_throttle.rs", "OPEN_CALLS_MAX"),
     ("Size of a gRPC request", CALL_LIMITS_PATH, "REQUEST_BYTES_MAX"),
     ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
     ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
@@ -62,7 +62,7 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
 fn product_sources(repository: &Repository) -> impl Iterator<Item = &str> {
     let crates = ["crates/frontend/src/", "crates/state-machine/src/"];
     let is_product_source = move |path: &str| path.ends_with(".rs") && crates.iter().any(|it| path.starts_with(it));
-    repository.0.iter().filter(move |(path, _)| is_product_source(path)).map(|(_, text)| without_tests(text))
+    repository.0.iter().filter(move |(path, _)| is_product_source(path)).map(|(_, text)| strip_tests(text))
 }
 
 /// Returns all string literals in the product sources that end in `_max`.
@@ -99,40 +99,41 @@ fn unit_of(name: &str) -> LimitUnit {
 }
 
 fn constant_value_and_doc(source: &str, name: &str) -> Option<[String; 2]> {
-    let constant = constants(source).into_iter().find(|constant| constant.name == name)?;
-    Some([format_value(unit_of(name), evaluate(constant.type_and_value.split_once(" = ")?.1)?), constant.doc])
+    let constant = parse_constants(source).into_iter().find(|constant| constant.name == name)?;
+    Some([format_value(unit_of(name), eval_int_expr(constant.type_and_value.split_once(" = ")?.1)?), constant.doc])
 }
 
 /// Returns the default value and the doc comment of a field of [`FrontendOptions`].
 fn option_default_and_doc(name: &str) -> Option<[String; 2]> {
-    let field =
-        struct_fields(CHECKOUT.text(OPTIONS_PATH), "FrontendOptions").into_iter().find(|field| field.name == name)?;
+    let field = parse_struct_fields(CHECKOUT.file_text(OPTIONS_PATH), "FrontendOptions")
+        .into_iter()
+        .find(|field| field.name == name)?;
     let defaults = format!("{:#?}", FrontendOptions::default());
     let default = defaults.lines().find_map(|line| line.strip_prefix(&format!("    {name}: "))?.strip_suffix(','))?;
     Some([
-        evaluate(default).map_or_else(|| default.to_owned(), |default| format_value(unit_of(name), default)),
+        eval_int_expr(default).map_or_else(|| default.to_owned(), |default| format_value(unit_of(name), default)),
         field.doc,
     ])
 }
 
 /// Renders the table of limits that operators can change, under their command-line names.
 fn adjustable_limits_table() -> Result<String> {
-    let fields = struct_fields(CHECKOUT.text(LIMITS_PATH), "Limits");
+    let fields = parse_struct_fields(CHECKOUT.file_text(LIMITS_PATH), "Limits");
     let row = |limit: Limit| {
         let name = limit.name().replace("_ms", "").replace("_bytes", "").replace('_', "-");
         let field = fields.iter().find(|field| field.name == limit.name()).context(limit.name())?;
-        let [default, lowest, highest] = [limit.get(&Limits::default()), limit.range().lowest, limit.range().highest]
+        let [default, lowest, highest] = [limit.get(&Limits::default()), limit.range().min, limit.range().max]
             .map(|number| format_value(limit.unit(), number));
         let range = if lowest == highest { "fixed".to_owned() } else { format!("{lowest} to {highest}") };
         let doc = field.doc.replace(", in ms", "").replace(", in bytes", "");
-        Ok([backticked(&name), backticked(limit.name()), default, range, doc])
+        Ok([code_span(&name), code_span(limit.name()), default, range, doc])
     };
     let rows = Limit::ALL.into_iter().map(row).collect::<Result<Vec<_>>>()?;
     Ok(markdown_table(["Limit", "Name in errors and metrics", "Default", "Range", "Description"], rows))
 }
 
 /// Returns the value and description of a limit that is a principal's share of another limit.
-fn principal_share_value_and_doc(name: &str) -> [String; 2] {
+fn principal_quota_value_and_doc(name: &str) -> [String; 2] {
     let resource = name.trim_start_matches("principal_").trim_end_matches("_max").replace("http_", "HTTP ");
     ["a share".to_owned(), format!("One principal may use three quarters of the {resource} that others leave free.")]
 }
@@ -141,19 +142,19 @@ fn principal_share_value_and_doc(name: &str) -> [String; 2] {
 fn fixed_limits_table() -> Result<String> {
     let connections = FrontendOptions::default().connections_max as u64;
     let row = |name: &str| {
-        let found = match RENAMED_LIMITS.iter().find(|(renamed, ..)| *renamed == name) {
-            Some((_, file, renamed)) => constant_value_and_doc(CHECKOUT.text(file), renamed),
+        let found = match ALIASED_LIMITS.iter().find(|(renamed, ..)| *renamed == name) {
+            Some((_, file, renamed)) => constant_value_and_doc(CHECKOUT.file_text(file), renamed),
             None if name == "http_waits_max" => Some([
                 format_number(connections - connections / 4),
                 "HTTP requests of this node that wait or watch.".into(),
             ]),
-            None if name.starts_with("principal_") => Some(principal_share_value_and_doc(name)),
+            None if name.starts_with("principal_") => Some(principal_quota_value_and_doc(name)),
             None => option_default_and_doc(name).or_else(|| {
                 product_sources(&CHECKOUT).find_map(|text| constant_value_and_doc(text, &name.to_uppercase()))
             }),
         };
         let [value, doc] = found.with_context(|| format!("no value was found for {name}: add it to RENAMED"))?;
-        Ok([backticked(name), value, doc])
+        Ok([code_span(name), value, doc])
     };
     let is_fixed = |name: &&str| Limit::ALL.iter().all(|limit| limit.name() != *name);
     let rows = limits_named_in_errors(&CHECKOUT).into_iter().filter(is_fixed).map(row).collect::<Result<Vec<_>>>()?;
@@ -164,7 +165,7 @@ fn unnamed_limits_table() -> Result<String> {
     let node = FrontendOptions::default();
     let mut rows = vec![
         ["Connections on each port".to_owned(), format_number(node.connections_max as u64)],
-        ["Idle time before a gRPC connection is closed".to_owned(), format!("{} s", node.idle_max.as_secs())],
+        ["Idle time before a gRPC connection is closed".to_owned(), format!("{} s", node.idle_timeout.as_secs())],
         [
             "Events per second for the watches of one principal".to_owned(),
             format_number(node.watch_events_per_second as u64),
@@ -172,7 +173,7 @@ fn unnamed_limits_table() -> Result<String> {
     ];
     for &(description, file, name) in UNNAMED_LIMITS {
         let [value, _] =
-            constant_value_and_doc(CHECKOUT.text(file), name).with_context(|| format!("{file} has no {name}"))?;
+            constant_value_and_doc(CHECKOUT.file_text(file), name).with_context(|| format!("{file} has no {name}"))?;
         rows.push([description.to_owned(), value]);
     }
     Ok(markdown_table(["Limit", "Value"], rows))

@@ -7,7 +7,7 @@ use crate::page::prose_lines;
 use crate::repository::{CHECKOUT, Repository};
 
 /// Returns the anchors that GitHub generates for the headings of a page.
-fn anchors(page: &str) -> Vec<String> {
+fn heading_anchors(page: &str) -> Vec<String> {
     let anchor = |heading: &str| {
         let text = heading.trim_start_matches('#').trim().to_lowercase();
         text.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect::<String>().replace(' ', "-")
@@ -17,7 +17,7 @@ fn anchors(page: &str) -> Vec<String> {
 
 /// Resolves a link on `page` to a path relative to the repository root. Returns `None` if it points outside the
 /// repository.
-fn resolve(page: &str, link: &str) -> Option<String> {
+fn resolve_link(page: &str, link: &str) -> Option<String> {
     if link.is_empty() {
         return Some(page.to_owned());
     }
@@ -39,16 +39,17 @@ fn check_link(repository: &Repository, page: &str, link: &str) -> Option<String>
         return None;
     }
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-    let Some(target) = resolve(page, file).filter(|path| repository.has_path(path)) else {
+    let Some(target) = resolve_link(page, file).filter(|path| repository.has_path(path)) else {
         return Some(format!("the link {link} leads nowhere: name the file that has it now"));
     };
-    let has_anchor = anchor.is_empty() || anchors(repository.text(&target)).iter().any(|valid| valid == anchor);
+    let has_anchor =
+        anchor.is_empty() || heading_anchors(repository.file_text(&target)).iter().any(|valid| valid == anchor);
     (!has_anchor).then(|| format!("{target} has no heading for #{anchor}: link to one that it has"))
 }
 
 fn find_problems(repository: &Repository) -> Vec<String> {
     let mut problems = Vec::new();
-    for (page, text) in repository.pages() {
+    for (page, text) in repository.markdown_pages() {
         for (number, line) in prose_lines(text) {
             let links = line.split("](").skip(1).filter_map(|rest| rest.split(')').next());
             let found = links.filter_map(|link| check_link(repository, page, link));

@@ -8,16 +8,16 @@ use anyhow::{Result, ensure};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions};
 
 use crate::page::identifiers;
-use crate::reference::{backticked, check_or_update_page, markdown_table};
+use crate::reference::{check_or_update_page, code_span, markdown_table};
 use crate::repository::CHECKOUT;
-use crate::source::{constants, without_tests};
+use crate::source::{parse_constants, strip_tests};
 
 /// Maps each metric name to its type and help text.
 type Metrics = BTreeMap<String, [String; 2]>;
 
 fn metric_names_in_source(source: &str) -> BTreeSet<&str> {
     let is_name = |text: &&str| text.starts_with("leasehold_") && identifiers(text).count() == 1;
-    without_tests(source).split('"').filter(is_name).collect()
+    strip_tests(source).split('"').filter(is_name).collect()
 }
 
 /// Parses the Prometheus text exposition format.
@@ -31,7 +31,7 @@ fn parse_exposition(text: &str) -> Metrics {
 /// Returns the metrics that `source` declares with `describe_counter!` and similar macros. A node exports these only
 /// after they are first recorded.
 fn parse_describe_macros(source: &str) -> Metrics {
-    let constants = constants(source);
+    let constants = parse_constants(source);
     let metric = |call: &str| {
         let (kind, arguments) = call.split_once("!(").filter(|(kind, _)| identifiers(kind).count() == 1)?;
         let first = arguments.split(',').next()?.trim();
@@ -52,7 +52,7 @@ async fn reference_page_for_metrics_is_up_to_date() -> Result<()> {
     stream.read_to_string(&mut response)?;
     let mut metrics = parse_exposition(&response);
     let sources = ["mod", "node_metrics", "limit_use"];
-    let sources = sources.map(|name| CHECKOUT.text(&format!("crates/frontend/src/metrics/{name}.rs")));
+    let sources = sources.map(|name| CHECKOUT.file_text(&format!("crates/frontend/src/metrics/{name}.rs")));
     metrics.extend(sources.into_iter().flat_map(parse_describe_macros));
     let unknown: Vec<&str> =
         sources.into_iter().flat_map(metric_names_in_source).filter(|name| !metrics.contains_key(*name)).collect();
@@ -60,7 +60,7 @@ async fn reference_page_for_metrics_is_up_to_date() -> Result<()> {
         unknown.is_empty(),
         "{unknown:?} are in the code, but a new node exports no help text for them:\n{response}"
     );
-    let rows = metrics.into_iter().map(|(name, [kind, help])| [backticked(&name), kind, help]);
+    let rows = metrics.into_iter().map(|(name, [kind, help])| [code_span(&name), kind, help]);
     check_or_update_page("metrics", &[("metrics", markdown_table(["Metric", "Type", "Description"], rows))])
 }
 

@@ -24,7 +24,7 @@ fn replace_generated_sections(page: &str, sections: &[(&str, String)]) -> Result
 }
 
 /// Returns an error that shows the first differing line, if there is one.
-fn compare(path: &str, page: &str, generated: &str) -> Result<()> {
+fn ensure_up_to_date(path: &str, page: &str, generated: &str) -> Result<()> {
     let mut lines = (1..).zip(page.lines().chain([""]).zip(generated.lines().chain([""])));
     if let Some((number, (old, new))) = lines.find(|(_, (old, new))| old != new) {
         bail!("{path}:{number} is out of date: run tests/run generate-reference\n page: {old}\n code: {new}");
@@ -35,12 +35,12 @@ fn compare(path: &str, page: &str, generated: &str) -> Result<()> {
 /// Checks that the page contains `sections`, or updates the page if `LEASEHOLD_REFERENCE` is `write`.
 pub(crate) fn check_or_update_page(name: &str, sections: &[(&str, String)]) -> Result<()> {
     let path = format!("docs/reference/{name}.md");
-    let page = CHECKOUT.text(&path);
+    let page = CHECKOUT.file_text(&path);
     let generated = replace_generated_sections(page, sections).context(path.clone())?;
     if generated != page && std::env::var("LEASEHOLD_REFERENCE").is_ok_and(|mode| mode == "write") {
         return Ok(std::fs::write(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path), generated)?);
     }
-    compare(&path, page, &generated)
+    ensure_up_to_date(&path, page, &generated)
 }
 
 pub(crate) fn markdown_table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
@@ -49,7 +49,7 @@ pub(crate) fn markdown_table<const N: usize>(head: [&str; N], rows: impl IntoIte
 }
 
 /// Formats a name as inline code. An empty name stays empty.
-pub(crate) fn backticked(name: &str) -> String {
+pub(crate) fn code_span(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!("`{name}`") }
 }
 
@@ -58,8 +58,8 @@ fn stale_generated_section_is_detected() -> Result<()> {
     let page = |section: &str| format!("# A\n<!-- generated: a -->\n\n{section}\n\n<!-- end -->\nText\n");
     let generated = replace_generated_sections(&page("old"), &[("a", "new\n".to_owned())])?;
     assert_eq!(generated, page("new"));
-    assert!(compare("a.md", &page("new"), &generated).is_ok());
-    let stale = compare("a.md", &page("old"), &generated).expect_err("should differ").to_string();
+    assert!(ensure_up_to_date("a.md", &page("new"), &generated).is_ok());
+    let stale = ensure_up_to_date("a.md", &page("old"), &generated).expect_err("should differ").to_string();
     assert!(stale.starts_with("a.md:4 is out of date"), "{stale}");
     assert!(replace_generated_sections(&page("old"), &[("b", String::new())]).is_err());
     assert_eq!(markdown_table(["A"], [["x|y".to_owned()]]), "| A |\n| --- |\n| x\\|y |\n");

@@ -50,11 +50,11 @@ impl Repository {
         self.0.keys().any(|file| format!("/{file}/").contains(&format!("/{path}/")))
     }
 
-    pub(crate) fn text(&self, path: &str) -> &str {
+    pub(crate) fn file_text(&self, path: &str) -> &str {
         self.0.get(path).map_or("", String::as_str)
     }
 
-    pub(crate) fn pages(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn markdown_pages(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().filter(|(path, _)| path.ends_with(".md")).map(|(path, text)| (path.as_str(), text.as_str()))
     }
 }

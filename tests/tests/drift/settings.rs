@@ -7,9 +7,9 @@ use anyhow::{Context, Result, ensure};
 use crate::cli::{Help, cli_output};
 use crate::ensure_no_problems;
 use crate::page::{identifiers, inline_code};
-use crate::reference::{backticked, check_or_update_page, markdown_table};
+use crate::reference::{check_or_update_page, code_span, markdown_table};
 use crate::repository::{CHECKOUT, Repository};
-use crate::source::struct_fields;
+use crate::source::parse_struct_fields;
 
 /// The directory that contains the config file structs, whose names start with `File`.
 const CONFIG_DIR: &str = "crates/leasehold/src/config/";
@@ -46,7 +46,7 @@ fn collect_keys(table: &str, found: &mut BTreeSet<String>) -> Result<()> {
 /// Collects the field doc comments of a struct and its nested structs, keyed by `table.key`.
 fn collect_docs(name: &str, prefix: &str, found: &mut BTreeMap<String, String>) {
     let sources = CHECKOUT.0.iter().filter(|(path, _)| path.starts_with(CONFIG_DIR));
-    for field in sources.flat_map(|(_, source)| struct_fields(source, name)) {
+    for field in sources.flat_map(|(_, source)| parse_struct_fields(source, name)) {
         let key = format!("{prefix}{}", field.name.replace('_', "-"));
         match identifiers(field.type_and_value).find(|name| name.starts_with("File")) {
             Some(table) => collect_docs(table, &format!("{key}."), found),
@@ -67,7 +67,7 @@ fn find_unknown_names(
     known: &BTreeSet<String>,
 ) -> Vec<String> {
     let mut problems = Vec::new();
-    for (page, text) in repository.pages() {
+    for (page, text) in repository.markdown_pages() {
         for (number, line) in (1..).zip(text.lines()) {
             let unknown = names(line).into_iter().filter(|name| !known.contains(name));
             problems.extend(unknown.map(|name| format!("{page}:{number}: nothing reads {name}: remove it")));
@@ -92,13 +92,13 @@ fn reference_page_for_settings_is_up_to_date() -> Result<()> {
         let key = keys.iter().find(|key| key.replace('.', "-") == option.flag()).cloned().unwrap_or_default();
         keys.remove(&key);
         let (variable, description) = option.env_var_and_description();
-        flags.push([backticked(&option.syntax), backticked(&key), backticked(variable), description]);
+        flags.push([code_span(&option.syntax), code_span(&key), code_span(variable), description]);
     }
     ensure!(!flags.is_empty(), "no flags found in `serve --help`");
     let row = |key: &String| {
         let doc = docs.remove(key).filter(|doc| !doc.is_empty());
         Ok([
-            backticked(key),
+            code_span(key),
             doc.with_context(|| format!("{key} has no flag: give its field in {CONFIG_DIR} a doc comment"))?,
         ])
     };

@@ -30,27 +30,27 @@ fn parse_items<'a>(
     items
 }
 
-pub(crate) fn struct_fields<'a>(source: &'a str, name: &str) -> Vec<SourceItem<'a>> {
+pub(crate) fn parse_struct_fields<'a>(source: &'a str, name: &str) -> Vec<SourceItem<'a>> {
     let head = format!("struct {name} {{");
     let body = source.lines().skip_while(|line| !line.ends_with(&head)).skip(1).take_while(|line| *line != "}");
     parse_items(body, |line| Some(line).filter(|line| !line.starts_with("//")))
 }
 
 /// Returns the constants that are declared on a single line.
-pub(crate) fn constants(source: &str) -> Vec<SourceItem<'_>> {
+pub(crate) fn parse_constants(source: &str) -> Vec<SourceItem<'_>> {
     parse_items(source.lines(), |line| line.strip_prefix("const "))
 }
 
 /// Evaluates an integer literal such as `1_024`, or a product or left shift of such literals.
-pub(crate) fn evaluate(expression: &str) -> Option<u64> {
+pub(crate) fn eval_int_expr(expression: &str) -> Option<u64> {
     if let Some((value, bits)) = expression.split_once(" << ") {
-        return Some(evaluate(value)? << evaluate(bits)?);
+        return Some(eval_int_expr(value)? << eval_int_expr(bits)?);
     }
     expression.split(" * ").map(|factor| factor.replace('_', "").parse::<u64>().ok()).product()
 }
 
 /// Returns `source` without its unit test module.
-pub(crate) fn without_tests(source: &str) -> &str {
+pub(crate) fn strip_tests(source: &str) -> &str {
     source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default()
 }
 
@@ -59,7 +59,7 @@ fn fields_and_constants_are_parsed_with_doc_comments() {
     let source = "/// Up to\n/// [`B`].\npub const A: u8 = 4 << 2;\nstruct S {\n    /// One.\n    #[x]\n    \
                   pub(super) a: u8,\n    b: Vec<T>,\n}\n";
     let item = |name, type_and_value, doc: &str| SourceItem { name, type_and_value, doc: doc.to_owned() };
-    assert_eq!(constants(source), [item("A", "u8 = 4 << 2", "Up to `B`.")]);
-    assert_eq!(struct_fields(source, "S"), [item("a", "u8", "One."), item("b", "Vec<T>", "")]);
-    assert_eq!(["4 << 2", "2 * 1_024", "B"].map(evaluate), [Some(16), Some(2_048), None]);
+    assert_eq!(parse_constants(source), [item("A", "u8 = 4 << 2", "Up to `B`.")]);
+    assert_eq!(parse_struct_fields(source, "S"), [item("a", "u8", "One."), item("b", "Vec<T>", "")]);
+    assert_eq!(["4 << 2", "2 * 1_024", "B"].map(eval_int_expr), [Some(16), Some(2_048), None]);
 }

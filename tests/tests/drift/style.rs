@@ -44,7 +44,7 @@ fn find_problems(page: &str) -> Vec<(usize, &'static str)> {
 
 #[test]
 fn pages_follow_style_rules() -> Result<()> {
-    let problems = CHECKOUT.pages().flat_map(|(page, text)| {
+    let problems = CHECKOUT.markdown_pages().flat_map(|(page, text)| {
         find_problems(text).into_iter().map(move |(number, problem)| format!("{page}:{number}: {problem}"))
     });
     ensure_no_problems(&problems.collect::<Vec<_>>())

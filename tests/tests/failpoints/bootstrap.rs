@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions, LimitChange};
-use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitWaitOutcome, eventually};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitOrCondition, eventually};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
@@ -40,25 +40,25 @@ pub(crate) const CASES: &[(&str, u64, u64)] = &[
 ];
 
 async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: FailpointEffect) -> Result<String> {
-    let mut cluster = Cluster::prepare(&ClusterOptions { failpoints: true, ..ClusterOptions::default() })?;
+    let mut cluster = Cluster::new_unstarted(&ClusterOptions { failpoints: true, ..ClusterOptions::default() })?;
     cluster.node_mut(id).add_startup_failpoint(point, &format!("{},after={skipped_hits}", effect.action()));
     for id in cluster.ids() {
         cluster.node_mut(id).start()?;
     }
     let failpoints = cluster.node(id).failpoints();
     let fired = || async { failpoints.get(point).await.is_ok_and(|point| point.fired > 0).then_some(()) };
-    let outcome = match cluster.wait_for_exit_or(&[id], fired).await? {
-        ExitWaitOutcome::ConditionMet(()) if effect == FailpointEffect::Abort => {
+    let outcome = match cluster.wait_for_exit_or_condition(&[id], fired).await? {
+        ExitOrCondition::ConditionMet(()) if effect == FailpointEffect::Abort => {
             // The process is about to exit.
-            let ExitWaitOutcome::Exited { status, .. } =
-                cluster.wait_for_exit_or(&[id], || async { None::<()> }).await?
+            let ExitOrCondition::Exited { status, .. } =
+                cluster.wait_for_exit_or_condition(&[id], || async { None::<()> }).await?
             else {
                 unreachable!("only an exit ends this wait")
             };
             format!("ended with {status}")
         }
-        ExitWaitOutcome::Exited { status, .. } => format!("ended with {status}"),
-        ExitWaitOutcome::ConditionMet(()) => "went on".to_owned(),
+        ExitOrCondition::Exited { status, .. } => format!("ended with {status}"),
+        ExitOrCondition::ConditionMet(()) => "went on".to_owned(),
     };
     // The node may have exited shortly after the check above.
     cluster.node_mut(id).exit_status();
@@ -81,7 +81,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
     Ok(outcome)
 }
 
-async fn sweep(first: usize) -> Result<()> {
+async fn run_alternate_cases(first: usize) -> Result<()> {
     let _permit = acquire_cluster_permit().await?;
     let mut rng = StdRng::seed_from_u64(leasehold_tests::test_seed("survives_faults_in_new_cluster"));
     for (point, id, skipped_hits) in CASES.iter().skip(first).step_by(2) {
@@ -96,12 +96,12 @@ async fn sweep(first: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_in_new_cluster_odd_cases() -> Result<()> {
-    sweep(0).await
+    run_alternate_cases(0).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_in_new_cluster_even_cases() -> Result<()> {
-    sweep(1).await
+    run_alternate_cases(1).await
 }
 
 /// Failpoints hit while restoring a cluster, each with the number of hits to skip. The membership entry and the new
@@ -136,7 +136,8 @@ async fn survives_crashes_during_restore() -> Result<()> {
             .node_mut(1)
             .add_startup_failpoint(point, &format!("{},after={skipped_hits}", FailpointEffect::Abort.action()));
         cluster.node_mut(1).start()?;
-        let ExitWaitOutcome::Exited { status, .. } = cluster.wait_for_exit_or(&[1], || async { None::<()> }).await?
+        let ExitOrCondition::Exited { status, .. } =
+            cluster.wait_for_exit_or_condition(&[1], || async { None::<()> }).await?
         else {
             unreachable!("only an exit ends this wait")
         };

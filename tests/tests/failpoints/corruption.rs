@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
-use leasehold_testkit::cluster::{ExitWaitOutcome, StatusClient};
+use leasehold_testkit::cluster::{ExitOrCondition, StatusClient};
 use leasehold_testkit::corruption::{Corruption, DataFile, copy_dir};
 use rand::Rng;
 
@@ -30,9 +30,9 @@ async fn corrupt_files_are_rejected_or_repaired() -> Result<()> {
             harness.run.cluster.node_mut(victim).start()?;
             let address = harness.run.cluster.node(victim).client_address();
             let is_serving = || async { StatusClient::fetch(&address).await.map(drop) };
-            let outcome = match harness.run.cluster.wait_for_exit_or(&[victim], is_serving).await? {
-                ExitWaitOutcome::ConditionMet(()) => "starts".to_owned(),
-                ExitWaitOutcome::Exited { status, .. } => {
+            let outcome = match harness.run.cluster.wait_for_exit_or_condition(&[victim], is_serving).await? {
+                ExitOrCondition::ConditionMet(()) => "starts".to_owned(),
+                ExitOrCondition::Exited { status, .. } => {
                     let log_text = harness.run.cluster.node(victim).log_text()[log_offset..].to_owned();
                     let context = format!("{corruption:?} of {} (seed {seed}): {status}:\n{log_text}", file.display());
                     ensure!(status.code() == Some(70), "{context}");

@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use anyhow::{Context, Result, ensure};
 use leasehold_failpoints::{Kind, POINTS};
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::cluster::{ClusterOptions, ExitWaitOutcome, StatusClient};
+use leasehold_testkit::cluster::{ClusterOptions, ExitOrCondition, StatusClient};
 use leasehold_testkit::failpoints::FailpointClient;
 use leasehold_tests::TestRun;
 use rand::rngs::StdRng;
@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 /// The number of clusters that a small machine can run concurrently.
 const CONCURRENT_CLUSTERS: usize = 2;
 /// A node has survived an injected error once it has applied this many more entries.
-const SURVIVAL_ENTRIES: u64 = 20;
+const ENTRIES_AFTER_ERROR: u64 = 20;
 /// Exit code of a node that hit a fatal error.
 pub(crate) const EXIT_INTERNAL: i32 = 70;
 
@@ -120,7 +120,7 @@ impl Harness {
     }
 
     /// Arms a failpoint on running nodes. It randomly fires on the first or the second hit.
-    pub(crate) async fn arm(&mut self, nodes: &[u64], point: &str, effect: FailpointEffect) -> Result<()> {
+    pub(crate) async fn arm_failpoint(&mut self, nodes: &[u64], point: &str, effect: FailpointEffect) -> Result<()> {
         let skipped_hits = self.rng.random_range(0..2);
         for id in nodes {
             self.failpoints(*id).set(point, &format!("{},after={skipped_hits}", effect.action())).await?;
@@ -149,11 +149,11 @@ impl Harness {
             }
             None
         };
-        let result = self.run.cluster.wait_for_exit_or(nodes, fired).await;
+        let result = self.run.cluster.wait_for_exit_or_condition(nodes, fired).await;
         let result = result.with_context(|| format!("{point} with {} was not hit on {nodes:?}", effect.action()))?;
         let (id, outcome) = match result {
-            ExitWaitOutcome::Exited { id, status } => (id, self.check_exit(id, status, effect)),
-            ExitWaitOutcome::ConditionMet(id) => (id, self.wait_for_survival_or_exit(id, effect).await),
+            ExitOrCondition::Exited { id, status } => (id, self.check_exit(id, status, effect)),
+            ExitOrCondition::ConditionMet(id) => (id, self.wait_for_progress_or_exit(id, effect).await),
         };
         let at = nodes.iter().position(|node| *node == id).map_or(0, |at| log_offsets[at]);
         let outcome = outcome.with_context(|| {
@@ -170,7 +170,7 @@ impl Harness {
             self.run.cluster.node_mut(*id).clear_startup_failpoints();
             // A node that has exited, or is about to, does not respond.
             if self.run.cluster.node(*id).is_responsive() {
-                self.run.cluster.wait_for_exit_or(&[*id], || async { failpoints.clear().await.ok() }).await?;
+                self.run.cluster.wait_for_exit_or_condition(&[*id], || async { failpoints.clear().await.ok() }).await?;
             }
             if !self.run.cluster.node(*id).is_responsive() {
                 self.run.cluster.node_mut(*id).start()?;
@@ -196,20 +196,20 @@ impl Harness {
         Ok(format!("stopped, saying {:?}", effect.expected_log_message()))
     }
 
-    async fn wait_for_survival_or_exit(&mut self, id: u64, effect: FailpointEffect) -> Result<String> {
+    async fn wait_for_progress_or_exit(&mut self, id: u64, effect: FailpointEffect) -> Result<String> {
         let address = self.run.cluster.node(id).client_address();
         let applied = || async {
             let status = StatusClient::fetch(&address).await?;
             status.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
         };
-        let reached = match self.run.cluster.wait_for_exit_or(&[id], applied).await? {
-            ExitWaitOutcome::Exited { status, .. } => return self.check_exit(id, status, effect),
-            ExitWaitOutcome::ConditionMet(applied) => applied,
+        let reached = match self.run.cluster.wait_for_exit_or_condition(&[id], applied).await? {
+            ExitOrCondition::Exited { status, .. } => return self.check_exit(id, status, effect),
+            ExitOrCondition::ConditionMet(applied) => applied,
         };
-        let has_advanced = || async { applied().await.filter(|now| *now >= reached + SURVIVAL_ENTRIES) };
-        match self.run.cluster.wait_for_exit_or(&[id], has_advanced).await? {
-            ExitWaitOutcome::Exited { status, .. } => self.check_exit(id, status, effect),
-            ExitWaitOutcome::ConditionMet(_) => {
+        let has_advanced = || async { applied().await.filter(|now| *now >= reached + ENTRIES_AFTER_ERROR) };
+        match self.run.cluster.wait_for_exit_or_condition(&[id], has_advanced).await? {
+            ExitOrCondition::Exited { status, .. } => self.check_exit(id, status, effect),
+            ExitOrCondition::ConditionMet(_) => {
                 ensure!(effect != FailpointEffect::Abort, "the process should have been killed");
                 self.run.wait_for_progress().await?;
                 match self.run.cluster.node_mut(id).exit_status() {

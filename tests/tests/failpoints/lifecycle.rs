@@ -47,14 +47,14 @@ pub(crate) const SHUTDOWN_CASES: [&str; 3] = ["stop::checkpoint::before", "stop:
 
 impl Harness {
     /// Kills a node and leaves its data directory in `state`.
-    async fn kill_leaving_state(&mut self, victim: u64, state: DataDirState) -> Result<()> {
+    async fn kill_with_data_dir_state(&mut self, victim: u64, state: DataDirState) -> Result<()> {
         let data = self.run.cluster.node(victim).data_dir().to_owned();
         let snapshots = data.join("snapshots");
         let has_snapshot = || async { (!list_files(&snapshots).is_empty()).then_some(()) };
         eventually(CLUSTER_TIMEOUT, "there is a snapshot", has_snapshot).await?;
         if state == DataDirState::PartialSnapshot {
             self.failpoints(victim).set("snapshot::row::before", "abort,after=3").await?;
-            self.run.cluster.wait_for_exit_or(&[victim], || async { None::<()> }).await?;
+            self.run.cluster.wait_for_exit_or_condition(&[victim], || async { None::<()> }).await?;
             let has_partial =
                 list_files(&snapshots).iter().any(|file| file.extension().is_some_and(|extension| extension == "tmp"));
             return has_partial.then_some(()).context("expected a partial snapshot file");
@@ -96,7 +96,7 @@ async fn survives_faults_during_startup_and_shutdown() -> Result<()> {
         for effect in choose_effects(point, &mut harness.rng) {
             let victim = harness.random_follower().await?;
             let fault = harness.run.begin_fault(point, Some(victim));
-            harness.kill_leaving_state(victim, *state).await?;
+            harness.kill_with_data_dir_state(victim, *state).await?;
             harness.run.cluster.node_mut(victim).add_startup_failpoint(point, effect.action());
             harness.run.cluster.node_mut(victim).start()?;
             let outcome = harness.wait_for_failpoint_and_heal(&[victim], point, effect, &[]).await?;

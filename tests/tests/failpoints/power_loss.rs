@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
 use leasehold_testkit::checker::Report;
-use leasehold_testkit::cluster::{ClusterOptions, ExitWaitOutcome, Node};
+use leasehold_testkit::cluster::{ClusterOptions, ExitOrCondition, Node};
 use leasehold_testkit::disk::{DISK_BYTES_DEFAULT, skip_without_disks};
 use rand::Rng;
 
@@ -26,7 +26,7 @@ fn options_with_disks() -> ClusterOptions {
 }
 
 async fn cut_power_and_restart(harness: &mut Harness, ids: &[u64]) -> Result<()> {
-    harness.run.cluster.power_cut(ids)?;
+    harness.run.cluster.cut_power(ids)?;
     for id in ids {
         harness.run.cluster.node_mut(*id).start()?;
     }
@@ -126,8 +126,8 @@ async fn full_disk_stops_node_with_error_until_space_is_freed() -> Result<()> {
         let fault = harness.run.begin_fault("disk full", Some(victim));
         let log_offset = harness.run.cluster.node(victim).log_text().len();
         harness.run.cluster.node_mut(victim).disk_mut().fill(0)?;
-        let ExitWaitOutcome::Exited { status, .. } =
-            harness.run.cluster.wait_for_exit_or(&[victim], || async { None::<()> }).await?
+        let ExitOrCondition::Exited { status, .. } =
+            harness.run.cluster.wait_for_exit_or_condition(&[victim], || async { None::<()> }).await?
         else {
             unreachable!("only an exit ends this wait")
         };

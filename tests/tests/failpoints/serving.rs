@@ -65,7 +65,7 @@ pub(crate) const CASES: &[(&str, TargetNodes)] = &[
 ];
 
 /// Runs every second case, starting at `first`, on one cluster.
-async fn sweep(test: &str, first: usize) -> Result<()> {
+async fn run_alternate_cases(test: &str, first: usize) -> Result<()> {
     let mut harness = Harness::start(test, frequent_snapshot_options(10_000_000)).await?;
     for (point, target) in CASES.iter().skip(first).step_by(2) {
         for effect in choose_effects(point, &mut harness.rng) {
@@ -81,7 +81,7 @@ async fn sweep(test: &str, first: usize) -> Result<()> {
             };
             for nodes in node_sets {
                 let fault = harness.run.begin_fault(point, None);
-                harness.arm(&nodes, point, effect).await?;
+                harness.arm_failpoint(&nodes, point, effect).await?;
                 let outcome = harness.wait_for_failpoint_and_heal(&nodes, point, effect, &[]).await?;
                 harness.run.end_fault(fault);
                 report_failpoint(point, effect, &format!("leader was {leader}; {outcome}"));
@@ -93,10 +93,10 @@ async fn sweep(test: &str, first: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_on_serving_node_odd_cases() -> Result<()> {
-    sweep("survives_faults_on_serving_node_odd_cases", 0).await
+    run_alternate_cases("survives_faults_on_serving_node_odd_cases", 0).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_on_serving_node_even_cases() -> Result<()> {
-    sweep("survives_faults_on_serving_node_even_cases", 1).await
+    run_alternate_cases("survives_faults_on_serving_node_even_cases", 1).await
 }

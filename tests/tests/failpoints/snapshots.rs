@@ -102,7 +102,7 @@ async fn survives_faults_while_sending_snapshot_or_purging_log() -> Result<()> {
             let (leader, _) = harness.leader_and_followers().await?;
             for node in [leader, harness.random_follower().await?] {
                 let fault = harness.run.begin_fault(point, Some(node));
-                harness.arm(&[node], point, effect).await?;
+                harness.arm_failpoint(&[node], point, effect).await?;
                 let outcome = harness.wait_for_failpoint_and_heal(&[node], point, effect, &[]).await?;
                 harness.run.end_fault(fault);
                 report_failpoint(point, effect, &outcome);

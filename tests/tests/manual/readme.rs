@@ -14,7 +14,7 @@ fn repo_root() -> PathBuf {
 }
 
 /// Returns the code block that follows the line starting with `prefix`.
-fn block_after(prefix: &str) -> Result<String> {
+fn code_block_after(prefix: &str) -> Result<String> {
     let readme = std::fs::read_to_string(repo_root().join("README.md"))?;
     let found = code_blocks(&readme).into_iter().find(|block| block.preceding_line.starts_with(prefix));
     Ok(found.with_context(|| format!("the README has no block after {prefix:?}"))?.text)
@@ -31,7 +31,7 @@ fn readme_cli_commands_succeed() -> Result<()> {
     let dev = DevNode::start()?;
     let mut token = String::from("TOKEN");
     let mut command_count = 0;
-    for line in block_after("From the command line:")?.lines() {
+    for line in code_block_after("From the command line:")?.lines() {
         let output = dev.run_shell(&line.replace("TOKEN   ", &format!("{token}   ")))?;
         if line.starts_with("leasehold acquire") {
             token = find_token(&output)?;
@@ -51,7 +51,7 @@ fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
         leasehold_testkit::report_skipped("curl is not installed; its commands in the README are not run");
         return Ok(());
     }
-    let output = DevNode::start()?.run_shell(&block_after("Acquire a lock from any language")?)?;
+    let output = DevNode::start()?.run_shell(&code_block_after("Acquire a lock from any language")?)?;
     let responses = Deserializer::from_str(&output).into_iter::<Value>().collect::<Result<Vec<_>, _>>()?;
     let [acquired, renewed, released] = &responses[..] else { anyhow::bail!("not three answers: {output}") };
     ensure!(acquired["state"] == "held" && renewed["state"] == "held" && released["released"] == true, "{output}");
@@ -62,10 +62,10 @@ fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
 #[test]
 fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
-    let python = programs::python(&block_after("In [Python")?, &[], dir.path())?;
-    let typescript = programs::typescript(&block_after("In [TypeScript")?, dir.path())?;
+    let python = programs::python_command(&code_block_after("In [Python")?, &[], dir.path())?;
+    let typescript = programs::typescript_command(&code_block_after("In [TypeScript")?, dir.path())?;
     for mut program in [python, typescript].into_iter().flatten() {
-        let output = dev.run(&mut program)?;
+        let output = dev.run_program(&mut program)?;
         ensure!(output.starts_with("fencing token "), "{output}");
         ensure!(dev.holder_token("orders").is_none(), "the lock is still held");
     }
@@ -75,7 +75,7 @@ fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
 #[test]
 fn readme_rust_snippet_matches_compiled_example() -> Result<()> {
     let example = std::fs::read_to_string(repo_root().join("crates/client/examples/first_lock.rs"))?;
-    for line in block_after("In [Rust]")?.lines() {
+    for line in code_block_after("In [Rust]")?.lines() {
         ensure!(example.lines().any(|there| there.trim() == line), "first_lock.rs lacks {line:?}");
     }
     Ok(())

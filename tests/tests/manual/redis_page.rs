@@ -11,10 +11,10 @@ use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_tests::{lock_default_ports, transcript::IdMap};
 
 /// The ports used in the documentation, with the labels under which `leasehold dev` prints its own.
-const PAGE_PORTS: [(&str, &str); 3] = [("7400", "gRPC"), ("7402", "HTTP"), ("7403", "Redis")];
+const DOCUMENTED_PORTS: [(&str, &str); 3] = [("7400", "gRPC"), ("7402", "HTTP"), ("7403", "Redis")];
 
 /// The hosts used in the documentation. All of them map to the single dev node.
-const PAGE_HOSTS: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
+const DOCUMENTED_HOSTS: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
 
 /// A `leasehold dev` process that is killed on drop.
 struct RedisDevNode {
@@ -33,27 +33,28 @@ impl RedisDevNode {
         for line in stdout.lines() {
             let line = line?;
             let mut words = line.split_whitespace();
-            let Some(page) = words.next().and_then(|word| PAGE_PORTS.iter().find(|(_, name)| *name == word)) else {
+            let Some(page) = words.next().and_then(|word| DOCUMENTED_PORTS.iter().find(|(_, name)| *name == word))
+            else {
                 continue;
             };
             let address = words.next().context("no address")?.trim_start_matches("http://");
             let port = address.split(['/', ':']).nth(1).context("a port")?;
             dev.ports.push((page.0, port.to_owned()));
-            if dev.ports.len() == PAGE_PORTS.len() {
+            if dev.ports.len() == DOCUMENTED_PORTS.len() {
                 break;
             }
         }
-        ensure!(dev.ports.len() == PAGE_PORTS.len(), "dev printed only {:?}", dev.ports);
+        ensure!(dev.ports.len() == DOCUMENTED_PORTS.len(), "dev printed only {:?}", dev.ports);
         Ok(dev)
     }
 
     /// Runs a code block and returns its output. For shell blocks, this includes stderr.
-    fn run(&self, language: &str, lines: &str) -> Result<String> {
-        let lines = PAGE_HOSTS.iter().fold(lines.to_owned(), |lines, node| lines.replace(node, "127.0.0.1"));
+    fn run_block(&self, language: &str, lines: &str) -> Result<String> {
+        let lines = DOCUMENTED_HOSTS.iter().fold(lines.to_owned(), |lines, node| lines.replace(node, "127.0.0.1"));
         let lines = self.ports.iter().fold(lines, |lines, (page, port)| lines.replace(page, port));
         let mut command = match language {
-            "python" => tools::python(&["redis"])?.context("a Python")?.command(),
-            "js" => tools::node(&["ioredis", "redlock"])?.context("a Node.js")?.command(),
+            "python" => tools::find_python(&["redis"])?.context("a Python")?.command(),
+            "js" => tools::find_nodejs(&["ioredis", "redlock"])?.context("a Node.js")?.command(),
             _ => Command::new("sh"),
         };
         command.arg(if language == "js" { "-e" } else { "-c" });
@@ -99,7 +100,8 @@ fn mask_client_ports(text: &str) -> String {
 
 #[test]
 fn redis_page_and_transcript_match_actual_output() -> Result<()> {
-    let clients = (tools::redis_server()?, tools::python(&["redis"])?, tools::node(&["ioredis", "redlock"])?);
+    let clients =
+        (tools::find_redis_server()?, tools::find_python(&["redis"])?, tools::find_nodejs(&["ioredis", "redlock"])?);
     let (Some(_), Some(_), Some(_)) = clients else { return Ok(()) };
     if Command::new("curl").arg("--version").output().is_err() {
         leasehold_testkit::report_skipped("curl is not installed; the commands of docs/redis.md are not run");
@@ -122,7 +124,7 @@ fn run_page(path: &str, blocks_min: usize) -> Result<()> {
             continue;
         }
         ensure!(next == "text", "no expected output follows:\n{lines}");
-        let printed = dev.run(language, lines)?;
+        let printed = dev.run_block(language, lines)?;
         ids.compare(&mask_client_ports(expected), &mask_client_ports(&printed))
             .with_context(|| format!("{path}: {lines}prints\n{printed}"))?;
         block_count += 1;

@@ -24,7 +24,7 @@ const RETRY_TIMEOUT_WHEN_UPDATING: Duration = Duration::from_secs(3);
 /// Maximum time to wait for the next line of output.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The base port in the documentation. All other ports are offsets from it.
-const PAGE_PORT: u16 = 7400;
+const DOCUMENTED_PORT: u16 = 7400;
 
 fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -121,7 +121,7 @@ struct PageRunner {
     second_terminal: Shell,
     ids: IdMap,
     /// In update mode, the new contents of each output block, by line range. `None` when comparing.
-    updates: Option<Vec<((usize, usize), String)>>,
+    page_updates: Option<Vec<((usize, usize), String)>>,
 }
 
 impl PageRunner {
@@ -132,14 +132,14 @@ impl PageRunner {
         })
     }
 
-    fn localize_commands(&self, commands: &str) -> String {
-        self.translate_ports(&self.ids.to_run_ids(commands), PAGE_PORT, self.port)
+    fn rewrite_commands(&self, commands: &str) -> String {
+        self.translate_ports(&self.ids.to_run_ids(commands), DOCUMENTED_PORT, self.port)
     }
 
     /// Compares the actual output with the page, or records it in update mode.
     fn compare_or_record(&mut self, expected: &str, printed: &str, at: Option<(usize, usize)>) -> Result<()> {
-        let printed = self.translate_ports(printed, self.port, PAGE_PORT);
-        if let Some(updates) = &mut self.updates {
+        let printed = self.translate_ports(printed, self.port, DOCUMENTED_PORT);
+        if let Some(updates) = &mut self.page_updates {
             self.ids.record_pairs(expected, &printed);
             if let Some(at) = at {
                 updates.push((at, self.ids.to_page_ids(&printed)));
@@ -150,13 +150,13 @@ impl PageRunner {
     }
 
     fn output_matches(&self, expected: &str, printed: &str) -> bool {
-        self.ids.clone().compare(expected, &self.translate_ports(printed, self.port, PAGE_PORT)).is_ok()
+        self.ids.clone().compare(expected, &self.translate_ports(printed, self.port, DOCUMENTED_PORT)).is_ok()
     }
 
     fn run_block(&mut self, block: &Block, next: Option<&Block>) -> Result<()> {
         match block {
             Block::Commands { lines, terminal: Terminal::Second, .. } => {
-                self.second_terminal.start_block(&self.localize_commands(lines))
+                self.second_terminal.start_block(&self.rewrite_commands(lines))
             }
             Block::Commands { lines, may_retry, .. } => {
                 let (expected, output_range) = match next {
@@ -167,10 +167,10 @@ impl PageRunner {
                 };
                 let start = Moment::now();
                 loop {
-                    let commands = self.localize_commands(lines);
+                    let commands = self.rewrite_commands(lines);
                     let printed = self.first_terminal.run(&commands)?;
                     let has_time_left = start.elapsed()
-                        < if self.updates.is_some() { RETRY_TIMEOUT_WHEN_UPDATING } else { RETRY_TIMEOUT };
+                        < if self.page_updates.is_some() { RETRY_TIMEOUT_WHEN_UPDATING } else { RETRY_TIMEOUT };
                     if *may_retry && has_time_left && !self.output_matches(expected, &printed) {
                         continue;
                     }
@@ -213,7 +213,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
         first_terminal: Shell::start(port, &data)?,
         second_terminal: Shell::start(port, &data)?,
         ids: IdMap::default(),
-        updates: is_updating.then(Vec::new),
+        page_updates: is_updating.then(Vec::new),
     };
     let mut result = Ok(());
     let mut block_count = 0;
@@ -233,7 +233,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
     result?;
     down?;
     ensure!(block_count >= blocks_min, "only {block_count} command blocks found");
-    if let Some(updates) = runner.updates {
+    if let Some(updates) = runner.page_updates {
         std::fs::write(&file, rewrite_page(&page, &updates))?;
     }
     Ok(())

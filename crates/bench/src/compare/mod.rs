@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_cli::args::{OutputArgs, parse_duration};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::local_cluster::Addresses;
+use leasehold_cli::local_cluster::NodeAddresses;
 use leasehold_cli::output::print_notice;
 use leasehold_client::clock::Clock;
 
@@ -18,7 +18,7 @@ use crate::drivers::{CompareWorkload, Job, SystemDescription, disk, etcd, leaseh
 use crate::load::connection::Target;
 use crate::load::schedule::StopFlag;
 use crate::load::stats::Stats;
-use crate::options::{self, CLIENTS_MAX, CONNECTIONS_MAX, parse_seconds, parse_warm_up, positive_up_to};
+use crate::options::{self, CLIENTS_MAX, CONNECTIONS_MAX, parse_seconds, parse_warm_up, positive_parser};
 
 mod ratios;
 mod report;
@@ -27,7 +27,7 @@ mod report;
 const TRIAL_DURATION: Duration = Duration::from_secs(1);
 const TRIAL_WARM_UP: Duration = Duration::from_millis(500);
 /// Number of trials per connection count. The trials are spread over time because machine speed fluctuates.
-const TRIAL_PASSES: u32 = 2;
+const TRIAL_REPEATS: u32 = 2;
 const ROUNDS_MAX: usize = 1_000;
 
 /// A system that Leasehold is compared with.
@@ -62,13 +62,13 @@ pub struct CompareArgs {
     #[arg(long, value_enum, default_value_t = CompareWorkload::Uncontended)]
     workload: CompareWorkload,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, alias = "callers", default_value_t = 256, value_name = "N", value_parser = positive_up_to(CLIENTS_MAX))]
+    #[arg(long, alias = "callers", default_value_t = 256, value_name = "N", value_parser = positive_parser(CLIENTS_MAX))]
     concurrency: usize,
     /// Connection counts to try; each system is measured with the count that performs best
-    #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = positive_up_to(CONNECTIONS_MAX))]
+    #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = positive_parser(CONNECTIONS_MAX))]
     connections: Vec<usize>,
     /// Number of locks that the clients share (contended, try-busy)
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = positive_up_to(64))]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = positive_parser(64))]
     locks: usize,
     /// Length of each round, in seconds
     #[arg(long, default_value = "5", value_name = "S", value_parser = parse_seconds)]
@@ -77,7 +77,7 @@ pub struct CompareArgs {
     #[arg(long, default_value = "1s", value_parser = parse_warm_up, value_name = "DUR")]
     warm_up: Duration,
     /// Number of rounds; each round measures every system in turn
-    #[arg(long, default_value_t = 5, value_name = "N", value_parser = positive_up_to(ROUNDS_MAX))]
+    #[arg(long, default_value_t = 5, value_name = "N", value_parser = positive_parser(ROUNDS_MAX))]
     rounds: usize,
     /// Which nodes of a replicated system to connect to
     #[arg(long, value_enum, default_value_t = Target::Leader)]
@@ -118,7 +118,7 @@ enum System {
 
 impl System {
     /// Starts `peer`. `nodes` holds the addresses of the Leasehold cluster, which is already running.
-    async fn start(peer: Peer, dir: &Path, nodes: &[Addresses]) -> Result<Self, Failure> {
+    async fn start(peer: Peer, dir: &Path, nodes: &[NodeAddresses]) -> Result<Self, Failure> {
         let api = |protocol| Self::LeaseholdApi(LeaseholdApi { protocol, nodes: nodes.to_vec() });
         Ok(match peer {
             Peer::Etcd => Self::Etcd(etcd::Etcd::start(dir).await?),
@@ -129,7 +129,7 @@ impl System {
             Peer::LeaseholdTls => Self::Leasehold(leasehold::Leasehold::start_encrypted(dir).await?),
             Peer::DaprGrpc => api(Protocol::DaprGrpc),
             Peer::DaprHttp => api(Protocol::DaprHttp),
-            Peer::Hold => api(Protocol::Hold),
+            Peer::Hold => api(Protocol::HttpHold),
             Peer::RedisDoor => api(Protocol::Redis),
         })
     }
@@ -176,16 +176,16 @@ struct MeasuredSystem {
     system: System,
     description: SystemDescription,
     /// Mean trial throughput for each connection count.
-    trials: Vec<(usize, f64)>,
+    trial_throughputs: Vec<(usize, f64)>,
     connections: usize,
-    rounds: Vec<Stats>,
+    round_stats: Vec<Stats>,
 }
 
 impl MeasuredSystem {
     fn new(system: System, args: &CompareArgs) -> Self {
         let description = system.describe(args.workload, args.unary);
         print_notice(&format!("leasehold: {} {} is running", description.name, description.version));
-        Self { system, description, trials: Vec::new(), connections: 1, rounds: Vec::new() }
+        Self { system, description, trial_throughputs: Vec::new(), connections: 1, round_stats: Vec::new() }
     }
 }
 
@@ -240,14 +240,14 @@ pub(super) async fn run(mut args: CompareArgs) -> Result<Exit, Failure> {
         let nodes = leasehold.addresses();
         systems.push(MeasuredSystem::new(System::Leasehold(leasehold), &args));
         for peer in &args.peers {
-            if stop.is_requested() {
+            if stop.is_set() {
                 return Ok(Exit::Ok);
             }
             systems.push(MeasuredSystem::new(System::start(*peer, dir.path(), &nodes).await?, &args));
         }
-        compare(&args, &mut systems, &stop).await?;
-        if !stop.is_requested() {
-            report::print(&args, &systems)?;
+        measure_systems(&args, &mut systems, &stop).await?;
+        if !stop.is_set() {
+            report::print_report(&args, &systems)?;
         }
         Ok(Exit::Ok)
     })
@@ -259,24 +259,24 @@ pub(super) async fn run(mut args: CompareArgs) -> Result<Exit, Failure> {
 }
 
 /// Finds the best connection count for each system, then runs the rounds.
-async fn compare(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &StopFlag) -> Result<(), Failure> {
-    for pass in 0..TRIAL_PASSES {
+async fn measure_systems(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &StopFlag) -> Result<(), Failure> {
+    for pass in 0..TRIAL_REPEATS {
         for measured in &mut *systems {
             for (position, connections) in args.connections.iter().enumerate() {
-                if stop.is_requested() {
+                if stop.is_set() {
                     return Ok(());
                 }
                 let job = args.job(*connections, TRIAL_WARM_UP, TRIAL_DURATION.min(args.seconds));
                 let rate = measured.system.measure(&job, stop).await?.throughput();
                 if pass == 0 {
-                    measured.trials.push((*connections, 0.0));
+                    measured.trial_throughputs.push((*connections, 0.0));
                 }
-                measured.trials[position].1 += rate / f64::from(TRIAL_PASSES);
+                measured.trial_throughputs[position].1 += rate / f64::from(TRIAL_REPEATS);
             }
         }
     }
     for measured in &mut *systems {
-        let best = measured.trials.iter().max_by(|one, other| one.1.total_cmp(&other.1));
+        let best = measured.trial_throughputs.iter().max_by(|one, other| one.1.total_cmp(&other.1));
         measured.connections = best.map_or(1, |(connections, _)| *connections);
         let name = measured.description.name;
         print_notice(&format!("leasehold: {name}: fastest with {} connections", measured.connections));
@@ -285,17 +285,17 @@ async fn compare(args: &CompareArgs, systems: &mut [MeasuredSystem], stop: &Stop
     let start = clock.now();
     for round in 0..args.rounds {
         for position in 0..systems.len() {
-            if stop.is_requested() {
+            if stop.is_set() {
                 return Ok(());
             }
             let index = (round + position) % systems.len();
             let measured = &mut systems[index];
             let job = args.job(measured.connections, args.warm_up, args.seconds);
             let stats = measured.system.measure(&job, stop).await?;
-            measured.rounds.push(stats);
+            measured.round_stats.push(stats);
         }
         let rates = systems.iter().map(|measured| {
-            let rate = measured.rounds.last().map_or(0.0, Stats::throughput);
+            let rate = measured.round_stats.last().map_or(0.0, Stats::throughput);
             format!("{} {rate:.0}", measured.description.name)
         });
         let rates = rates.collect::<Vec<_>>().join(", ");

@@ -6,7 +6,7 @@ use leasehold_cli::exit::Failure;
 use leasehold_cli::output::{self, Format, print_notice};
 use serde::Serialize;
 
-use super::ratios::{Spread, per_round_ratios};
+use super::ratios::{MedianRange, per_round_ratios};
 use super::{CompareArgs, MeasuredSystem};
 use crate::drivers::SystemDescription;
 use crate::load::plot::{Plot, Series};
@@ -22,7 +22,7 @@ struct CompareJson<'a> {
     rounds: usize,
     seconds: f64,
     /// Leasehold's throughput divided by that of each peer.
-    ratios: BTreeMap<&'a str, Option<Spread>>,
+    ratios: BTreeMap<&'a str, Option<MedianRange>>,
     systems: BTreeMap<&'a str, SystemJson<'a>>,
 }
 
@@ -33,7 +33,7 @@ struct SystemJson<'a> {
     operations: &'a str,
     connections: usize,
     trials: Vec<TrialJson>,
-    throughput_per_s: Option<Spread>,
+    throughput_per_s: Option<MedianRange>,
     rounds_per_s: Vec<f64>,
     /// Latencies aggregated over all rounds.
     latency_ms: BTreeMap<&'a str, LatencyJson>,
@@ -48,13 +48,13 @@ struct TrialJson {
 }
 
 fn round_throughputs(system: &MeasuredSystem) -> Vec<f64> {
-    system.rounds.iter().map(|stats| round_to_thousandths(stats.throughput())).collect()
+    system.round_stats.iter().map(|stats| round_to_thousandths(stats.throughput())).collect()
 }
 
 /// Merges the stats of all rounds of a system.
 fn merged_stats(system: &MeasuredSystem) -> Stats {
     let mut totals = Stats::default();
-    system.rounds.iter().for_each(|stats| totals.merge(stats));
+    system.round_stats.iter().for_each(|stats| totals.merge(stats));
     totals
 }
 
@@ -69,8 +69,8 @@ impl<'a> SystemJson<'a> {
             durability: system.description.durability,
             operations: system.description.operations,
             connections: system.connections,
-            trials: system.trials.iter().map(trial).collect(),
-            throughput_per_s: Spread::from_samples(round_throughputs(system)),
+            trials: system.trial_throughputs.iter().map(trial).collect(),
+            throughput_per_s: MedianRange::from_samples(round_throughputs(system)),
             rounds_per_s: round_throughputs(system),
             latency_ms: latencies_json(totals),
             error_count: totals.errors().values().sum(),
@@ -80,7 +80,7 @@ impl<'a> SystemJson<'a> {
 }
 
 /// Prints the report and writes the plot, if one was requested.
-pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(), Failure> {
+pub(super) fn print_report(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(), Failure> {
     let Some((leasehold, peers)) = measured.split_first() else {
         return Err(Failure::internal("there is nothing to compare"));
     };
@@ -88,7 +88,7 @@ pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(
     let ratios: BTreeMap<_, _> =
         peers.iter().map(|peer| (peer.description.name, per_round_ratios(&ours, &round_throughputs(peer)))).collect();
     let totals: Vec<Stats> = measured.iter().map(merged_stats).collect();
-    let workload = args.job(1, args.warm_up, args.seconds).to_load_workload();
+    let workload = args.job(1, args.warm_up, args.seconds).to_workload();
     match args.output.output {
         Format::Json => {
             let systems = measured.iter().zip(&totals);
@@ -114,16 +114,21 @@ pub(super) fn print(args: &CompareArgs, measured: &[MeasuredSystem]) -> Result<(
         build_plot(args, measured, &totals, workload.name(), workload.unit()).write(path)?;
         print_notice(&format!("leasehold: wrote the plot to {}", path.display()));
     }
-    if let Some((idle, _)) = measured.iter().zip(&totals).find(|(_, totals)| totals.completed() == 0) {
+    if let Some((idle, _)) = measured.iter().zip(&totals).find(|(_, totals)| totals.completed_count() == 0) {
         let name = idle.description.name;
         return Err(Failure::unavailable(format!("{name} completed no operations during the measurement")));
     }
     Ok(())
 }
 
-fn print_table(measured: &[MeasuredSystem], totals: &[Stats], ratios: &BTreeMap<&str, Option<Spread>>, unit: &str) {
-    let text = |spread: Option<Spread>, digits: usize| {
-        spread.map_or_else(String::new, |Spread { median, min, max }| {
+fn print_table(
+    measured: &[MeasuredSystem],
+    totals: &[Stats],
+    ratios: &BTreeMap<&str, Option<MedianRange>>,
+    unit: &str,
+) {
+    let text = |spread: Option<MedianRange>, digits: usize| {
+        spread.map_or_else(String::new, |MedianRange { median, min, max }| {
             format!("{median:.digits$} ({min:.digits$} to {max:.digits$})")
         })
     };
@@ -135,7 +140,7 @@ fn print_table(measured: &[MeasuredSystem], totals: &[Stats], ratios: &BTreeMap<
         [
             system.description.name.to_owned(),
             system.connections.to_string(),
-            text(Spread::from_samples(round_throughputs(system)), 0),
+            text(MedianRange::from_samples(round_throughputs(system)), 0),
             text(ratio, 2),
             at(0.5),
             at(0.99),
@@ -169,7 +174,7 @@ fn build_plot(args: &CompareArgs, measured: &[MeasuredSystem], totals: &[Stats],
         title: format!("leasehold bench compare: {workload}, {} clients", args.concurrency),
         x_unit: "rounds".to_owned(),
         throughput_unit: format!("{unit}/s"),
-        throughput: measured.iter().map(by_round).collect(),
-        latencies: latencies.collect(),
+        throughput_series: measured.iter().map(by_round).collect(),
+        latency_series: latencies.collect(),
     }
 }

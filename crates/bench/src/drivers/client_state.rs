@@ -14,21 +14,22 @@ use crate::load::worker::ContendedLock;
 #[derive(Debug)]
 pub(crate) struct JobState {
     workload: CompareWorkload,
-    prefix: String,
-    pub(crate) shared_locks: Vec<ContendedLock>,
-    origin: Moment,
+    lock_prefix: String,
+    pub(crate) contended_locks: Vec<ContendedLock>,
+    time_origin: Moment,
 }
 
 impl JobState {
-    pub(crate) fn new(job: &Job, origin: Moment) -> Arc<Self> {
-        let prefix = format!("bench-{:08x}-", random::rng().random_range(0..=u32::MAX));
+    pub(crate) fn new(job: &Job, time_origin: Moment) -> Arc<Self> {
+        let lock_prefix = format!("bench-{:08x}-", random::rng().random_range(0..=u32::MAX));
         let locks = if job.workload == CompareWorkload::Uncontended { 0 } else { job.locks };
-        let shared_locks = (0..locks).map(|lock| ContendedLock::new(format!("{prefix}shared-{lock}"))).collect();
-        Arc::new(Self { workload: job.workload, prefix, shared_locks, origin })
+        let contended_locks =
+            (0..locks).map(|lock| ContendedLock::new(format!("{lock_prefix}shared-{lock}"))).collect();
+        Arc::new(Self { workload: job.workload, lock_prefix, contended_locks, time_origin })
     }
 
     /// Creates the clients and distributes them across the connections.
-    pub(crate) fn client_states(self: &Arc<Self>, job: &Job) -> Vec<Vec<ClientState>> {
+    pub(crate) fn create_clients(self: &Arc<Self>, job: &Job) -> Vec<Vec<ClientState>> {
         let mut connections: Vec<Vec<ClientState>> = (0..job.connections).map(|_| Vec::new()).collect();
         for index in 0..job.clients {
             connections[index % job.connections].push(ClientState::new(self, index));
@@ -55,19 +56,20 @@ pub(crate) enum Reply {
 pub(crate) struct ClientState {
     job_state: Arc<JobState>,
     pub(crate) lock_name: String,
-    shared_lock_index: Option<usize>,
+    contended_lock_index: Option<usize>,
     /// When the current request was first sent.
     sent_at: Moment,
 }
 
 impl ClientState {
     fn new(job_state: &Arc<JobState>, index: usize) -> Self {
-        let shared_lock_index = (!job_state.shared_locks.is_empty()).then(|| index % job_state.shared_locks.len());
-        let lock_name = match shared_lock_index {
-            Some(lock_name) => job_state.shared_locks[lock_name].name.clone(),
-            None => format!("{}own-{index}", job_state.prefix),
+        let contended_lock_index =
+            (!job_state.contended_locks.is_empty()).then(|| index % job_state.contended_locks.len());
+        let lock_name = match contended_lock_index {
+            Some(lock_name) => job_state.contended_locks[lock_name].name.clone(),
+            None => format!("{}own-{index}", job_state.lock_prefix),
         };
-        Self { job_state: Arc::clone(job_state), lock_name, shared_lock_index, sent_at: job_state.origin }
+        Self { job_state: Arc::clone(job_state), lock_name, contended_lock_index, sent_at: job_state.time_origin }
     }
 
     /// Returns the first request of a cycle, or `None` if the run is ending.
@@ -88,14 +90,15 @@ impl ClientState {
         match (reply, self.job_state.workload) {
             (Reply::Acquired, workload) => {
                 stats.record_latency(LatencyKind::Acquire, latency, now);
-                let JobState { shared_locks, origin, .. } = &*self.job_state;
-                let handover = self.shared_lock_index.and_then(|lock| shared_locks[lock].record_handover(*origin, now));
+                let JobState { contended_locks, time_origin, .. } = &*self.job_state;
+                let handover =
+                    self.contended_lock_index.and_then(|lock| contended_locks[lock].record_handoff(*time_origin, now));
                 match workload {
                     CompareWorkload::Uncontended => {}
                     CompareWorkload::Contended => {
                         stats.record_completed(1, now);
                         if let Some(latency) = handover {
-                            stats.record_latency(LatencyKind::Handover, latency, now);
+                            stats.record_latency(LatencyKind::LockHandoff, latency, now);
                         }
                     }
                     CompareWorkload::TryBusy => stats.record_error("a held lock was granted again"),

@@ -13,7 +13,7 @@ use super::{Job, SystemDescription, merge_stats};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::{LatencyKind, Stats};
 
-const WRITERS: usize = 3;
+const WRITER_COUNT: usize = 3;
 /// Approximate size of an acquire in the log.
 const APPEND_BYTES: usize = 140;
 
@@ -38,7 +38,7 @@ impl DiskBaseline {
     pub(crate) async fn measure(&self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
         let schedule = Schedule::starting_now(&Clock::system(), job.warm_up, job.duration, stop);
         let mut writers = JoinSet::new();
-        for index in 0..WRITERS {
+        for index in 0..WRITER_COUNT {
             let (path, schedule) = (self.dir.join(format!("append-{index}")), schedule.clone());
             // The three writers model one replicated log, so only one of them counts cycles.
             let append = move || append_and_sync(&path, &schedule, index == 0);

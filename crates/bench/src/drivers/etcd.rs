@@ -11,11 +11,11 @@ use super::etcd_client::{EtcdClient, server_args};
 use super::processes::{ChildProcesses, find_in_path, free_ports, version_line};
 use super::unary::{self, UnaryClient};
 use super::{CONNECT_TIMEOUT, CompareWorkload, Job, SystemDescription};
-use crate::load::connection::{Target, dial};
+use crate::load::connection::{Target, dial_plaintext};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
 
-const NODES: usize = 3;
+const NODE_COUNT: usize = 3;
 
 pub(crate) struct Etcd {
     pub(crate) processes: ChildProcesses,
@@ -31,8 +31,8 @@ pub(crate) fn find_binary() -> Result<PathBuf, Failure> {
 impl Etcd {
     pub(crate) async fn start(dir: &Path) -> Result<Self, Failure> {
         let program = find_binary()?;
-        let ports = free_ports(2 * NODES)?;
-        let (clients, peers) = ports.split_at(NODES);
+        let ports = free_ports(2 * NODE_COUNT)?;
+        let (clients, peers) = ports.split_at(NODE_COUNT);
         let initial_cluster = (1..).zip(peers).map(|(id, peer)| format!("n{id}=http://127.0.0.1:{peer}"));
         let initial_cluster = initial_cluster.collect::<Vec<_>>().join(",");
         let mut processes = ChildProcesses::default();
@@ -70,7 +70,7 @@ impl Etcd {
         let leader = find_leader_index(&self.addresses).await;
         let leader = leader.ok_or_else(|| Failure::unavailable("etcd has no leader"))?;
         let is_wanted = |index: &usize| (*index == leader) == (target == Target::Leader);
-        Ok((0..NODES).filter(is_wanted).map(|index| self.addresses[index].clone()).collect())
+        Ok((0..NODE_COUNT).filter(is_wanted).map(|index| self.addresses[index].clone()).collect())
     }
 
     pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
@@ -80,37 +80,39 @@ impl Etcd {
         let mut clients = Vec::with_capacity(job.connections);
         for index in 0..job.connections {
             let address = &targets[index % targets.len()];
-            clients.push(EtcdClient::new(dial(address, CONNECT_TIMEOUT).await.map_err(to_failure)?));
+            clients.push(EtcdClient::new(dial_plaintext(address, CONNECT_TIMEOUT).await.map_err(to_failure)?));
         }
         let clock = Clock::system();
         let job_state = JobState::new(job, clock.now());
-        let ttl_s = i64::try_from(job.ttl_outlasting_run().as_secs()).unwrap_or(i64::MAX);
+        let ttl_s = i64::try_from(job.no_renewal_ttl().as_secs()).unwrap_or(i64::MAX);
 
         let holder_lease = clients[0].lease_grant(ttl_s).await.map_err(to_failure)?;
         let mut leases = vec![holder_lease];
         if job.workload == CompareWorkload::TryBusy {
-            for lock in &job_state.shared_locks {
+            for lock in &job_state.contended_locks {
                 clients[0].create_if_absent(&lock.name, holder_lease).await.map_err(to_failure)?;
             }
         }
         let mut lock_clients = Vec::with_capacity(job.clients);
-        for (client, states) in clients.iter().zip(job_state.client_states(job)) {
-            let mut lease = client.clone().lease_grant(ttl_s).await.map_err(to_failure)?;
-            leases.push(lease);
+        for (client, states) in clients.iter().zip(job_state.create_clients(job)) {
+            let mut lease_id = client.clone().lease_grant(ttl_s).await.map_err(to_failure)?;
+            leases.push(lease_id);
             for (index, state) in states.into_iter().enumerate() {
                 // In etcd's lock service, a lock belongs to a lease. Two clients sharing a lease would both hold the
                 // lock.
                 if job.workload == CompareWorkload::Contended && index > 0 {
-                    lease = client.clone().lease_grant(ttl_s).await.map_err(to_failure)?;
-                    leases.push(lease);
+                    lease_id = client.clone().lease_grant(ttl_s).await.map_err(to_failure)?;
+                    leases.push(lease_id);
                 }
-                let client = EtcdLockClient { client: client.clone(), lease, key: Vec::new(), workload: job.workload };
+                let client =
+                    EtcdLockClient { client: client.clone(), lease_id, key: Vec::new(), workload: job.workload };
                 lock_clients.push((client, state));
             }
         }
-        let result = unary::drive(lock_clients, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop)).await;
-        for lease in leases {
-            clients[0].lease_revoke(lease).await.map_err(to_failure)?;
+        let result =
+            unary::run_clients(lock_clients, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop)).await;
+        for lease_id in leases {
+            clients[0].lease_revoke(lease_id).await.map_err(to_failure)?;
         }
         result
     }
@@ -121,7 +123,7 @@ async fn find_leader_index(addresses: &[String]) -> Option<usize> {
     let mut members = Vec::new();
     let mut leaders = Vec::new();
     for address in addresses {
-        let mut client = EtcdClient::new(dial(address, CONNECT_TIMEOUT).await.ok()?);
+        let mut client = EtcdClient::new(dial_plaintext(address, CONNECT_TIMEOUT).await.ok()?);
         let status = tokio::time::timeout(CONNECT_TIMEOUT, client.status()).await.ok()?.ok()?;
         members.push(status.header?.member_id);
         leaders.push(status.leader);
@@ -133,7 +135,7 @@ async fn find_leader_index(addresses: &[String]) -> Option<usize> {
 
 struct EtcdLockClient {
     client: EtcdClient,
-    lease: i64,
+    lease_id: i64,
     /// The ownership key returned by etcd's lock service.
     key: Vec<u8>,
     workload: CompareWorkload,
@@ -141,17 +143,17 @@ struct EtcdLockClient {
 
 impl UnaryClient for EtcdLockClient {
     async fn call(&mut self, request: Request, state: &ClientState) -> Result<Reply, String> {
-        let Self { client, lease, key, workload } = self;
+        let Self { client, lease_id, key, workload } = self;
         Ok(match (request, workload) {
             (Request::Acquire, CompareWorkload::Contended) => {
-                *key = client.lock(&state.lock_name, *lease).await?.key;
+                *key = client.lock(&state.lock_name, *lease_id).await?.key;
                 Reply::Acquired
             }
             (Request::Release, CompareWorkload::Contended) => {
                 client.unlock(key.clone()).await?;
                 Reply::Released
             }
-            (Request::Acquire, _) if client.create_if_absent(&state.lock_name, *lease).await? => Reply::Acquired,
+            (Request::Acquire, _) if client.create_if_absent(&state.lock_name, *lease_id).await? => Reply::Acquired,
             (Request::Acquire, _) => Reply::AlreadyHeld,
             (Request::Release, _) if client.delete(&state.lock_name).await? => Reply::Released,
             (Request::Release, _) => Reply::NotHeld,

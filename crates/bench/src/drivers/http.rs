@@ -29,7 +29,7 @@ pub(crate) enum HttpApi {
 }
 
 impl HttpApi {
-    pub(crate) fn hold(ttl: Duration) -> Self {
+    pub(crate) fn new_hold_api(ttl: Duration) -> Self {
         Self::Hold { ttl_ms: ttl.as_millis(), id_prefix: random::rng().random(), hold_counts: HashMap::new() }
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::{Addresses, LocalCluster};
+use leasehold_cli::local_cluster::{LocalCluster, NodeAddresses};
 use leasehold_cli::secret::TemporarySecret;
 use leasehold_client::ClientOptions;
 use leasehold_platform::net::Dialer;
@@ -16,7 +16,7 @@ use crate::load::stats::Stats;
 use crate::load::{self, RunPlan, connection, local_cluster};
 
 pub(crate) struct Leasehold {
-    nodes: LocalCluster,
+    cluster: LocalCluster,
     /// `None` if TLS is disabled.
     secret: Option<TemporarySecret>,
 }
@@ -25,23 +25,23 @@ impl Leasehold {
     /// Starts the nodes. If `with_all_apis` is set, they also serve Dapr's lock API and the Redis protocol.
     pub(crate) async fn start(dir: &Path, with_all_apis: bool) -> Result<Self, Failure> {
         let flags: &[&str] = if with_all_apis { &["--dapr-store", DAPR_STORE] } else { &[] };
-        let mut nodes = local_cluster::prepare(Some(dir), with_all_apis, flags)?;
-        local_cluster::start(&mut nodes, &Dialer::tcp()).await?;
-        Ok(Self { nodes, secret: None })
+        let mut cluster = local_cluster::prepare(Some(dir), with_all_apis, flags)?;
+        local_cluster::start(&mut cluster, &Dialer::tcp()).await?;
+        Ok(Self { cluster, secret: None })
     }
 
     /// Starts the nodes with TLS on all connections.
     pub(crate) async fn start_encrypted(dir: &Path) -> Result<Self, Failure> {
         let secret = TemporarySecret::new()?;
-        let mut nodes = local_cluster::prepare(Some(dir), false, &["--secret-file", secret.path()])?;
-        local_cluster::start(&mut nodes, &secret.dialer()).await?;
-        Ok(Self { nodes, secret: Some(secret) })
+        let mut cluster = local_cluster::prepare(Some(dir), false, &["--secret-file", secret.path()])?;
+        local_cluster::start(&mut cluster, &secret.dialer()).await?;
+        Ok(Self { cluster, secret: Some(secret) })
     }
 
     pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
-        self.nodes.check_none_exited()?;
+        self.cluster.ensure_running()?;
         let dialer = self.secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);
-        let options = ClientOptions { dialer, ..ClientOptions::new(self.nodes.endpoints()) };
+        let options = ClientOptions { dialer, ..ClientOptions::new(self.cluster.endpoints()) };
         let addresses = connection::target_addresses(&options, job.target).await?;
         run_job(job, addresses, &options.dialer, options.connect_timeout, stop).await
     }
@@ -59,12 +59,12 @@ impl Leasehold {
         }
     }
 
-    pub(crate) fn addresses(&self) -> Vec<Addresses> {
-        self.nodes.addresses().cloned().collect()
+    pub(crate) fn addresses(&self) -> Vec<NodeAddresses> {
+        self.cluster.addresses().cloned().collect()
     }
 
     pub(crate) async fn stop(&mut self) {
-        self.nodes.kill_all().await;
+        self.cluster.kill_all().await;
     }
 }
 
@@ -77,10 +77,10 @@ pub(crate) async fn run_job(
     stop: &StopFlag,
 ) -> Result<Stats, Failure> {
     let plan = RunPlan {
-        workload: job.to_load_workload(),
+        workload: job.to_workload(),
         clients: job.clients,
-        extra_locks: 0,
-        extra_locks_ttl: None,
+        preload_locks: 0,
+        preload_ttl: None,
         connections: job.connections,
         addresses,
         dialer: dialer.clone(),

@@ -1,7 +1,7 @@
 //! Drives the same Leasehold nodes through their other APIs: Dapr's lock API, JSON holds and the Redis protocol.
 
 use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::Addresses;
+use leasehold_cli::local_cluster::NodeAddresses;
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
 use leasehold_proto::dapr::dapr_client::DaprClient;
@@ -14,7 +14,7 @@ use super::http::HttpApi;
 use super::pipeline::{self, PipelinedConnection};
 use super::unary::{self, UnaryClient};
 use super::{CONNECT_TIMEOUT, Job, SystemDescription, redis};
-use crate::load::connection::{self, dial};
+use crate::load::connection::{self, dial_plaintext};
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
 
@@ -28,14 +28,14 @@ pub(crate) const OWNER: &str = "leasehold-bench";
 pub(crate) enum Protocol {
     DaprGrpc,
     DaprHttp,
-    Hold,
+    HttpHold,
     Redis,
 }
 
 /// One API of the Leasehold cluster, with the addresses of all nodes.
 pub(crate) struct LeaseholdApi {
     pub(crate) protocol: Protocol,
-    pub(crate) nodes: Vec<Addresses>,
+    pub(crate) nodes: Vec<NodeAddresses>,
 }
 
 impl LeaseholdApi {
@@ -45,7 +45,7 @@ impl LeaseholdApi {
             Protocol::DaprHttp => {
                 ("dapr-http", "Dapr's lock and unlock over HTTP/1.1; one call in flight per connection")
             }
-            Protocol::Hold => ("hold", "Hold and EndHold as JSON over HTTP/1.1; one call in flight per connection"),
+            Protocol::HttpHold => ("hold", "Hold and EndHold as JSON over HTTP/1.1; one call in flight per connection"),
             Protocol::Redis => ("redis-door", "SET NX PX, compare-and-delete script via EVALSHA; pipelined"),
         };
         let version = env!("CARGO_PKG_VERSION").to_owned();
@@ -58,7 +58,7 @@ impl LeaseholdApi {
         let target_nodes = self.nodes.iter().filter(|node| client_addresses.contains(&node.client));
         let addresses: Vec<String> = match self.protocol {
             Protocol::DaprGrpc => client_addresses,
-            Protocol::DaprHttp | Protocol::Hold => target_nodes.map(|node| node.http.clone()).collect(),
+            Protocol::DaprHttp | Protocol::HttpHold => target_nodes.map(|node| node.http.clone()).collect(),
             Protocol::Redis => target_nodes.filter_map(|node| node.redis.clone()).collect(),
         };
         if self.protocol == Protocol::Redis {
@@ -66,25 +66,31 @@ impl LeaseholdApi {
         }
         let to_failure = |problem: String| Failure::unavailable(format!("{}: {problem}", self.describe().name));
         let clock = Clock::system();
-        let states = JobState::new(job, clock.now()).client_states(job);
+        let states = JobState::new(job, clock.now()).create_clients(job);
         let expiry_s = i32::try_from(job.ttl.as_secs()).unwrap_or(i32::MAX).max(1);
         let address = |index: usize| &addresses[index % addresses.len()];
         if self.protocol == Protocol::DaprGrpc {
             let mut dapr_clients = Vec::with_capacity(job.clients);
             for (index, states) in states.into_iter().enumerate() {
-                let dapr = DaprClient::new(dial(address(index), CONNECT_TIMEOUT).await.map_err(to_failure)?);
+                let dapr = DaprClient::new(dial_plaintext(address(index), CONNECT_TIMEOUT).await.map_err(to_failure)?);
                 dapr_clients
                     .extend(states.into_iter().map(|state| (DaprGrpcClient { dapr: dapr.clone(), expiry_s }, state)));
             }
-            return unary::drive(dapr_clients, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop)).await;
+            return unary::run_clients(dapr_clients, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop))
+                .await;
         }
         let mut connections = Vec::with_capacity(job.connections);
         for index in 0..job.connections {
             let stream = pipeline::connect(address(index)).await.map_err(to_failure)?;
-            let api = if self.protocol == Protocol::Hold { HttpApi::hold(job.ttl) } else { HttpApi::Dapr { expiry_s } };
+            let api = if self.protocol == Protocol::HttpHold {
+                HttpApi::new_hold_api(job.ttl)
+            } else {
+                HttpApi::Dapr { expiry_s }
+            };
             connections.push(PipelinedConnection { stream, codec: api });
         }
-        pipeline::drive(connections, states, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop)).await
+        pipeline::run_connections(connections, states, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop))
+            .await
     }
 }
 

@@ -52,15 +52,15 @@ pub(crate) struct Job {
 
 impl Job {
     /// Returns a TTL long enough for a lease to outlast the job without renewal.
-    fn ttl_outlasting_run(&self) -> Duration {
+    fn no_renewal_ttl(&self) -> Duration {
         self.ttl.max(self.warm_up + self.duration + Duration::from_secs(300))
     }
 
-    pub(crate) fn to_load_workload(&self) -> Workload {
+    pub(crate) fn to_workload(&self) -> Workload {
         match self.workload {
             CompareWorkload::Uncontended => Workload::Uncontended,
             CompareWorkload::Contended => Workload::Contended { locks: self.locks },
-            CompareWorkload::TryBusy => Workload::TryBusy { locks: self.locks },
+            CompareWorkload::TryBusy => Workload::TryLockHeld { locks: self.locks },
         }
     }
 }

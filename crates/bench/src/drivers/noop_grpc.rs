@@ -8,7 +8,7 @@ use tokio::process::Command;
 
 use super::processes::{ChildProcesses, free_ports};
 use super::{CONNECT_TIMEOUT, Job, SystemDescription, leasehold};
-use crate::load::connection::dial;
+use crate::load::connection::dial_plaintext;
 use crate::load::schedule::StopFlag;
 use crate::load::stats::Stats;
 
@@ -25,7 +25,7 @@ impl NoopGrpc {
         let mut processes = ChildProcesses::default();
         let mut command = Command::new(program);
         processes.start("grpc", dir, command.args(["bench", "hollow", "--listen", &address]))?;
-        let is_up = || async { dial(&address, CONNECT_TIMEOUT).await.ok() };
+        let is_up = || async { dial_plaintext(&address, CONNECT_TIMEOUT).await.ok() };
         processes.wait_until("the gRPC server to listen", is_up).await?;
         Ok(Self { processes, address })
     }

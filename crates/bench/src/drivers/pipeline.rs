@@ -42,7 +42,7 @@ pub(crate) async fn connect(address: &str) -> Result<TcpStream, String> {
 }
 
 /// Runs all connections until the schedule ends.
-pub(crate) async fn drive<D: WireCodec>(
+pub(crate) async fn run_connections<D: WireCodec>(
     connections: Vec<PipelinedConnection<D>>,
     states: Vec<Vec<ClientState>>,
     schedule: &Schedule,

@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 /// Time allowed for a system to start serving.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const REMOVED_ENV_PREFIXES: [&str; 4] = ["ETCD", "CONSUL", "ZOO", "HAZELCAST"];
+const ENV_PREFIXES_TO_REMOVE: [&str; 4] = ["ETCD", "CONSUL", "ZOO", "HAZELCAST"];
 /// Number of log lines shown if a system fails to start.
 const LOG_TAIL_LINES: usize = 10;
 
@@ -25,26 +25,26 @@ pub(crate) struct ChildProcesses(Vec<ChildProcess>);
 struct ChildProcess {
     name: String,
     child: Child,
-    log: PathBuf,
+    log_path: PathBuf,
 }
 
 impl ChildProcesses {
     /// Spawns a process and redirects its output to a log file in `dir`.
     pub(crate) fn start(&mut self, name: &str, dir: &Path, command: &mut Command) -> Result<(), Failure> {
         let to_failure = |error: std::io::Error| Failure::unavailable(format!("cannot start {name}: {error}"));
-        let log = dir.join(format!("{name}.log"));
-        let file = File::create(&log).map_err(to_failure)?;
+        let log_path = dir.join(format!("{name}.log"));
+        let file = File::create(&log_path).map_err(to_failure)?;
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(to_failure)?).stderr(file);
         // Environment variables for these systems are meant for the operator's own instances.
         let should_remove =
-            |name: &OsString| REMOVED_ENV_PREFIXES.iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
+            |name: &OsString| ENV_PREFIXES_TO_REMOVE.iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
         std::env::vars_os().map(|(name, _)| name).filter(should_remove).for_each(|name| {
             command.env_remove(name);
         });
         // A separate process group shields the child from terminal signals, so that this process controls its shutdown.
         command.process_group(0).kill_on_drop(true);
         let child = command.spawn().map_err(to_failure)?;
-        self.0.push(ChildProcess { name: name.to_owned(), child, log });
+        self.0.push(ChildProcess { name: name.to_owned(), child, log_path });
         Ok(())
     }
 
@@ -65,7 +65,7 @@ impl ChildProcesses {
         };
         let result = tokio::time::timeout(STARTUP_TIMEOUT, polling).await;
         result.unwrap_or_else(|_| {
-            let tails: String = self.0.iter().map(|process| log_tail(&process.log)).collect();
+            let tails: String = self.0.iter().map(|process| log_tail(&process.log_path)).collect();
             Err(Failure::unavailable(format!("timed out after {STARTUP_TIMEOUT:?} waiting for {description}{tails}")))
         })
     }
@@ -74,7 +74,7 @@ impl ChildProcesses {
     pub(crate) fn ensure_running(&mut self) -> Result<(), Failure> {
         for process in &mut self.0 {
             if let Ok(Some(status)) = process.child.try_wait() {
-                let (name, tail) = (process.name.clone(), log_tail(&process.log));
+                let (name, tail) = (process.name.clone(), log_tail(&process.log_path));
                 return Err(Failure::unavailable(format!("{name} exited: {status}{tail}")));
             }
         }

@@ -50,7 +50,7 @@ impl Redis {
         let address = format!("127.0.0.1:{port}");
         let is_up = || async {
             let mut stream = connect(&address).await.ok()?;
-            matches!(call(&mut stream, &["PING"]).await, Ok(BytesFrame::SimpleString(_))).then_some(())
+            matches!(send_command(&mut stream, &["PING"]).await, Ok(BytesFrame::SimpleString(_))).then_some(())
         };
         processes.wait_until("redis-server to respond", is_up).await?;
         let version = version_line(&program, "--version").await;
@@ -87,43 +87,43 @@ pub(crate) async fn run_job(addresses: &[String], job: &Job, stop: &StopFlag) ->
     let mut sha = String::new();
     for address in addresses {
         let mut stream = connect(address).await.map_err(to_failure)?;
-        let reply = call(&mut stream, &["SCRIPT", "LOAD", UNLOCK_SCRIPT]).await.map_err(to_failure)?;
+        let reply = send_command(&mut stream, &["SCRIPT", "LOAD", UNLOCK_SCRIPT]).await.map_err(to_failure)?;
         let BytesFrame::BulkString(name) = reply else {
             return Err(to_failure("the script was rejected".to_owned()));
         };
         sha = String::from_utf8_lossy(&name).into_owned();
     }
     if job.workload == CompareWorkload::TryBusy {
-        let ttl = job.ttl_outlasting_run().as_millis().to_string();
-        for lock in &job_state.shared_locks {
-            call(&mut first, &["SET", &lock.name, "somebody", "NX", "PX", &ttl]).await.map_err(to_failure)?;
+        let ttl = job.no_renewal_ttl().as_millis().to_string();
+        for lock in &job_state.contended_locks {
+            send_command(&mut first, &["SET", &lock.name, "somebody", "NX", "PX", &ttl]).await.map_err(to_failure)?;
         }
     }
     let mut connections = Vec::with_capacity(job.connections);
     for index in 0..job.connections {
         let stream = connect(&addresses[index % addresses.len()]).await.map_err(to_failure)?;
-        let codec = RespCodec { sha: sha.clone(), ttl_ms: job.ttl.as_millis().to_string() };
+        let codec = RespCodec { script_sha: sha.clone(), ttl_ms: job.ttl.as_millis().to_string() };
         connections.push(PipelinedConnection { stream, codec });
     }
     let schedule = Schedule::starting_now(&clock, job.warm_up, job.duration, stop);
-    let result = pipeline::drive(connections, job_state.client_states(job), &schedule).await;
+    let result = pipeline::run_connections(connections, job_state.create_clients(job), &schedule).await;
     if job.workload == CompareWorkload::TryBusy {
-        for lock in &job_state.shared_locks {
-            call(&mut first, &["DEL", &lock.name]).await.map_err(to_failure)?;
+        for lock in &job_state.contended_locks {
+            send_command(&mut first, &["DEL", &lock.name]).await.map_err(to_failure)?;
         }
     }
     result
 }
 
 /// Sends one command on an idle connection and returns the reply.
-async fn call(stream: &mut TcpStream, args: &[&str]) -> Result<BytesFrame, String> {
+async fn send_command(stream: &mut TcpStream, args: &[&str]) -> Result<BytesFrame, String> {
     let round_trip = async {
         let mut out = Vec::new();
-        encode(args, &mut out);
+        encode_command(args, &mut out);
         stream.write_all(&out).await.map_err(|error| error.to_string())?;
         let mut input = BytesMut::new();
         loop {
-            if let Some(frame) = decode(&mut input)? {
+            if let Some(frame) = decode_frame(&mut input)? {
                 return Ok(frame);
             }
             if stream.read_buf(&mut input).await.map_err(|error| error.to_string())? == 0 {
@@ -135,7 +135,7 @@ async fn call(stream: &mut TcpStream, args: &[&str]) -> Result<BytesFrame, Strin
 }
 
 /// Encodes a command as a RESP array of bulk strings.
-fn encode(args: &[&str], out: &mut Vec<u8>) {
+fn encode_command(args: &[&str], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
     for arg in args {
         out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
@@ -144,7 +144,7 @@ fn encode(args: &[&str], out: &mut Vec<u8>) {
     }
 }
 
-fn decode(input: &mut BytesMut) -> Result<Option<BytesFrame>, String> {
+fn decode_frame(input: &mut BytesMut) -> Result<Option<BytesFrame>, String> {
     if input.is_empty() {
         return Ok(None);
     }
@@ -156,20 +156,20 @@ fn decode(input: &mut BytesMut) -> Result<Option<BytesFrame>, String> {
 }
 
 struct RespCodec {
-    sha: String,
+    script_sha: String,
     ttl_ms: String,
 }
 
 impl WireCodec for RespCodec {
     fn encode_request(&mut self, request: Request, state: &ClientState, out: &mut Vec<u8>) {
         match request {
-            Request::Acquire => encode(&["SET", &state.lock_name, LOCK_VALUE, "NX", "PX", &self.ttl_ms], out),
-            Request::Release => encode(&["EVALSHA", &self.sha, "1", &state.lock_name, LOCK_VALUE], out),
+            Request::Acquire => encode_command(&["SET", &state.lock_name, LOCK_VALUE, "NX", "PX", &self.ttl_ms], out),
+            Request::Release => encode_command(&["EVALSHA", &self.script_sha, "1", &state.lock_name, LOCK_VALUE], out),
         }
     }
 
     fn decode_reply(&mut self, request: Request, input: &mut BytesMut) -> Result<Option<Reply>, String> {
-        let Some(frame) = decode(input)? else { return Ok(None) };
+        let Some(frame) = decode_frame(input)? else { return Ok(None) };
         Ok(Some(match (request, frame) {
             (Request::Acquire, BytesFrame::SimpleString(_)) => Reply::Acquired,
             (Request::Acquire, BytesFrame::Null) => Reply::AlreadyHeld,
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn resp_replies_are_decoded_in_order_once_complete() {
-        let mut codec = RespCodec { sha: String::new(), ttl_ms: String::new() };
+        let mut codec = RespCodec { script_sha: String::new(), ttl_ms: String::new() };
         let mut input = BytesMut::from(&b"+OK\r\n$-1\r\n:1\r\n:0\r"[..]);
         let mut read = |request| codec.decode_reply(request, &mut input);
         assert_eq!(read(Request::Acquire), Ok(Some(Reply::Acquired)));

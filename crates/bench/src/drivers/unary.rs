@@ -21,7 +21,7 @@ pub(crate) trait UnaryClient: Send + 'static {
 }
 
 /// Runs all clients until the schedule ends.
-pub(crate) async fn drive<C: UnaryClient>(
+pub(crate) async fn run_clients<C: UnaryClient>(
     clients: Vec<(C, ClientState)>,
     schedule: &Schedule,
 ) -> Result<Stats, Failure> {

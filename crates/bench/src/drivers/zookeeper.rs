@@ -22,7 +22,7 @@ use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
 use crate::load::to_millis;
 
-const NODES: usize = 3;
+const NODE_COUNT: usize = 3;
 /// The server start script in the Debian package.
 const SERVER_SCRIPT: &str = "/usr/share/zookeeper/bin/zkServer.sh";
 const DEBIAN_PACKAGE: &str = "zookeeper";
@@ -54,11 +54,11 @@ pub(crate) fn find_binary() -> Result<PathBuf, Failure> {
 impl Zookeeper {
     pub(crate) async fn start(dir: &Path) -> Result<Self, Failure> {
         let program = find_binary()?;
-        let ports = free_ports(3 * NODES)?;
-        let (clients, rest) = ports.split_at(NODES);
-        let (peers, elections) = rest.split_at(NODES);
+        let ports = free_ports(3 * NODE_COUNT)?;
+        let (clients, rest) = ports.split_at(NODE_COUNT);
+        let (peers, elections) = rest.split_at(NODE_COUNT);
         let mut processes = ChildProcesses::default();
-        for id in 1..=NODES {
+        for id in 1..=NODE_COUNT {
             let to_failure = |error: std::io::Error| Failure::unavailable(format!("zookeeper-{id}: {error}"));
             let data = dir.join(format!("zookeeper-{id}"));
             std::fs::create_dir(&data).map_err(to_failure)?;
@@ -79,7 +79,7 @@ impl Zookeeper {
             processes.start(&format!("zookeeper-{id}"), dir, &mut command)?;
         }
         let addresses: Vec<String> = clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        processes.wait_until("a zookeeper leader", || leader_flags(&addresses)).await?;
+        processes.wait_until("a zookeeper leader", || is_leader_by_node(&addresses)).await?;
         let report = four_letter_command(&addresses[0], "srvr").await.unwrap_or_default();
         let version = report.split(": ").nth(1).and_then(|rest| rest.split('-').next()).unwrap_or("").to_owned();
         Ok(Self { processes, addresses, version })
@@ -99,7 +99,7 @@ impl Zookeeper {
             return Ok(self.addresses.clone());
         }
         let modes =
-            leader_flags(&self.addresses).await.ok_or_else(|| Failure::unavailable("zookeeper has no leader"))?;
+            is_leader_by_node(&self.addresses).await.ok_or_else(|| Failure::unavailable("zookeeper has no leader"))?;
         let wanted = |is_leader: bool| is_leader == (target == Target::Leader);
         let found = self.addresses.iter().zip(modes).filter(|(_, is_leader)| wanted(*is_leader));
         Ok(found.map(|(address, _)| address.clone()).collect())
@@ -111,13 +111,13 @@ impl Zookeeper {
         let targets = self.target_addresses(job.target).await?;
         let clock = Clock::system();
         let job_state = JobState::new(job, clock.now());
-        let session_ms = to_millis(job.ttl_outlasting_run()).min(SESSION_TIMEOUT_MS_MAX);
+        let session_ms = to_millis(job.no_renewal_ttl()).min(SESSION_TIMEOUT_MS_MAX);
         let mut holder = connect(&targets[0], session_ms).await.map_err(to_failure)?;
         if job.workload == CompareWorkload::TryBusy {
-            for lock in &job_state.shared_locks {
+            for lock in &job_state.contended_locks {
                 let mut out = Vec::new();
                 write_create_request(1, &lock.name, &mut out);
-                call(&mut holder, &out).await.map_err(to_failure)?;
+                send_request(&mut holder, &out).await.map_err(to_failure)?;
             }
         }
         let mut connections = Vec::with_capacity(job.connections);
@@ -126,15 +126,15 @@ impl Zookeeper {
             connections.push(PipelinedConnection { stream, codec: JuteCodec { xid: 0 } });
         }
         let schedule = Schedule::starting_now(&clock, job.warm_up, job.duration, stop);
-        let result = pipeline::drive(connections, job_state.client_states(job), &schedule).await;
+        let result = pipeline::run_connections(connections, job_state.create_clients(job), &schedule).await;
         // If this fails, the session times out and its znodes are removed then.
-        let _closed = call(&mut holder, &CLOSE_SESSION_REQUEST).await;
+        let _closed = send_request(&mut holder, &CLOSE_SESSION_REQUEST).await;
         result
     }
 }
 
 /// Returns whether each node is the leader, or `None` unless all nodes are serving and exactly one is the leader.
-async fn leader_flags(addresses: &[String]) -> Option<Vec<bool>> {
+async fn is_leader_by_node(addresses: &[String]) -> Option<Vec<bool>> {
     let mut is_leader = Vec::new();
     for address in addresses {
         let text = four_letter_command(address, "srvr").await.ok()?;
@@ -172,7 +172,7 @@ async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
     out.put_bytes(0, 16);
     out.put_u8(0);
     write_length_prefix(&mut out);
-    let response = call(&mut stream, &out).await?;
+    let response = send_request(&mut stream, &out).await?;
     // The response starts with the protocol version and the negotiated timeout. A timeout of 0 means that the session
     // was rejected.
     let granted = response.get(4..8).map(|mut bytes| bytes.get_i32());
@@ -180,7 +180,7 @@ async fn connect(address: &str, session_ms: u64) -> Result<TcpStream, String> {
 }
 
 /// Sends one request on an idle connection and returns the response.
-async fn call(stream: &mut TcpStream, request: &[u8]) -> Result<Vec<u8>, String> {
+async fn send_request(stream: &mut TcpStream, request: &[u8]) -> Result<Vec<u8>, String> {
     let round_trip = async {
         stream.write_all(request).await?;
         let length = stream.read_i32().await?;

@@ -13,7 +13,7 @@ use leasehold_proto::v1::{self, Error};
 use tokio::time::MissedTickBehavior;
 use tonic::Code;
 
-use super::connection::{OperationStream, dial_with};
+use super::connection::{OperationStream, dial_channel};
 use super::schedule::Schedule;
 use super::stats::Stats;
 use super::virtual_client::{Phase, RETRY_DELAY, Step, StepContext, VirtualClient};
@@ -46,7 +46,7 @@ struct PhaseState<'a> {
     in_flight: Vec<bool>,
     timers: BinaryHeap<Reverse<(Moment, usize)>>,
     /// Number of clients that have not finished the phase.
-    unfinished: usize,
+    active_clients: usize,
 }
 
 impl ClientGroup {
@@ -95,7 +95,7 @@ impl ClientGroup {
             outbox: Vec::with_capacity(count),
             in_flight: vec![false; count],
             timers: BinaryHeap::new(),
-            unfinished: count,
+            active_clients: count,
         };
         let now = schedule.clock.now();
         for client_index in 0..count {
@@ -103,7 +103,7 @@ impl ClientGroup {
         }
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        while state.unfinished > 0 {
+        while state.active_clients > 0 {
             let Some(stream) = &mut self.stream else {
                 self.reconnect(schedule, deadline).await?;
                 state.retry_in_flight();
@@ -128,7 +128,7 @@ impl ClientGroup {
                 _ = tick.tick() => {
                     let now = schedule.clock.now();
                     if now > deadline {
-                        return Err(format!("{} of {count} clients did not finish in time", state.unfinished));
+                        return Err(format!("{} of {count} clients did not finish in time", state.active_clients));
                     }
                     state.wake_due_clients(self, now);
                 }
@@ -163,7 +163,7 @@ async fn connect(
 ) -> Result<(AuthChannel, Option<OperationStream>), String> {
     // The channel attaches the client's access token, if any, to every call.
     let bearer = dialer.bearer(address)?;
-    let channel = AuthChannel::new(dial_with(dialer, address, connect_timeout).await?, bearer);
+    let channel = AuthChannel::new(dial_channel(dialer, address, connect_timeout).await?, bearer);
     let stream = if unary { None } else { Some(OperationStream::open(channel.clone(), connect_timeout).await?) };
     Ok((channel, stream))
 }
@@ -178,7 +178,7 @@ impl PhaseState<'_> {
                 self.outbox.push((client_index as u64 + 1, operation));
             }
             Step::WaitUntil(moment) => self.timers.push(Reverse((moment, client_index))),
-            Step::Done => self.unfinished -= 1,
+            Step::Done => self.active_clients -= 1,
         }
     }
 

@@ -71,11 +71,11 @@ async fn wait_for_healthy_status(options: &ClientOptions) -> Result<StatusRespon
 }
 
 /// Opens a plaintext connection.
-pub(crate) async fn dial(address: &str, timeout: Duration) -> Result<Channel, String> {
-    dial_with(&Dialer::tcp(), address, timeout).await
+pub(crate) async fn dial_plaintext(address: &str, timeout: Duration) -> Result<Channel, String> {
+    dial_channel(&Dialer::tcp(), address, timeout).await
 }
 
-pub(crate) async fn dial_with(dialer: &Dialer, address: &str, timeout: Duration) -> Result<Channel, String> {
+pub(crate) async fn dial_channel(dialer: &Dialer, address: &str, timeout: Duration) -> Result<Channel, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| format!("{address}: {error}"))?
         .connect_timeout(timeout);

@@ -11,10 +11,10 @@ use leasehold_proto::v1::{AcquireResponse, RenewLease, RenewRequest};
 
 use super::stats::LatencyKind;
 use super::virtual_client::{
-    LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, WAIT_MS, acquire,
-    record_unexpected_response, release,
+    ACQUIRE_WAIT_MS, LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, acquire_request,
+    record_unexpected_response, release_op,
 };
-use super::worker::SharedState;
+use super::worker::RunState;
 
 #[derive(Debug, Clone)]
 enum ExpiryState {
@@ -25,7 +25,7 @@ enum ExpiryState {
 }
 
 pub(crate) struct ExpiryClient {
-    shared: Arc<SharedState>,
+    run: Arc<RunState>,
     lock_name: String,
     ttl_ms: u64,
     request_ids: RequestIdGenerator,
@@ -36,24 +36,29 @@ pub(crate) struct ExpiryClient {
 }
 
 impl ExpiryClient {
-    pub(crate) fn new(shared: &Arc<SharedState>, index: usize, ttl_ms: u64) -> Self {
-        let shared = Arc::clone(shared);
-        let lock_name = format!("{}expiry-{index}", shared.prefix);
+    pub(crate) fn new(run: &Arc<RunState>, index: usize, ttl_ms: u64) -> Self {
+        let run = Arc::clone(run);
+        let lock_name = format!("{}expiry-{index}", run.lock_prefix);
         let request_ids = RequestIdGenerator::new();
-        Self { shared, lock_name, ttl_ms, request_ids, state: ExpiryState::Idle, token: 0, expires_at: None }
+        Self { run, lock_name, ttl_ms, request_ids, state: ExpiryState::Idle, token: 0, expires_at: None }
     }
 
-    fn current_operation(&mut self) -> Operation {
-        let shared = Arc::clone(&self.shared);
+    fn build_operation(&mut self) -> Operation {
+        let shared = Arc::clone(&self.run);
         match &self.state {
             ExpiryState::Renewing { lease, .. } => {
                 let renewal = RenewLease { lease: lease.clone(), ttl_ms: 0, exact_for_token: 0 };
                 Operation::Renew(RenewRequest { leases: vec![renewal], all_or_nothing: false })
             }
-            ExpiryState::Releasing => release(&shared.namespace, &self.lock_name, self.token),
+            ExpiryState::Releasing => release_op(&shared.namespace, &self.lock_name, self.token),
             ExpiryState::Waiting | ExpiryState::Idle => {
                 let names = std::slice::from_ref(&self.lock_name);
-                let request = acquire(&shared.namespace, names, LeaseSource::OwnLease(self.ttl_ms), Some(WAIT_MS));
+                let request = acquire_request(
+                    &shared.namespace,
+                    names,
+                    LeaseSource::OwnLease(self.ttl_ms),
+                    Some(ACQUIRE_WAIT_MS),
+                );
                 self.request_ids.next_attempt(request)
             }
         }
@@ -70,7 +75,7 @@ impl ExpiryClient {
                 }
             };
         }
-        Step::Send(self.current_operation())
+        Step::Send(self.build_operation())
     }
 
     fn record_grant(&mut self, context: &mut StepContext<'_>) {
@@ -94,7 +99,7 @@ impl ExpiryClient {
                 // The exact time of the grant is unknown, so renew the lease to get a known expiry time.
                 let renewing = ExpiryState::Renewing { lease: granted.lease, sent_at: context.now };
                 self.state = if context.is_ending { ExpiryState::Releasing } else { renewing };
-                Step::Send(self.current_operation())
+                Step::Send(self.build_operation())
             }
             (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(AcquireResult::WaitEnded(_)) })) => {
                 self.state = if context.is_ending { ExpiryState::Idle } else { ExpiryState::Waiting };

@@ -8,28 +8,32 @@ use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
 use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
 use leasehold_platform::net::Dialer;
 
-const NODES: u64 = 3;
+const NODE_COUNT: u64 = 3;
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Prepares a cluster whose data is under `parent_dir`, or in the system's temporary directory.
-pub(crate) fn prepare(parent_dir: Option<&Path>, redis: bool, flags: &[&str]) -> Result<LocalCluster, Failure> {
+pub(crate) fn prepare(
+    parent_dir: Option<&Path>,
+    enable_redis: bool,
+    node_flags: &[&str],
+) -> Result<LocalCluster, Failure> {
     let dir_prefix = "leasehold-bench-";
-    let options = LocalClusterOptions { dir_prefix, parent_dir, prefer_default_ports: false, redis, flags };
-    LocalCluster::prepare(NODES, options)
+    let options = LocalClusterOptions { dir_prefix, parent_dir, prefer_default_ports: false, enable_redis, node_flags };
+    LocalCluster::prepare(NODE_COUNT, options)
 }
 
 /// Starts all nodes and waits until they have formed a cluster.
 pub(crate) async fn start(nodes: &mut LocalCluster, dialer: &Dialer) -> Result<(), Failure> {
-    for id in nodes.ids() {
-        nodes.start(id)?;
+    for id in nodes.node_ids() {
+        nodes.start_node(id)?;
     }
     let formed = async {
         loop {
-            nodes.check_none_exited()?;
+            nodes.ensure_running()?;
             if let Ok(status) = fetch_status(nodes, dialer).await
                 && status.leader.is_some()
-                && status.nodes.len() == nodes.ids().len()
+                && status.nodes.len() == nodes.node_ids().len()
                 && status.nodes.iter().all(|node| node.up)
             {
                 return Ok(());

@@ -12,14 +12,14 @@ use leasehold_platform::random;
 use rand::Rng;
 use tokio::task::JoinSet;
 
-mod busy_lock_holder;
 mod client_group;
 pub(crate) mod connection;
 mod cpu;
 mod expiry_client;
-mod extra_lock_holder;
 pub(crate) mod local_cluster;
+mod lock_holder;
 pub(crate) mod plot;
+mod preloader;
 pub(crate) mod report;
 pub(crate) mod schedule;
 mod session_batch;
@@ -29,20 +29,20 @@ mod unary;
 pub(crate) mod virtual_client;
 pub(crate) mod worker;
 
-use busy_lock_holder::BusyLockHolder;
 use client_group::ClientGroup;
 use expiry_client::ExpiryClient;
-use extra_lock_holder::{EXTRA_LOCK_HOLDERS_MAX, ExtraLockHolder};
+use lock_holder::LockHolder;
+use preloader::{LockPreloader, PRELOADERS_MAX};
 use schedule::{Schedule, StopFlag};
 use session_batch::{SessionBatch, SessionPlan, batch_size};
 use stats::Stats;
-use virtual_client::{Phase, VirtualClient, WAIT_MS};
-use worker::{ContendedLock, SharedState, Worker, WorkerMode};
+use virtual_client::{ACQUIRE_WAIT_MS, Phase, VirtualClient};
+use worker::{ContendedLock, RunState, Worker, WorkerMode};
 
 /// Timeout for the prepare and cleanup phases, excluding the time allowed for extra locks.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Assumed rate at which extra locks are acquired or released. Used to extend the phase timeout.
-const EXTRA_LOCKS_PER_SECOND: usize = 1_000;
+const PRELOAD_LOCKS_PER_SECOND: usize = 1_000;
 /// Time allowed for in-flight operations to finish at the end of a run, in addition to the longest wait.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Added to the run's duration to get a session TTL that needs no renewal.
@@ -53,10 +53,10 @@ const SESSION_TTL_MARGIN: Duration = Duration::from_secs(300);
 pub(crate) enum Workload {
     Uncontended,
     Contended { locks: usize },
-    TryBusy { locks: usize },
+    TryLockHeld { locks: usize },
     Mixed { locks: usize },
     Sessions { sessions: usize, renew_interval: Duration },
-    Expiry { background: usize },
+    Expiry { background_clients: usize },
 }
 
 impl Workload {
@@ -64,7 +64,7 @@ impl Workload {
         match self {
             Self::Uncontended => "uncontended",
             Self::Contended { .. } => "contended",
-            Self::TryBusy { .. } => "try-busy",
+            Self::TryLockHeld { .. } => "try-busy",
             Self::Mixed { .. } => "mixed",
             Self::Sessions { .. } => "sessions",
             Self::Expiry { .. } => "expiry",
@@ -76,7 +76,7 @@ impl Workload {
         match self {
             Self::Uncontended => "cycles",
             Self::Contended { .. } => "handovers",
-            Self::TryBusy { .. } => "tries",
+            Self::TryLockHeld { .. } => "tries",
             Self::Mixed { .. } => "actions",
             Self::Sessions { .. } => "renewals",
             Self::Expiry { .. } => "expiries",
@@ -90,9 +90,9 @@ pub(crate) struct RunPlan {
     pub(crate) workload: Workload,
     pub(crate) clients: usize,
     /// Number of extra locks held throughout the run.
-    pub(crate) extra_locks: usize,
+    pub(crate) preload_locks: usize,
     /// When the extra locks expire, measured from the start of the run.
-    pub(crate) extra_locks_ttl: Option<Duration>,
+    pub(crate) preload_ttl: Option<Duration>,
     pub(crate) connections: usize,
     pub(crate) addresses: Vec<String>,
     pub(crate) dialer: Dialer,
@@ -122,14 +122,14 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
         groups[index % plan.connections].clients.push(client);
     }
     let untimed = Schedule::starting_now(&clock, Duration::ZERO, Duration::ZERO, stop);
-    let phase_timeout = PHASE_TIMEOUT + extra_locks_timeout(plan);
+    let phase_timeout = PHASE_TIMEOUT + preload_timeout(plan);
     let phase_deadline = |clock: &Clock| clock.now().after(phase_timeout);
     let mut phase_result = run_phase(&mut groups, Phase::Prepare, &untimed, phase_deadline(&clock), plan.unary).await;
     let mut leader_cpu_percent = None;
     if phase_result.is_ok() {
         let schedule = Schedule::starting_now(&clock, plan.warm_up, plan.duration, stop);
         groups.iter_mut().for_each(|group| group.stats.set_window(schedule.window));
-        let longest_wait = Duration::from_millis(WAIT_MS).max(plan.ttl.min(Duration::from_secs(60)));
+        let longest_wait = Duration::from_millis(ACQUIRE_WAIT_MS).max(plan.ttl.min(Duration::from_secs(60)));
         let deadline = schedule.window.ends_at.after(longest_wait + DRAIN_TIMEOUT);
         let running = run_phase(&mut groups, Phase::Run, &schedule, deadline, plan.unary);
         (phase_result, leader_cpu_percent) = tokio::join!(running, cpu::usage_percent(plan.leader_pid, &schedule));
@@ -142,8 +142,8 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
 }
 
 /// Returns the time allowed for acquiring or releasing the extra locks.
-fn extra_locks_timeout(plan: &RunPlan) -> Duration {
-    Duration::from_secs((plan.extra_locks / EXTRA_LOCKS_PER_SECOND) as u64)
+fn preload_timeout(plan: &RunPlan) -> Duration {
+    Duration::from_secs((plan.preload_locks / PRELOAD_LOCKS_PER_SECOND) as u64)
 }
 
 fn append_error_counts(problem: &str, stats: &Stats) -> String {
@@ -171,47 +171,47 @@ async fn connect_groups(plan: &RunPlan) -> Result<Vec<ClientGroup>, String> {
 fn create_clients(plan: &RunPlan, now: Moment) -> Vec<Box<dyn VirtualClient>> {
     let prefix = format!("bench-{:08x}-", random::rng().random_range(0..=u32::MAX));
     let names = |kind: &str, count| (0..count).map(|index| format!("{prefix}{kind}-{index}")).collect::<Vec<_>>();
-    let (contended, busy_locks) = match plan.workload {
+    let (contended, held_locks) = match plan.workload {
         Workload::Contended { locks } => (names("contended", locks), Vec::new()),
-        Workload::TryBusy { locks } => (Vec::new(), names("busy", locks)),
+        Workload::TryLockHeld { locks } => (Vec::new(), names("busy", locks)),
         Workload::Mixed { locks } => (names("contended", locks), names("busy", locks)),
         _ => (Vec::new(), Vec::new()),
     };
-    let shared = &Arc::new(SharedState {
+    let shared = &Arc::new(RunState {
         namespace: plan.namespace.clone(),
         ttl_ms: to_millis(if let Workload::Expiry { .. } = plan.workload { TTL_DEFAULT } else { plan.ttl }),
-        session_ttl_ms: to_millis(extra_locks_timeout(plan) + plan.warm_up + plan.duration + SESSION_TTL_MARGIN),
+        session_ttl_ms: to_millis(preload_timeout(plan) + plan.warm_up + plan.duration + SESSION_TTL_MARGIN),
         contended_locks: contended.into_iter().map(ContendedLock::new).collect(),
-        busy_locks,
-        origin: now,
-        prefix: prefix.clone(),
+        held_locks,
+        time_origin: now,
+        lock_prefix: prefix.clone(),
         clients_preparing: AtomicUsize::new(0),
     });
     let workers = |mode, count: usize| (0..count).map(move |index| boxed(Worker::new(shared, mode, index)));
-    let holder = || std::iter::once(boxed(BusyLockHolder::new(shared)));
+    let holder = || std::iter::once(boxed(LockHolder::new(shared)));
     let mut clients: Vec<_> = match plan.workload {
         Workload::Uncontended => workers(WorkerMode::Uncontended, plan.clients).collect(),
         Workload::Contended { .. } => workers(WorkerMode::Contended, plan.clients).collect(),
-        Workload::TryBusy { .. } => holder().chain(workers(WorkerMode::TryBusy, plan.clients)).collect(),
+        Workload::TryLockHeld { .. } => holder().chain(workers(WorkerMode::TryLockHeld, plan.clients)).collect(),
         Workload::Mixed { .. } => holder().chain(workers(WorkerMode::Mixed, plan.clients)).collect(),
-        Workload::Expiry { background } => {
+        Workload::Expiry { background_clients } => {
             let client = |index| boxed(ExpiryClient::new(shared, index, to_millis(plan.ttl)));
-            (0..plan.clients).map(client).chain(workers(WorkerMode::Background, background)).collect()
+            (0..plan.clients).map(client).chain(workers(WorkerMode::Background, background_clients)).collect()
         }
         Workload::Sessions { sessions, renew_interval } => {
             let size = batch_size(sessions, plan.connections);
             let batch_count = sessions.div_ceil(size);
             let ttl_ms = to_millis(plan.ttl);
-            let plan = Arc::new(SessionPlan { shared: Arc::clone(shared), ttl_ms, renew_interval, batch_count });
+            let plan = Arc::new(SessionPlan { run: Arc::clone(shared), ttl_ms, renew_interval, batch_count });
             let batch = |index| boxed(SessionBatch::new(&plan, index, size.min(sessions - index * size)));
             (0..batch_count).map(batch).collect()
         }
     };
-    let extra_holders = plan.extra_locks.min(EXTRA_LOCK_HOLDERS_MAX);
-    let expires_at = plan.extra_locks_ttl.map(|duration| now.after(duration));
+    let extra_holders = plan.preload_locks.min(PRELOADERS_MAX);
+    let expires_at = plan.preload_ttl.map(|duration| now.after(duration));
     let lock_count =
-        |index: usize| plan.extra_locks / extra_holders + usize::from(index < plan.extra_locks % extra_holders);
-    let extra_holder = |index| boxed(ExtraLockHolder::new(shared, index, lock_count(index), expires_at));
+        |index: usize| plan.preload_locks / extra_holders + usize::from(index < plan.preload_locks % extra_holders);
+    let extra_holder = |index| boxed(LockPreloader::new(shared, index, lock_count(index), expires_at));
     clients.extend((0..extra_holders).map(extra_holder));
     clients
 }

@@ -29,9 +29,9 @@ pub(crate) struct Plot {
     /// Unit of the throughput panel's x axis.
     pub(crate) x_unit: String,
     pub(crate) throughput_unit: String,
-    pub(crate) throughput: Vec<Series>,
+    pub(crate) throughput_series: Vec<Series>,
     /// Latencies in milliseconds, by percentile index.
-    pub(crate) latencies: Vec<Series>,
+    pub(crate) latency_series: Vec<Series>,
 }
 
 /// The position and axis ranges of a panel.
@@ -93,33 +93,33 @@ impl Panel {
         Self { top, x_max: max_coordinate(series, |point| point.0).max(1e-9), scale }
     }
 
-    fn x(&self, value: f64) -> f64 {
+    fn x_to_pixel(&self, value: f64) -> f64 {
         MARGIN_LEFT + value / self.x_max * (WIDTH - MARGIN_LEFT - MARGIN_RIGHT)
     }
 
-    fn y(&self, value: f64) -> f64 {
+    fn y_to_pixel(&self, value: f64) -> f64 {
         self.top + PANEL_HEIGHT * (1.0 - self.scale.normalize(value))
     }
 
     fn draw(&self, svg: &mut SvgWriter, series: &[Series], unit: &str, ticks: &[(f64, String)]) {
         for value in self.scale.ticks() {
-            let y = self.y(value);
-            svg.path(&format!("M{MARGIN_LEFT} {y:.1}H{:.1}", WIDTH - MARGIN_RIGHT), "#ddd", 1.0);
+            let y = self.y_to_pixel(value);
+            svg.push_path(&format!("M{MARGIN_LEFT} {y:.1}H{:.1}", WIDTH - MARGIN_RIGHT), "#ddd", 1.0);
             let digits = if value < 20.0 && value != 0.0 { 2 } else { 0 };
-            svg.text((MARGIN_LEFT - 6.0, y + 4.0), "end", &format!("{value:.digits$}"));
+            svg.push_text((MARGIN_LEFT - 6.0, y + 4.0), "end", &format!("{value:.digits$}"));
         }
         for (value, name) in ticks {
-            svg.text((self.x(*value), self.top + PANEL_HEIGHT + 16.0), "middle", name);
+            svg.push_text((self.x_to_pixel(*value), self.top + PANEL_HEIGHT + 16.0), "middle", name);
         }
-        svg.text((MARGIN_LEFT, self.top - 8.0), "start", unit);
+        svg.push_text((MARGIN_LEFT, self.top - 8.0), "start", unit);
         for (index, line) in series.iter().enumerate() {
             let color = COLORS[index % COLORS.len()];
-            svg.polyline(line.points.iter().map(|(x, y)| (self.x(*x), self.y(*y))), color);
+            svg.push_polyline(line.points.iter().map(|(x, y)| (self.x_to_pixel(*x), self.y_to_pixel(*y))), color);
             #[expect(clippy::cast_precision_loss, reason = "a plot has few lines")]
             let y = self.top + 12.0 + 16.0 * index as f64;
             let x = WIDTH - MARGIN_RIGHT + 10.0;
-            svg.path(&format!("M{x:.1} {:.1}h16", y - 4.0), color, 3.0);
-            svg.text((x + 22.0, y), "start", &line.name);
+            svg.push_path(&format!("M{x:.1} {:.1}h16", y - 4.0), color, 3.0);
+            svg.push_text((x + 22.0, y), "start", &line.name);
         }
     }
 }
@@ -128,18 +128,18 @@ impl Plot {
     #[expect(clippy::cast_precision_loss, reason = "there are few percentiles")]
     fn to_svg(&self) -> String {
         let mut svg = SvgWriter::default();
-        svg.text((MARGIN_LEFT, 20.0), "start", &self.title);
-        let throughput_panel = Panel::new(MARGIN_TOP, &self.throughput, Scale::linear(&self.throughput));
+        svg.push_text((MARGIN_LEFT, 20.0), "start", &self.title);
+        let throughput_panel = Panel::new(MARGIN_TOP, &self.throughput_series, Scale::linear(&self.throughput_series));
         let ticks = (0..=GRID_INTERVALS).map(|step| {
             let value = throughput_panel.x_max * f64::from(step) / f64::from(GRID_INTERVALS);
             (value, if step == GRID_INTERVALS { format!("{value:.1} {}", self.x_unit) } else { format!("{value:.1}") })
         });
-        throughput_panel.draw(&mut svg, &self.throughput, &self.throughput_unit, &ticks.collect::<Vec<_>>());
+        throughput_panel.draw(&mut svg, &self.throughput_series, &self.throughput_unit, &ticks.collect::<Vec<_>>());
         let latency_panel =
-            Panel::new(MARGIN_TOP + PANEL_HEIGHT + PANEL_GAP, &self.latencies, Scale::log10(&self.latencies));
+            Panel::new(MARGIN_TOP + PANEL_HEIGHT + PANEL_GAP, &self.latency_series, Scale::log10(&self.latency_series));
         let names = percentile_labels().into_iter().enumerate();
         let ticks: Vec<_> = names.map(|(index, name)| (index as f64, name)).collect();
-        latency_panel.draw(&mut svg, &self.latencies, "latency, ms", &ticks);
+        latency_panel.draw(&mut svg, &self.latency_series, "latency, ms", &ticks);
         let (height, elements) = (MARGIN_TOP + 2.0 * PANEL_HEIGHT + PANEL_GAP + 40.0, svg.into_elements());
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" \
@@ -165,18 +165,18 @@ mod tests {
             title: "t".into(),
             x_unit: "seconds".into(),
             throughput_unit: "cycles/s".into(),
-            throughput: vec![line.clone()],
-            latencies: vec![line],
+            throughput_series: vec![line.clone()],
+            latency_series: vec![line],
         };
         let svg = plot.to_svg();
         assert!(svg.contains("a&lt;b") && !svg.contains("a<b"), "{svg}");
-        let panel = Panel::new(MARGIN_TOP, &plot.throughput, Scale::linear(&plot.throughput));
+        let panel = Panel::new(MARGIN_TOP, &plot.throughput_series, Scale::linear(&plot.throughput_series));
         assert!(
-            (panel.x(2.0) - (WIDTH - MARGIN_RIGHT)).abs() < 1e-6
-                && panel.y(10.0) > MARGIN_TOP
-                && panel.y(0.0) <= MARGIN_TOP + PANEL_HEIGHT
+            (panel.x_to_pixel(2.0) - (WIDTH - MARGIN_RIGHT)).abs() < 1e-6
+                && panel.y_to_pixel(10.0) > MARGIN_TOP
+                && panel.y_to_pixel(0.0) <= MARGIN_TOP + PANEL_HEIGHT
         );
-        assert!(svg.contains(&format!("points=\"{:.1},{:.1} ", panel.x(0.0), panel.y(0.0))), "{svg}");
+        assert!(svg.contains(&format!("points=\"{:.1},{:.1} ", panel.x_to_pixel(0.0), panel.y_to_pixel(0.0))), "{svg}");
     }
 
     #[test]
@@ -194,8 +194,8 @@ mod tests {
             title: String::new(),
             x_unit: String::new(),
             throughput_unit: String::new(),
-            throughput: empty.clone(),
-            latencies: empty,
+            throughput_series: empty.clone(),
+            latency_series: empty,
         };
         assert!(!plot.to_svg().contains("NaN"));
     }

@@ -56,7 +56,7 @@ struct ReportJson<'a> {
     count: u64,
     throughput_per_s: f64,
     latency_ms: BTreeMap<&'a str, LatencyJson>,
-    over_time: OverTimeJson,
+    over_time: TimeSeriesJson,
     error_count: u64,
     errors: &'a BTreeMap<String, u64>,
     /// Number of sessions that expired despite being renewed.
@@ -66,7 +66,7 @@ struct ReportJson<'a> {
 }
 
 #[derive(Debug, Serialize)]
-struct OverTimeJson {
+struct TimeSeriesJson {
     interval_ms: u64,
     counts: Vec<u64>,
 }
@@ -84,7 +84,7 @@ pub(crate) fn latencies_json(stats: &Stats) -> BTreeMap<&'static str, LatencyJso
     stats.latencies().iter().map(|(kind, histogram)| (kind.name(), histogram.into())).collect()
 }
 
-pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Result<(), Failure> {
+pub(crate) fn print_report(plan: &RunPlan, outcome: &RunResult, format: Format) -> Result<(), Failure> {
     let stats = &outcome.stats;
     let error_count = stats.errors().values().sum();
     match format {
@@ -94,14 +94,14 @@ pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Resu
                 transport: if plan.unary { "unary" } else { "stream" },
                 callers: plan.clients,
                 connections: plan.connections,
-                held: plan.extra_locks,
+                held: plan.preload_locks,
                 endpoints: &plan.addresses,
                 seconds: plan.duration.as_secs_f64(),
                 unit: plan.workload.unit(),
-                count: stats.completed(),
+                count: stats.completed_count(),
                 throughput_per_s: round_to_thousandths(stats.throughput()),
                 latency_ms: latencies_json(stats),
-                over_time: OverTimeJson { interval_ms: to_millis(BUCKET_WIDTH), counts: stats.buckets() },
+                over_time: TimeSeriesJson { interval_ms: to_millis(BUCKET_WIDTH), counts: stats.buckets() },
                 error_count,
                 errors: stats.errors(),
                 sessions_lost: stats.sessions_lost,
@@ -109,13 +109,13 @@ pub(crate) fn print(plan: &RunPlan, outcome: &RunResult, format: Format) -> Resu
             })?;
         }
         Format::Table => {
-            output::print_data(&format!("{:.0} {}/s", stats.throughput(), plan.workload.unit()));
+            output::print_output(&format!("{:.0} {}/s", stats.throughput(), plan.workload.unit()));
             print_latency_table(stats);
             if let Some(percent) = outcome.leader_cpu_percent {
-                output::print_data(&format!("leader CPU: {percent:.0} % of a core"));
+                output::print_output(&format!("leader CPU: {percent:.0} % of a core"));
             }
             if stats.sessions_lost > 0 {
-                output::print_data(&format!("sessions lost: {}", stats.sessions_lost));
+                output::print_output(&format!("sessions lost: {}", stats.sessions_lost));
             }
         }
     }
@@ -152,8 +152,8 @@ pub(crate) fn build_plot(plan: &RunPlan, stats: &Stats) -> Plot {
         title: format!("leasehold bench {}: {clients} clients, {connections} connections", workload.name()),
         x_unit: "seconds".to_owned(),
         throughput_unit: format!("{}/s", workload.unit()),
-        throughput: vec![Series { name: workload.unit().to_owned(), points }],
-        latencies: latencies.collect(),
+        throughput_series: vec![Series { name: workload.unit().to_owned(), points }],
+        latency_series: latencies.collect(),
     }
 }
 

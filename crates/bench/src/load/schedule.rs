@@ -13,11 +13,11 @@ use super::stats::MeasurementWindow;
 pub(crate) struct StopFlag(Arc<AtomicBool>);
 
 impl StopFlag {
-    pub(crate) fn request(&self) {
+    pub(crate) fn set(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_requested(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -26,7 +26,7 @@ impl StopFlag {
 pub(crate) struct Schedule {
     pub(crate) clock: Clock,
     pub(crate) window: MeasurementWindow,
-    stop: StopFlag,
+    stop_flag: StopFlag,
 }
 
 impl Schedule {
@@ -34,7 +34,7 @@ impl Schedule {
     pub(crate) fn starting_now(clock: &Clock, warm_up: Duration, duration: Duration, stop: &StopFlag) -> Self {
         let starts_at = clock.now().after(warm_up);
         let window = MeasurementWindow { starts_at, ends_at: starts_at.after(duration) };
-        Self { clock: clock.clone(), window, stop: stop.clone() }
+        Self { clock: clock.clone(), window, stop_flag: stop.clone() }
     }
 
     pub(crate) fn is_ending(&self, now: Moment) -> bool {
@@ -43,7 +43,7 @@ impl Schedule {
 
     /// Returns whether an early stop was requested.
     pub(crate) fn is_stopped(&self) -> bool {
-        self.stop.is_requested()
+        self.stop_flag.is_set()
     }
 }
 

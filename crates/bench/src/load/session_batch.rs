@@ -11,9 +11,10 @@ use leasehold_proto::v1::{RenewLease, RenewRequest, RenewResponse};
 
 use super::stats::LatencyKind;
 use super::virtual_client::{
-    Phase, Step, StepContext, VirtualClient, close_lease, new_session_id, open_session, record_unexpected_response,
+    Phase, Step, StepContext, VirtualClient, close_lease_op, new_session_id, open_session_op,
+    record_unexpected_response,
 };
-use super::worker::SharedState;
+use super::worker::RunState;
 
 /// Maximum number of sessions renewed by one message.
 const BATCH_SIZE_MAX: usize = 500;
@@ -25,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Settings shared by all batches of a run.
 #[derive(Debug)]
 pub(crate) struct SessionPlan {
-    pub(crate) shared: Arc<SharedState>,
+    pub(crate) run: Arc<RunState>,
     pub(crate) ttl_ms: u64,
     pub(crate) renew_interval: Duration,
     pub(crate) batch_count: usize,
@@ -49,7 +50,7 @@ pub(crate) struct SessionBatch {
 impl SessionBatch {
     pub(crate) fn new(plan: &Arc<SessionPlan>, index: usize, sessions: usize) -> Self {
         let sessions = (0..sessions).map(|_| new_session_id()).collect();
-        plan.shared.clients_preparing.fetch_add(1, Ordering::Relaxed);
+        plan.run.clients_preparing.fetch_add(1, Ordering::Relaxed);
         let plan = Arc::clone(plan);
         Self { plan, index, sessions, open_count: 0, is_prepared: false, renew_at: None, sent_at: None }
     }
@@ -107,13 +108,13 @@ impl SessionBatch {
             return Step::Send(renewal);
         }
         if let Some(session) = self.sessions.get(self.open_count) {
-            return Step::Send(open_session(&self.plan.shared.namespace, session, self.plan.ttl_ms));
+            return Step::Send(open_session_op(&self.plan.run.namespace, session, self.plan.ttl_ms));
         }
         if !self.is_prepared {
             self.is_prepared = true;
-            self.plan.shared.clients_preparing.fetch_sub(1, Ordering::Relaxed);
+            self.plan.run.clients_preparing.fetch_sub(1, Ordering::Relaxed);
         }
-        if self.plan.shared.clients_preparing.load(Ordering::Relaxed) == 0 {
+        if self.plan.run.clients_preparing.load(Ordering::Relaxed) == 0 {
             return Step::Done;
         }
         Step::WaitUntil(context.now.after(POLL_INTERVAL))
@@ -135,7 +136,7 @@ impl VirtualClient for SessionBatch {
                 if answer.is_some() {
                     self.sessions.pop();
                 }
-                self.sessions.last().map_or(Step::Done, |session| Step::Send(close_lease(session)))
+                self.sessions.last().map_or(Step::Done, |session| Step::Send(close_lease_op(session)))
             }
         }
     }

@@ -25,7 +25,7 @@ pub(crate) enum LatencyKind {
     /// From first sending a try-lock until the response that the lock is held.
     DeniedTryLock,
     /// From sending a release until the next waiter receives its grant.
-    Handover,
+    LockHandoff,
     /// From sending a linearizable read until its response.
     Get,
     /// From sending a batch renewal until its response.
@@ -33,7 +33,7 @@ pub(crate) enum LatencyKind {
     /// From the expected expiry of a lease until the next waiter receives its grant.
     ExpiryLag,
     /// An acquire by a background client.
-    Background,
+    BackgroundAcquire,
 }
 
 impl LatencyKind {
@@ -42,11 +42,11 @@ impl LatencyKind {
             Self::Acquire => "acquire",
             Self::Release => "release",
             Self::DeniedTryLock => "held",
-            Self::Handover => "handover",
+            Self::LockHandoff => "handover",
             Self::Get => "get",
             Self::Renew => "renew",
             Self::ExpiryLag => "lag",
-            Self::Background => "background",
+            Self::BackgroundAcquire => "background",
         }
     }
 }
@@ -74,7 +74,7 @@ pub(crate) struct Stats {
     window: Option<MeasurementWindow>,
     latencies: BTreeMap<LatencyKind, Histogram<u64>>,
     /// Total units of work completed. `buckets` breaks this down by time.
-    completed: u64,
+    completed_count: u64,
     buckets: Vec<u64>,
     errors: BTreeMap<String, u64>,
     /// Number of sessions that expired despite being renewed.
@@ -100,7 +100,7 @@ impl Stats {
     /// Records work completed at `now`, if that is within the window.
     pub(crate) fn record_completed(&mut self, units: u64, now: Moment) {
         let Some(window) = self.window.filter(|window| window.contains(now)) else { return };
-        self.completed += units;
+        self.completed_count += units;
         let bucket = now.since(window.starts_at).as_millis() / BUCKET_WIDTH.as_millis();
         let bucket = usize::try_from(bucket).unwrap_or(usize::MAX);
         if bucket >= self.buckets.len() {
@@ -138,7 +138,7 @@ impl Stats {
                 let _ = mine.add(histogram);
             }
         }
-        self.completed += other.completed;
+        self.completed_count += other.completed_count;
         if self.buckets.len() < other.buckets.len() {
             self.buckets.resize(other.buckets.len(), 0);
         }
@@ -149,15 +149,15 @@ impl Stats {
         self.sessions_lost += other.sessions_lost;
     }
 
-    pub(crate) fn completed(&self) -> u64 {
-        self.completed
+    pub(crate) fn completed_count(&self) -> u64 {
+        self.completed_count
     }
 
     /// Returns the units completed per second, averaged over the window.
     pub(crate) fn throughput(&self) -> f64 {
         let seconds = self.window.map_or(0.0, |window| window.duration().as_secs_f64());
         #[expect(clippy::cast_precision_loss, reason = "a run's operation count is far below 2^53")]
-        if seconds > 0.0 { self.completed as f64 / seconds } else { 0.0 }
+        if seconds > 0.0 { self.completed_count as f64 / seconds } else { 0.0 }
     }
 
     /// Returns the units completed in each bucket of the window, omitting a partial last bucket.
@@ -198,7 +198,7 @@ mod tests {
             stats.record_completed(1, now);
             stats.record_latency(LatencyKind::Acquire, Duration::from_millis(3), now);
         }
-        assert_eq!(stats.completed(), 3);
+        assert_eq!(stats.completed_count(), 3);
         assert!((stats.throughput() - 3.0).abs() < 1e-9);
         assert_eq!(stats.buckets(), [1, 0, 1, 0, 0, 0, 0, 0, 0, 1]);
         let acquire = &stats.latencies()[&LatencyKind::Acquire];
@@ -216,7 +216,7 @@ mod tests {
         other.record_error("UNAVAILABLE");
         other.sessions_lost = 1;
         one.merge(&other);
-        assert_eq!((one.completed(), one.sessions_lost, one.errors()["UNAVAILABLE"]), (5, 1, 2));
+        assert_eq!((one.completed_count(), one.sessions_lost, one.errors()["UNAVAILABLE"]), (5, 1, 2));
         assert!(one.latencies()[&LatencyKind::Release].max() >= LATENCY_US_MAX / 2, "outliers are clamped");
     }
 

@@ -12,17 +12,17 @@ impl SvgWriter {
     }
 
     /// Draws text at `(x, y)`. `anchor` is the `text-anchor` attribute: `start`, `middle` or `end`.
-    pub(crate) fn text(&mut self, (x, y): (f64, f64), anchor: &str, text: &str) {
-        let text = escape(text);
+    pub(crate) fn push_text(&mut self, (x, y): (f64, f64), anchor: &str, text: &str) {
+        let text = escape_xml(text);
         self.push_element(format_args!(r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{text}</text>"#));
     }
 
     /// Draws a path, given as SVG path data.
-    pub(crate) fn path(&mut self, path: &str, color: &str, width: f64) {
+    pub(crate) fn push_path(&mut self, path: &str, color: &str, width: f64) {
         self.push_element(format_args!(r#"<path d="{path}" stroke="{color}" stroke-width="{width}"/>"#));
     }
 
-    pub(crate) fn polyline(&mut self, points: impl IntoIterator<Item = (f64, f64)>, color: &str) {
+    pub(crate) fn push_polyline(&mut self, points: impl IntoIterator<Item = (f64, f64)>, color: &str) {
         let points = points.into_iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect::<Vec<_>>().join(" ");
         self.push_element(format_args!(
             r#"<polyline fill="none" stroke="{color}" stroke-width="1.5" points="{points}"/>"#
@@ -36,6 +36,6 @@ impl SvgWriter {
 }
 
 /// Escapes XML special characters.
-fn escape(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -76,7 +76,7 @@ async fn run_client(
         match step {
             Step::Done => return Ok(()),
             Step::WaitUntil(moment) => sleep_until(&schedule.clock, moment).await,
-            Step::Send(operation) => match call(&mut client, operation).await {
+            Step::Send(operation) => match call_unary(&mut client, operation).await {
                 Ok(body) => response = Some(body),
                 Err(status) => {
                     let error =
@@ -90,7 +90,7 @@ async fn run_client(
 }
 
 /// Sends `operation` as a unary call. Supports only the operations that the workloads use.
-async fn call(client: &mut LockServiceClient<AuthChannel>, operation: OperationKind) -> Result<Answer, Status> {
+async fn call_unary(client: &mut LockServiceClient<AuthChannel>, operation: OperationKind) -> Result<Answer, Status> {
     Ok(match operation {
         OperationKind::Acquire(request) => Answer::Acquire(client.acquire(request).await?.into_inner()),
         OperationKind::Release(request) => Answer::Release(client.release(request).await?.into_inner()),

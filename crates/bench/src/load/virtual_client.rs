@@ -16,7 +16,7 @@ use super::stats::Stats;
 /// Delay before retrying after a failure.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum wait per attempt. This is the default limit of a namespace.
-pub(crate) const WAIT_MS: u64 = 30_000;
+pub(crate) const ACQUIRE_WAIT_MS: u64 = 30_000;
 /// The owner name that other clients see on the benchmark's locks.
 pub(crate) const OWNER: &str = "leasehold bench";
 
@@ -66,14 +66,14 @@ pub(crate) trait VirtualClient: Send {
 /// flight, so its lowest unanswered counter is always that of the current request.
 #[derive(Debug)]
 pub(crate) struct RequestIdGenerator {
-    client: u64,
+    client_id: u64,
     counter: u64,
     attempt: u32,
 }
 
 impl RequestIdGenerator {
     pub(crate) fn new() -> Self {
-        Self { client: random::rng().random_range(1..=u64::MAX), counter: 0, attempt: 0 }
+        Self { client_id: random::rng().random_range(1..=u64::MAX), counter: 0, attempt: 0 }
     }
 
     /// Advances to a new id for the next acquire.
@@ -85,7 +85,7 @@ impl RequestIdGenerator {
     /// Builds the next attempt of the current request.
     pub(crate) fn next_attempt(&mut self, acquire: AcquireRequest) -> Operation {
         self.attempt += 1;
-        let request_id = Some(RequestId { client: self.client, counter: self.counter });
+        let request_id = Some(RequestId { client: self.client_id, counter: self.counter });
         // The client libraries set this too. Otherwise, nodes would retain every request for a minute.
         let lowest_unanswered = self.counter;
         Operation::Acquire(AcquireRequest { request_id, attempt: self.attempt, lowest_unanswered, ..acquire })
@@ -101,7 +101,7 @@ pub(crate) enum LeaseSource<'a> {
 }
 
 /// Builds an exclusive acquire. It is a try-lock if `wait_ms` is `None`.
-pub(crate) fn acquire(
+pub(crate) fn acquire_request(
     namespace: &str,
     names: &[String],
     lease_source: LeaseSource<'_>,
@@ -117,17 +117,17 @@ pub(crate) fn acquire(
     AcquireRequest { namespace, locks, owner, ttl_ms, wait_ms, session, ..AcquireRequest::default() }
 }
 
-pub(crate) fn release(namespace: &str, name: &str, token: u64) -> Operation {
+pub(crate) fn release_op(namespace: &str, name: &str, token: u64) -> Operation {
     let (namespace, name) = (namespace.to_owned(), name.to_owned());
     Operation::Release(ReleaseRequest { namespace, name, token, ..ReleaseRequest::default() })
 }
 
-pub(crate) fn open_session(namespace: &str, session: &str, ttl_ms: u64) -> Operation {
+pub(crate) fn open_session_op(namespace: &str, session: &str, ttl_ms: u64) -> Operation {
     let (namespace, session, owner) = (namespace.to_owned(), session.to_owned(), OWNER.to_owned());
     Operation::OpenSession(OpenSessionRequest { namespace, session, ttl_ms, owner, metadata: String::new() })
 }
 
-pub(crate) fn close_lease(lease: &str) -> Operation {
+pub(crate) fn close_lease_op(lease: &str) -> Operation {
     Operation::CloseLease(CloseLeaseRequest { lease: lease.to_owned() })
 }
 

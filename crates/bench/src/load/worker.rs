@@ -14,8 +14,8 @@ use rand::{Rng, SeedableRng};
 
 use super::stats::LatencyKind;
 use super::virtual_client::{
-    LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, WAIT_MS, acquire, close_lease,
-    new_session_id, open_session, record_unexpected_response, release,
+    ACQUIRE_WAIT_MS, LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, acquire_request,
+    close_lease_op, new_session_id, open_session_op, record_unexpected_response, release_op,
 };
 
 /// The action that a worker repeats.
@@ -28,26 +28,26 @@ pub(crate) enum WorkerMode {
     /// Waits for one of the contended locks and releases it immediately.
     Contended,
     /// Try-locks one of the locks that another client holds.
-    TryBusy,
+    TryLockHeld,
     /// 70% uncontended cycles, 15% try-locks on held locks, 10% waits for contended locks, and 5% reads.
     Mixed,
 }
 
 /// State shared by all clients of a run.
 #[derive(Debug)]
-pub(crate) struct SharedState {
+pub(crate) struct RunState {
     pub(crate) namespace: String,
     /// TTL of the workers' leases, which are not renewed.
     pub(crate) ttl_ms: u64,
     /// Session TTL. It exceeds the run's duration, so sessions need no renewal.
     pub(crate) session_ttl_ms: u64,
     /// Prefix of all lock names.
-    pub(crate) prefix: String,
+    pub(crate) lock_prefix: String,
     pub(crate) contended_locks: Vec<ContendedLock>,
     /// Locks that stay held throughout the run.
-    pub(crate) busy_locks: Vec<String>,
+    pub(crate) held_locks: Vec<String>,
     /// The reference point for shared timestamps.
-    pub(crate) origin: Moment,
+    pub(crate) time_origin: Moment,
     /// Number of clients that are still opening sessions or acquiring extra locks.
     pub(crate) clients_preparing: AtomicUsize,
 }
@@ -67,7 +67,7 @@ impl ContendedLock {
 
     /// Records that a client acquired the lock and is about to release it. Returns the time since the previous release
     /// was sent.
-    pub(crate) fn record_handover(&self, origin: Moment, now: Moment) -> Option<Duration> {
+    pub(crate) fn record_handoff(&self, origin: Moment, now: Moment) -> Option<Duration> {
         let now_ns = u64::try_from(now.since(origin).as_nanos()).unwrap_or(u64::MAX).max(1);
         let before = self.last_release_ns.swap(now_ns, Ordering::Relaxed);
         (before != 0).then(|| Duration::from_nanos(now_ns.saturating_sub(before)))
@@ -75,25 +75,25 @@ impl ContendedLock {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
+enum AcquireKind {
     Uncontended,
     Contended(usize),
-    TryBusy(usize),
+    TryLockHeld(usize),
 }
 
 #[derive(Debug, Clone, Copy)]
 enum WorkerState {
     Idle,
-    Acquiring(Action, Moment),
-    Releasing(Action, u64, Moment),
+    Acquiring(AcquireKind, Moment),
+    Releasing(AcquireKind, u64, Moment),
     Reading(Moment),
 }
 
 pub(crate) struct Worker {
-    shared: Arc<SharedState>,
+    run: Arc<RunState>,
     mode: WorkerMode,
     index: usize,
-    own_lock: String,
+    private_lock: String,
     session: Option<String>,
     request_ids: RequestIdGenerator,
     rng: StdRng,
@@ -101,34 +101,34 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(shared: &Arc<SharedState>, mode: WorkerMode, index: usize) -> Self {
+    pub(crate) fn new(shared: &Arc<RunState>, mode: WorkerMode, index: usize) -> Self {
         let session = matches!(mode, WorkerMode::Contended | WorkerMode::Mixed).then(new_session_id);
-        let own_lock = format!("{}own-{index}", shared.prefix);
+        let private_lock = format!("{}own-{index}", shared.lock_prefix);
         let request_ids = RequestIdGenerator::new();
         let rng = StdRng::seed_from_u64(index as u64);
-        Self { shared: Arc::clone(shared), mode, index, own_lock, session, request_ids, rng, state: WorkerState::Idle }
+        Self { run: Arc::clone(shared), mode, index, private_lock, session, request_ids, rng, state: WorkerState::Idle }
     }
 
-    fn choose_action(&mut self) -> Option<Action> {
-        let (busy, contended) = (self.shared.busy_locks.len().max(1), self.shared.contended_locks.len().max(1));
+    fn choose_acquire_kind(&mut self) -> Option<AcquireKind> {
+        let (busy, contended) = (self.run.held_locks.len().max(1), self.run.contended_locks.len().max(1));
         match self.mode {
-            WorkerMode::Uncontended | WorkerMode::Background => Some(Action::Uncontended),
-            WorkerMode::Contended => Some(Action::Contended(self.index % contended)),
-            WorkerMode::TryBusy => Some(Action::TryBusy(self.index % busy)),
+            WorkerMode::Uncontended | WorkerMode::Background => Some(AcquireKind::Uncontended),
+            WorkerMode::Contended => Some(AcquireKind::Contended(self.index % contended)),
+            WorkerMode::TryLockHeld => Some(AcquireKind::TryLockHeld(self.index % busy)),
             WorkerMode::Mixed => match self.rng.random_range(0..100) {
-                0..70 => Some(Action::Uncontended),
-                70..85 => Some(Action::TryBusy(self.rng.random_range(0..busy))),
-                85..95 => Some(Action::Contended(self.rng.random_range(0..contended))),
+                0..70 => Some(AcquireKind::Uncontended),
+                70..85 => Some(AcquireKind::TryLockHeld(self.rng.random_range(0..busy))),
+                85..95 => Some(AcquireKind::Contended(self.rng.random_range(0..contended))),
                 _ => None,
             },
         }
     }
 
-    fn lock_name(&self, action: Action) -> &String {
+    fn lock_name(&self, action: AcquireKind) -> &String {
         match action {
-            Action::Uncontended => &self.own_lock,
-            Action::Contended(lock) => &self.shared.contended_locks[lock].name,
-            Action::TryBusy(lock) => &self.shared.busy_locks[lock],
+            AcquireKind::Uncontended => &self.private_lock,
+            AcquireKind::Contended(lock) => &self.run.contended_locks[lock].name,
+            AcquireKind::TryLockHeld(lock) => &self.run.held_locks[lock],
         }
     }
 
@@ -139,31 +139,31 @@ impl Worker {
                 return Step::Done;
             }
             self.request_ids.start_new_request();
-            self.state = match self.choose_action() {
+            self.state = match self.choose_acquire_kind() {
                 Some(action) => WorkerState::Acquiring(action, context.now),
                 None => WorkerState::Reading(context.now),
             };
         }
-        Step::Send(self.current_operation())
+        Step::Send(self.build_operation())
     }
 
-    fn current_operation(&mut self) -> Operation {
-        let shared = Arc::clone(&self.shared);
+    fn build_operation(&mut self) -> Operation {
+        let shared = Arc::clone(&self.run);
         match self.state {
-            WorkerState::Releasing(action, token, _) => release(&shared.namespace, self.lock_name(action), token),
+            WorkerState::Releasing(action, token, _) => release_op(&shared.namespace, self.lock_name(action), token),
             WorkerState::Acquiring(action, _) => {
                 let names = std::slice::from_ref(self.lock_name(action));
                 let request = match (action, &self.session) {
-                    (Action::Contended(_), Some(session)) => {
-                        acquire(&shared.namespace, names, LeaseSource::Session(session), Some(WAIT_MS))
+                    (AcquireKind::Contended(_), Some(session)) => {
+                        acquire_request(&shared.namespace, names, LeaseSource::Session(session), Some(ACQUIRE_WAIT_MS))
                     }
-                    _ => acquire(&shared.namespace, names, LeaseSource::OwnLease(shared.ttl_ms), None),
+                    _ => acquire_request(&shared.namespace, names, LeaseSource::OwnLease(shared.ttl_ms), None),
                 };
                 self.request_ids.next_attempt(request)
             }
             WorkerState::Reading(_) | WorkerState::Idle => {
                 let namespace = shared.namespace.clone();
-                Operation::Get(GetRequest { namespace, name: self.own_lock.clone(), stale: false })
+                Operation::Get(GetRequest { namespace, name: self.private_lock.clone(), stale: false })
             }
         }
     }
@@ -181,7 +181,7 @@ impl Worker {
                 if self.mode != WorkerMode::Background {
                     context.stats.record_latency(LatencyKind::Release, latency, context.now);
                 }
-                if action == Action::Uncontended && self.mode != WorkerMode::Background {
+                if action == AcquireKind::Uncontended && self.mode != WorkerMode::Background {
                     context.stats.record_completed(1, context.now);
                 }
                 self.state = WorkerState::Idle;
@@ -200,7 +200,7 @@ impl Worker {
     fn handle_acquire_result(
         &mut self,
         context: &mut StepContext<'_>,
-        action: Action,
+        action: AcquireKind,
         sent_at: Moment,
         result: AcquireResult,
     ) -> Step {
@@ -209,7 +209,7 @@ impl Worker {
             (AcquireResult::Granted(granted), action) => {
                 self.handle_grant(context, action, latency, granted.grants.first().map_or(0, |grant| grant.token))
             }
-            (AcquireResult::Held(_), Action::TryBusy(_)) => {
+            (AcquireResult::Held(_), AcquireKind::TryLockHeld(_)) => {
                 context.stats.record_latency(LatencyKind::DeniedTryLock, latency, context.now);
                 context.stats.record_completed(1, context.now);
                 self.state = WorkerState::Idle;
@@ -217,11 +217,11 @@ impl Worker {
             }
             // Retrying with the same request id keeps the queue position. At the end of the run, closing the session
             // removes the waiter.
-            (AcquireResult::WaitEnded(_), Action::Contended(_)) if context.is_ending => {
+            (AcquireResult::WaitEnded(_), AcquireKind::Contended(_)) if context.is_ending => {
                 self.state = WorkerState::Idle;
                 Step::Done
             }
-            (AcquireResult::WaitEnded(_), Action::Contended(_)) => Step::Send(self.current_operation()),
+            (AcquireResult::WaitEnded(_), AcquireKind::Contended(_)) => Step::Send(self.build_operation()),
             (AcquireResult::Ended(_), _) => {
                 context.stats.record_error("a lock was lost before its grant was reported");
                 self.state = WorkerState::Idle;
@@ -234,22 +234,29 @@ impl Worker {
         }
     }
 
-    fn handle_grant(&mut self, context: &mut StepContext<'_>, action: Action, latency: Duration, token: u64) -> Step {
+    fn handle_grant(
+        &mut self,
+        context: &mut StepContext<'_>,
+        action: AcquireKind,
+        latency: Duration,
+        token: u64,
+    ) -> Step {
         let now = context.now;
-        let kind = if self.mode == WorkerMode::Background { LatencyKind::Background } else { LatencyKind::Acquire };
+        let kind =
+            if self.mode == WorkerMode::Background { LatencyKind::BackgroundAcquire } else { LatencyKind::Acquire };
         match action {
-            Action::Uncontended => context.stats.record_latency(kind, latency, now),
-            Action::Contended(lock) => {
+            AcquireKind::Uncontended => context.stats.record_latency(kind, latency, now),
+            AcquireKind::Contended(lock) => {
                 context.stats.record_completed(1, now);
-                if let Some(handover) = self.shared.contended_locks[lock].record_handover(self.shared.origin, now) {
-                    context.stats.record_latency(LatencyKind::Handover, handover, now);
+                if let Some(handover) = self.run.contended_locks[lock].record_handoff(self.run.time_origin, now) {
+                    context.stats.record_latency(LatencyKind::LockHandoff, handover, now);
                 }
                 context.stats.record_latency(kind, latency, now);
             }
-            Action::TryBusy(_) => context.stats.record_error("a held lock was granted again"),
+            AcquireKind::TryLockHeld(_) => context.stats.record_error("a held lock was granted again"),
         }
         self.state = WorkerState::Releasing(action, token, now);
-        Step::Send(self.current_operation())
+        Step::Send(self.build_operation())
     }
 }
 
@@ -260,9 +267,9 @@ impl VirtualClient for Worker {
             (Phase::Run, None, _) => self.next_step(context),
             (_, Some(_), _) | (_, None, None) => Step::Done,
             (Phase::Prepare, None, Some(session)) => {
-                Step::Send(open_session(&self.shared.namespace, session, self.shared.session_ttl_ms))
+                Step::Send(open_session_op(&self.run.namespace, session, self.run.session_ttl_ms))
             }
-            (Phase::Cleanup, None, Some(session)) => Step::Send(close_lease(session)),
+            (Phase::Cleanup, None, Some(session)) => Step::Send(close_lease_op(session)),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::lease::client_core::ClientCore;
 use crate::lease::guard_core::GuardCore;
 use crate::lease::held_lease::{HeldLease, LeaseKind};
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::lease::session::SessionCore;
 use crate::loss::Loss;
 use crate::mode::LockSpec;
@@ -33,7 +33,7 @@ pub(crate) enum LeaseSource {
 /// An acquire request that has not been sent yet.
 #[derive(Debug, Clone)]
 pub(crate) struct AcquireBuilder {
-    shared: Arc<ClientCore>,
+    client: Arc<ClientCore>,
     lease_source: LeaseSource,
     pub(crate) spec: AcquireSpec,
 }
@@ -48,20 +48,20 @@ enum GuardOutcome {
 
 /// The outcome of a try-lock with a guard.
 #[derive(Debug)]
-pub(crate) enum TryOutcome {
+pub(crate) enum TryLockOutcome {
     Acquired(GuardCore),
     Held(HeldInfo),
 }
 
 impl AcquireBuilder {
-    pub(crate) fn new(shared: Arc<ClientCore>, lease_source: LeaseSource, locks: Vec<LockSpec>) -> Self {
+    pub(crate) fn new(client: Arc<ClientCore>, lease_source: LeaseSource, locks: Vec<LockSpec>) -> Self {
         // The lease is a placeholder until one is chosen.
-        let spec = AcquireSpec::new(shared.inner.options.namespace.clone(), locks, LeaseSpec::OwnLease { ttl_ms: 0 });
-        Self { shared, lease_source, spec }
+        let spec = AcquireSpec::new(client.inner.options.namespace.clone(), locks, LeaseSpec::OwnLease { ttl_ms: 0 });
+        Self { client, lease_source, spec }
     }
 
-    pub(crate) fn inner(&self) -> &Arc<Inner> {
-        &self.shared.inner
+    pub(crate) fn inner(&self) -> &Arc<ClientInner> {
+        &self.client.inner
     }
 
     pub(crate) fn use_own_lease(&mut self) {
@@ -109,10 +109,10 @@ impl AcquireBuilder {
         }
     }
 
-    pub(crate) async fn try_acquire(self) -> Result<TryOutcome, Error> {
+    pub(crate) async fn try_acquire(self) -> Result<TryLockOutcome, Error> {
         match self.run(Wait::Try).await? {
-            GuardOutcome::Acquired(core) => Ok(TryOutcome::Acquired(core)),
-            GuardOutcome::Held(held) => Ok(TryOutcome::Held(held)),
+            GuardOutcome::Acquired(core) => Ok(TryLockOutcome::Acquired(core)),
+            GuardOutcome::Held(held) => Ok(TryLockOutcome::Held(held)),
             GuardOutcome::TimedOut => Err(Error::server("unexpected timeout response to a try-lock")),
         }
     }
@@ -144,7 +144,9 @@ impl AcquireBuilder {
                             return Ok(GuardOutcome::TimedOut);
                         }
                     }
-                    Err(Error::SessionLost { .. }) if self.inner().stop.is_cancelled() => return Err(Error::Closed),
+                    Err(Error::SessionLost { .. }) if self.inner().stop_token.is_cancelled() => {
+                        return Err(Error::Closed);
+                    }
                     result => return result,
                 }
             },
@@ -157,7 +159,7 @@ impl AcquireBuilder {
         // Allow time to open the session, so that even a zero wait gets a response from the cluster.
         let end = wait_deadline
             .map_or(end, |wait_deadline| wait_deadline.max(inner.clock.now().after(SESSION_OPEN_TIMEOUT_MIN)).min(end));
-        self.shared.default_session.get_or_open(&self.shared, inner.time_until(end)).await
+        self.client.default_session.get_or_open(&self.client, inner.time_until(end)).await
     }
 }
 
@@ -169,7 +171,7 @@ fn to_guard_outcome(outcome: AcquireOutcome, wrap: impl FnOnce(Acquired) -> Guar
         AcquireOutcome::Held(held) => Ok(GuardOutcome::Held(held)),
         AcquireOutcome::TimedOut => Ok(GuardOutcome::TimedOut),
         AcquireOutcome::Deadlock(deadlock) => Err(Error::Deadlock(deadlock)),
-        AcquireOutcome::Ended(_) => Err(Error::server("unexpected conversion response to an acquire")),
+        AcquireOutcome::GrantEnded(_) => Err(Error::server("unexpected conversion response to an acquire")),
     }
 }
 
@@ -197,7 +199,7 @@ async fn acquire_in_session(
             to_guard_outcome(outcome, |acquired| GuardCore::in_session(core.clone(), spec.namespace, acquired))
         }
         Err(error) if error.is_session_not_found() => {
-            core.handle_not_found().await;
+            core.handle_no_session().await;
             let loss = core.loss().unwrap_or(Loss::SessionEnded { reason: None });
             Err(Error::SessionLost { loss })
         }

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use leasehold_proto::v1::{self, Granted, acquire_response, answer::Answer};
 
-use crate::acquire::request::{AcquireOutcome, AcquireSpec, CancelOutcome, LeaseSpec, Request, Wait};
+use crate::acquire::request::{AcquireHandle, AcquireOutcome, AcquireSpec, CancelOutcome, LeaseSpec, Wait};
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::LeaseId;
-use crate::lease::inner::{Inner, RenewalOutcome};
+use crate::lease::inner::{ClientInner, RenewalOutcome};
 use crate::mode::GrantInfo;
 use crate::runtime::{sleep, with_timeout};
 use crate::types::Acquired;
-use crate::wire::call::{INITIAL_RESEND_TIMEOUT, RetryState, ceil_millis, timeout_after_error};
+use crate::wire::call::{INITIAL_RESEND_TIMEOUT, RetryState, ceil_millis, next_attempt_timeout};
 use crate::wire::retry_decision::RetryDecision;
 use crate::wire::stream::{Stream, StreamError};
 
@@ -33,10 +33,10 @@ const WAIT_TIMEOUT_SLACK: Duration = Duration::from_millis(100);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
 /// An attempt that was in flight for this long before its stream broke resets the retry state, because the node must
 /// have been responding to pings.
-const BROKEN_STREAM_RESET_THRESHOLD: Duration = Duration::from_secs(3);
-/// Like `BROKEN_STREAM_RESET_THRESHOLD`, but for an attempt that failed as unavailable. Longer than a node without a
+const RETRY_RESET_AFTER_DISCONNECT: Duration = Duration::from_secs(3);
+/// Like `RETRY_RESET_AFTER_DISCONNECT`, but for an attempt that failed as unavailable. Longer than a node without a
 /// leader holds a request.
-const UNAVAILABLE_RESET_THRESHOLD: Duration = Duration::from_secs(10);
+const RETRY_RESET_AFTER_UNAVAILABLE: Duration = Duration::from_secs(10);
 /// Reasons of an `Unavailable` error that guarantee that the request never reached the log. With any other reason the
 /// request may still be queued: a node that shuts down or loses its leader fails its pending waits without dequeuing
 /// them.
@@ -53,7 +53,7 @@ pub(crate) enum RequestOutcome {
 
 /// The state of one acquire call, which may use several request ids.
 pub(crate) struct AcquireCall<'a> {
-    inner: &'a Arc<Inner>,
+    inner: &'a Arc<ClientInner>,
     spec: &'a AcquireSpec,
     wait: Wait,
     wait_deadline: Option<Moment>,
@@ -61,19 +61,33 @@ pub(crate) struct AcquireCall<'a> {
     /// may be later until then.
     retry_deadline: Option<Moment>,
     /// Whether any attempt has been sent, under any request id.
-    has_sent: bool,
+    has_sent_attempt: bool,
     retry_state: RetryState,
     /// The start of the current run of failed attempts. A wait survives an outage of up to `call_timeout`.
-    outage_start: Moment,
+    outage_started_at: Moment,
 }
 
 impl<'a> AcquireCall<'a> {
-    pub(crate) fn new(inner: &'a Arc<Inner>, spec: &'a AcquireSpec, wait: Wait, wait_deadline: Option<Moment>) -> Self {
-        let outage_start = inner.clock.now();
-        let first_result_deadline = outage_start.after(FIRST_RESULT_TIMEOUT.min(inner.options.call_timeout));
+    pub(crate) fn new(
+        inner: &'a Arc<ClientInner>,
+        spec: &'a AcquireSpec,
+        wait: Wait,
+        wait_deadline: Option<Moment>,
+    ) -> Self {
+        let outage_started_at = inner.clock.now();
+        let first_result_deadline = outage_started_at.after(FIRST_RESULT_TIMEOUT.min(inner.options.call_timeout));
         let retry_deadline = wait_deadline.map(|end| end.max(first_result_deadline));
         let retry_state = RetryState::new(true);
-        Self { inner, spec, wait, wait_deadline, retry_deadline, has_sent: false, retry_state, outage_start }
+        Self {
+            inner,
+            spec,
+            wait,
+            wait_deadline,
+            retry_deadline,
+            has_sent_attempt: false,
+            retry_state,
+            outage_started_at,
+        }
     }
 
     /// Returns whether the request may have taken effect without this client receiving the result.
@@ -82,15 +96,15 @@ impl<'a> AcquireCall<'a> {
     }
 
     /// Sends attempts under one request id until one gets a response.
-    pub(crate) async fn send_with_retries(&mut self, request: &mut Request) -> Result<RequestOutcome, Error> {
+    pub(crate) async fn send_with_retries(&mut self, request: &mut AcquireHandle) -> Result<RequestOutcome, Error> {
         let mut resend_timeout = INITIAL_RESEND_TIMEOUT;
         if self.wait != Wait::Try {
             // The previous request got a response, possibly after a long wait, which must not count as an outage.
-            self.outage_start = self.inner.clock.now();
+            self.outage_started_at = self.inner.clock.now();
         }
         loop {
             let now = self.inner.clock.now();
-            if self.has_sent && self.retry_deadline.is_some_and(|end| now >= end) {
+            if self.has_sent_attempt && self.retry_deadline.is_some_and(|end| now >= end) {
                 return match (self.retry_state.last_failed_endpoint, request.first_sent_at()) {
                     (Some(_), _) => Err(self.timeout_error()),
                     (None, Some(_)) => Ok(RequestOutcome::DeadlineExceeded),
@@ -101,7 +115,7 @@ impl<'a> AcquireCall<'a> {
             let sent = self.inner.clock.now();
             let wait_ms = self.wait_ms(sent);
             let operation = request.next_attempt(self.spec, wait_ms);
-            self.has_sent = true;
+            self.has_sent_attempt = true;
             let timeout = self.attempt_timeout(sent, resend_timeout);
             // Pass the timeout to the node, so that it fails the attempt before the client retries elsewhere and the
             // outcome stays known.
@@ -113,12 +127,12 @@ impl<'a> AcquireCall<'a> {
                 Some(Ok(answer)) => match self.handle_response(answer, stream.endpoint, sent)? {
                     NextStep::Done(outcome) => return Ok(outcome),
                     NextStep::RetryAfter(pause) => {
-                        resend_timeout = timeout_after_error(resend_timeout, self.inner.clock.now().since(sent));
+                        resend_timeout = next_attempt_timeout(resend_timeout, self.inner.clock.now().since(sent));
                         pause
                     }
                 },
                 Some(Err(stream_error)) => {
-                    self.record_failure(sent, BROKEN_STREAM_RESET_THRESHOLD);
+                    self.record_failure(sent, RETRY_RESET_AFTER_DISCONNECT);
                     let text = self.inner.connection_lost_message(stream.endpoint);
                     self.retry_state.record_failure(stream.endpoint, stream_error == StreamError::Closed, text)
                 }
@@ -128,7 +142,7 @@ impl<'a> AcquireCall<'a> {
                     // next attempt.
                     self.retry_state.reset();
                     self.retry_state.attempts.record_unknown_outcome("the request may be queued");
-                    self.outage_start = self.inner.clock.now();
+                    self.outage_started_at = self.inner.clock.now();
                     Duration::ZERO
                 }
                 None => {
@@ -148,20 +162,20 @@ impl<'a> AcquireCall<'a> {
         let end = self.retry_deadline.map_or(self.outage_deadline(), |end| end.min(self.outage_deadline()));
         let remaining = end.since(now);
         // Send the request even if the wait is zero, so that the node can report the validation error.
-        let timeout = if self.has_sent { remaining } else { remaining.max(Duration::from_millis(1)) };
+        let timeout = if self.has_sent_attempt { remaining } else { remaining.max(Duration::from_millis(1)) };
         if timeout.is_zero() {
             return Err(self.timeout_error());
         }
         let stream = tokio::select! {
             biased;
-            () = self.inner.stop.cancelled() => None,
+            () = self.inner.stop_token.cancelled() => None,
             stream = self.inner.endpoints.wait_for_stream(self.retry_state.last_failed_endpoint, timeout) => stream,
         };
         stream.ok_or_else(|| self.timeout_error())
     }
 
     fn outage_deadline(&self) -> Moment {
-        self.outage_start.after(self.inner.options.call_timeout)
+        self.outage_started_at.after(self.inner.options.call_timeout)
     }
 
     fn timeout_error(&self) -> Error {
@@ -195,9 +209,9 @@ impl<'a> AcquireCall<'a> {
         }
         if now.since(sent) >= reset_threshold {
             self.retry_state.reset();
-            self.outage_start = now;
+            self.outage_started_at = now;
         } else if self.retry_state.last_failed_endpoint.is_none() {
-            self.outage_start = sent;
+            self.outage_started_at = sent;
         }
     }
 
@@ -214,10 +228,10 @@ impl<'a> AcquireCall<'a> {
             acquire_response::Result::Granted(granted) => return Ok(NextStep::Done(RequestOutcome::Granted(granted))),
             acquire_response::Result::Held(held) => AcquireOutcome::Held(held.into()),
             acquire_response::Result::Deadlock(deadlock) => AcquireOutcome::Deadlock(deadlock.into()),
-            acquire_response::Result::Ended(ended) => AcquireOutcome::Ended(ended.reason()),
+            acquire_response::Result::Ended(ended) => AcquireOutcome::GrantEnded(ended.reason()),
             acquire_response::Result::WaitEnded(_) => {
                 let now = self.inner.clock.now();
-                self.outage_start = now;
+                self.outage_started_at = now;
                 // The node rounds down, so a remainder of about a millisecond is not worth another attempt.
                 let remaining = self.wait_deadline.map_or(ATTEMPT_WAIT_MAX, |end| end.since(now));
                 if remaining >= Duration::from_millis(2) {
@@ -234,7 +248,7 @@ impl<'a> AcquireCall<'a> {
         match RetryDecision::from(error) {
             RetryDecision::Fail(rejection) => Err(self.retry_state.attempts.rejection_error(rejection)),
             RetryDecision::Retry(mut retry) => {
-                self.record_failure(sent, UNAVAILABLE_RESET_THRESHOLD);
+                self.record_failure(sent, RETRY_RESET_AFTER_UNAVAILABLE);
                 self.inner.endpoints.demote(endpoint);
                 retry.outcome_unknown |= may_be_queued;
                 Ok(NextStep::RetryAfter(self.retry_state.record_retryable_error(self.inner, endpoint, retry)))
@@ -243,7 +257,7 @@ impl<'a> AcquireCall<'a> {
     }
 
     /// Cancels the request after the caller's deadline has passed. A conversion that was already granted is kept.
-    pub(crate) async fn cancel_after_timeout(&self, request: Request) -> Result<AcquireOutcome, Error> {
+    pub(crate) async fn cancel_after_timeout(&self, request: AcquireHandle) -> Result<AcquireOutcome, Error> {
         let sent = request.first_sent_at();
         let unconfirmed = |error| follow_up_error("could not confirm that the wait was cancelled", &error);
         let cancelled = request.cancel(CANCEL_TIMEOUT).await.map_err(unconfirmed)?;
@@ -261,12 +275,16 @@ impl<'a> AcquireCall<'a> {
 
     /// Returns the grant with a local deadline that the caller can rely on, renewing the lease first if necessary
     /// (RULES.md, M50).
-    pub(crate) async fn confirm_grant(&self, request: &Request, granted: &Granted) -> Result<AcquireOutcome, Error> {
+    pub(crate) async fn confirm_grant(
+        &self,
+        request: &AcquireHandle,
+        granted: &Granted,
+    ) -> Result<AcquireOutcome, Error> {
         let inner = self.inner;
         let grants: Vec<GrantInfo> = granted.grants.iter().map(GrantInfo::from).collect();
         let requested_names = self.spec.locks.iter().map(|lock| &lock.name);
         if grants.is_empty() || !requested_names.eq(grants.iter().map(|grant| &grant.name)) {
-            return Err(Error::server(format!("requested {}, granted {grants:?}", self.spec.names())));
+            return Err(Error::server(format!("requested {}, granted {grants:?}", self.spec.format_names())));
         }
         let lease = LeaseId(granted.lease.clone());
         let mut ttl = Duration::from_millis(granted.ttl_ms);
@@ -284,8 +302,8 @@ impl<'a> AcquireCall<'a> {
                     (deadline, ttl) = (renewed_deadline, renewed_ttl)
                 }
                 RenewalOutcome::Ended(reason) => {
-                    tracing::info!(names = self.spec.names(), ?reason, "a grant ended before it was confirmed");
-                    return Ok(AcquireOutcome::Ended(reason));
+                    tracing::info!(names = self.spec.format_names(), ?reason, "a grant ended before it was confirmed");
+                    return Ok(AcquireOutcome::GrantEnded(reason));
                 }
             }
         }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::acquire::call::{AcquireCall, RequestOutcome};
-use crate::acquire::request::{AcquireOutcome, AcquireSpec, CancelStateSender, LeaseSpec, Request, Wait};
+use crate::acquire::request::{AcquireHandle, AcquireOutcome, AcquireSpec, CancelStateSender, LeaseSpec, Wait};
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::lease::in_flight_releases::any_holder_has_token;
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::runtime::with_timeout;
 
 /// How long to wait for dropped guards to be released and dropped requests to be cancelled. A deadlock or held result
@@ -17,7 +17,7 @@ use crate::runtime::with_timeout;
 const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the deadline of a wait that starts now, if it has one.
-pub(crate) fn deadline_for_wait(inner: &Inner, wait: Wait) -> Option<Moment> {
+pub(crate) fn deadline_for_wait(inner: &ClientInner, wait: Wait) -> Option<Moment> {
     match wait {
         Wait::For(duration) => Some(inner.clock.now().after(duration)),
         Wait::Try | Wait::Forever => None,
@@ -26,13 +26,13 @@ pub(crate) fn deadline_for_wait(inner: &Inner, wait: Wait) -> Option<Moment> {
 
 /// Waits for this client's pending background releases of the locks in `spec`. This is not queueing, so it is limited
 /// by `call_timeout` rather than by the caller's wait.
-async fn wait_for_background_releases(inner: &Inner, spec: &AcquireSpec) -> Result<(), Error> {
-    let Some(released) = inner.background_releases.completion(&spec.locks) else { return Ok(()) };
+async fn wait_for_background_releases(inner: &ClientInner, spec: &AcquireSpec) -> Result<(), Error> {
+    let Some(released) = inner.background_releases.completion_future(&spec.locks) else { return Ok(()) };
     let timeout = inner.options.call_timeout;
     with_timeout(timeout, released).await.ok_or_else(|| Error::Unavailable {
         message: format!(
             "the background release of {} was not confirmed within {timeout:?}: check the cluster's health, and retry",
-            spec.names()
+            spec.format_names()
         ),
     })
 }
@@ -40,7 +40,7 @@ async fn wait_for_background_releases(inner: &Inner, spec: &AcquireSpec) -> Resu
 /// Acquires `spec`, retrying under a new request id if a grant ends before it can be used. `cancel_tx` reports the
 /// outcome of a conversion whose future is dropped.
 pub(crate) async fn execute_acquire(
-    inner: &Arc<Inner>,
+    inner: &Arc<ClientInner>,
     spec: &AcquireSpec,
     wait: Wait,
     wait_deadline: Option<Moment>,
@@ -54,7 +54,7 @@ pub(crate) async fn execute_acquire(
         // would appear to wait for itself.
         let may_self_deadlock = !retried && !spec.actor.is_empty() && inner.spawner.has_tracked_tasks();
         let releasing = if retried { BTreeSet::new() } else { inner.in_flight_releases.snapshot() };
-        let mut request = Request::new(inner, spec, cancel_tx.cloned())?;
+        let mut request = AcquireHandle::new(inner, spec, cancel_tx.cloned())?;
         let outcome = match call.send_with_retries(&mut request).await {
             Ok(RequestOutcome::Granted(granted)) => call.confirm_grant(&request, &granted).await?,
             Ok(RequestOutcome::NotGranted(outcome)) => outcome,
@@ -70,7 +70,7 @@ pub(crate) async fn execute_acquire(
         request.complete();
         match outcome {
             // The grant ended before it could be used. Retry under a new request id.
-            AcquireOutcome::Ended(_) if !matches!(spec.lease, LeaseSpec::Convert(_)) => {}
+            AcquireOutcome::GrantEnded(_) if !matches!(spec.lease, LeaseSpec::Convert(_)) => {}
             AcquireOutcome::Deadlock(_) if may_self_deadlock => {
                 retried = true;
                 let remaining =

@@ -11,7 +11,7 @@ use crate::clock::Moment;
 use crate::error::{Deadlock, Error};
 use crate::ids::{SessionId, Token};
 use crate::lease::held_lease::ParentLease;
-use crate::lease::inner::{CLEANUP_ATTEMPT_TIMEOUT, CLEANUP_TOTAL_TIMEOUT, Inner};
+use crate::lease::inner::{CLEANUP_ATTEMPT_TIMEOUT, CLEANUP_TOTAL_TIMEOUT, ClientInner};
 use crate::mode::LockSpec;
 use crate::runtime::{sleep, with_timeout};
 use crate::types::{Acquired, HeldInfo};
@@ -61,7 +61,7 @@ impl AcquireSpec {
     }
 
     /// Returns the names of the locks, for messages.
-    pub(crate) fn names(&self) -> String {
+    pub(crate) fn format_names(&self) -> String {
         self.locks.iter().map(|lock| lock.name.as_str()).collect::<Vec<_>>().join(", ")
     }
 }
@@ -84,13 +84,13 @@ pub(crate) enum AcquireOutcome {
     TimedOut,
     Deadlock(Deadlock),
     /// Either the grant to be converted or its replacement has ended. Returned to the caller only for a conversion.
-    Ended(v1::LossReason),
+    GrantEnded(v1::LossReason),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CancelOutcome {
     /// The request was cancelled, and any grant was released.
-    Withdrawn,
+    Cancelled,
     /// The request was a conversion that had already been granted. The conversion is kept, and the lock is now held
     /// under this token.
     AlreadyConverted(Token),
@@ -111,25 +111,25 @@ pub(crate) type CancelStateSender = Arc<watch::Sender<CancelState>>;
 
 /// An allocated request id. Dropping it before it is completed cancels the request, including any grant.
 #[derive(Debug)]
-pub(crate) struct Request {
-    inner: Arc<Inner>,
+pub(crate) struct AcquireHandle {
+    inner: Arc<ClientInner>,
     counter: u64,
     attempt: u32,
     first_sent_at: Option<Moment>,
-    completed: bool,
+    is_complete: bool,
     cancel_tx: Option<CancelStateSender>,
     parent_lease: Option<ParentLease>,
 }
 
-impl Request {
+impl AcquireHandle {
     pub(crate) fn new(
-        inner: &Arc<Inner>,
+        inner: &Arc<ClientInner>,
         spec: &AcquireSpec,
         cancel_tx: Option<CancelStateSender>,
     ) -> Result<Self, Error> {
         let (counter, parent_lease) = (inner.request_ids.allocate()?, spec.parent_lease.clone());
         let inner = inner.clone();
-        Ok(Self { inner, counter, attempt: 0, first_sent_at: None, completed: false, cancel_tx, parent_lease })
+        Ok(Self { inner, counter, attempt: 0, first_sent_at: None, is_complete: false, cancel_tx, parent_lease })
     }
 
     /// Builds the next attempt. Increments the attempt number, and records the time of the first attempt.
@@ -167,7 +167,7 @@ impl Request {
 
     /// Marks the outcome as known and accepted, so that dropping the request does not cancel it.
     pub(crate) fn complete(mut self) {
-        self.completed = true;
+        self.is_complete = true;
     }
 
     /// Removes the request from the queue, or releases a grant that won the race with the cancellation. After an error,
@@ -175,15 +175,15 @@ impl Request {
     pub(crate) async fn cancel(mut self, timeout: Duration) -> Result<CancelOutcome, Error> {
         let deadline = self.inner.clock.now().after(timeout);
         let cancelled = send_cancel(&self.inner, self.counter, self.attempt, deadline).await?;
-        self.completed = true;
+        self.is_complete = true;
         Ok(cancelled)
     }
 }
 
-impl Drop for Request {
+impl Drop for AcquireHandle {
     fn drop(&mut self) {
-        if self.completed || self.first_sent_at.is_none() {
-            self.inner.request_ids.mark_answered(self.counter);
+        if self.is_complete || self.first_sent_at.is_none() {
+            self.inner.request_ids.mark_completed(self.counter);
             return;
         }
         let (inner, counter, attempt) = (self.inner.clone(), self.counter, self.attempt);
@@ -223,16 +223,21 @@ impl Drop for Request {
             with_timeout(CLEANUP_TOTAL_TIMEOUT, retry_loop).await;
             // Once the low-water mark has moved past this id, the cluster rejects any of its attempts that are still in
             // flight.
-            inner.request_ids.mark_answered(counter);
+            inner.request_ids.mark_completed(counter);
         });
     }
 }
 
-async fn send_cancel(inner: &Inner, counter: u64, attempt: u32, deadline: Moment) -> Result<CancelOutcome, Error> {
+async fn send_cancel(
+    inner: &ClientInner,
+    counter: u64,
+    attempt: u32,
+    deadline: Moment,
+) -> Result<CancelOutcome, Error> {
     let request_id = Some(inner.request_ids.request_id(counter));
     let reply = inner.call(Operation::Cancel(v1::CancelAcquireRequest { request_id, attempt }), deadline).await?;
     match reply.answer {
-        Answer::Cancel(v1::CancelAcquireResponse { kept_token: 0, .. }) => Ok(CancelOutcome::Withdrawn),
+        Answer::Cancel(v1::CancelAcquireResponse { kept_token: 0, .. }) => Ok(CancelOutcome::Cancelled),
         Answer::Cancel(response) => Ok(CancelOutcome::AlreadyConverted(Token(response.kept_token))),
         other => Err(Error::unexpected_response(&other)),
     }

@@ -45,13 +45,13 @@ use crate::types::Acquisition;
 #[must_use = "no request is sent until you call an acquire method"]
 pub struct LockBuilder<M = Exclusive, L = InSession> {
     builder: AcquireBuilder,
-    kind: PhantomData<fn() -> (M, L)>,
+    marker: PhantomData<fn() -> (M, L)>,
 }
 
 impl LockBuilder {
     /// `builder` must contain exactly one lock.
     pub(crate) fn new(builder: AcquireBuilder) -> Self {
-        Self { builder, kind: PhantomData }
+        Self { builder, marker: PhantomData }
     }
 }
 
@@ -72,7 +72,7 @@ impl<M> LockBuilder<M, InSession> {
     /// Gives the lock its own lease instead of the session, so that it is renewed and lost independently.
     pub fn own_lease(mut self) -> LockBuilder<M, OwnLease> {
         self.builder.use_own_lease();
-        LockBuilder { builder: self.builder, kind: PhantomData }
+        LockBuilder { builder: self.builder, marker: PhantomData }
     }
 
     /// Identifies the requesting task within the session. The cluster detects deadlocks for named tasks, both among
@@ -101,7 +101,7 @@ impl<M, L> LockBuilder<M, L> {
         for lock in &mut self.builder.spec.locks {
             lock.mode = mode;
         }
-        LockBuilder { builder: self.builder, kind: PhantomData }
+        LockBuilder { builder: self.builder, marker: PhantomData }
     }
 
     /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the session's
@@ -151,7 +151,7 @@ impl<M, L> LockBuilder<M, L> {
 
 impl<M, L> Clone for LockBuilder<M, L> {
     fn clone(&self) -> Self {
-        Self { builder: self.builder.clone(), kind: PhantomData }
+        Self { builder: self.builder.clone(), marker: PhantomData }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId, Token};
 use crate::lease::inner::{RenewalOutcome, release_outcome};
-use crate::loss::known_reason;
+use crate::loss::reason_if_known;
 use crate::mode::{LockMode, LockSpec};
 use crate::types::{Acquisition, Convert, LeaseClosed, Released, ReleasedLock, Renewed, ValueSet};
 use crate::wire::call::ceil_millis;
@@ -52,7 +52,7 @@ impl Client {
         let ttl_ms = ttl.map_or(0, ceil_millis);
         Ok(match self.inner().renew(lease, ttl_ms, self.call_deadline()).await? {
             RenewalOutcome::Alive { ttl, .. } => Renewed::Alive { ttl },
-            RenewalOutcome::Ended(reason) => Renewed::Ended { reason: known_reason(reason) },
+            RenewalOutcome::Ended(reason) => Renewed::Ended { reason: reason_if_known(reason) },
         })
     }
 
@@ -98,7 +98,7 @@ impl Client {
             let sent = self.inner().clock.now();
             let lock = self.get(name).await?;
             let holder = lock.holders.iter().find(|holder| Token(holder.token) == acquired.token);
-            let Some(holder) = holder else { return Err(Error::NotHeld { reason: known_reason(lock.last_lost()) }) };
+            let Some(holder) = holder else { return Err(Error::NotHeld { reason: reason_if_known(lock.last_lost()) }) };
             acquired.lease = LeaseId(holder.lease.clone());
             acquired.ttl = Duration::from_millis(holder.left_ms);
             acquired.deadline = sent.after(self.options().minus_drift(acquired.ttl));
@@ -130,7 +130,7 @@ impl Client {
 
     /// Returns the holders and waiters of the lock `name`, and why it was last lost. The read is linearizable.
     pub async fn get(&self, name: &str) -> Result<v1::LockInfo, Error> {
-        self.inner().get(self.namespace(), name).await
+        self.inner().get_lock(self.namespace(), name).await
     }
 
     /// Returns whether a token is current for a lock, or how it was lost. The read is linearizable, and valid as of the

@@ -20,13 +20,13 @@ use crate::api::watch::{Watch, WatchTarget};
 use crate::error::Error;
 use crate::ids::SessionId;
 use crate::lease::client_core::ClientCore;
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::lease::session::SessionCore;
 use crate::mode::LockSpec;
 use crate::options::ClientOptions;
 use crate::runtime::with_timeout;
 use crate::wire::connection::Connection;
-use crate::wire::feed::WatchFeed;
+use crate::wire::resumable_watch::ResumableWatch;
 
 /// A connection to a cluster, with a default session for all locks that do not specify another.
 ///
@@ -34,7 +34,7 @@ use crate::wire::feed::WatchFeed;
 /// shuts down.
 #[derive(Clone)]
 pub struct Client {
-    shared: Arc<ClientCore>,
+    core: Arc<ClientCore>,
     pub(crate) reentrant_locks: Arc<ReentrantLockTable>,
 }
 
@@ -43,7 +43,7 @@ impl Client {
     pub async fn connect(options: ClientOptions) -> Result<Self, Error> {
         options.validate()?;
         let timeout = options.call_timeout;
-        let inner = Inner::new(Connection::start(options));
+        let inner = ClientInner::new(Connection::start(options));
         // A single attempt may use the whole timeout. Wait slightly longer, so that the error can include its cause.
         if inner.endpoints.wait_for_stream(None, timeout.saturating_add(Duration::from_millis(50))).await.is_none() {
             let advice = if inner.options.has_default_endpoints() {
@@ -56,12 +56,12 @@ impl Client {
         Ok(Self::from_inner(inner))
     }
 
-    pub(crate) fn from_inner(inner: Arc<Inner>) -> Self {
-        Self { shared: ClientCore::new(inner), reentrant_locks: Arc::default() }
+    pub(crate) fn from_inner(inner: Arc<ClientInner>) -> Self {
+        Self { core: ClientCore::new(inner), reentrant_locks: Arc::default() }
     }
 
-    pub(crate) fn inner(&self) -> &Arc<Inner> {
-        &self.shared.inner
+    pub(crate) fn inner(&self) -> &Arc<ClientInner> {
+        &self.core.inner
     }
 
     /// Returns the options that the client was created with.
@@ -89,23 +89,23 @@ impl Client {
 
     /// Returns a builder that acquires locks without a guard. The client neither renews nor releases them.
     pub fn raw<I: IntoIterator<Item: Into<LockSpec>>>(&self, locks: I) -> RawAcquire {
-        RawAcquire::new(self.shared.clone(), locks.into_iter().map(Into::into).collect())
+        RawAcquire::new(self.core.clone(), locks.into_iter().map(Into::into).collect())
     }
 
     fn acquire_builder(&self, locks: Vec<LockSpec>) -> AcquireBuilder {
-        AcquireBuilder::new(self.shared.clone(), LeaseSource::DefaultSession, locks)
+        AcquireBuilder::new(self.core.clone(), LeaseSource::DefaultSession, locks)
     }
 
     /// Returns a builder for an additional session.
     pub fn session(&self) -> SessionBuilder {
-        SessionBuilder::new(self.shared.clone())
+        SessionBuilder::new(self.core.clone())
     }
 
     /// Returns the client's default session, and opens it if necessary. After a loss, the next call opens a new one.
     pub async fn default_session(&self) -> Result<Session, Error> {
         let timeout = self.options().call_timeout;
-        let core = self.shared.default_session.get_or_open(&self.shared, timeout).await?;
-        Ok(Session::new(self.shared.clone(), core))
+        let core = self.core.default_session.get_or_open(&self.core, timeout).await?;
+        Ok(Session::new(self.core.clone(), core))
     }
 
     /// Attaches to a session that another client opened, and renews it. Dropping the last handle in this client does
@@ -113,11 +113,11 @@ impl Client {
     pub async fn attach_session(&self, id: SessionId) -> Result<Session, Error> {
         let attaching = async {
             let core = SessionCore::attach(self.inner(), id).await?;
-            self.shared.add_attached_session(&core);
+            self.core.add_attached_session(&core);
             Ok(core)
         };
         let core = self.inner().shutdown_gate.run_unless_closed(Box::pin(attaching)).await?;
-        Ok(Session::new(self.shared.clone(), core))
+        Ok(Session::new(self.core.clone(), core))
     }
 
     /// Returns the actor with this name, which identifies a task for deadlock detection and reentrant locks.
@@ -155,7 +155,7 @@ impl Client {
 
     fn watch_from(&self, target: &WatchTarget, after: Option<Revision>) -> Watch {
         let namespace = self.options().namespace.clone();
-        Watch::new(WatchFeed::new(self.inner().connection.clone(), namespace, target.to_wire(), after))
+        Watch::new(ResumableWatch::new(self.inner().connection.clone(), namespace, target.to_wire(), after))
     }
 
     /// Waits up to `timeout` for background releases and cancellations to be acknowledged, and returns whether they
@@ -174,14 +174,14 @@ impl Client {
     pub async fn shutdown(&self, timeout: Duration) -> bool {
         let inner = self.inner();
         let deadline = inner.clock.now().after(timeout);
-        self.shared.default_session.shut_down();
+        self.core.default_session.shut_down();
         inner.shutdown_gate.close_and_drain(timeout).await;
-        let attached = self.shared.take_attached_sessions();
+        let attached = self.core.take_attached_sessions();
         attached.iter().filter_map(Weak::upgrade).for_each(|core| core.detach());
-        let sessions = self.shared.take_opened_sessions();
+        let sessions = self.core.take_opened_sessions();
         let sessions = sessions.iter().filter_map(Weak::upgrade);
         let closing = sessions.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
-        let own_leases = inner.renewer.take_own_leases();
+        let own_leases = inner.renewer.take_dedicated_leases();
         let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
         let all = with_timeout(inner.time_until(deadline), join(join_all(closing), join_all(closing_own))).await;
         let settled = self.settle(inner.time_until(deadline)).await;
@@ -192,12 +192,12 @@ impl Client {
     /// Closes the client immediately: every guard is lost, and every call ends. Unreleased locks expire with their
     /// leases. Under a session that another client renews, they last as long as that session.
     pub fn close(&self) {
-        self.inner().stop.cancel();
+        self.inner().stop_token.cancel();
     }
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("shared", &self.shared).finish_non_exhaustive()
+        f.debug_struct("Client").field("shared", &self.core).finish_non_exhaustive()
     }
 }

@@ -49,7 +49,7 @@ pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, E
 
 async fn fetch_status(options: &ClientOptions, address: &str) -> Result<StatusResponse, String> {
     let call = async {
-        transport::resolve(&options.dialer, address, options.call_timeout).await?;
+        transport::wait_for_dns(&options.dialer, address, options.call_timeout).await?;
         transport::cluster_status(&options.dialer, address, options.connect_timeout).await
     };
     call.await.map_err(|problem| format!("{address}: {problem}"))
@@ -135,7 +135,7 @@ pub(super) async fn call_with_failover<T, F: Future<Output = RpcResult<T>>>(
     let mut problems = Vec::new();
     let mut attempts = AttemptTracker::new(kind != CallKind::Read);
     for address in &options.endpoints {
-        if let Err(problem) = transport::resolve(&options.dialer, address, options.call_timeout).await {
+        if let Err(problem) = transport::wait_for_dns(&options.dialer, address, options.call_timeout).await {
             problems.push(format!("{address}: {problem}"));
             continue;
         }
@@ -176,5 +176,5 @@ pub(super) async fn call_with_failover<T, F: Future<Output = RpcResult<T>>>(
             break;
         }
     }
-    Err(attempts.exhausted_error(problems.join("; ")))
+    Err(attempts.out_of_retries_error(problems.join("; ")))
 }

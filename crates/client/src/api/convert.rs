@@ -20,7 +20,7 @@ use crate::ids::Token;
 use crate::lease::guard_core::GuardCore;
 use crate::lease::held_lease::ParentLease;
 use crate::lease::session::InFlightRequest;
-use crate::loss::{Loss, known_reason};
+use crate::loss::{Loss, reason_if_known};
 use crate::mode::{Exclusive, GrantInfo, LockMode, LockSpec, Shared};
 use crate::runtime::sleep;
 use crate::types::HeldInfo;
@@ -152,23 +152,23 @@ pub(crate) async fn downgrade(guard: Guard<Exclusive>) -> Result<Guard<Shared>, 
 #[derive(Debug)]
 struct Conversion {
     /// `None` once the conversion has succeeded or `take_core` has been called.
-    core: Option<GuardCore>,
+    guard_core: Option<GuardCore>,
     target_mode: LockMode,
     cancel_tx: CancelStateSender,
     /// Cancellations are retried as long as this receiver exists.
     cancel_rx: watch::Receiver<CancelState>,
     /// Set from the first attempt on. Prevents the conversion event from being treated as a loss of the grant.
-    in_flight: Option<InFlightRequest>,
+    request_guard: Option<InFlightRequest>,
 }
 
 impl Conversion {
     fn new(core: GuardCore, target_mode: LockMode) -> Self {
         let (cancel_tx, cancel_rx) = watch::channel(CancelState::Idle);
-        Self { core: Some(core), target_mode, cancel_tx: Arc::new(cancel_tx), cancel_rx, in_flight: None }
+        Self { guard_core: Some(core), target_mode, cancel_tx: Arc::new(cancel_tx), cancel_rx, request_guard: None }
     }
 
     fn is_lost(&self) -> bool {
-        self.core.as_ref().is_none_or(|core| !core.is_held())
+        self.guard_core.as_ref().is_none_or(|core| !core.is_held())
     }
 
     async fn run(&mut self, wait: Wait) -> Result<GuardCore, UpgradeFailure> {
@@ -176,15 +176,15 @@ impl Conversion {
         if let Some(token) = self.wait_for_pending_cancel().await {
             return self.complete(token).ok_or(UpgradeFailure::Failed(Error::Closed));
         }
-        let Some(core) = &self.core else {
+        let Some(core) = &self.guard_core else {
             let problem = "this upgrade has already succeeded".to_owned();
             return Err(UpgradeFailure::Failed(Error::Options { field: "upgrade", problem }));
         };
         if let Some(loss) = core.loss() {
             return Err(UpgradeFailure::Lost(loss));
         }
-        if self.in_flight.is_none() {
-            self.in_flight = core.begin_conversion();
+        if self.request_guard.is_none() {
+            self.request_guard = core.begin_conversion();
         }
         let spec = self.spec(core);
         let wait_deadline = deadline_for_wait(&core.inner, wait);
@@ -200,7 +200,7 @@ impl Conversion {
             Ok(AcquireOutcome::Held(held)) => Err(UpgradeFailure::Held(held)),
             Ok(AcquireOutcome::TimedOut) => Err(UpgradeFailure::TimedOut),
             Ok(AcquireOutcome::Deadlock(deadlock)) => Err(UpgradeFailure::Deadlock(deadlock)),
-            Ok(AcquireOutcome::Ended(reason)) => Err(self.record_loss(reason)),
+            Ok(AcquireOutcome::GrantEnded(reason)) => Err(self.record_loss(reason)),
             Err(Error::NotHeld { reason }) => Err(self.record_loss(reason.unwrap_or_default())),
             Err(error) => match self.wait_for_pending_cancel().await {
                 Some(token) => self.complete(token).ok_or(UpgradeFailure::Failed(Error::Closed)),
@@ -210,7 +210,7 @@ impl Conversion {
     }
 
     fn spec(&self, core: &GuardCore) -> AcquireSpec {
-        let grant = core.grants.first();
+        let grant = core.grants.first_grant();
         let locks = vec![LockSpec { name: grant.name.clone(), mode: self.target_mode }];
         // The actor is empty, because a conversion inherits the actor of its grant.
         let spec = AcquireSpec::new(core.namespace.clone(), locks, LeaseSpec::Convert(grant.token));
@@ -219,20 +219,20 @@ impl Conversion {
 
     /// Returns the lock under its new grant.
     fn complete(&mut self, token: Token) -> Option<GuardCore> {
-        let core = self.core.take()?;
-        let name = core.grants.first().name.clone();
+        let core = self.guard_core.take()?;
+        let name = core.grants.first_grant().name.clone();
         let converted = core.into_converted(GrantInfo { name, mode: self.target_mode, token });
         // Clear this only after the new grant is tracked, because the event that ends it may already have arrived.
-        self.in_flight = None;
+        self.request_guard = None;
         self.cancel_tx.send_replace(CancelState::Idle);
         Some(converted)
     }
 
     /// Records that the cluster has ended the grant.
     fn record_loss(&self, reason: v1::LossReason) -> UpgradeFailure {
-        let loss = Loss::Ended { reason: known_reason(reason), note: String::new() };
-        let Some(core) = &self.core else { return UpgradeFailure::Lost(loss) };
-        core.grants.mark_lost(core.grants.first().token, loss.clone());
+        let loss = Loss::Ended { reason: reason_if_known(reason), note: String::new() };
+        let Some(core) = &self.guard_core else { return UpgradeFailure::Lost(loss) };
+        core.grants.mark_lost(core.grants.first_grant().token, loss.clone());
         // The watch may already have reported the loss in more detail.
         UpgradeFailure::Lost(core.loss().unwrap_or(loss))
     }
@@ -240,7 +240,7 @@ impl Conversion {
     /// Waits until no cancellation is in flight. Returns the new token if the cancelled attempt had already converted
     /// the lock.
     async fn wait_for_pending_cancel(&mut self) -> Option<Token> {
-        let core = self.core.as_ref()?;
+        let core = self.guard_core.as_ref()?;
         let mut state = self.cancel_rx.clone();
         tokio::select! {
             biased;
@@ -251,14 +251,14 @@ impl Conversion {
 
     /// Returns the lock under its current grant. No request may be in flight, unless the lock is lost.
     fn take_core(&mut self) -> Option<GuardCore> {
-        let (core, in_flight) = (self.core.take()?, self.in_flight.take());
+        let (core, in_flight) = (self.guard_core.take()?, self.request_guard.take());
         let cancel_state = *self.cancel_tx.borrow();
-        if !matches!(cancel_state, CancelState::Idle | CancelState::Cancelled(CancelOutcome::Withdrawn)) {
+        if !matches!(cancel_state, CancelState::Idle | CancelState::Cancelled(CancelOutcome::Cancelled)) {
             // The lock is lost locally, but the cluster may still have converted it if another client keeps the session
             // alive.
             let (inner, namespace) = (core.inner.clone(), core.namespace.clone());
             let (mut grant, parent_lease, mut cancel_state) =
-                (core.grants.first().clone(), core.parent_lease(), self.cancel_rx.clone());
+                (core.grants.first_grant().clone(), core.parent_lease(), self.cancel_rx.clone());
             inner.spawner.clone().spawn_tracked(async move {
                 let _in_flight = in_flight;
                 if let Some(token) = wait_for_late_conversion(&mut cancel_state, &parent_lease, &inner.clock).await {
@@ -296,13 +296,13 @@ impl Drop for Conversion {
         if *self.cancel_tx.borrow() == CancelState::Idle {
             return;
         }
-        let Some(mut core) = self.core.take() else { return };
+        let Some(mut core) = self.guard_core.take() else { return };
         // The lock must be released, whichever token it ends up being held under.
         core.detach();
-        let (inner, mut cancel_rx, in_flight) = (core.inner.clone(), self.cancel_rx.clone(), self.in_flight.take());
+        let (inner, mut cancel_rx, in_flight) = (core.inner.clone(), self.cancel_rx.clone(), self.request_guard.take());
         inner.spawner.clone().spawn_tracked(async move {
             let _in_flight = in_flight;
-            let (mut grant, parent_lease) = (core.grants.first().clone(), core.parent_lease());
+            let (mut grant, parent_lease) = (core.grants.first_grant().clone(), core.parent_lease());
             if let Some(token) = wait_for_late_conversion(&mut cancel_rx, &parent_lease, &core.inner.clock).await {
                 grant.token = token;
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::acquire::builder::TryOutcome;
+use crate::acquire::builder::TryLockOutcome;
 use crate::acquire::request::Wait;
 use crate::api::convert::{NotDowngraded, NotUpgraded, Upgrade};
 use crate::error::Error;
@@ -14,7 +14,7 @@ use crate::ids::{LeaseId, SessionId, Token};
 use crate::lease::guard_core::GuardCore;
 use crate::loss::Loss;
 use crate::mode::{Exclusive, LockMode, Permits, Shared};
-use crate::runtime::wait_until_remaining_at_most;
+use crate::runtime::wait_until_near_expiry;
 use crate::types::{HeldInfo, Released, ValueSet};
 
 /// A held lock. The client renews it until the guard is released, dropped or lost. The type parameter is the lock mode:
@@ -54,19 +54,19 @@ impl<M> Guard<M> {
     /// Returns the name of the lock.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.core.grants.first().name
+        &self.core.grants.first_grant().name
     }
 
     /// Returns the fencing token. It increases with every grant.
     #[must_use]
     pub fn token(&self) -> Token {
-        self.core.grants.first().token
+        self.core.grants.first_grant().token
     }
 
     /// Returns the lease or session that the lock is attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {
-        self.core.share_lease_id()
+        self.core.expose_lease_id()
     }
 
     /// Returns the session that the lock is attached to, or `None` if it has its own lease.
@@ -101,7 +101,7 @@ impl<M> Guard<M> {
 
     /// Waits until at most `margin` is left, or the lock is lost. Stop the protected work when this returns.
     pub async fn left_at_most(&self, margin: Duration) {
-        wait_until_remaining_at_most(margin, self.core.grants.loss_token(), || self.deadline_left()).await;
+        wait_until_near_expiry(margin, self.core.grants.loss_token(), || self.deadline_left()).await;
     }
 
     /// Returns a token that is cancelled when the lock is lost. Use it for the work that the lock protects.
@@ -210,7 +210,7 @@ impl Guard<Permits> {
     }
 
     fn permits_and_limit(&self) -> (u32, u32) {
-        match self.core.grants.first().mode {
+        match self.core.grants.first_grant().mode {
             LockMode::Permits { permits, limit } => (permits, limit),
             LockMode::Exclusive | LockMode::Shared => (0, 0),
         }
@@ -219,7 +219,7 @@ impl Guard<Permits> {
 
 impl<M> fmt::Debug for Guard<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (grant, lease) = (self.core.grants.first(), &self.core.grants.lease.id);
+        let (grant, lease) = (self.core.grants.first_grant(), &self.core.grants.lease.id);
         f.debug_struct("Guard").field("grant", grant).field("lease", lease).field("loss", &self.loss()).finish()
     }
 }
@@ -234,10 +234,10 @@ pub enum TryAcquire<G = Guard> {
 }
 
 impl<G> TryAcquire<G> {
-    pub(crate) fn from_outcome(outcome: TryOutcome, guard: impl FnOnce(GuardCore) -> G) -> Self {
+    pub(crate) fn from_outcome(outcome: TryLockOutcome, guard: impl FnOnce(GuardCore) -> G) -> Self {
         match outcome {
-            TryOutcome::Acquired(core) => Self::Acquired(guard(core)),
-            TryOutcome::Held(held) => Self::Held(held),
+            TryLockOutcome::Acquired(core) => Self::Acquired(guard(core)),
+            TryLockOutcome::Held(held) => Self::Held(held),
         }
     }
 

@@ -22,18 +22,18 @@ use crate::types::Acquisition;
 #[must_use = "no request is sent until you call an acquire method"]
 pub struct LockSetBuilder<L = InSession> {
     builder: AcquireBuilder,
-    kind: PhantomData<fn() -> L>,
+    marker: PhantomData<fn() -> L>,
 }
 
 impl LockSetBuilder {
     pub(crate) fn new(builder: AcquireBuilder) -> Self {
-        Self { builder, kind: PhantomData }
+        Self { builder, marker: PhantomData }
     }
 
     /// Gives the locks one lease of their own instead of the session.
     pub fn own_lease(mut self) -> LockSetBuilder<OwnLease> {
         self.builder.use_own_lease();
-        LockSetBuilder { builder: self.builder, kind: PhantomData }
+        LockSetBuilder { builder: self.builder, marker: PhantomData }
     }
 
     /// Identifies the requesting task within the session; see [`LockBuilder::actor`](crate::LockBuilder::actor).
@@ -109,7 +109,7 @@ impl<L> LockSetBuilder<L> {
 
 impl<L> Clone for LockSetBuilder<L> {
     fn clone(&self) -> Self {
-        Self { builder: self.builder.clone(), kind: PhantomData }
+        Self { builder: self.builder.clone(), marker: PhantomData }
     }
 }
 

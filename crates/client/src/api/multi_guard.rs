@@ -10,7 +10,7 @@ use crate::ids::{LeaseId, SessionId, Token};
 use crate::lease::guard_core::GuardCore;
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
-use crate::runtime::wait_until_remaining_at_most;
+use crate::runtime::wait_until_near_expiry;
 use crate::types::ReleasedLock;
 
 /// Several locks that were granted together, each with its own token. The client renews and releases them together. The
@@ -40,7 +40,7 @@ impl MultiGuard {
     /// Returns the lease or session that the locks are attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {
-        self.core.share_lease_id()
+        self.core.expose_lease_id()
     }
 
     /// Returns the session that the locks are attached to, or `None` if they have their own lease.
@@ -82,7 +82,7 @@ impl MultiGuard {
 
     /// Waits until at most `margin` is left, or any lock is lost.
     pub async fn left_at_most(&self, margin: Duration) {
-        wait_until_remaining_at_most(margin, self.core.grants.loss_token(), || self.deadline_left()).await;
+        wait_until_near_expiry(margin, self.core.grants.loss_token(), || self.deadline_left()).await;
     }
 
     /// Returns a token that is cancelled when any lock is lost.

@@ -11,10 +11,10 @@ use crate::api::client::Client;
 use crate::api::election::Leader;
 use crate::api::watch::WatchTarget;
 use crate::error::Error;
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::runtime::sleep;
 use crate::wire::backoff::Backoff;
-use crate::wire::feed::{WatchFeed, WatchItem};
+use crate::wire::resumable_watch::{ResumableWatch, WatchItem};
 
 /// A stream of [`Leader`]s; see [`Election::observe`](crate::Election::observe). It ends when you drop it or close the
 /// client. An error is its last item.
@@ -28,8 +28,8 @@ impl Observe {
         let inner = client.inner().clone();
         let namespace = inner.options.namespace.clone();
         let target = WatchTarget::Lock(name.to_owned()).to_wire();
-        let feed = WatchFeed::new(inner.connection.clone(), namespace, target, None);
-        let watch = LeaderWatch { feed, name: name.to_owned(), last_reported: None, needs_read: false };
+        let feed = ResumableWatch::new(inner.connection.clone(), namespace, target, None);
+        let watch = LeaderWatch { watch: feed, name: name.to_owned(), last_leader: None, needs_read: false };
         let leaders = unfold(Some((inner, watch)), |state| async {
             let (inner, mut watch) = state?;
             Some(match watch.next(&inner).await {
@@ -63,25 +63,25 @@ impl fmt::Debug for Observe {
 
 /// Reads the current leader after every lock event that may have changed it.
 struct LeaderWatch {
-    feed: WatchFeed,
+    watch: ResumableWatch,
     name: String,
     /// The token and version of the most recently returned leader.
-    last_reported: Option<(u64, u64)>,
+    last_leader: Option<(u64, u64)>,
     /// Whether a relevant event has arrived since the last read.
     needs_read: bool,
 }
 
 impl LeaderWatch {
-    async fn next(&mut self, inner: &Inner) -> Result<Leader, Error> {
+    async fn next(&mut self, inner: &ClientInner) -> Result<Leader, Error> {
         let mut backoff = Backoff::new();
         loop {
             while !self.needs_read {
-                let item = self.feed.next().await?;
+                let item = self.watch.next().await?;
                 self.needs_read = may_affect_leader(&item);
             }
             // Discard the buffered events, because the read below already reflects them.
-            self.feed.drain_buffered().for_each(drop);
-            match inner.get(&inner.options.namespace, &self.name).await {
+            self.watch.drain_buffer().for_each(drop);
+            match inner.get_lock(&inner.options.namespace, &self.name).await {
                 Ok(lock) => {
                     self.needs_read = false;
                     if let Some(leader) = Leader::from_lock(lock).filter(|leader| self.record_if_newer(leader)) {
@@ -96,9 +96,9 @@ impl LeaderWatch {
 
     fn record_if_newer(&mut self, leader: &Leader) -> bool {
         let current = (leader.token.0, leader.version);
-        let is_newer = self.last_reported.is_none_or(|last_reported| current > last_reported);
+        let is_newer = self.last_leader.is_none_or(|last_reported| current > last_reported);
         if is_newer {
-            self.last_reported = Some(current);
+            self.last_leader = Some(current);
         }
         is_newer
     }

@@ -11,8 +11,8 @@ use crate::error::Error;
 use crate::ids::SessionId;
 use crate::lease::client_core::ClientCore;
 use crate::lease::held_lease::ParentLease;
-use crate::lease::inner::Inner;
-use crate::loss::known_reason;
+use crate::lease::inner::ClientInner;
+use crate::loss::reason_if_known;
 use crate::mode::LockSpec;
 use crate::options::TTL_DEFAULT;
 use crate::types::Acquisition;
@@ -26,8 +26,8 @@ pub struct RawAcquire {
 }
 
 impl RawAcquire {
-    pub(crate) fn new(shared: Arc<ClientCore>, locks: Vec<LockSpec>) -> Self {
-        let mut builder = AcquireBuilder::new(shared, LeaseSource::DefaultSession, locks);
+    pub(crate) fn new(client: Arc<ClientCore>, locks: Vec<LockSpec>) -> Self {
+        let mut builder = AcquireBuilder::new(client, LeaseSource::DefaultSession, locks);
         builder.set_ttl(TTL_DEFAULT);
         Self { builder }
     }
@@ -41,7 +41,7 @@ impl RawAcquire {
     /// Attaches the grants to this session, which must be renewed elsewhere.
     pub fn session(mut self, session: SessionId) -> Self {
         self.builder.spec.lease = LeaseSpec::Session(session);
-        self.builder.spec.parent_lease = Some(ParentLease::RenewedElsewhere);
+        self.builder.spec.parent_lease = Some(ParentLease::RenewedExternally);
         self
     }
 
@@ -84,13 +84,17 @@ impl RawAcquire {
 }
 
 /// Acquires the locks and returns the outcome without creating a guard.
-pub(crate) async fn acquire_raw(inner: &Arc<Inner>, spec: &AcquireSpec, wait: Wait) -> Result<Acquisition, Error> {
+pub(crate) async fn acquire_raw(
+    inner: &Arc<ClientInner>,
+    spec: &AcquireSpec,
+    wait: Wait,
+) -> Result<Acquisition, Error> {
     let wait_deadline = deadline_for_wait(inner, wait);
     match execute_acquire(inner, spec, wait, wait_deadline, None).await? {
         AcquireOutcome::Acquired(acquired) => Ok(Acquisition::Acquired(acquired)),
         AcquireOutcome::Held(held) => Ok(Acquisition::Held(held)),
         AcquireOutcome::TimedOut => Ok(Acquisition::TimedOut),
         AcquireOutcome::Deadlock(deadlock) => Ok(Acquisition::Deadlock(deadlock)),
-        AcquireOutcome::Ended(reason) => Err(Error::NotHeld { reason: known_reason(reason) }),
+        AcquireOutcome::GrantEnded(reason) => Err(Error::NotHeld { reason: reason_if_known(reason) }),
     }
 }

@@ -57,7 +57,7 @@ impl ReentrantLock {
     /// Reacquires the lock, or waits in its queue until it is granted. Fails with [`Error::Deadlock`] if the holder
     /// would indirectly wait for itself.
     pub async fn acquire(&self, holder: &Actor) -> Result<ReentrantGuard, Error> {
-        let entry = self.entry(holder);
+        let entry = self.slot_ref(holder);
         let mut slot = entry.slot.lock().await;
         if let Some(held) = try_reenter(&slot) {
             return Ok(held);
@@ -68,7 +68,7 @@ impl ReentrantLock {
     /// Reacquires the lock, or acquires it if it is available immediately. While another task of the same actor is
     /// requesting the lock, the result is `Held`, with no holder.
     pub async fn try_acquire(&self, holder: &Actor) -> Result<TryAcquire<ReentrantGuard>, Error> {
-        let entry = self.entry(holder);
+        let entry = self.slot_ref(holder);
         let Ok(mut slot) = entry.slot.try_lock() else {
             let held = HeldInfo { name: self.name.to_string(), ..HeldInfo::default() };
             return Ok(TryAcquire::Held(held));
@@ -84,7 +84,7 @@ impl ReentrantLock {
     pub async fn acquire_timeout(&self, holder: &Actor, wait: Duration) -> Result<Option<ReentrantGuard>, Error> {
         let inner = self.client.inner();
         let deadline = deadline_for_wait(inner, Wait::For(wait)).unwrap_or_else(|| inner.clock.now());
-        let entry = self.entry(holder);
+        let entry = self.slot_ref(holder);
         let Some(mut slot) = with_timeout(wait, entry.slot.lock()).await else { return Ok(None) };
         if let Some(held) = try_reenter(&slot) {
             return Ok(Some(held));
@@ -99,14 +99,14 @@ impl ReentrantLock {
         self.client.lock(&*self.name).actor(holder)
     }
 
-    fn entry(&self, holder: &Actor) -> EntryRef {
-        self.client.reentrant_locks.entry_ref(EntryKey { name: self.name.clone(), holder: holder.clone() })
+    fn slot_ref(&self, holder: &Actor) -> SlotRef {
+        self.client.reentrant_locks.slot_ref(ActorLockKey { name: self.name.clone(), holder: holder.clone() })
     }
 
-    fn store_guard(&self, entry: &EntryRef, slot: &mut Weak<SharedGuard>, guard: Guard) -> ReentrantGuard {
-        let shared = Arc::new(SharedGuard { guard: Some(guard), _entry: entry.clone_ref() });
-        *slot = Arc::downgrade(&shared);
-        ReentrantGuard { shared }
+    fn store_guard(&self, entry: &SlotRef, slot: &mut Weak<SharedGuard>, guard: Guard) -> ReentrantGuard {
+        let shared_guard = Arc::new(SharedGuard { guard: Some(guard), _slot_ref: entry.clone_ref() });
+        *slot = Arc::downgrade(&shared_guard);
+        ReentrantGuard { shared_guard }
     }
 }
 
@@ -118,22 +118,22 @@ impl fmt::Debug for ReentrantLock {
 
 /// Returns another guard if the actor still holds the lock.
 fn try_reenter(slot: &Weak<SharedGuard>) -> Option<ReentrantGuard> {
-    let shared = slot.upgrade()?;
-    let guard = ReentrantGuard { shared };
+    let shared_guard = slot.upgrade()?;
+    let guard = ReentrantGuard { shared_guard };
     guard.is_held().then_some(guard)
 }
 
 /// One of a holder's guards on a reentrant lock. The documentation of [`Guard`] applies to all of them.
 #[must_use = "dropping the holder's last guard releases the lock"]
 pub struct ReentrantGuard {
-    shared: Arc<SharedGuard>,
+    shared_guard: Arc<SharedGuard>,
 }
 
 impl ReentrantGuard {
     /// Returns how many guards the holder currently has on the lock.
     #[must_use]
     pub fn depth(&self) -> usize {
-        Arc::strong_count(&self.shared)
+        Arc::strong_count(&self.shared_guard)
     }
 
     /// Releases this guard. If it is the last one, releases the lock and waits for the response. Returns `None` if the
@@ -153,7 +153,7 @@ impl ReentrantGuard {
     }
 
     fn into_guard_if_last(self) -> Option<Guard> {
-        Arc::into_inner(self.shared)?.guard.take()
+        Arc::into_inner(self.shared_guard)?.guard.take()
     }
 }
 
@@ -161,7 +161,7 @@ impl Deref for ReentrantGuard {
     type Target = Guard;
 
     fn deref(&self) -> &Guard {
-        match &self.shared.guard {
+        match &self.shared_guard.guard {
             Some(guard) => guard,
             None => unreachable!("only the last release takes the guard"),
         }
@@ -170,17 +170,17 @@ impl Deref for ReentrantGuard {
 
 impl fmt::Debug for ReentrantGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReentrantGuard").field("guard", &self.shared.guard).field("depth", &self.depth()).finish()
+        f.debug_struct("ReentrantGuard").field("guard", &self.shared_guard.guard).field("depth", &self.depth()).finish()
     }
 }
 
 struct SharedGuard {
     guard: Option<Guard>,
-    _entry: EntryRef,
+    _slot_ref: SlotRef,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct EntryKey {
+struct ActorLockKey {
     name: Arc<str>,
     holder: Actor,
 }
@@ -190,31 +190,31 @@ type GuardSlot = tokio::sync::Mutex<Weak<SharedGuard>>;
 
 /// The reentrant locks that actors currently hold or are requesting.
 #[derive(Default)]
-pub(crate) struct ReentrantLockTable(Mutex<HashMap<EntryKey, (usize, Arc<GuardSlot>)>>);
+pub(crate) struct ReentrantLockTable(Mutex<HashMap<ActorLockKey, (usize, Arc<GuardSlot>)>>);
 
 impl ReentrantLockTable {
-    fn entry_ref(self: &Arc<Self>, key: EntryKey) -> EntryRef {
+    fn slot_ref(self: &Arc<Self>, key: ActorLockKey) -> SlotRef {
         let mut entries = self.0.lock();
         let (ref_count, slot) = entries.entry(key.clone()).or_default();
         *ref_count += 1;
-        EntryRef { slot: slot.clone(), key, table: self.clone() }
+        SlotRef { slot: slot.clone(), key, table: self.clone() }
     }
 }
 
 /// A counted reference that keeps an entry in the table.
-struct EntryRef {
+struct SlotRef {
     slot: Arc<GuardSlot>,
-    key: EntryKey,
+    key: ActorLockKey,
     table: Arc<ReentrantLockTable>,
 }
 
-impl EntryRef {
+impl SlotRef {
     fn clone_ref(&self) -> Self {
-        self.table.entry_ref(self.key.clone())
+        self.table.slot_ref(self.key.clone())
     }
 }
 
-impl Drop for EntryRef {
+impl Drop for SlotRef {
     fn drop(&mut self) {
         let mut entries = self.table.0.lock();
         if let Some((ref_count, _)) = entries.get_mut(&self.key) {

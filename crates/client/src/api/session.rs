@@ -15,7 +15,7 @@ use crate::lease::client_core::ClientCore;
 use crate::lease::session::SessionCore;
 use crate::loss::Loss;
 use crate::mode::LockSpec;
-use crate::runtime::wait_until_remaining_at_most;
+use crate::runtime::wait_until_near_expiry;
 use crate::types::LeaseClosed;
 
 /// A session that this client renews through any reachable node. It lasts until it is closed or lost, or until its last
@@ -25,19 +25,19 @@ use crate::types::LeaseClosed;
 /// is unreachable, every guard is lost before the cluster grants its lock to another client.
 #[derive(Clone)]
 pub struct Session {
-    shared: Arc<ClientCore>,
+    client: Arc<ClientCore>,
     core: Arc<SessionCore>,
 }
 
 impl Session {
-    pub(crate) fn new(shared: Arc<ClientCore>, core: Arc<SessionCore>) -> Self {
-        Self { shared, core }
+    pub(crate) fn new(client: Arc<ClientCore>, core: Arc<SessionCore>) -> Self {
+        Self { client, core }
     }
 
     /// Returns the session id. Anyone who knows the id can use the session.
     #[must_use]
     pub fn id(&self) -> SessionId {
-        self.core.share_id()
+        self.core.expose_id()
     }
 
     /// Returns the session's TTL.
@@ -57,7 +57,7 @@ impl Session {
     }
 
     fn acquire_builder(&self, locks: Vec<LockSpec>) -> AcquireBuilder {
-        AcquireBuilder::new(self.shared.clone(), LeaseSource::Session(self.core.clone()), locks)
+        AcquireBuilder::new(self.client.clone(), LeaseSource::Session(self.core.clone()), locks)
     }
 
     /// Returns whether the session is alive, based on the client's clock and the cluster's reports. Each call reads the
@@ -86,7 +86,7 @@ impl Session {
 
     /// Waits until at most `margin` is left, or the session is lost.
     pub async fn left_at_most(&self, margin: Duration) {
-        wait_until_remaining_at_most(margin, self.core.lease().loss_token(), || self.deadline_left()).await;
+        wait_until_near_expiry(margin, self.core.lease().loss_token(), || self.deadline_left()).await;
     }
 
     /// Returns a token that is cancelled when the session is lost.

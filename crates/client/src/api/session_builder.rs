@@ -13,14 +13,14 @@ use crate::lease::session::SessionOptions;
 #[derive(Debug, Clone)]
 #[must_use = "no request is sent until you call `open`"]
 pub struct SessionBuilder {
-    shared: Arc<ClientCore>,
+    client: Arc<ClientCore>,
     options: SessionOptions,
 }
 
 impl SessionBuilder {
-    pub(crate) fn new(shared: Arc<ClientCore>) -> Self {
-        let options = SessionOptions::new(&shared.inner.options);
-        Self { shared, options }
+    pub(crate) fn new(client: Arc<ClientCore>) -> Self {
+        let options = SessionOptions::new(&client.inner.options);
+        Self { client, options }
     }
 
     /// Sets the TTL. The default is the client's `session_ttl`.
@@ -57,13 +57,13 @@ impl SessionBuilder {
 
     /// Opens the session. If you drop the future, the session is closed in the background.
     pub async fn open(self) -> Result<Session, Error> {
-        let Self { shared, options } = self;
+        let Self { client, options } = self;
         let opening = async {
-            let core = options.open(shared.inner.clone()).await?;
-            shared.add_opened_session(&core);
+            let core = options.open(client.inner.clone()).await?;
+            client.add_opened_session(&core);
             Ok(core)
         };
-        let core = shared.inner.shutdown_gate.run_unless_closed(Box::pin(opening)).await?;
-        Ok(Session::new(shared, core))
+        let core = client.inner.shutdown_gate.run_unless_closed(Box::pin(opening)).await?;
+        Ok(Session::new(client, core))
     }
 }

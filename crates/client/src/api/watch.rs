@@ -10,7 +10,7 @@ use leasehold_proto::v1::watch_request::Target;
 
 use crate::error::Error;
 use crate::ids::SessionId;
-use crate::wire::feed::{WatchFeed, WatchItem};
+use crate::wire::resumable_watch::{ResumableWatch, WatchItem};
 
 /// What to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(crate) fn new(feed: WatchFeed) -> Self {
+    pub(crate) fn new(feed: ResumableWatch) -> Self {
         let items = unfold(Some(feed), |feed| async {
             let mut feed = feed?;
             Some(match feed.next().await {

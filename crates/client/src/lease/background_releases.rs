@@ -26,7 +26,7 @@ impl BackgroundReleases {
 
     /// Returns a future that completes when the currently pending releases of these locks have finished, or `None` if
     /// there are none. Later releases are ignored, so that the other holders of a shared lock cannot starve the caller.
-    pub(crate) fn completion(&self, locks: &[LockSpec]) -> Option<impl Future<Output = ()> + use<>> {
+    pub(crate) fn completion_future(&self, locks: &[LockSpec]) -> Option<impl Future<Output = ()> + use<>> {
         let pending = self.0.lock();
         if pending.is_empty() {
             return None;

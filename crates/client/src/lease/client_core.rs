@@ -5,13 +5,13 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::lease::session::{DefaultSession, SessionCore};
 
 /// The state behind a `Client`. Guards do not keep it alive, so the default session can be closed when the last clone
 /// of the client is dropped.
 pub(crate) struct ClientCore {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ClientInner>,
     pub(crate) default_session: DefaultSession,
     /// Sessions that this client opened. They are closed on shutdown.
     opened_sessions: Mutex<Vec<Weak<SessionCore>>>,
@@ -20,17 +20,17 @@ pub(crate) struct ClientCore {
 }
 
 impl ClientCore {
-    pub(crate) fn new(inner: Arc<Inner>) -> Arc<Self> {
+    pub(crate) fn new(inner: Arc<ClientInner>) -> Arc<Self> {
         let (opened_sessions, attached_sessions) = (Mutex::default(), Mutex::default());
         Arc::new(Self { inner, default_session: DefaultSession::default(), opened_sessions, attached_sessions })
     }
 
     pub(crate) fn add_opened_session(&self, core: &Arc<SessionCore>) {
-        prune_and_push(&self.opened_sessions, core);
+        register_session(&self.opened_sessions, core);
     }
 
     pub(crate) fn add_attached_session(&self, core: &Arc<SessionCore>) {
-        prune_and_push(&self.attached_sessions, core);
+        register_session(&self.attached_sessions, core);
     }
 
     pub(crate) fn take_opened_sessions(&self) -> Vec<Weak<SessionCore>> {
@@ -42,7 +42,7 @@ impl ClientCore {
     }
 }
 
-fn prune_and_push(sessions: &Mutex<Vec<Weak<SessionCore>>>, core: &Arc<SessionCore>) {
+fn register_session(sessions: &Mutex<Vec<Weak<SessionCore>>>, core: &Arc<SessionCore>) {
     let mut sessions = sessions.lock();
     sessions.retain(|session| session.strong_count() > 0);
     sessions.push(Arc::downgrade(core));

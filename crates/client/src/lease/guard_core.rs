@@ -11,7 +11,7 @@ use crate::ids::{LeaseId, SessionId};
 use crate::lease::background_releases::PendingRelease;
 use crate::lease::held_grants::HeldGrants;
 use crate::lease::held_lease::{HeldLease, ParentLease};
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::lease::session::{InFlightRequest, SessionCore};
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
@@ -21,12 +21,12 @@ use crate::types::{Acquired, ReleasedLock};
 /// A set of held locks, which are renewed until this value is released, dropped or lost.
 #[derive(Debug)]
 pub(crate) struct GuardCore {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ClientInner>,
     pub(crate) namespace: String,
     pub(crate) grants: Arc<HeldGrants>,
     parent_lease: LeaseHandle,
     /// Whether the release is unnecessary, or is handled by another part of the client.
-    release_handled: bool,
+    skip_release: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ enum LeaseHandle {
 
 impl GuardCore {
     pub(crate) fn with_own_lease(
-        inner: &Arc<Inner>,
+        inner: &Arc<ClientInner>,
         namespace: String,
         lease: Arc<HeldLease>,
         grants: Vec<GrantInfo>,
@@ -53,7 +53,7 @@ impl GuardCore {
             inner.spawner.spawn(monitor);
         }
         let parent_lease = LeaseHandle::OwnLease(key, stop);
-        Self { inner: inner.clone(), namespace, grants, parent_lease, release_handled: false }
+        Self { inner: inner.clone(), namespace, grants, parent_lease, skip_release: false }
     }
 
     pub(crate) fn in_session(core: Arc<SessionCore>, namespace: String, acquired: Acquired) -> Self {
@@ -61,11 +61,11 @@ impl GuardCore {
         core.tracker.track(&grants);
         core.lease().check_missed_force_releases(acquired.force_release_count);
         let inner = core.inner.clone();
-        Self { inner, namespace, grants, parent_lease: LeaseHandle::Session(core), release_handled: false }
+        Self { inner, namespace, grants, parent_lease: LeaseHandle::Session(core), skip_release: false }
     }
 
     /// Returns the lease id and marks the lease as shared, because the caller may pass the id to other clients.
-    pub(crate) fn share_lease_id(&self) -> &LeaseId {
+    pub(crate) fn expose_lease_id(&self) -> &LeaseId {
         self.grants.lease.mark_shared();
         &self.grants.lease.id
     }
@@ -73,7 +73,7 @@ impl GuardCore {
     pub(crate) fn session(&self) -> Option<SessionId> {
         match &self.parent_lease {
             LeaseHandle::OwnLease(..) => None,
-            LeaseHandle::Session(core) => Some(core.share_id()),
+            LeaseHandle::Session(core) => Some(core.expose_id()),
         }
     }
 
@@ -100,13 +100,13 @@ impl GuardCore {
     pub(crate) fn begin_conversion(&self) -> Option<InFlightRequest> {
         match &self.parent_lease {
             LeaseHandle::OwnLease(..) => None,
-            LeaseHandle::Session(core) => Some(core.tracker.begin_conversion(self.grants.first().token)),
+            LeaseHandle::Session(core) => Some(core.tracker.begin_conversion(self.grants.first_grant().token)),
         }
     }
 
     /// Returns the same lock under its new grant.
     pub(crate) fn into_converted(mut self, grant: GrantInfo) -> Self {
-        self.release_handled = true;
+        self.skip_release = true;
         let grants = Arc::new(self.grants.with_converted_grant(grant));
         if let LeaseHandle::Session(core) = &self.parent_lease {
             core.tracker.untrack(&self.grants);
@@ -115,12 +115,12 @@ impl GuardCore {
             core.lease().check_missed_force_releases(0);
         }
         let (inner, namespace, parent_lease) = (self.inner.clone(), self.namespace.clone(), self.parent_lease.clone());
-        Self { inner, namespace, grants, parent_lease, release_handled: false }
+        Self { inner, namespace, grants, parent_lease, skip_release: false }
     }
 
     /// Stops renewing and tracking the locks. The caller must release them.
     pub(crate) fn detach(&mut self) {
-        self.release_handled = true;
+        self.skip_release = true;
         self.stop_tracking();
     }
 
@@ -165,7 +165,7 @@ impl GuardCore {
     }
 
     fn spawn_release(&mut self, pending: Option<PendingRelease>) {
-        if std::mem::replace(&mut self.release_handled, true) || !self.stop_tracking() {
+        if std::mem::replace(&mut self.skip_release, true) || !self.stop_tracking() {
             return;
         }
         let (inner, namespace) = (self.inner.clone(), std::mem::take(&mut self.namespace));
@@ -191,10 +191,10 @@ impl Drop for GuardCore {
 
 /// Detects the loss of individual locks while their lease is alive. Checks whenever a renewal reports a force-release,
 /// and also periodically, because any client that has a fencing token can release its lock.
-async fn monitor_grants(inner: Arc<Inner>, namespace: String, grants: Arc<HeldGrants>, stop: CancellationToken) {
+async fn monitor_grants(inner: Arc<ClientInner>, namespace: String, grants: Arc<HeldGrants>, stop: CancellationToken) {
     let monitor = async {
         loop {
-            let _notified = with_timeout(grants.lease.ttl / 3, grants.lease.recheck_grants.notified()).await;
+            let _notified = with_timeout(grants.lease.ttl / 3, grants.lease.recheck_notify.notified()).await;
             for grant in &grants.grants {
                 if let Some(loss) = inner.check_for_loss(&namespace, &grant.name, grant.token).await {
                     grants.mark_lost(grant.token, loss);

@@ -41,7 +41,7 @@ impl HeldGrants {
         }
     }
 
-    pub(crate) fn first(&self) -> &GrantInfo {
+    pub(crate) fn first_grant(&self) -> &GrantInfo {
         &self.grants[0]
     }
 

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::{Clock, Moment};
 use crate::ids::LeaseId;
-use crate::loss::{Loss, known_reason};
+use crate::loss::{Loss, reason_if_known};
 use crate::runtime::with_timeout;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,10 +33,10 @@ pub(crate) struct HeldLease {
     state: Mutex<LeaseState>,
     /// Whether another client may also be renewing the lease, because its id was exposed to the caller or supplied by
     /// the caller.
-    shared: AtomicBool,
+    is_shared: AtomicBool,
     loss_token: CancellationToken,
     /// Notified when some grants may have been lost even though the lease is alive.
-    pub(crate) recheck_grants: Notify,
+    pub(crate) recheck_notify: Notify,
 }
 
 #[derive(Debug)]
@@ -50,17 +50,17 @@ struct LeaseState {
 impl HeldLease {
     pub(crate) fn new(kind: LeaseKind, id: LeaseId, ttl: Duration, deadline: Moment) -> Self {
         let state = Mutex::new(LeaseState { deadline, force_release_count: 0, loss: None });
-        let (shared, loss_token) = (AtomicBool::new(false), CancellationToken::new());
-        Self { id, kind, ttl, state, shared, loss_token, recheck_grants: Notify::new() }
+        let (is_shared, loss_token) = (AtomicBool::new(false), CancellationToken::new());
+        Self { id, kind, ttl, state, is_shared, loss_token, recheck_notify: Notify::new() }
     }
 
     /// Records that the caller has the lease id and may pass it to other clients.
     pub(crate) fn mark_shared(&self) {
-        self.shared.store(true, Ordering::Release);
+        self.is_shared.store(true, Ordering::Release);
     }
 
     pub(crate) fn is_shared(&self) -> bool {
-        self.shared.load(Ordering::Acquire)
+        self.is_shared.load(Ordering::Acquire)
     }
 
     pub(crate) fn deadline(&self) -> Moment {
@@ -93,7 +93,7 @@ impl HeldLease {
         if count > state.force_release_count {
             state.force_release_count = count;
             drop(state);
-            self.recheck_grants.notify_one();
+            self.recheck_notify.notify_one();
         }
     }
 
@@ -101,7 +101,7 @@ impl HeldLease {
     /// there will be no other notification.
     pub(crate) fn check_missed_force_releases(&self, count_at_grant: u64) {
         if self.state.lock().force_release_count > count_at_grant {
-            self.recheck_grants.notify_one();
+            self.recheck_notify.notify_one();
         }
     }
 
@@ -115,7 +115,7 @@ impl HeldLease {
     pub(crate) fn mark_ended(&self, reason: LossReason) {
         self.mark_lost(match self.kind {
             LeaseKind::OwnLease => Loss::from_reason(reason, ""),
-            LeaseKind::Session => Loss::SessionEnded { reason: known_reason(reason) },
+            LeaseKind::Session => Loss::SessionEnded { reason: reason_if_known(reason) },
         });
     }
 
@@ -124,7 +124,7 @@ impl HeldLease {
     }
 
     /// Returns whether the cluster has reported the end of the lease, in which case there is nothing to release.
-    pub(crate) fn is_reported_ended(&self) -> bool {
+    pub(crate) fn is_end_confirmed(&self) -> bool {
         self.state.lock().loss.as_ref().is_some_and(Loss::is_reported_by_cluster)
     }
 
@@ -141,16 +141,16 @@ pub(crate) enum ParentLease {
     /// This client renews the lease. Unless another client also does, the lease ends at its deadline.
     RenewedLocally(Arc<HeldLease>),
     /// Another client renews the session, so this client cannot predict when it ends.
-    RenewedElsewhere,
+    RenewedExternally,
 }
 
 impl ParentLease {
     pub(crate) fn may_be_alive(&self, clock: &Clock) -> bool {
         match self {
             Self::RenewedLocally(lease) => {
-                !lease.is_reported_ended() && (lease.is_shared() || clock.now() < lease.deadline())
+                !lease.is_end_confirmed() && (lease.is_shared() || clock.now() < lease.deadline())
             }
-            Self::RenewedElsewhere => true,
+            Self::RenewedExternally => true,
         }
     }
 
@@ -162,7 +162,7 @@ impl ParentLease {
             let remaining = lease.deadline().since(clock.now());
             with_timeout(remaining, lease.loss_token().cancelled()).await;
         }
-        if lease.is_shared() && !lease.is_reported_ended() {
+        if lease.is_shared() && !lease.is_end_confirmed() {
             pending().await
         }
     }
@@ -220,7 +220,7 @@ mod tests {
     #[test]
     fn grant_older_than_force_release_triggers_recheck() {
         let (lease, _, _) = one_second_lease(LeaseKind::Session);
-        let recheck_requested = || lease.recheck_grants.notified().now_or_never().is_some();
+        let recheck_requested = || lease.recheck_notify.notified().now_or_never().is_some();
         lease.record_force_release_count(1);
         assert!(recheck_requested());
         lease.check_missed_force_releases(1);

@@ -13,9 +13,9 @@ use crate::ids::{LeaseId, Token};
 use crate::lease::background_releases::BackgroundReleases;
 use crate::lease::held_lease::ParentLease;
 use crate::lease::in_flight_releases::InFlightReleases;
-use crate::lease::renewer::{Renewer, renewal_for};
+use crate::lease::renewer::{Renewer, renew_request};
 use crate::lease::shutdown_gate::ShutdownGate;
-use crate::loss::{Loss, known_reason};
+use crate::loss::{Loss, reason_if_known};
 use crate::mode::GrantInfo;
 use crate::runtime::{sleep, with_timeout};
 use crate::types::{LeaseClosed, Released, ReleasedLock, ValueSet};
@@ -31,7 +31,7 @@ pub(crate) const CLEANUP_TOTAL_TIMEOUT: Duration = Duration::from_secs(24 * 3_60
 
 /// The connection, and the client state that is layered on it.
 #[derive(Debug)]
-pub(crate) struct Inner {
+pub(crate) struct ClientInner {
     pub(crate) connection: Arc<Connection>,
     pub(crate) request_ids: RequestIdAllocator,
     pub(crate) renewer: Arc<Renewer>,
@@ -41,7 +41,7 @@ pub(crate) struct Inner {
 }
 
 /// Lets handles make calls directly on the shared connection.
-impl Deref for Inner {
+impl Deref for ClientInner {
     type Target = Connection;
 
     fn deref(&self) -> &Connection {
@@ -59,10 +59,10 @@ pub(crate) enum RenewalOutcome {
     Ended(v1::LossReason),
 }
 
-impl Inner {
+impl ClientInner {
     pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
-        let Connection { options, spawner, endpoints, stop, .. } = &*connection;
-        let renewer = Renewer::start(options, endpoints.clone(), spawner, stop);
+        let Connection { options, spawner, endpoints, stop_token, .. } = &*connection;
+        let renewer = Renewer::start(options, endpoints.clone(), spawner, stop_token);
         let request_ids = RequestIdAllocator::new();
         let (in_flight_releases, background_releases) = (InFlightReleases::default(), BackgroundReleases::default());
         let shutdown_gate = ShutdownGate::default();
@@ -70,7 +70,7 @@ impl Inner {
     }
 
     pub(crate) async fn renew(&self, lease: &LeaseId, ttl_ms: u64, deadline: Moment) -> Result<RenewalOutcome, Error> {
-        let request = v1::RenewRequest { leases: vec![renewal_for(lease, ttl_ms)], all_or_nothing: false };
+        let request = v1::RenewRequest { leases: vec![renew_request(lease, ttl_ms)], all_or_nothing: false };
         let reply = self.call(Operation::Renew(request), deadline).await?;
         let Answer::Renew(response) = &reply.answer else { return Err(Error::unexpected_response(&reply.answer)) };
         let [renewed] = response.leases.as_slice() else { return Err(Error::unexpected_response(&reply.answer)) };
@@ -155,7 +155,7 @@ impl Inner {
 
     /// Returns whether a background request should be retried after this error.
     pub(crate) fn should_retry(&self, error: &Error) -> bool {
-        error.is_retryable() && !self.stop.is_cancelled()
+        error.is_retryable() && !self.stop_token.is_cancelled()
     }
 
     /// Releases the grants of one acquire, even if some of them are no longer held.
@@ -206,7 +206,7 @@ impl Inner {
         }
     }
 
-    pub(crate) async fn get(&self, namespace: &str, name: &str) -> Result<v1::LockInfo, Error> {
+    pub(crate) async fn get_lock(&self, namespace: &str, name: &str) -> Result<v1::LockInfo, Error> {
         let request = v1::GetRequest { namespace: namespace.to_owned(), name: name.to_owned(), stale: false };
         match self.call(Operation::Get(request), self.call_deadline()).await?.answer {
             Answer::Get(v1::GetResponse { lock: Some(lock) }) => Ok(lock),
@@ -269,5 +269,5 @@ impl Inner {
 }
 
 pub(crate) fn release_outcome(released: bool, reason: v1::LossReason) -> Released {
-    Released { released, reason: if released { None } else { known_reason(reason) } }
+    Released { released, reason: if released { None } else { reason_if_known(reason) } }
 }

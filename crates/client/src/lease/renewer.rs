@@ -41,7 +41,7 @@ pub(crate) struct Renewer {
     endpoints: Arc<Endpoints>,
     options: ClientOptions,
     table: Mutex<LeaseTable>,
-    changed: Notify,
+    table_changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +50,7 @@ struct LeaseTable {
     entries: BTreeMap<u64, LeaseEntry>,
     /// The next wakeup for each lease: its next renewal or its deadline, whichever is earlier.
     wakeups: BTreeSet<(Moment, u64)>,
-    closed: bool,
+    is_closed: bool,
 }
 
 #[derive(Debug)]
@@ -61,7 +61,7 @@ struct LeaseEntry {
 }
 
 impl LeaseTable {
-    fn schedule(&mut self, key: u64, renew_at: Moment) {
+    fn schedule_renewal(&mut self, key: u64, renew_at: Moment) {
         let Some(entry) = self.entries.get_mut(&key) else { return };
         self.wakeups.remove(&(entry.wake_at, key));
         entry.renew_at = renew_at;
@@ -85,7 +85,8 @@ impl Renewer {
         stop: &CancellationToken,
     ) -> Arc<Self> {
         let (clock, options) = (options.clock.clone(), options.clone());
-        let renewer = Arc::new(Self { clock, endpoints, options, table: Mutex::default(), changed: Notify::new() });
+        let renewer =
+            Arc::new(Self { clock, endpoints, options, table: Mutex::default(), table_changed: Notify::new() });
         spawner.spawn(run_renewer(renewer.clone(), spawner.clone(), stop.clone()));
         renewer
     }
@@ -93,7 +94,7 @@ impl Renewer {
     /// Starts renewing `lease`. Returns the key to pass to [`Renewer::unregister`].
     pub(crate) fn register(&self, lease: Arc<HeldLease>) -> u64 {
         let mut table = self.table.lock();
-        if table.closed {
+        if table.is_closed {
             lease.mark_lost(Loss::Closed);
         }
         table.last_key += 1;
@@ -105,7 +106,7 @@ impl Renewer {
         table.entries.insert(key, LeaseEntry { lease, renew_at, wake_at });
         table.wakeups.insert((wake_at, key));
         drop(table);
-        self.changed.notify_one();
+        self.table_changed.notify_one();
         key
     }
 
@@ -114,7 +115,7 @@ impl Renewer {
     }
 
     /// Removes and returns all leases that are not sessions, and marks them as lost. The caller must close them.
-    pub(crate) fn take_own_leases(&self) -> Vec<Arc<HeldLease>> {
+    pub(crate) fn take_dedicated_leases(&self) -> Vec<Arc<HeldLease>> {
         let mut table = self.table.lock();
         let own = table.entries.iter().filter(|(_, entry)| entry.lease.kind == LeaseKind::OwnLease);
         let own: Vec<_> = own.map(|(key, entry)| (*key, entry.lease.clone())).collect();
@@ -132,7 +133,7 @@ impl Renewer {
     }
 
     /// Removes the expired leases, and returns those that are due for renewal.
-    fn take_due(&self) -> Vec<(u64, Arc<HeldLease>)> {
+    fn take_due_leases(&self) -> Vec<(u64, Arc<HeldLease>)> {
         let now = self.clock.now();
         let horizon = now.after(BATCH_WINDOW);
         let mut due = Vec::new();
@@ -146,7 +147,7 @@ impl Renewer {
             } else if entry.renew_at <= horizon {
                 let lease = entry.lease.clone();
                 let resend_at = now.after(resend_timeout(lease.ttl));
-                table.schedule(key, resend_at);
+                table.schedule_renewal(key, resend_at);
                 due.push((key, lease));
             }
         }
@@ -157,10 +158,10 @@ impl Renewer {
     async fn renew(&self, batch: Vec<(u64, Arc<HeldLease>)>) {
         let shortest = batch.iter().map(|(_, lease)| lease.ttl).min().unwrap_or_default();
         let longest = batch.iter().map(|(_, lease)| lease.ttl).max().unwrap_or_default();
-        let Some(stream) = self.endpoints.pick(None) else { return self.schedule_retry(&batch) };
+        let Some(stream) = self.endpoints.pick_stream(None) else { return self.schedule_retry(&batch) };
         // Always send the TTL. Another client may have renewed the lease with a different one, but this client's
         // renewal schedule is based on its own.
-        let leases = batch.iter().map(|(_, held)| renewal_for(&held.id, ceil_millis(held.ttl))).collect();
+        let leases = batch.iter().map(|(_, held)| renew_request(&held.id, ceil_millis(held.ttl))).collect();
         let sent = self.clock.now();
         let operation = Operation::Renew(v1::RenewRequest { leases, all_or_nothing: false });
         let mut call = std::pin::pin!(stream.call(operation, ceil_millis(longest)));
@@ -198,29 +199,29 @@ impl Renewer {
             } else if result.alive {
                 lease.record_force_release_count(result.forced);
                 lease.extend(sent.after(self.options.minus_drift(Duration::from_millis(result.ttl_ms))));
-                table.schedule(*key, sent.after(lease.ttl / 3));
+                table.schedule_renewal(*key, sent.after(lease.ttl / 3));
             } else {
                 lease.mark_ended(result.reason());
                 table.remove(*key);
             }
         }
         drop(table);
-        self.changed.notify_one();
+        self.table_changed.notify_one();
     }
 
     fn schedule_retry(&self, batch: &[(u64, Arc<HeldLease>)]) {
         let now = self.clock.now();
         let mut table = self.table.lock();
         for (key, lease) in batch {
-            table.schedule(*key, now.after(jitter(RETRY_DELAY.min(resend_timeout(lease.ttl)))));
+            table.schedule_renewal(*key, now.after(jitter(RETRY_DELAY.min(resend_timeout(lease.ttl)))));
         }
         drop(table);
-        self.changed.notify_one();
+        self.table_changed.notify_one();
     }
 
     fn close(&self) {
         let mut table = self.table.lock();
-        table.closed = true;
+        table.is_closed = true;
         for entry in table.entries.values() {
             entry.lease.mark_lost(Loss::Closed);
         }
@@ -239,10 +240,10 @@ async fn run_renewer(renewer: Arc<Renewer>, spawner: Spawner, stop: Cancellation
         };
         tokio::select! {
             () = stop.cancelled() => return renewer.close(),
-            () = renewer.changed.notified() => {}
+            () = renewer.table_changed.notified() => {}
             () = wakeup => {}
         }
-        let due = renewer.take_due();
+        let due = renewer.take_due_leases();
         for batch in due.chunks(RENEWALS_PER_MESSAGE) {
             let (renewer, batch) = (renewer.clone(), batch.to_vec());
             spawner.spawn(async move { renewer.renew(batch).await });
@@ -255,6 +256,6 @@ fn resend_timeout(ttl: Duration) -> Duration {
 }
 
 /// Builds the renewal of one lease. If `ttl_ms` is 0, the lease keeps its current TTL.
-pub(crate) fn renewal_for(lease: &LeaseId, ttl_ms: u64) -> v1::RenewLease {
+pub(crate) fn renew_request(lease: &LeaseId, ttl_ms: u64) -> v1::RenewLease {
     v1::RenewLease { lease: lease.0.clone(), ttl_ms, exact_for_token: 0 }
 }

@@ -13,26 +13,26 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct ShutdownGate {
-    closed: CancellationToken,
-    in_flight: watch::Sender<usize>,
+    close_token: CancellationToken,
+    calls_in_flight: watch::Sender<usize>,
 }
 
 impl ShutdownGate {
     /// Runs `work`, which must register whatever it acquires where shutdown will find it. Once shutdown begins,
     /// drops the future and returns [`Error::Closed`].
     pub(crate) async fn run_unless_closed<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let _in_flight = CountGuard::increment(&self.in_flight);
+        let _in_flight = CountGuard::increment(&self.calls_in_flight);
         let result = tokio::select! {
             biased;
-            () = self.closed.cancelled() => return Err(Error::Closed),
+            () = self.close_token.cancelled() => return Err(Error::Closed),
             result = work => result,
         };
-        if self.closed.is_cancelled() { Err(Error::Closed) } else { result }
+        if self.close_token.is_cancelled() { Err(Error::Closed) } else { result }
     }
 
     /// Begins the shutdown. When this returns, everything acquired earlier is either registered or being released.
     pub(crate) async fn close_and_drain(&self, timeout: Duration) {
-        self.closed.cancel();
-        with_timeout(DRAIN_TIMEOUT.min(timeout), wait_for_zero(&self.in_flight)).await;
+        self.close_token.cancel();
+        with_timeout(DRAIN_TIMEOUT.min(timeout), wait_for_zero(&self.calls_in_flight)).await;
     }
 }

@@ -69,7 +69,7 @@ impl AttemptTracker {
     }
 
     /// Returns the error for a request that has run out of retries. `problem` describes the last attempt.
-    pub(crate) fn exhausted_error(&self, problem: String) -> Error {
+    pub(crate) fn out_of_retries_error(&self, problem: String) -> Error {
         match &self.unknown_outcome_cause {
             Some(cause) => Error::FateUnknown { message: cause.clone() },
             None => Error::Unavailable { message: problem },
@@ -86,13 +86,13 @@ impl AttemptTracker {
             // If any lock is still held, no attempt released anything.
             Answer::Release(release) if release.locks.iter().any(|lock| lock.still_held) => {}
             Answer::Release(release) => {
-                attribute_to_earlier_attempt(&mut release.released, &mut release.reason, LossReason::Released);
+                assume_already_released(&mut release.released, &mut release.reason, LossReason::Released);
                 for lock in &mut release.locks {
-                    attribute_to_earlier_attempt(&mut lock.released, &mut lock.reason, LossReason::Released);
+                    assume_already_released(&mut lock.released, &mut lock.reason, LossReason::Released);
                 }
             }
             Answer::ForceRelease(force) => {
-                attribute_to_earlier_attempt(&mut force.released, &mut force.reason, LossReason::Forced)
+                assume_already_released(&mut force.released, &mut force.reason, LossReason::Forced)
             }
             Answer::CloseLease(close) => close.closed = true,
             // If the version had advanced by only one, the cluster would have recognized an earlier attempt's value.
@@ -122,7 +122,7 @@ impl AttemptTracker {
 }
 
 /// Reports success if the grant ended for `expected_reason`, assuming that an earlier attempt ended it.
-fn attribute_to_earlier_attempt(released: &mut bool, reason: &mut i32, expected_reason: LossReason) {
+fn assume_already_released(released: &mut bool, reason: &mut i32, expected_reason: LossReason) {
     if *reason == i32::from(expected_reason) {
         (*released, *reason) = (true, LossReason::Unspecified.into());
     }

@@ -21,7 +21,7 @@ pub(crate) const INITIAL_RESEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the timeout for the next attempt, after a node returned an error in `elapsed`. A node gives up just before
 /// the attempt's timeout, so between distant sites every attempt with the initial timeout could fail.
-pub(crate) fn timeout_after_error(timeout: Duration, elapsed: Duration) -> Duration {
+pub(crate) fn next_attempt_timeout(timeout: Duration, elapsed: Duration) -> Duration {
     if elapsed >= INITIAL_RESEND_TIMEOUT / 2 { timeout.max(2 * INITIAL_RESEND_TIMEOUT) } else { timeout }
 }
 
@@ -84,11 +84,11 @@ impl RetryState {
 
     /// Returns the error for a request whose deadline has passed.
     pub(crate) fn timeout_error(&self, connection: &Connection) -> Error {
-        if connection.stop.is_cancelled() && !self.attempts.is_outcome_unknown() {
+        if connection.stop_token.is_cancelled() && !self.attempts.is_outcome_unknown() {
             return Error::Closed;
         }
         let message = self.last_error.clone().unwrap_or_else(|| connection.endpoints.describe_errors());
-        self.attempts.exhausted_error(message)
+        self.attempts.out_of_retries_error(message)
     }
 }
 
@@ -109,7 +109,7 @@ impl Connection {
             let remaining = self.time_until(deadline);
             let stream = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return Err(retry_state.timeout_error(self)),
+                () = self.stop_token.cancelled() => return Err(retry_state.timeout_error(self)),
                 stream = self.endpoints.wait_for_stream(retry_state.last_failed_endpoint, remaining) => stream,
             };
             let Some(stream) = stream.filter(|_| !remaining.is_zero()) else {
@@ -125,7 +125,7 @@ impl Connection {
                     RetryDecision::Fail(rejection) => return Err(retry_state.attempts.rejection_error(rejection)),
                     RetryDecision::Retry(retry) => {
                         self.endpoints.demote(stream.endpoint);
-                        resend_timeout = timeout_after_error(resend_timeout, self.clock.now().since(sent_at));
+                        resend_timeout = next_attempt_timeout(resend_timeout, self.clock.now().since(sent_at));
                         retry_state.record_retryable_error(self, stream.endpoint, retry)
                     }
                 },

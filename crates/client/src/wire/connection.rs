@@ -17,7 +17,7 @@ pub(crate) struct Connection {
     pub(crate) clock: Clock,
     pub(crate) spawner: Spawner,
     pub(crate) endpoints: Arc<Endpoints>,
-    pub(crate) stop: CancellationToken,
+    pub(crate) stop_token: CancellationToken,
 }
 
 impl Connection {
@@ -30,11 +30,11 @@ impl Connection {
         options: ClientOptions,
         connect: impl FnOnce(&ClientOptions, &Spawner, &CancellationToken) -> Arc<Endpoints>,
     ) -> Arc<Self> {
-        let stop = CancellationToken::new();
+        let stop_token = CancellationToken::new();
         let spawner = Spawner::current();
-        let endpoints = connect(&options, &spawner, &stop);
+        let endpoints = connect(&options, &spawner, &stop_token);
         let clock = options.clock.clone();
-        Arc::new(Self { options, clock, spawner, endpoints, stop })
+        Arc::new(Self { options, clock, spawner, endpoints, stop_token })
     }
 
     pub(crate) fn time_until(&self, deadline: Moment) -> Duration {
@@ -49,6 +49,6 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.stop.cancel();
+        self.stop_token.cancel();
     }
 }

@@ -21,8 +21,8 @@ use crate::options::{ClientOptions, is_host_and_port};
 use crate::runtime::{Spawner, sleep};
 use crate::wire::backoff::{Backoff, jitter};
 use crate::wire::endpoints::{Endpoints, LiveStream};
-use crate::wire::link;
 use crate::wire::stream::Stream;
+use crate::wire::stream_task;
 use crate::wire::transport::{self, InboundStream};
 
 /// The delay before the first poll, so that short-lived clients, such as most CLI commands, never poll.
@@ -47,19 +47,19 @@ pub(crate) async fn run(endpoints: Arc<Endpoints>, options: ClientOptions, spawn
         endpoints: endpoints.clone(),
         options,
         spawner,
-        stop: stop.clone(),
+        stop_token: stop.clone(),
         cluster_id: String::new(),
         known_addresses: Vec::new(),
     };
     let polling = async {
         let (mut pause, mut next_pause) = (INITIAL_DELAY, RETRY_DELAY_MIN);
-        endpoints.wait_until(Endpoints::has_available_configured).await;
+        endpoints.wait_until(Endpoints::is_any_configured_up).await;
         loop {
             sleep(jitter(pause)).await;
-            let configured_available = endpoints.has_available_configured();
+            let configured_available = endpoints.is_any_configured_up();
             let responded = tokio::select! {
                 responded = discovery.poll_members(if configured_available { REFRESH_INTERVAL } else { FAILBACK_CHECK_INTERVAL }) => responded,
-                () = endpoints.wait_until(|endpoints| !endpoints.has_available_configured()), if configured_available => true,
+                () = endpoints.wait_until(|endpoints| !endpoints.is_any_configured_up()), if configured_available => true,
             };
             (pause, next_pause) = if responded {
                 (INITIAL_DELAY, RETRY_DELAY_MIN)
@@ -75,7 +75,7 @@ struct Discovery {
     endpoints: Arc<Endpoints>,
     options: ClientOptions,
     spawner: Spawner,
-    stop: CancellationToken,
+    stop_token: CancellationToken,
     /// The cluster that the discovered endpoints belong to.
     cluster_id: String,
     /// The addresses of all nodes, as last reported.
@@ -109,10 +109,10 @@ impl Discovery {
         if status.cluster_id != self.cluster_id {
             // This client's locks are in the cluster that it currently uses, so switch to another only once that
             // cluster is unreachable.
-            if status.cluster_id.is_empty() || self.endpoints.has_connected_discovered() {
+            if status.cluster_id.is_empty() || self.endpoints.is_any_discovered_connected() {
                 return;
             }
-            self.endpoints.set_discovered(BTreeSet::new(), &self.stop);
+            self.endpoints.update_discovered_nodes(BTreeSet::new(), &self.stop_token);
             self.cluster_id = status.cluster_id;
         }
         if status.leader.is_some() && status.trouble.is_empty() {
@@ -120,13 +120,13 @@ impl Discovery {
         }
         self.known_addresses = status.nodes.into_iter().map(|node| node.address).collect();
         let addresses = self.known_addresses.iter().filter(|address| is_host_and_port(address)).cloned();
-        for (index, stop) in self.endpoints.set_discovered(addresses.collect(), &self.stop) {
+        for (index, stop_token) in self.endpoints.update_discovered_nodes(addresses.collect(), &self.stop_token) {
             let discovered = DiscoveredEndpoint {
                 endpoints: self.endpoints.clone(),
                 index,
                 cluster_id: self.cluster_id.clone(),
                 options: self.options.clone(),
-                stop,
+                stop_token,
             };
             self.spawner.spawn(discovered.run());
         }
@@ -138,31 +138,31 @@ struct DiscoveredEndpoint {
     index: usize,
     cluster_id: String,
     options: ClientOptions,
-    stop: CancellationToken,
+    stop_token: CancellationToken,
 }
 
 impl DiscoveredEndpoint {
     async fn run(self) {
-        let _stopped = self.stop.run_until_cancelled(self.connect_on_demand()).await;
+        let _stopped = self.stop_token.run_until_cancelled(self.connect_on_demand()).await;
         self.endpoints.free_slot(self.index);
     }
 
     async fn connect_on_demand(&self) {
         let mut backoff = Backoff::new();
         loop {
-            self.endpoints.wait_until(Endpoints::is_none_available).await;
+            self.endpoints.wait_until(Endpoints::are_all_unavailable).await;
             sleep(CONNECT_STAGGER * self.endpoints.discovered_rank(self.index)).await;
-            if !self.endpoints.is_none_available() {
+            if !self.endpoints.are_all_unavailable() {
                 continue;
             }
             let (stream, operations) = Stream::new(self.index, self.options.observer.clone());
-            match self.open(operations).await {
+            match self.open_stream(operations).await {
                 Ok((inbound, channel)) => {
                     backoff.reset();
                     let stream = Arc::new(stream);
                     let live = LiveStream { stream: stream.clone(), channel: Some(channel) };
                     tokio::select! {
-                        () = link::run_stream(&self.endpoints, live, inbound, &self.options, &self.stop) => {}
+                        () = stream_task::run_stream(&self.endpoints, live, inbound, &self.options, &self.stop_token) => {}
                         () = self.close_when_idle(&stream) => {}
                     }
                 }
@@ -173,10 +173,10 @@ impl DiscoveredEndpoint {
     }
 
     /// Opens a stream, provided that the node belongs to the same cluster.
-    async fn open(&self, operations: mpsc::Receiver<Operation>) -> Result<(InboundStream, AuthChannel), String> {
+    async fn open_stream(&self, operations: mpsc::Receiver<Operation>) -> Result<(InboundStream, AuthChannel), String> {
         let (dialer, timeout) = (&self.options.dialer, self.options.connect_timeout);
         let address = self.endpoints.address(self.index);
-        let (inbound, channel) = transport::open(dialer, &address, timeout, operations).await?;
+        let (inbound, channel) = transport::open_stream(dialer, &address, timeout, operations).await?;
         // This uses the stream's connection. A different node can respond only if that connection broke, which also
         // ends the stream.
         let status = transport::status_on_channel(channel.clone(), timeout).await?;
@@ -191,7 +191,7 @@ impl DiscoveredEndpoint {
     async fn close_when_idle(&self, stream: &Stream) {
         loop {
             sleep(IDLE_CHECK_INTERVAL).await;
-            if self.endpoints.has_available_configured() {
+            if self.endpoints.is_any_configured_up() {
                 stream.close_if_idle();
             }
         }

@@ -23,9 +23,9 @@ use crate::runtime::{Spawner, with_timeout};
 use crate::wire::discovery;
 use crate::wire::error_messages;
 use crate::wire::leader;
-use crate::wire::link;
-use crate::wire::pinned::{self, PinnedConnector};
+use crate::wire::pinned_ips::{self, PinnedIpConnector};
 use crate::wire::stream::Stream;
+use crate::wire::stream_task;
 
 /// After this many consecutive permanent failures, an endpoint is assumed not to be a usable node. One is not enough,
 /// because a proxy may respond on behalf of a node that is still starting.
@@ -41,15 +41,15 @@ pub(crate) struct Endpoints {
     /// The endpoints listed in the options, followed by slots for pinned endpoints, then slots for discovered ones.
     slots: Vec<EndpointSlot>,
     /// The number of endpoints listed in the options.
-    listed_count: usize,
+    configured_count: usize,
     /// The index of the first slot for discovered endpoints.
-    discovered_start: usize,
+    first_discovered_slot: usize,
     /// Slots from this index on have never been used.
-    slots_end: AtomicUsize,
+    used_slot_count: AtomicUsize,
     /// The first endpoint to try, chosen at random to spread clients across the nodes.
     start: usize,
     /// Incremented whenever a slot changes.
-    changes: watch::Sender<u64>,
+    generation: watch::Sender<u64>,
     /// The cluster of the configured endpoints, once a node has reported it.
     cluster_id: Mutex<Option<String>>,
 }
@@ -63,7 +63,7 @@ struct EndpointState {
     address: String,
     /// The IP address of a pinned endpoint.
     ip: Option<IpAddr>,
-    live: Option<LiveStream>,
+    live_stream: Option<LiveStream>,
     /// The role that the node last reported on this stream.
     is_leader: Option<bool>,
     /// The reason why there is no stream.
@@ -71,7 +71,7 @@ struct EndpointState {
     /// The number of consecutive failures that a retry cannot fix, such as a response from a server that is not a node.
     permanent_failures: u32,
     /// Set when a call to this endpoint fails. Other endpoints are then preferred.
-    demoted: bool,
+    is_demoted: bool,
     /// Cancelled to stop the task of a discovered endpoint.
     stop_task: CancellationToken,
 }
@@ -88,18 +88,18 @@ impl Endpoints {
     /// Spawns one task per configured endpoint, which keeps it connected until `stop` is cancelled.
     pub(crate) fn start(options: &ClientOptions, spawner: &Spawner, stop: &CancellationToken) -> Arc<Self> {
         assert!(!options.endpoints.is_empty(), "options were validated");
-        let has_names = options.endpoints.iter().any(|address| pinned::is_host_name(address));
+        let has_names = options.endpoints.iter().any(|address| pinned_ips::is_host_name(address));
         let start = random::rng().random_range(0..options.endpoints.len());
         let endpoints =
             Arc::new(Self::new(&options.endpoints, if has_names { PINNED_ENDPOINTS_MAX } else { 0 }, start));
-        for index in 0..endpoints.listed_count {
-            spawner.spawn(link::maintain_stream(endpoints.clone(), index, options.clone(), stop.clone()));
+        for index in 0..endpoints.configured_count {
+            spawner.spawn(stream_task::maintain_stream(endpoints.clone(), index, options.clone(), stop.clone()));
         }
-        let pinned = PinnedConnector::new(endpoints.clone(), options.clone(), spawner.clone(), stop.clone());
+        let pinned = PinnedIpConnector::new(endpoints.clone(), options.clone(), spawner.clone(), stop.clone());
         if has_names {
             spawner.spawn(pinned.clone().connect_on_failure());
         }
-        if endpoints.discovered_start > 1 && options.dialer.prefers_leader() {
+        if endpoints.first_discovered_slot > 1 && options.dialer.prefers_leader() {
             spawner.spawn(leader::track_leader(endpoints.clone(), pinned, options.namespace.clone(), stop.clone()));
         }
         if options.dialer.takes_learnt_addresses() {
@@ -114,11 +114,19 @@ impl Endpoints {
         };
         let spare_slots = std::iter::repeat_with(EndpointSlot::default).take(pinned_max + DISCOVERED_ENDPOINTS_MAX);
         let slots = addresses.iter().map(slot).chain(spare_slots).collect();
-        let listed_count = addresses.len();
-        let discovered_start = listed_count + pinned_max;
-        let slots_end = AtomicUsize::new(discovered_start);
-        let changes = watch::Sender::new(0);
-        Self { slots, listed_count, discovered_start, slots_end, start, changes, cluster_id: Mutex::default() }
+        let configured_count = addresses.len();
+        let first_discovered_slot = configured_count + pinned_max;
+        let used_slot_count = AtomicUsize::new(first_discovered_slot);
+        let generation = watch::Sender::new(0);
+        Self {
+            slots,
+            configured_count,
+            first_discovered_slot,
+            used_slot_count,
+            start,
+            generation,
+            cluster_id: Mutex::default(),
+        }
     }
 
     /// Creates a single endpoint from an existing stream.
@@ -131,18 +139,18 @@ impl Endpoints {
 
     /// Returns a live stream, preferring configured endpoints, then discovered ones, then demoted ones. Uses `avoid`
     /// only if there is no alternative.
-    pub(crate) fn pick(&self, avoid: Option<usize>) -> Option<Arc<Stream>> {
+    pub(crate) fn pick_stream(&self, avoid: Option<usize>) -> Option<Arc<Stream>> {
         self.pick_excluding(&BTreeSet::new(), avoid)
     }
 
-    /// Like `pick`, but skips the `excluded` endpoints.
+    /// Like `pick_stream`, but skips the `excluded` endpoints.
     pub(crate) fn pick_excluding(&self, excluded: &BTreeSet<usize>, avoid: Option<usize>) -> Option<Arc<Stream>> {
         let candidates = self.all_indices().filter(|index| !excluded.contains(index));
         self.select_best(candidates, avoid, |live| live.stream.clone())
     }
 
     fn all_indices(&self) -> Range<usize> {
-        0..self.slots_end.load(Ordering::Relaxed)
+        0..self.used_slot_count.load(Ordering::Relaxed)
     }
 
     fn select_best<T>(
@@ -154,10 +162,11 @@ impl Endpoints {
         let mut best = None;
         for index in candidates {
             let slot = self.slots[index].0.lock();
-            let Some(live) = &slot.live else { continue };
+            let Some(live) = &slot.live_stream else { continue };
             let is_leader = slot.is_leader == Some(true);
             let is_avoided = Some(index) == avoid;
-            let rank = (is_avoided, slot.demoted, self.is_discovered(index), !is_leader, self.preference_rank(index));
+            let rank =
+                (is_avoided, slot.is_demoted, self.is_discovered(index), !is_leader, self.preference_rank(index));
             if best.as_ref().is_none_or(|(other, _)| rank < *other) {
                 best = Some((rank, extract(live)));
             }
@@ -171,15 +180,15 @@ impl Endpoints {
             return index;
         }
         let (first, count) = if self.is_discovered(index) {
-            (self.discovered_start, DISCOVERED_ENDPOINTS_MAX)
+            (self.first_discovered_slot, DISCOVERED_ENDPOINTS_MAX)
         } else {
-            (0, self.listed_count)
+            (0, self.configured_count)
         };
         first + (index - first + count - self.start % count) % count
     }
 
     fn is_pinned(&self, index: usize) -> bool {
-        (self.listed_count..self.discovered_start).contains(&index)
+        (self.configured_count..self.first_discovered_slot).contains(&index)
     }
 
     /// Returns the endpoint that new operations are sent to.
@@ -188,7 +197,7 @@ impl Endpoints {
     }
 
     /// Returns whether the active endpoint is the leader, or `None` if it has not reported its role.
-    pub(crate) fn is_active_endpoint_leader(&self) -> Option<bool> {
+    pub(crate) fn is_using_leader(&self) -> Option<bool> {
         self.slots[self.active_endpoint()?].0.lock().is_leader
     }
 
@@ -198,51 +207,51 @@ impl Endpoints {
         if slot.is_leader.replace(is_leader) == Some(is_leader) {
             return;
         }
-        slot.demoted &= !is_leader;
+        slot.is_demoted &= !is_leader;
         drop(slot);
-        self.changes.send_modify(|count| *count += 1);
+        self.generation.send_modify(|count| *count += 1);
     }
 
     /// Clears the roles of the inactive configured nodes, and pings them to get their current roles.
     pub(crate) fn probe_roles(&self, namespace: &str) {
         let active_endpoint = self.active_endpoint();
-        for index in (0..self.discovered_start).filter(|index| Some(*index) != active_endpoint) {
+        for index in (0..self.first_discovered_slot).filter(|index| Some(*index) != active_endpoint) {
             let mut slot = self.slots[index].0.lock();
             slot.is_leader = None;
-            if let Some(live) = &slot.live {
+            if let Some(live) = &slot.live_stream {
                 live.stream.ping(namespace);
             }
         }
     }
 
     /// Returns whether every listed endpoint has completed a connection attempt.
-    pub(crate) fn all_listed_tried(&self) -> bool {
-        let mut listed = self.slots[..self.listed_count].iter().map(|slot| slot.0.lock());
-        listed.all(|slot| slot.live.is_some() || slot.last_error.is_some())
+    pub(crate) fn has_tried_all_configured(&self) -> bool {
+        let mut listed = self.slots[..self.configured_count].iter().map(|slot| slot.0.lock());
+        listed.all(|slot| slot.live_stream.is_some() || slot.last_error.is_some())
     }
 
     /// Reserves a slot for one IP address of `address`, until [`Endpoints::free_slot`] is called. Returns `None` if the
     /// IP address already has a slot, or if no slot is free.
-    pub(crate) fn pin(&self, address: &str, ip: IpAddr) -> Option<usize> {
+    pub(crate) fn pin_ip(&self, address: &str, ip: IpAddr) -> Option<usize> {
         let mut slots: Vec<_> =
-            self.slots[self.listed_count..self.discovered_start].iter().map(|slot| slot.0.lock()).collect();
+            self.slots[self.configured_count..self.first_discovered_slot].iter().map(|slot| slot.0.lock()).collect();
         if slots.iter().any(|slot| slot.ip == Some(ip) && slot.address == address) {
             return None;
         }
         let free = slots.iter().position(|slot| slot.address.is_empty())?;
         *slots[free] = EndpointState { address: address.to_owned(), ip: Some(ip), ..EndpointState::default() };
-        Some(self.listed_count + free)
+        Some(self.configured_count + free)
     }
 
     pub(crate) fn is_discovered(&self, index: usize) -> bool {
-        index >= self.discovered_start
+        index >= self.first_discovered_slot
     }
 
     /// Returns the endpoint to poll for the cluster status, with its connection. A configured endpoint is preferred
     /// even if it is demoted, because its response may show that it has recovered.
     pub(crate) fn pick_for_discovery(&self) -> Option<(usize, AuthChannel)> {
         let extract = |live: &LiveStream| Some((live.stream.endpoint, live.channel.clone()?));
-        self.select_best(0..self.discovered_start, None, extract)
+        self.select_best(0..self.first_discovered_slot, None, extract)
             .or_else(|| self.select_best(self.all_indices(), None, extract))
             .flatten()
     }
@@ -251,44 +260,44 @@ impl Endpoints {
     fn is_any_available(&self, mut indices: impl Iterator<Item = usize>) -> bool {
         indices.any(|index| {
             let state = self.slots[index].0.lock();
-            state.live.is_some() && !state.demoted
+            state.live_stream.is_some() && !state.is_demoted
         })
     }
 
-    pub(crate) fn has_available_configured(&self) -> bool {
-        self.is_any_available(0..self.discovered_start)
+    pub(crate) fn is_any_configured_up(&self) -> bool {
+        self.is_any_available(0..self.first_discovered_slot)
     }
 
-    pub(crate) fn has_connected_discovered(&self) -> bool {
-        (self.discovered_start..self.slots.len()).any(|index| self.slots[index].0.lock().live.is_some())
+    pub(crate) fn is_any_discovered_connected(&self) -> bool {
+        (self.first_discovered_slot..self.slots.len()).any(|index| self.slots[index].0.lock().live_stream.is_some())
     }
 
-    pub(crate) fn is_none_available(&self) -> bool {
+    pub(crate) fn are_all_unavailable(&self) -> bool {
         !self.is_any_available(self.all_indices())
     }
 
     /// Waits until `condition` holds, checking it after every change to the endpoints.
     pub(crate) async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
         // Cannot fail, because `self` owns the sender.
-        let _ = self.changes.subscribe().wait_for(|_| condition(self)).await;
+        let _ = self.generation.subscribe().wait_for(|_| condition(self)).await;
     }
 
     /// Returns the number of discovered endpoints that this client tries before this one.
     pub(crate) fn discovered_rank(&self, endpoint: usize) -> u32 {
-        let known =
-            (self.discovered_start..self.slots.len()).filter(|index| !self.slots[*index].0.lock().address.is_empty());
+        let known = (self.first_discovered_slot..self.slots.len())
+            .filter(|index| !self.slots[*index].0.lock().address.is_empty());
         known.map(|index| u32::from(self.preference_rank(index) < self.preference_rank(endpoint))).sum()
     }
 
-    /// Like [`Endpoints::pick`], but waits up to `timeout` for a stream.
+    /// Like [`Endpoints::pick_stream`], but waits up to `timeout` for a stream.
     pub(crate) async fn wait_for_stream(&self, avoid: Option<usize>, timeout: Duration) -> Option<Arc<Stream>> {
-        if let Some(stream) = self.pick(avoid) {
+        if let Some(stream) = self.pick_stream(avoid) {
             return Some(stream);
         }
-        let mut changes = self.changes.subscribe();
+        let mut changes = self.generation.subscribe();
         with_timeout(timeout, async move {
             loop {
-                if let Some(stream) = self.pick(avoid) {
+                if let Some(stream) = self.pick_stream(avoid) {
                     return Some(stream);
                 }
                 if self.have_all_failed_permanently() {
@@ -316,17 +325,17 @@ impl Endpoints {
         if self.active_endpoint() != Some(endpoint) {
             return;
         }
-        self.slots[endpoint].0.lock().demoted = true;
+        self.slots[endpoint].0.lock().is_demoted = true;
         // If all endpoints have failed, retry the others before the one that failed most recently.
-        if self.is_none_available() {
+        if self.are_all_unavailable() {
             let others = self.slots.iter().enumerate().filter(|(index, _)| *index != endpoint);
-            others.for_each(|(_, slot)| slot.0.lock().demoted = false);
+            others.for_each(|(_, slot)| slot.0.lock().is_demoted = false);
         }
-        self.changes.send_modify(|count| *count += 1);
+        self.generation.send_modify(|count| *count += 1);
     }
 
     pub(crate) fn clear_demotion(&self, endpoint: usize) {
-        self.slots[endpoint].0.lock().demoted = false;
+        self.slots[endpoint].0.lock().is_demoted = false;
     }
 
     /// Returns whether `cluster` matches the recorded cluster id, recording it if there is none yet. A node that
@@ -368,43 +377,44 @@ impl Endpoints {
 
     pub(crate) fn record_connected(&self, endpoint: usize, live: LiveStream) {
         let mut slot = self.slots[endpoint].0.lock();
-        (slot.live, slot.last_error, slot.permanent_failures, slot.is_leader) = (Some(live), None, 0, None);
+        (slot.live_stream, slot.last_error, slot.permanent_failures, slot.is_leader) = (Some(live), None, 0, None);
         drop(slot);
-        self.changes.send_modify(|count| *count += 1);
+        self.generation.send_modify(|count| *count += 1);
     }
 
     pub(crate) fn record_failure(&self, endpoint: usize, problem: String) {
         let mut slot = self.slots[endpoint].0.lock();
-        slot.permanent_failures = if error_messages::is_permanent(&problem) { slot.permanent_failures + 1 } else { 0 };
-        (slot.live, slot.last_error) = (None, Some(problem));
+        slot.permanent_failures =
+            if error_messages::is_permanent_error(&problem) { slot.permanent_failures + 1 } else { 0 };
+        (slot.live_stream, slot.last_error) = (None, Some(problem));
         drop(slot);
-        self.changes.send_modify(|count| *count += 1);
+        self.generation.send_modify(|count| *count += 1);
     }
 
     /// Replaces the discovered endpoints with `addresses`. Those with a live stream are kept until it ends. Returns the
     /// new endpoints, each with the token that stops its task. Each task must call [`Endpoints::free_slot`] when it
     /// exits.
-    pub(crate) fn set_discovered(
+    pub(crate) fn update_discovered_nodes(
         &self,
         mut addresses: BTreeSet<String>,
         stop: &CancellationToken,
     ) -> Vec<(usize, CancellationToken)> {
-        let (configured, discovered) = self.slots.split_at(self.discovered_start);
+        let (configured, discovered) = self.slots.split_at(self.first_discovered_slot);
         for slot in configured {
             addresses.remove(&slot.0.lock().address);
         }
         for slot in discovered {
             let slot = slot.0.lock();
-            if !addresses.remove(&slot.address) && slot.live.is_none() {
+            if !addresses.remove(&slot.address) && slot.live_stream.is_none() {
                 slot.stop_task.cancel();
             }
         }
         let mut added = Vec::new();
-        let free = (self.discovered_start..).zip(discovered).filter(|(_, slot)| slot.0.lock().address.is_empty());
+        let free = (self.first_discovered_slot..).zip(discovered).filter(|(_, slot)| slot.0.lock().address.is_empty());
         for ((index, slot), address) in free.zip(addresses) {
             let stop_task = stop.child_token();
             *slot.0.lock() = EndpointState { address, stop_task: stop_task.clone(), ..EndpointState::default() };
-            self.slots_end.fetch_max(index + 1, Ordering::Relaxed);
+            self.used_slot_count.fetch_max(index + 1, Ordering::Relaxed);
             added.push((index, stop_task));
         }
         added
@@ -413,10 +423,10 @@ impl Endpoints {
     /// Frees the slot of a discovered or pinned endpoint, and closes its stream.
     pub(crate) fn free_slot(&self, endpoint: usize) {
         let slot = std::mem::take(&mut *self.slots[endpoint].0.lock());
-        if let Some(live) = slot.live {
+        if let Some(live) = slot.live_stream {
             live.stream.close();
         }
-        self.changes.send_modify(|count| *count += 1);
+        self.generation.send_modify(|count| *count += 1);
     }
 }
 
@@ -433,7 +443,7 @@ mod tests {
     }
 
     fn picked_index(endpoints: &Endpoints) -> usize {
-        endpoints.pick(None).unwrap().endpoint
+        endpoints.pick_stream(None).unwrap().endpoint
     }
 
     #[test]
@@ -467,15 +477,19 @@ mod tests {
         assert_eq!(picked_index(&endpoints), 2);
     }
 
-    fn discover(endpoints: &Endpoints, addresses: impl IntoIterator<Item = &'static str>) -> Vec<usize> {
+    fn discover_nodes(endpoints: &Endpoints, addresses: impl IntoIterator<Item = &'static str>) -> Vec<usize> {
         let addresses = addresses.into_iter().map(str::to_owned).collect();
-        endpoints.set_discovered(addresses, &CancellationToken::new()).into_iter().map(|(index, _)| index).collect()
+        endpoints
+            .update_discovered_nodes(addresses, &CancellationToken::new())
+            .into_iter()
+            .map(|(index, _)| index)
+            .collect()
     }
 
     #[test]
     fn discovered_endpoint_is_used_only_if_no_configured_one_is_available() {
         let endpoints = three_endpoints(1);
-        assert_eq!(discover(&endpoints, ["b:1", "d:1"]), [3], "b:1 is configured");
+        assert_eq!(discover_nodes(&endpoints, ["b:1", "d:1"]), [3], "b:1 is configured");
         mark_connected(&endpoints, 3);
         assert_eq!(picked_index(&endpoints), 3);
         mark_connected(&endpoints, 0);
@@ -483,7 +497,7 @@ mod tests {
         assert_eq!(picked_index(&endpoints), 2);
         endpoints.demote(2);
         assert_eq!(picked_index(&endpoints), 0, "configured ones come first");
-        assert!(endpoints.has_available_configured());
+        assert!(endpoints.is_any_configured_up());
         endpoints.demote(0);
         assert_eq!(picked_index(&endpoints), 3);
         endpoints.clear_demotion(0);
@@ -493,10 +507,10 @@ mod tests {
     #[test]
     fn unconnected_discovered_endpoint_is_not_picked() {
         let endpoints = three_endpoints(0);
-        assert_eq!(discover(&endpoints, ["d:1"]), [3]);
+        assert_eq!(discover_nodes(&endpoints, ["d:1"]), [3]);
         mark_connected(&endpoints, 0);
         endpoints.demote(0);
-        assert!(endpoints.is_none_available(), "no endpoint is available");
+        assert!(endpoints.are_all_unavailable(), "no endpoint is available");
         assert_eq!(picked_index(&endpoints), 0, "it is used until another one responds");
     }
 
@@ -504,12 +518,12 @@ mod tests {
     fn removed_member_frees_its_slot_unless_connected() {
         let endpoints = three_endpoints(0);
         let stop = CancellationToken::new();
-        let before = endpoints.set_discovered(["d:1", "e:1"].map(str::to_owned).into(), &stop);
+        let before = endpoints.update_discovered_nodes(["d:1", "e:1"].map(str::to_owned).into(), &stop);
         mark_connected(&endpoints, 3);
-        assert_eq!(discover(&endpoints, ["f:1"]), [5]);
+        assert_eq!(discover_nodes(&endpoints, ["f:1"]), [5]);
         let ended = |index: usize| before[index - 3].1.is_cancelled();
         assert_eq!((ended(3), ended(4)), (false, true));
         endpoints.free_slot(4);
-        assert_eq!(discover(&endpoints, ["f:1", "g:1"]), [4], "f:1 is known");
+        assert_eq!(discover_nodes(&endpoints, ["f:1", "g:1"]), [4], "f:1 is known");
     }
 }

@@ -24,9 +24,9 @@ const CLOSED_EARLY_MESSAGE: &str = "the connection was closed without a response
                             reaches a node, and whether it requires TLS";
 
 /// A channel that copies the HTTP status of each response into its extensions, where a gRPC caller can read it.
-pub(crate) struct WithHttpStatus<S>(pub(crate) S);
+pub(crate) struct HttpStatusChannel<S>(pub(crate) S);
 
-impl<S: Service<R, Response = Response<B>>, R, B> Service<R> for WithHttpStatus<S> {
+impl<S: Service<R, Response = Response<B>>, R, B> Service<R> for HttpStatusChannel<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = MapOk<S::Future, fn(S::Response) -> S::Response>;
@@ -45,13 +45,13 @@ impl<S: Service<R, Response = Response<B>>, R, B> Service<R> for WithHttpStatus<
     }
 }
 
-/// Describes a non-gRPC response that was received through [`WithHttpStatus`].
+/// Describes a non-gRPC response that was received through [`HttpStatusChannel`].
 pub(crate) fn describe_non_grpc_response<T>(response: &tonic::Response<T>) -> String {
     explain_http_status(response.extensions().get().copied().unwrap_or(StatusCode::OK)).message().to_owned()
 }
 
 /// Returns whether retrying cannot fix this problem.
-pub(crate) fn is_permanent(problem: &str) -> bool {
+pub(crate) fn is_permanent_error(problem: &str) -> bool {
     [WRONG_PORT_MESSAGE, NODE_REQUIRES_TLS_MESSAGE, PROXY_REQUIRES_TLS_MESSAGE, HTTP1_MESSAGE, PROXY_DENIED_MESSAGE]
         .iter()
         .any(|prefix| problem.starts_with(prefix))
@@ -59,11 +59,11 @@ pub(crate) fn is_permanent(problem: &str) -> bool {
 
 /// Describes a failed call on a connection that has worked before.
 pub(crate) fn describe_status(status: &Status) -> String {
-    describe_status_with_diagnosis(status, &Diagnosis::default())
+    diagnose_status(status, &Diagnosis::default())
 }
 
 /// Describes a failed call on a new connection.
-pub(crate) fn describe_status_with_diagnosis(status: &Status, diagnosis: &Diagnosis) -> String {
+pub(crate) fn diagnose_status(status: &Status, diagnosis: &Diagnosis) -> String {
     match explain_status(status, diagnosis) {
         Some(explained) => explained.message().to_owned(),
         None if status.code() == Code::Unimplemented => WRONG_PORT_MESSAGE.to_owned(),

@@ -21,8 +21,8 @@ pub(crate) struct RequestIdAllocator {
 
 #[derive(Debug, Default)]
 struct Counters {
-    last: u64,
-    unanswered: BTreeSet<u64>,
+    last_allocated: u64,
+    pending: BTreeSet<u64>,
 }
 
 impl RequestIdAllocator {
@@ -31,27 +31,27 @@ impl RequestIdAllocator {
         Self { client_id: random::rng().random_range(1..=u64::MAX), counters: Mutex::default() }
     }
 
-    /// Allocates the counter of a new request id. It counts as unanswered until [`RequestIdAllocator::mark_answered`]
+    /// Allocates the counter of a new request id. It counts as unanswered until [`RequestIdAllocator::mark_completed`]
     /// is called.
     pub(crate) fn allocate(&self) -> Result<u64, Error> {
         let mut counters = self.counters.lock();
-        if counters.unanswered.len() >= ACQUIRES_MAX {
+        if counters.pending.len() >= ACQUIRES_MAX {
             return Err(Error::TooMany { limit: ACQUIRES_MAX });
         }
-        counters.last += 1;
-        let counter = counters.last;
-        counters.unanswered.insert(counter);
+        counters.last_allocated += 1;
+        let counter = counters.last_allocated;
+        counters.pending.insert(counter);
         Ok(counter)
     }
 
     /// Records that the request will not be sent again: it has completed, or was cancelled or abandoned.
-    pub(crate) fn mark_answered(&self, counter: u64) {
-        self.counters.lock().unanswered.remove(&counter);
+    pub(crate) fn mark_completed(&self, counter: u64) {
+        self.counters.lock().pending.remove(&counter);
     }
 
     /// Returns the lowest unanswered counter, or 0 (which the cluster ignores) if there is none.
     pub(crate) fn lowest_unanswered(&self) -> u64 {
-        self.counters.lock().unanswered.first().copied().unwrap_or(0)
+        self.counters.lock().pending.first().copied().unwrap_or(0)
     }
 
     pub(crate) fn request_id(&self, counter: u64) -> v1::RequestId {
@@ -68,11 +68,11 @@ mod tests {
         let request_ids = RequestIdAllocator::new();
         let [one, two, three] = [(); 3].map(|()| request_ids.allocate().unwrap());
         assert_eq!(request_ids.lowest_unanswered(), one);
-        request_ids.mark_answered(two);
+        request_ids.mark_completed(two);
         assert_eq!(request_ids.lowest_unanswered(), one);
-        request_ids.mark_answered(one);
+        request_ids.mark_completed(one);
         assert_eq!(request_ids.lowest_unanswered(), three);
-        request_ids.mark_answered(three);
+        request_ids.mark_completed(three);
         assert_eq!(request_ids.lowest_unanswered(), 0);
         assert!(request_ids.allocate().unwrap() > three);
     }

@@ -41,8 +41,8 @@ pub(crate) struct Stream {
     outbound: mpsc::Sender<Operation>,
     pending: Mutex<PendingOperations>,
     /// Notified when a call starts on an idle stream.
-    became_busy: Notify,
-    closed: CancellationToken,
+    busy_notify: Notify,
+    close_token: CancellationToken,
     observer: Option<Arc<dyn Observer>>,
 }
 
@@ -52,7 +52,7 @@ struct PendingOperations {
     calls: BTreeMap<u64, oneshot::Sender<Answer>>,
     /// Unlike a call, a watch receives many responses.
     watches: BTreeMap<u64, mpsc::Sender<Answer>>,
-    closed: bool,
+    is_closed: bool,
 }
 
 impl PendingOperations {
@@ -67,8 +67,8 @@ impl Stream {
     pub(crate) fn new(endpoint: usize, observer: Option<Arc<dyn Observer>>) -> (Self, mpsc::Receiver<Operation>) {
         // Leave room for a ping in addition to the maximum number of calls.
         let (outbound, operations) = mpsc::channel(PENDING_CALLS_MAX + 1);
-        let (became_busy, closed) = (Notify::new(), CancellationToken::new());
-        (Self { endpoint, outbound, pending: Mutex::default(), became_busy, closed, observer }, operations)
+        let (busy_notify, close_token) = (Notify::new(), CancellationToken::new());
+        (Self { endpoint, outbound, pending: Mutex::default(), busy_notify, close_token, observer }, operations)
     }
 
     /// Sends one operation, and waits until its response arrives or the stream closes. If the future is dropped, the
@@ -84,7 +84,7 @@ impl Stream {
         self.outbound.try_send(operation).map_err(|_| StreamError::NotSent)?;
         let answer = answer.await.map_err(|_| StreamError::Closed)?;
         if let Some(observed) = observed {
-            observed.answered(&answer);
+            observed.complete(&answer);
         }
         Ok(answer)
     }
@@ -92,11 +92,11 @@ impl Stream {
     fn register(&self) -> Option<(u64, oneshot::Receiver<Answer>)> {
         let (sender, receiver) = oneshot::channel();
         let mut pending = self.pending.lock();
-        if pending.closed || pending.calls.len() >= PENDING_CALLS_MAX {
+        if pending.is_closed || pending.calls.len() >= PENDING_CALLS_MAX {
             return None;
         }
         if pending.calls.is_empty() {
-            self.became_busy.notify_one();
+            self.busy_notify.notify_one();
         }
         let id = pending.next_id();
         pending.calls.insert(id, sender);
@@ -113,7 +113,7 @@ impl Stream {
         }
         let id = {
             let mut pending = self.pending.lock();
-            if pending.closed || pending.watches.len() >= WATCHES_MAX {
+            if pending.is_closed || pending.watches.len() >= WATCHES_MAX {
                 return Err(StreamError::NotSent);
             }
             let id = pending.next_id();
@@ -183,17 +183,17 @@ impl Stream {
 
     /// Waits until a call starts on an idle stream. May wake spuriously.
     pub(crate) async fn wait_until_busy(&self) {
-        self.became_busy.notified().await;
+        self.busy_notify.notified().await;
     }
 
     /// Closes the stream, failing all pending calls and watches and rejecting new ones.
     pub(crate) fn close(&self) {
         let waiting = {
             let mut pending = self.pending.lock();
-            pending.closed = true;
+            pending.is_closed = true;
             (std::mem::take(&mut pending.calls), std::mem::take(&mut pending.watches))
         };
-        self.closed.cancel();
+        self.close_token.cancel();
         drop(waiting);
     }
 
@@ -201,13 +201,13 @@ impl Stream {
     pub(crate) fn close_if_idle(&self) {
         let mut pending = self.pending.lock();
         if pending.calls.is_empty() && pending.watches.is_empty() {
-            pending.closed = true;
-            self.closed.cancel();
+            pending.is_closed = true;
+            self.close_token.cancel();
         }
     }
 
     pub(crate) async fn wait_until_closed(&self) {
-        self.closed.cancelled().await;
+        self.close_token.cancelled().await;
     }
 }
 
@@ -226,25 +226,25 @@ fn oversize_error(operation: &operation::Operation) -> Option<v1::Error> {
 /// A call that was reported to the observer. If it is dropped without a response, the observer is notified.
 struct ObservedCall<'a> {
     observer: &'a dyn Observer,
-    number: u64,
-    answered: bool,
+    call_id: u64,
+    complete: bool,
 }
 
 impl<'a> ObservedCall<'a> {
     fn start(observer: &'a dyn Observer, operation: &operation::Operation) -> Self {
-        Self { observer, number: observer.sent(operation), answered: false }
+        Self { observer, call_id: observer.sent(operation), complete: false }
     }
 
-    fn answered(mut self, answer: &Answer) {
-        self.answered = true;
-        self.observer.answered(self.number, answer);
+    fn complete(mut self, answer: &Answer) {
+        self.complete = true;
+        self.observer.answered(self.call_id, answer);
     }
 }
 
 impl Drop for ObservedCall<'_> {
     fn drop(&mut self) {
-        if !self.answered {
-            self.observer.given_up(self.number);
+        if !self.complete {
+            self.observer.given_up(self.call_id);
         }
     }
 }
@@ -265,7 +265,7 @@ impl Drop for UnregisterOnDrop<'_> {
 mod tests {
     use super::*;
 
-    fn get_operation() -> operation::Operation {
+    fn get_lock_op() -> operation::Operation {
         operation::Operation::Get(GetRequest::default())
     }
 
@@ -284,7 +284,7 @@ mod tests {
             stream.deliver(response_for(first.id));
             stream.deliver(response_for(99));
         };
-        let (one, two, ()) = tokio::join!(stream.call(get_operation(), 1), stream.call(get_operation(), 1), responding);
+        let (one, two, ()) = tokio::join!(stream.call(get_lock_op(), 1), stream.call(get_lock_op(), 1), responding);
         assert!(one.is_ok() && two.is_ok());
         assert!(!stream.is_busy());
     }
@@ -296,9 +296,9 @@ mod tests {
             sent.recv().await.unwrap();
             stream.close();
         };
-        let (answer, ()) = tokio::join!(stream.call(get_operation(), 1), closing);
+        let (answer, ()) = tokio::join!(stream.call(get_lock_op(), 1), closing);
         assert_eq!(answer, Err(StreamError::Closed));
-        assert_eq!(stream.call(get_operation(), 1).await, Err(StreamError::NotSent));
+        assert_eq!(stream.call(get_lock_op(), 1).await, Err(StreamError::NotSent));
     }
 
     #[tokio::test]
@@ -358,7 +358,7 @@ mod tests {
         let counts = Arc::new(CountingObserver::default());
         let (stream, mut sent) = Stream::new(0, Some(counts.clone()));
         tokio::select! {
-            _ = stream.call(get_operation(), 1) => panic!("nobody answers"),
+            _ = stream.call(get_lock_op(), 1) => panic!("nobody answers"),
             _ = sent.recv() => {}
         }
         assert!(!stream.is_busy());
@@ -367,7 +367,7 @@ mod tests {
             let id = sent.recv().await.unwrap().id;
             stream.deliver(response_for(id));
         };
-        let (answer, ()) = tokio::join!(stream.call(get_operation(), 1), responding);
+        let (answer, ()) = tokio::join!(stream.call(get_lock_op(), 1), responding);
         assert!(answer.is_ok());
         assert_eq!(*counts.0.lock(), [2, 1, 1]);
     }

@@ -14,7 +14,7 @@ pub(crate) struct Subscription {
     stream: Arc<Stream>,
     id: u64,
     responses: mpsc::Receiver<Answer>,
-    observed: Option<(Arc<dyn Observer>, u64)>,
+    observer_and_id: Option<(Arc<dyn Observer>, u64)>,
 }
 
 impl Subscription {
@@ -22,16 +22,16 @@ impl Subscription {
         stream: Arc<Stream>,
         id: u64,
         responses: mpsc::Receiver<Answer>,
-        observed: Option<(Arc<dyn Observer>, u64)>,
+        observer_and_id: Option<(Arc<dyn Observer>, u64)>,
     ) -> Self {
-        Self { stream, id, responses, observed }
+        Self { stream, id, responses, observer_and_id }
     }
 
     /// Returns the next response, or `None` once the stream has closed or this reader has lagged too far behind. This
     /// method is cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Answer> {
         let answer = self.responses.recv().await?;
-        if let Some((observer, number)) = &self.observed {
+        if let Some((observer, number)) = &self.observer_and_id {
             observer.answered(*number, &answer);
         }
         Some(answer)

@@ -15,7 +15,7 @@ use tonic::Code;
 use tonic::transport::Endpoint;
 
 use crate::runtime::with_timeout;
-use crate::wire::error_messages::{self, WRONG_PORT_MESSAGE, WithHttpStatus, describe_status_with_diagnosis};
+use crate::wire::error_messages::{self, HttpStatusChannel, WRONG_PORT_MESSAGE, diagnose_status};
 
 /// A peer that is silent for this interval plus the timeout is considered dead, even if its kernel still responds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub(crate) struct InboundStream {
 
 /// Opens the `Connect` stream to `address` (`HOST:PORT`), which sends `operations`, batching those that are ready into
 /// frames. Also returns the stream's connection. The error is a human-readable message.
-pub(crate) async fn open(
+pub(crate) async fn open_stream(
     dialer: &Dialer,
     address: &str,
     timeout: Duration,
@@ -54,9 +54,9 @@ pub(crate) async fn open(
     let (channel, diagnosis) = dial(dialer, address, &bearer, timeout).await?;
     let opening = async {
         let mut client =
-            LockServiceClient::new(WithHttpStatus(channel.clone())).max_decoding_message_size(DECODE_BYTES_MAX);
+            LockServiceClient::new(HttpStatusChannel(channel.clone())).max_decoding_message_size(DECODE_BYTES_MAX);
         let response = client.connect(batch_into_frames(operations)).await;
-        let response = response.map_err(|status| describe_status_with_diagnosis(&status, &diagnosis))?;
+        let response = response.map_err(|status| diagnose_status(&status, &diagnosis))?;
         // A plain web server also responds, so check the content type.
         let content_type = response.metadata().get("content-type");
         if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
@@ -93,7 +93,7 @@ async fn request_status(
     let timeout = timeout + Duration::from_millis(request.wait_ms.into());
     let mut client = ClusterServiceClient::new(channel);
     let response = with_timeout(timeout, client.status(request)).await.ok_or_else(|| no_response_message(timeout))?;
-    response.map(tonic::Response::into_inner).map_err(|status| describe_status_with_diagnosis(&status, diagnosis))
+    response.map(tonic::Response::into_inner).map_err(|status| diagnose_status(&status, diagnosis))
 }
 
 /// Opens a dedicated connection to `address`, and runs `call` on it.
@@ -120,7 +120,7 @@ pub(crate) async fn call_on_new_connection<T, F: Future<Output = RpcResult<T>>>(
 
 /// Waits up to `timeout` for the first lookup of a host. A call that dials only once needs this, because a lookup can
 /// take longer than the connect timeout: an unresponsive first name server costs 5 s.
-pub(crate) async fn resolve(dialer: &Dialer, address: &str, timeout: Duration) -> Result<(), String> {
+pub(crate) async fn wait_for_dns(dialer: &Dialer, address: &str, timeout: Duration) -> Result<(), String> {
     if !dialer.hosts().needs_lookup(address) {
         return Ok(());
     }
@@ -161,13 +161,13 @@ fn batch_into_frames(mut operations: mpsc::Receiver<Operation>) -> impl futures_
         if batch.is_empty() && ready!(operations.poll_recv_many(cx, &mut batch, FRAME_OPERATIONS_MAX)) == 0 {
             return Poll::Ready(None);
         }
-        let rest = batch.split_off(count_fitting_in_frame(&batch));
+        let rest = batch.split_off(next_frame_len(&batch));
         Poll::Ready(Some(ConnectRequest { operations: std::mem::replace(&mut batch, rest) }))
     })
 }
 
 /// Returns how many of the leading operations fit in one frame. The result is at least 1.
-fn count_fitting_in_frame(operations: &[Operation]) -> usize {
+fn next_frame_len(operations: &[Operation]) -> usize {
     let mut bytes = 0;
     let fits = |operation: &&Operation| {
         bytes += operation.encoded_len();
@@ -186,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    fn get_operation(name_bytes: usize) -> Operation {
+    fn get_lock_op(name_bytes: usize) -> Operation {
         let request = GetRequest { name: "n".repeat(name_bytes), ..Default::default() };
         Operation { id: 1, timeout_ms: 0, operation: Some(operation::Operation::Get(request)) }
     }
@@ -196,7 +196,7 @@ mod tests {
         let (send, receive) = mpsc::channel(1_000);
         let sizes = [100, FRAME_BYTES_MAX, 100, 100, OPERATION_BYTES_MAX - 100, 10];
         for size in sizes.into_iter().chain([4_000; 300]) {
-            send.try_send(get_operation(size)).unwrap();
+            send.try_send(get_lock_op(size)).unwrap();
         }
         drop(send);
         let frames: Vec<_> = batch_into_frames(receive).collect().await;

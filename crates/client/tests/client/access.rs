@@ -32,7 +32,7 @@ async fn token_file_is_reloaded_when_old_token_is_rejected() {
 
     let rejected = spawn_acquire();
     let (_, call) = cluster.next_acquire().await;
-    assert_eq!(call.token.as_deref(), Some(old.text()));
+    assert_eq!(call.access_token.as_deref(), Some(old.text()));
     call.fail(Code::Unauthenticated, "TOKEN_UNKNOWN").await;
     match rejected.await.unwrap() {
         Err(error @ Error::Refused { .. }) => assert!(!error.is_retryable()),
@@ -42,10 +42,10 @@ async fn token_file_is_reloaded_when_old_token_is_rejected() {
     write_token(file.path(), &new);
     let granted = spawn_acquire();
     let (first, call) = cluster.next_acquire().await;
-    assert_eq!(call.token.as_deref(), Some(old.text()), "the old token is used until it is rejected");
+    assert_eq!(call.access_token.as_deref(), Some(old.text()), "the old token is used until it is rejected");
     call.fail(Code::Unauthenticated, "TOKEN_UNKNOWN").await;
     let (retry, call) = cluster.next_acquire().await;
-    assert_eq!(call.token.as_deref(), Some(new.text()));
+    assert_eq!(call.access_token.as_deref(), Some(new.text()));
     assert_eq!(retry.request_id, first.request_id);
     call.reply_granted(1, 30_000, false).await;
     granted.await.unwrap().unwrap();

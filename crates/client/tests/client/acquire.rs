@@ -201,7 +201,7 @@ async fn dropped_wait_retries_cancel_until_acknowledged() {
     let result = loop {
         let call = tokio::select! {
             result = &mut other => break result.unwrap(),
-            call = cluster.next_non_renewal() => call,
+            call = cluster.next_skipping_renewals() => call,
         };
         match &call.operation {
             Operation::Cancel(_) => cancels.push(call),
@@ -260,7 +260,7 @@ async fn timed_out_wait_with_unconfirmed_cancel_has_unknown_outcome() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire_timeout(Duration::from_millis(200)));
     let _queued = cluster.next_acquire().await;
-    cluster.mute(0);
+    cluster.mute_node(0);
     assert!(waiting.await.unwrap().is_err_and(|error| error.is_outcome_unknown()));
 }
 
@@ -269,7 +269,7 @@ async fn wait_fails_over_from_unresponsive_node() {
     let (mut cluster, client) = FakeCluster::start_with_client(2).await;
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Forever));
     let (first, call) = cluster.next_acquire().await;
-    cluster.mute(call.node);
+    cluster.mute_node(call.node);
     let (second, retry_call) = cluster.next_acquire().await;
     assert_ne!(retry_call.node, call.node);
     assert_eq!((second.request_id, second.attempt), (first.request_id, 2));

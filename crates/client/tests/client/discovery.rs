@@ -31,7 +31,7 @@ async fn failover_uses_only_discovered_nodes_of_same_cluster() {
     let releasing = tokio::spawn(guard.release());
     let (_, call) = cluster.next_release().await;
     assert_eq!(call.node, 0, "the configured one comes first");
-    cluster.mute(0);
+    cluster.mute_node(0);
     call.break_stream().await;
     let (_, call) = cluster.next_release().await;
     assert_eq!(call.node, 2);

@@ -15,12 +15,12 @@ use tokio::net::TcpStream;
 use crate::support::FakeCluster;
 
 /// A host whose address changes on the next lookup.
-struct MovingHost {
+struct MovingHostDialer {
     current_address: Mutex<String>,
     next_address: String,
 }
 
-impl Dial for MovingHost {
+impl Dial for MovingHostDialer {
     fn dial(&self, _: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         let known = self.current_address.lock().unwrap().clone();
         async move { Ok(Box::new(TcpStream::connect(known).await?) as Box<dyn ByteStream>) }.boxed()
@@ -38,7 +38,7 @@ async fn client_skips_stale_address_of_foreign_cluster() {
     for (node, id) in [(0, "c1"), (1, "c2"), (2, "c1")] {
         cluster.cluster_status[node].lock().unwrap().cluster_id = id.to_owned();
     }
-    let host = Arc::new(MovingHost {
+    let host = Arc::new(MovingHostDialer {
         current_address: Mutex::new(cluster.endpoints[0].clone()),
         next_address: cluster.endpoints[2].clone(),
     });
@@ -48,7 +48,7 @@ async fn client_skips_stale_address_of_foreign_cluster() {
     let releasing = tokio::spawn(guard.release());
     let (_, call) = cluster.next_release().await;
     assert_eq!(call.node, 0);
-    cluster.mute(0);
+    cluster.mute_node(0);
     host.current_address.lock().unwrap().clone_from(&cluster.endpoints[1]);
     call.break_stream().await;
     let (_, call) = cluster.next_release().await;

@@ -87,7 +87,7 @@ async fn rejected_session_watch_falls_back_to_reading_session() {
     let watch = cluster.next_watch().await;
     cluster.disable_auto_replies();
     watch.fail(Code::InvalidArgument, "REFUSED").await;
-    let call = cluster.next_non_renewal().await;
+    let call = cluster.next_skipping_renewals().await;
     assert!(matches!(call.operation, Operation::GetSession(_)), "{call:?}");
 }
 

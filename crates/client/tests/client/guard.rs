@@ -90,7 +90,7 @@ async fn guard_is_lost_when_renewal_reports_lease_ended() {
 #[tokio::test]
 async fn guard_expires_at_local_deadline_when_node_is_unresponsive() {
     let (cluster, client, guard) = setup_guard(1, Duration::from_millis(400)).await;
-    cluster.mute(0);
+    cluster.mute_node(0);
     let clock = &client.options().clock;
     let start = clock.now();
     assert_eq!(guard.lost().await, Loss::Expired);
@@ -102,7 +102,7 @@ async fn guard_expires_at_local_deadline_when_node_is_unresponsive() {
 #[tokio::test]
 async fn left_at_most_returns_once_margin_is_reached() {
     let (cluster, _client, guard) = setup_guard(1, Duration::from_secs(2)).await;
-    cluster.mute(0);
+    cluster.mute_node(0);
     guard.left_at_most(Duration::from_secs(1)).await;
     assert!(guard.deadline_left() <= Duration::from_secs(1));
 }
@@ -213,7 +213,7 @@ async fn try_lock_waits_for_release_of_own_dropped_guard() {
     let acquiring = tokio::spawn(client.lock("a").own_lease().try_acquire());
     let mut release = None;
     for _ in 0..2 {
-        let call = cluster.next_non_renewal().await;
+        let call = cluster.next_skipping_renewals().await;
         if matches!(call.operation, Operation::Release(_)) {
             release = Some(call);
         } else {
@@ -237,7 +237,7 @@ async fn shutdown_closes_leases_of_own_lease_locks() {
         Operation::CloseLease(close) => Some(close.lease.clone()),
         _ => None,
     };
-    let (closed, call) = cluster.next_matching(match_close).await;
+    let (closed, call) = cluster.next_matching_call(match_close).await;
     assert_eq!((&*closed, guard.is_held()), ("7", false), "the guard is invalidated first");
     call.reply(Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 1 })).await;
     assert!(shutdown.await.unwrap(), "all requests completed");

@@ -85,7 +85,7 @@ async fn all_guards_are_lost_before_session_expires_on_server() {
     let start = clock.now();
     let a = cluster.acquire_guard(&client, "a", 1).await;
     let b = cluster.acquire_guard(&client, "b", 2).await;
-    cluster.mute(0);
+    cluster.mute_node(0);
     time.advance(Duration::from_millis(29_939));
     assert!(a.is_held() && b.is_held());
     time.advance(Duration::from_millis(1));
@@ -120,7 +120,7 @@ async fn wait_continues_in_new_session_after_default_session_expires() {
     cluster.next_renew().await.1.reply_lease_ended(LossReason::Expired).await;
     let (mut cancelled, mut retry_call) = (false, None);
     while !cancelled || retry_call.is_none() {
-        let call = cluster.next_non_renewal().await;
+        let call = cluster.next_skipping_renewals().await;
         match &call.operation {
             Operation::Cancel(cancel) => {
                 assert_eq!(cancel.request_id, first.request_id);
@@ -226,7 +226,7 @@ async fn session_closes_when_last_handle_and_guard_are_dropped() {
     drop(guard);
     let (mut released, mut closed) = (false, false);
     while !released || !closed {
-        let call = cluster.next_non_renewal().await;
+        let call = cluster.next_skipping_renewals().await;
         match &call.operation {
             Operation::Release(_) => {
                 released = true;
@@ -271,7 +271,7 @@ async fn assert_session_eventually_closed(id: Option<SessionId>, outage: Duratio
     end(session);
     for succeeds in [false, true] {
         let call = loop {
-            let call = cluster.next_non_renewal().await;
+            let call = cluster.next_skipping_renewals().await;
             if matches!(&call.operation, Operation::CloseLease(_)) {
                 break call;
             }
@@ -294,7 +294,7 @@ async fn attached_session_is_renewed_and_not_closed_on_drop() {
     let client_clone = client.clone();
     let attaching = tokio::spawn(async move { client_clone.attach_session(id).await });
     let (_, call) = cluster
-        .next_matching(|operation| match operation {
+        .next_matching_call(|operation| match operation {
             Operation::GetSession(get) => Some(get.clone()),
             _ => None,
         })
@@ -319,7 +319,7 @@ async fn attached_session_is_renewed_and_not_closed_on_drop() {
     drop(session);
     let acquiring = tokio::spawn(client.lock("z").own_lease().acquire());
     loop {
-        let call = cluster.next_non_renewal().await;
+        let call = cluster.next_skipping_renewals().await;
         match &call.operation {
             Operation::Acquire(_) => break call.reply_granted(1, 30_000, false).await,
             Operation::StopWatch(_) => {}

@@ -22,7 +22,7 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
     let closing = tokio::spawn(async move { client_clone.shutdown(20 * SECOND).await });
     let mut closed = Vec::new();
     while closed.len() < 2 {
-        let call = cluster.next_non_renewal().await;
+        let call = cluster.next_skipping_renewals().await;
         assert!(!matches!(call.operation, Operation::OpenSession(_)), "the wait opens no other session");
         if matches!(call.operation, Operation::Cancel(_)) {
             call.reply_cancelled().await;
@@ -35,7 +35,7 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
     while !closing.is_finished() {
         // The cancellation of the wait may still arrive.
         tokio::select! {
-            call = cluster.next_non_renewal() => {
+            call = cluster.next_skipping_renewals() => {
                 assert!(!matches!(call.operation, Operation::OpenSession(_)), "the wait opens no other session");
                 if matches!(call.operation, Operation::Cancel(_)) {
                     call.reply_cancelled().await;
@@ -66,7 +66,7 @@ async fn default_session_opened_during_shutdown_is_closed() {
     }
     call.reply_session_opened(30_000).await;
     loop {
-        let call = cluster.next_non_renewal().await;
+        let call = cluster.next_skipping_renewals().await;
         match &call.operation {
             Operation::CloseLease(close) => {
                 assert_eq!(close.lease, open.session);
@@ -137,7 +137,7 @@ async fn shutdown_closes_session_that_is_still_opening() {
         Operation::CloseLease(close) => Some(close.lease.clone()),
         _ => None,
     };
-    let (closed, call) = cluster.next_matching(close).await;
+    let (closed, call) = cluster.next_matching_call(close).await;
     assert_eq!(closed, open.session);
     call.reply_lease_closed().await;
     assert!(closing.await.unwrap());

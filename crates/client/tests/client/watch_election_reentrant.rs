@@ -159,7 +159,7 @@ fn leader_response(token: u64, version: u64, value: &str) -> Answer {
 }
 
 async fn next_get(cluster: &mut FakeCluster) -> ReceivedCall {
-    let call = cluster.next_non_renewal().await;
+    let call = cluster.next_skipping_renewals().await;
     assert!(matches!(call.operation, Operation::Get(_)), "{:?}", call.operation);
     call
 }
@@ -199,12 +199,12 @@ async fn proclaim_retries_on_version_conflict_and_fails_after_loss() {
         _ => None,
     };
     let (proclaimed, ()) = tokio::join!(leadership.proclaim("y"), async {
-        let (request, call) = cluster.next_matching(set).await;
+        let (request, call) = cluster.next_matching_call(set).await;
         assert_eq!((request.token, request.version, request.value.as_slice()), (5, 0, b"y".as_slice()));
         // Simulate an earlier request that was applied, but whose response was lost.
         let conflict = v1::SetValueResponse { version: 1, ..Default::default() };
         call.reply(Answer::SetValue(conflict)).await;
-        let (request, call) = cluster.next_matching(set).await;
+        let (request, call) = cluster.next_matching_call(set).await;
         assert_eq!(request.version, 1);
         call.reply(Answer::SetValue(v1::SetValueResponse { set: true, version: 2, ..Default::default() })).await;
     });
@@ -213,7 +213,7 @@ async fn proclaim_retries_on_version_conflict_and_fails_after_loss() {
     let (proclaimed, ()) = tokio::join!(leadership.proclaim("z"), async {
         let reason = LossReason::Forced.into();
         let gone = v1::SetValueResponse { not_held: true, reason, ..Default::default() };
-        cluster.next_matching(set).await.1.reply(Answer::SetValue(gone)).await;
+        cluster.next_matching_call(set).await.1.reply(Answer::SetValue(gone)).await;
     });
     assert_eq!(proclaimed, Err(Error::NotHeld { reason: Some(LossReason::Forced) }));
     assert!(!leadership.is_leader());

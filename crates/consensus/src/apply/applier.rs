@@ -76,12 +76,12 @@ impl Applier {
         if entry.leader.node != self.node_id.0 {
             return;
         }
-        let mut clock = self.published.log_clock.leader.lock();
+        let mut clock = self.published.log_clock.leader_clock.lock();
         if clock.leader() != Some(entry.leader) {
             let now = self.published.state.read().now();
-            let unwritten = self.published.log_clock.unwritten.get();
+            let unwritten = self.published.log_clock.unlogged_time.elapsed();
             clock.start(entry.leader, now, unwritten, self.published.clock.monotonic());
-            self.published.log_clock.proposer_wake.notify_one();
+            self.published.log_clock.proposer_notify.notify_one();
         }
     }
 
@@ -92,8 +92,8 @@ impl Applier {
         if batch.stamped_by == entry.leader {
             // Record the quorum contact before the entry advances `now`. Otherwise the clock would catch up on time
             // that it must drop permanently.
-            let (now, pending) = (self.published.now(), self.published.earliest_deadline().is_some());
-            let mut clock = self.published.log_clock.leader.lock();
+            let (now, pending) = (self.published.log_time(), self.published.earliest_deadline().is_some());
+            let mut clock = self.published.log_clock.leader_clock.lock();
             // Ignore a clock that is still running from an earlier leadership.
             if clock.leader() == Some(entry.leader) {
                 clock.record_quorum_contact(now, self.published.clock.monotonic(), pending);
@@ -104,13 +104,13 @@ impl Applier {
         self.published.level_guard.check_batch(entry.index, &batch, &state).map_err(unsupported_level_error)?;
         // Count each entry once per cluster, and not again when a node replays its log.
         let is_own_entry = entry.leader.node == self.node_id.0;
-        state.set_stats_enabled(is_own_entry && self.published.log_clock.is_leader_in(entry.leader.term));
+        state.set_stats_enabled(is_own_entry && self.published.log_clock.is_leader_in_term(entry.leader.term));
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
         // Notify followers of the commit immediately only if they may have to respond to a waiter.
         let ended_waits = effects.ended_wait_count();
         if ended_waits > 0 && ended_waits > self.published.observer.count_local_waits(&effects.events) {
-            self.published.urgent_commit.raise(entry.index);
+            self.published.urgent_commit.raise_to(entry.index);
         }
         let state = RwLockWriteGuard::downgrade(state);
         self.published.observer.on_applied(effects.events, &state);
@@ -148,7 +148,7 @@ impl Applier {
                 Outcomes::default()
             }
         };
-        debug_assert!(self.published.state.read().applied() == Some(entry), "the state records every entry");
+        debug_assert!(self.published.state.read().last_applied() == Some(entry), "the state records every entry");
         if StateHashes::should_record(entry.index) {
             let hash = self.published.state.write().state_hash();
             self.published.state_hashes.lock().record(entry, hash);
@@ -178,7 +178,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             return Ok(reported);
         }
         let state = self.published.state.read();
-        Ok((state.applied().map(log_id), stored_membership(state.membership())?))
+        Ok((state.last_applied().map(log_id), stored_membership(state.membership())?))
     }
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
@@ -194,13 +194,13 @@ impl RaftStateMachine<TypeConfig> for Applier {
             failpoint!("apply::entry::before")?;
             let outcomes = self.apply_entry(entry.log_id, &entry.payload)?;
             failpoint!("apply::entry::after")?;
-            self.published.applied.send_replace(entry.log_id.index);
+            self.published.applied_index.send_replace(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(outcomes);
                 failpoint!("apply::answer::after", pass);
             }
             let changed = self.published.state.read().changed_row_count();
-            if let Some(wait) = self.throttle.record_applied(changed, &self.checkpointer.rate) {
+            if let Some(wait) = self.throttle.record_applied(changed, &self.checkpointer.write_rate) {
                 tokio::time::sleep(wait).await;
             }
             self.checkpointer.checkpoint_during_replay(changed).await?;
@@ -248,8 +248,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
             drop(spawn_blocking(move || drop(previous)));
             failpoint!("install::tables::after", pass);
         };
-        self.checkpointer.install(snapshot, swap).await?;
-        self.published.applied.send_replace(index);
+        self.checkpointer.install_snapshot(snapshot, swap).await?;
+        self.published.applied_index.send_replace(index);
         failpoint!("install::snapshot::after")?;
         tracing::info!(log_index = index, "installed a snapshot");
         Ok(())
@@ -272,7 +272,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
             match SnapshotFile::write(&dir, &checkpoint)? {
                 Some(file) => Ok(file),
                 // Nothing has been applied yet, so write a snapshot of the empty state.
-                None => SnapshotFile::write_state(&dir, &mut StateMachine::new()),
+                None => SnapshotFile::write_from_state(&dir, &mut StateMachine::new()),
             }
         };
         let file = loop {
@@ -298,7 +298,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
         };
         self.snapshots.set_newest(file.clone()).await;
         let index = file.header.last_entry.map_or(0, |id| id.index);
-        tracing::info!(log_index = index, bytes = file.bytes, "wrote a snapshot");
+        tracing::info!(log_index = index, bytes = file.size_bytes, "wrote a snapshot");
         self.snapshots.transfers.wait_until_purgeable(index).await;
         failpoint!("snapshot::build::after")?;
         to_raft_snapshot(file)

@@ -17,14 +17,14 @@ const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const START_MS: u64 = 100_000;
 
 /// A time source that the test advances manually.
-struct ManualMillis(AtomicU64);
+struct ManualMillisClock(AtomicU64);
 
-impl TimeSource for ManualMillis {
+impl TimeSource for ManualMillisClock {
     fn monotonic(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Relaxed))
     }
 
-    fn unix(&self) -> Duration {
+    fn unix_time(&self) -> Duration {
         self.monotonic()
     }
 }
@@ -32,7 +32,7 @@ impl TimeSource for ManualMillis {
 /// The applier of a newly elected leader, at log time 0.
 struct LeaderFixture {
     applier: Applier,
-    time: Arc<ManualMillis>,
+    time: Arc<ManualMillisClock>,
     next_index: u64,
     _temp_dir: TempDir,
 }
@@ -41,11 +41,11 @@ impl LeaderFixture {
     async fn start() -> Self {
         let temp_dir = TempDir::new().unwrap();
         let dir = DataDir::lock(temp_dir.path()).unwrap();
-        let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-        let time = Arc::new(ManualMillis(AtomicU64::new(START_MS)));
+        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        let time = Arc::new(ManualMillisClock(AtomicU64::new(START_MS)));
         let published =
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
-        let snapshots = SnapshotStore::new(dir.snapshots(), recovered.snapshot, &published);
+        let snapshots = SnapshotStore::new(dir.snapshot_dir(), recovered.snapshot, &published);
         let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
         let applier = Applier::new(RaftId(LEADER.node), published, checkpointer, snapshots);
         let mut fixture = Self { applier, time, next_index: 1, _temp_dir: temp_dir };
@@ -58,22 +58,28 @@ impl LeaderFixture {
     }
 
     /// Returns the log time that the leader would stamp on a new entry.
-    fn stamp(&self) -> LogTime {
+    fn next_timestamp(&self) -> LogTime {
         let published = &self.applier.published;
-        published.log_clock.leader.lock().stamp(published.now(), published.clock.monotonic(), true).unwrap().0
+        published
+            .log_clock
+            .leader_clock
+            .lock()
+            .stamp(published.log_time(), published.clock.monotonic(), true)
+            .unwrap()
+            .0
     }
 
     fn apply(&mut self, payload: &EntryPayload<BatchBytes, RaftId, Member>) {
-        self.apply_from(LEADER, payload);
+        self.apply_from_leader(LEADER, payload);
     }
 
-    fn apply_from(&mut self, leader: LeaderStamp, payload: &EntryPayload<BatchBytes, RaftId, Member>) {
+    fn apply_from_leader(&mut self, leader: LeaderStamp, payload: &EntryPayload<BatchBytes, RaftId, Member>) {
         let leader_id = leader_id(leader);
         self.applier.apply_entry(LogId { leader_id, index: self.next_index }, payload).unwrap();
         self.next_index += 1;
     }
 
-    fn apply_stamped(&mut self, at: LogTime) {
+    fn apply_empty_batch(&mut self, at: LogTime) {
         self.apply(&EntryPayload::Normal(BatchBytes(codec::encode_batch(at, LEADER, &[]))));
     }
 }
@@ -82,12 +88,12 @@ impl LeaderFixture {
 async fn applied_log_time_is_entry_stamp_not_local_clock() {
     let mut fixture = LeaderFixture::start().await;
     fixture.advance_ms(100);
-    let at = fixture.stamp();
+    let at = fixture.next_timestamp();
     assert_eq!(at, LogTime(100));
     // The leader's clock keeps running while the entry is replicated, but the followers only see the stamp.
     fixture.advance_ms(700);
-    fixture.apply_stamped(at);
-    assert_eq!(fixture.applier.published.now(), at);
+    fixture.apply_empty_batch(at);
+    assert_eq!(fixture.applier.published.log_time(), at);
 }
 
 /// Both followers are unreachable for 30 s with entries in flight, and the leader keeps its leadership.
@@ -97,15 +103,15 @@ async fn commit_delay_during_outage_does_not_advance_log_time() {
     let mut stamps = Vec::new();
     for _ in 0..8 {
         fixture.advance_ms(100);
-        stamps.push(fixture.stamp());
+        stamps.push(fixture.next_timestamp());
     }
     assert_eq!(stamps.last(), Some(&LogTime(500)), "time stops without a quorum");
     fixture.advance_ms(30_000);
     for at in stamps {
-        fixture.apply_stamped(at);
+        fixture.apply_empty_batch(at);
     }
     fixture.advance_ms(1);
-    assert!(fixture.stamp() <= LogTime(501), "{}", fixture.stamp());
+    assert!(fixture.next_timestamp() <= LogTime(501), "{}", fixture.next_timestamp());
 }
 
 /// A leader rarely writes the time to the log, but contacts its followers frequently.
@@ -114,13 +120,13 @@ async fn new_leader_resumes_log_time_from_last_leader_contact() {
     let mut node = LeaderFixture::start().await;
     let other = LeaderStamp { term: 2, node: 2 };
     let entry = codec::encode_batch(LogTime(5_000), other, &[]);
-    node.apply_from(other, &EntryPayload::Normal(BatchBytes(entry)));
+    node.apply_from_leader(other, &EntryPayload::Normal(BatchBytes(entry)));
     for _ in 0..7 {
         node.advance_ms(100);
-        node.applier.published.log_clock.unwritten.record_leader_contact(node.applier.published.clock.monotonic());
+        node.applier.published.log_clock.unlogged_time.record_leader_contact(node.applier.published.clock.monotonic());
     }
     // Simulate a period without a leader.
     node.advance_ms(3_000);
-    node.apply_from(LeaderStamp { term: 3, node: LEADER.node }, &EntryPayload::Blank);
-    assert_eq!(node.stamp(), LogTime(5_700));
+    node.apply_from_leader(LeaderStamp { term: 3, node: LEADER.node }, &EntryPayload::Blank);
+    assert_eq!(node.next_timestamp(), LogTime(5_700));
 }

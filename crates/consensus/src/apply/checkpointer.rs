@@ -34,9 +34,9 @@ use crate::types::runtime::{spawn, spawn_blocking};
 const PAUSE_FACTOR: u32 = 19;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Number of changed rows that ends the pause early.
-const PAUSE_ROWS_MAX: usize = 20_000;
+const PAUSE_CHANGED_ROWS_MAX: usize = 20_000;
 
-fn pause_after(elapsed: Duration) -> Duration {
+fn pause_duration(elapsed: Duration) -> Duration {
     (PAUSE_FACTOR * elapsed).min(PAUSE_MAX)
 }
 
@@ -58,8 +58,8 @@ pub(crate) struct Checkpointer {
     /// True if collected rows could not be written. The checkpoint is then incomplete and must not be extended.
     poisoned: Mutex<bool>,
     /// The measured write rate, which throttles the applier so that it does not outpace checkpointing.
-    pub(crate) rate: CheckpointRate,
-    deferral: Arc<DeferralPolicy>,
+    pub(crate) write_rate: CheckpointRate,
+    deferral_policy: Arc<DeferralPolicy>,
     /// Whether [`Self::run`] has been called.
     is_running: AtomicBool,
 }
@@ -70,9 +70,9 @@ impl Checkpointer {
         checkpoint: Checkpoint,
         snapshots: Arc<SnapshotStore>,
     ) -> Arc<Self> {
-        let deferral = Arc::new(DeferralPolicy::new(published.clock.monotonic()));
-        let (poisoned, rate, is_running) = Default::default();
-        Arc::new(Self { published, checkpoint, snapshots, poisoned, rate, deferral, is_running })
+        let deferral_policy = Arc::new(DeferralPolicy::new(published.clock.monotonic()));
+        let (poisoned, write_rate, is_running) = Default::default();
+        Arc::new(Self { published, checkpoint, snapshots, poisoned, write_rate, deferral_policy, is_running })
     }
 
     /// Writes a checkpoint every `interval` (less often under load) until `stop` is cancelled.
@@ -90,14 +90,14 @@ impl Checkpointer {
         spawn(async move {
             let (mut written, mut pause_until) = (None, Duration::ZERO);
             while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
-                match this.catch_up_if_due().await {
+                match this.flush_backlog_if_due().await {
                     Ok(true) => written = None,
                     Ok(false) => {}
                     Err(error) => return on_fatal(format!("failed to write the checkpoint: {error}")),
                 }
-                let applied = *this.published.applied.borrow();
+                let applied = *this.published.applied_index.borrow();
                 let started_at = this.published.clock.monotonic();
-                let has_many_changes = || this.published.state.read().changed_row_count() >= PAUSE_ROWS_MAX;
+                let has_many_changes = || this.published.state.read().changed_row_count() >= PAUSE_CHANGED_ROWS_MAX;
                 if written == Some(applied) || started_at < pause_until && !has_many_changes() {
                     continue;
                 }
@@ -106,10 +106,10 @@ impl Checkpointer {
                     Err(error) => return on_fatal(format!("failed to write the checkpoint: {error}")),
                 }
                 if this.checkpoint.is_backlog_full() {
-                    this.snapshots.requested.notify_one();
+                    this.snapshots.build_request.notify_one();
                 }
                 let end = this.published.clock.monotonic();
-                pause_until = end + pause_after(end.saturating_sub(started_at));
+                pause_until = end + pause_duration(end.saturating_sub(started_at));
             }
         })
     }
@@ -135,7 +135,7 @@ impl Checkpointer {
         *poisoned = true;
         let started_at = self.published.clock.monotonic();
         let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
-        let deferral = Arc::clone(&self.deferral);
+        let deferral = Arc::clone(&self.deferral_policy);
         let write = move || -> io::Result<usize> {
             failpoint!("checkpoint::take::before")?;
             // Two steps, so that the state is locked only during the first.
@@ -143,23 +143,23 @@ impl Checkpointer {
             let changes = taken.into_changes();
             failpoint!("checkpoint::take::after")?;
             let rows = changes.rows.len();
-            if deferral.should_defer(changes.scattered_request_count(), started_at) {
-                checkpoint.defer(changes);
+            if deferral.should_defer(changes.lone_request_row_count(), started_at) {
+                checkpoint.defer_write(changes);
             } else {
                 checkpoint.write(changes).map_err(io::Error::other)?;
             }
             Ok(rows)
         };
         let rows = spawn_blocking(write).await.map_err(io::Error::other)??;
-        self.rate.record(rows, self.published.clock.monotonic().saturating_sub(started_at));
+        self.write_rate.record(rows, self.published.clock.monotonic().saturating_sub(started_at));
         *poisoned = false;
         Ok(())
     }
 
     /// Writes the backlog to the checkpoint once the load has subsided. Returns whether the checkpoint caught up.
-    async fn catch_up_if_due(&self) -> io::Result<bool> {
+    async fn flush_backlog_if_due(&self) -> io::Result<bool> {
         let now = self.published.clock.monotonic();
-        if !self.deferral.is_catch_up_due(now) || !self.checkpoint.has_backlog() || self.checkpoint.is_pinned() {
+        if !self.deferral_policy.is_flush_due(now) || !self.checkpoint.has_backlog() || self.checkpoint.is_pinned() {
             return Ok(false);
         }
         let mut poisoned = self.lock_unless_poisoned().await?;
@@ -169,8 +169,8 @@ impl Checkpointer {
             Ok(()) => true,
             Err(error @ SnapshotError::Corrupt { .. }) => {
                 tracing::error!(%error, "cannot update the checkpoint from a corrupt snapshot: writing a new snapshot");
-                self.deferral.postpone_catch_up(now);
-                self.snapshots.requested.notify_one();
+                self.deferral_policy.postpone_flush(now);
+                self.snapshots.build_request.notify_one();
                 false
             }
             Err(error) => return Err(io::Error::other(error)),
@@ -187,7 +187,7 @@ impl Checkpointer {
         let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
         let write = move || -> io::Result<Result<SnapshotFile, SnapshotError>> {
             let mut state = lock_consistent_state(&published)?;
-            let written = SnapshotFile::write_state(&dir, &mut state);
+            let written = SnapshotFile::write_from_state(&dir, &mut state);
             let rebased = written.and_then(|file| checkpoint.defer_install(&file).map(|()| file));
             // The snapshot already contains the changes since the last checkpoint, so discard them.
             Ok(rebased.inspect(|_| drop(state.take_unsorted_changes())))
@@ -199,7 +199,7 @@ impl Checkpointer {
 
     /// Loads a snapshot and replaces the checkpoint with it. Calls `swap` with the loaded state before another
     /// checkpoint can be written.
-    pub(crate) async fn install(&self, file: SnapshotFile, swap: impl FnOnce(StateMachine)) -> io::Result<()> {
+    pub(crate) async fn install_snapshot(&self, file: SnapshotFile, swap: impl FnOnce(StateMachine)) -> io::Result<()> {
         let mut poisoned = self.poisoned.lock().await;
         *poisoned = true;
         let checkpoint = self.checkpoint.clone();
@@ -207,18 +207,18 @@ impl Checkpointer {
             failpoint!("install::load::before")?;
             let state = retry_while_exhausted(|| file.load().map_err(to_io_error))?;
             failpoint!("install::load::after")?;
-            retry_while_exhausted(|| deferral::install(&checkpoint, &file).map_err(to_io_error))?;
+            retry_while_exhausted(|| deferral::install_snapshot(&checkpoint, &file).map_err(to_io_error))?;
             failpoint!("install::checkpoint::after")?;
             Ok(state)
         };
         swap(spawn_blocking(work).await.map_err(io::Error::other)??);
-        self.deferral.postpone_catch_up(self.published.clock.monotonic());
+        self.deferral_policy.postpone_flush(self.published.clock.monotonic());
         *poisoned = false;
         Ok(())
     }
 
     /// Writes a final checkpoint and flushes it to disk.
-    pub(crate) async fn finish(&self) -> io::Result<()> {
+    pub(crate) async fn write_final_checkpoint(&self) -> io::Result<()> {
         self.checkpoint_now().await?;
         let checkpoint = self.checkpoint.clone();
         spawn_blocking(move || checkpoint.flush()).await.map_err(io::Error::other)?.map_err(io::Error::other)
@@ -236,8 +236,8 @@ mod tests {
     #[test]
     fn pause_is_proportional_to_checkpoint_duration_up_to_max() {
         let ms = Duration::from_millis;
-        assert_eq!(pause_after(ms(0)), ms(0));
-        assert_eq!(pause_after(ms(10)), ms(190));
-        assert_eq!(pause_after(ms(1_000)), PAUSE_MAX);
+        assert_eq!(pause_duration(ms(0)), ms(0));
+        assert_eq!(pause_duration(ms(10)), ms(190));
+        assert_eq!(pause_duration(ms(1_000)), PAUSE_MAX);
     }
 }

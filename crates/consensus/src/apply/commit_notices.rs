@@ -19,11 +19,11 @@ const NOTICE_DELAY_DIVISOR: u32 = 100;
 
 /// The log index up to which followers must be notified of commits immediately. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct UrgentCommit(Arc<watch::Sender<u64>>);
+pub(crate) struct UrgentCommitIndex(Arc<watch::Sender<u64>>);
 
-impl UrgentCommit {
+impl UrgentCommitIndex {
     /// Records that a request on a follower may be waiting for the entry at `index`.
-    pub(crate) fn raise(&self, index: u64) {
+    pub(crate) fn raise_to(&self, index: u64) {
         self.0.send_if_modified(|current| {
             let is_higher = index > *current;
             *current = index.max(*current);
@@ -60,7 +60,7 @@ struct NoticeCoalescer<S> {
     /// the follower's log, and openraft sends nothing else until it gets the response.
     last_sent_commit: Option<u64>,
     /// Keeps the `urgent_commit` channel open.
-    _sender: UrgentCommit,
+    _sender: UrgentCommitIndex,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> NoticeCoalescer<S> {
@@ -95,15 +95,15 @@ mod tests {
     use super::*;
     use crate::types::{Entry, LeaderId, LogId, RaftId, Term, Vote};
 
-    fn id(index: u64) -> LogId {
+    fn log_id_at(index: u64) -> LogId {
         LogId { leader_id: LeaderId { term: Term(1), node_id: RaftId(1) }, index }
     }
 
     /// Builds a request with the commit index `committed` that optionally carries the next entry.
-    fn request(committed: u64, with_entry: bool) -> AppendEntriesRequest<TypeConfig> {
+    fn append_request(committed: u64, with_entry: bool) -> AppendEntriesRequest<TypeConfig> {
         let vote = Vote { leader_id: LeaderId { term: Term(1), node_id: RaftId(1) }, committed: true };
-        let entries = with_entry.then(|| Entry::new(id(committed + 1), EntryPayload::Blank));
-        let (prev_log_id, leader_commit) = (Some(id(committed)), Some(id(committed)));
+        let entries = with_entry.then(|| Entry::new(log_id_at(committed + 1), EntryPayload::Blank));
+        let (prev_log_id, leader_commit) = (Some(log_id_at(committed)), Some(log_id_at(committed)));
         AppendEntriesRequest { vote, prev_log_id, leader_commit, entries: entries.into_iter().collect() }
     }
 
@@ -114,7 +114,7 @@ mod tests {
         clippy::disallowed_methods,
         reason = "uses the test's paused clock, which advances only when all tasks are idle"
     )]
-    async fn next(
+    async fn next_request(
         requests: &mut (impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin),
     ) -> Option<SentRequest> {
         let started_at = Instant::now();
@@ -124,39 +124,39 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn commit_notice_is_coalesced_with_next_entry_unless_urgent() {
-        let (urgent_commit, wait) = (UrgentCommit::default(), Duration::from_millis(1));
+        let (urgent_commit, wait) = (UrgentCommitIndex::default(), Duration::from_millis(1));
         let (send, input) = mpsc::unbounded_channel();
         let mut requests = Box::pin(urgent_commit.coalesce(UnboundedReceiverStream::new(input), 100 * wait));
         let immediate = |committed, entries| Some((committed, entries, Duration::ZERO));
         // The first request is a probe and is not delayed.
-        send.send(request(3, false)).unwrap();
-        assert_eq!(next(&mut requests).await, immediate(3, 0));
+        send.send(append_request(3, false)).unwrap();
+        assert_eq!(next_request(&mut requests).await, immediate(3, 0));
         // An entry supersedes the preceding notices.
-        for sent in [request(4, false), request(5, false), request(5, true)] {
+        for sent in [append_request(4, false), append_request(5, false), append_request(5, true)] {
             send.send(sent).unwrap();
         }
-        assert_eq!(next(&mut requests).await, immediate(5, 1));
+        assert_eq!(next_request(&mut requests).await, immediate(5, 1));
         // If no entry follows, the notice is sent after the delay.
-        send.send(request(6, false)).unwrap();
-        let (committed, entries, after) = next(&mut requests).await.unwrap();
+        send.send(append_request(6, false)).unwrap();
+        let (committed, entries, after) = next_request(&mut requests).await.unwrap();
         assert_eq!((committed, entries), (6, 0));
         assert!(after >= wait && after <= 2 * wait, "{after:?}");
         // An urgent commit is sent immediately, whether it becomes urgent before (7) or after (8) the notice is queued.
-        urgent_commit.raise(7);
-        send.send(request(7, false)).unwrap();
-        assert_eq!(next(&mut requests).await, immediate(7, 0));
-        send.send(request(8, false)).unwrap();
-        let raise = async { urgent_commit.raise(8) };
-        let (sent, ()) = tokio::join!(next(&mut requests), raise);
+        urgent_commit.raise_to(7);
+        send.send(append_request(7, false)).unwrap();
+        assert_eq!(next_request(&mut requests).await, immediate(7, 0));
+        send.send(append_request(8, false)).unwrap();
+        let raise = async { urgent_commit.raise_to(8) };
+        let (sent, ()) = tokio::join!(next_request(&mut requests), raise);
         assert_eq!(sent, immediate(8, 0));
         // Index 8 has already been sent, so it does not make 9 urgent.
-        urgent_commit.raise(8);
-        send.send(request(9, false)).unwrap();
-        assert!(next(&mut requests).await.unwrap().2 >= wait);
+        urgent_commit.raise_to(8);
+        send.send(append_request(9, false)).unwrap();
+        assert!(next_request(&mut requests).await.unwrap().2 >= wait);
         // The last notice is still sent when the input ends.
-        send.send(request(10, false)).unwrap();
+        send.send(append_request(10, false)).unwrap();
         drop(send);
-        assert_eq!(next(&mut requests).await, immediate(10, 0));
-        assert_eq!(next(&mut requests).await, None);
+        assert_eq!(next_request(&mut requests).await, immediate(10, 0));
+        assert_eq!(next_request(&mut requests).await, None);
     }
 }

@@ -11,19 +11,19 @@ use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
 use parking_lot::Mutex;
 
 /// Rate of requests with non-consecutive ids at or above which changes are deferred.
-const SCATTERED_PER_SECOND_MIN: u32 = 1_000;
+const RANDOM_IDS_PER_SECOND_MIN: u32 = 1_000;
 /// The rate is measured over the time since the previous checkpoint, clamped to these limits. The upper limit ensures
 /// that a burst on an idle node is detected.
-const WINDOW_MIN: Duration = Duration::from_millis(300);
-const WINDOW_MAX: Duration = Duration::from_secs(2);
+const RATE_WINDOW_MIN: Duration = Duration::from_millis(300);
+const RATE_WINDOW_MAX: Duration = Duration::from_secs(2);
 /// Delay between the last deferred changes and the catch-up. The ended requests in those changes have expired by then.
-const CATCH_UP_DELAY: Duration = Duration::from_millis(REQUEST_RETENTION_MS + 10_000);
+const BACKLOG_FLUSH_DELAY: Duration = Duration::from_millis(REQUEST_RETENTION_MS + 10_000);
 /// Maximum number of snapshot rows that are written directly to the checkpoint. This many take about a second.
 const DIRECT_INSTALL_ROWS_MAX: u64 = 100_000;
 
 /// Resets the checkpoint to a snapshot. A large snapshot becomes the base of a backlog instead: while writing it to the
 /// checkpoint, the node would fall behind by more than it gained from the snapshot.
-pub(crate) fn install(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
+pub(crate) fn install_snapshot(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
     if snapshot.header.row_count > DIRECT_INSTALL_ROWS_MAX {
         checkpoint.defer_install(snapshot)
     } else {
@@ -34,32 +34,32 @@ pub(crate) fn install(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Resul
 /// Tracks the load to decide when to defer changes and when to catch up. All times are monotonic.
 #[derive(Debug)]
 pub(super) struct DeferralPolicy {
-    last_checkpoint: Mutex<Duration>,
-    catch_up_at: Mutex<Duration>,
+    last_checkpoint_at: Mutex<Duration>,
+    flush_at: Mutex<Duration>,
 }
 
 impl DeferralPolicy {
     pub(super) fn new(now: Duration) -> Self {
-        Self { last_checkpoint: Mutex::new(now), catch_up_at: Mutex::new(now + CATCH_UP_DELAY) }
+        Self { last_checkpoint_at: Mutex::new(now), flush_at: Mutex::new(now + BACKLOG_FLUSH_DELAY) }
     }
 
     /// Records a checkpoint, and returns whether its changes should be deferred.
     pub(super) fn should_defer(&self, scattered_requests: usize, now: Duration) -> bool {
-        let previous = std::mem::replace(&mut *self.last_checkpoint.lock(), now);
-        let window = now.saturating_sub(previous).clamp(WINDOW_MIN, WINDOW_MAX);
-        let is_busy = scattered_requests as u64 >= (window * SCATTERED_PER_SECOND_MIN).as_secs();
+        let previous = std::mem::replace(&mut *self.last_checkpoint_at.lock(), now);
+        let window = now.saturating_sub(previous).clamp(RATE_WINDOW_MIN, RATE_WINDOW_MAX);
+        let is_busy = scattered_requests as u64 >= (window * RANDOM_IDS_PER_SECOND_MIN).as_secs();
         if is_busy {
-            self.postpone_catch_up(now);
+            self.postpone_flush(now);
         }
         is_busy
     }
 
-    pub(super) fn postpone_catch_up(&self, now: Duration) {
-        *self.catch_up_at.lock() = now + CATCH_UP_DELAY;
+    pub(super) fn postpone_flush(&self, now: Duration) {
+        *self.flush_at.lock() = now + BACKLOG_FLUSH_DELAY;
     }
 
-    pub(super) fn is_catch_up_due(&self, now: Duration) -> bool {
-        now >= *self.catch_up_at.lock()
+    pub(super) fn is_flush_due(&self, now: Duration) -> bool {
+        now >= *self.flush_at.lock()
     }
 }
 

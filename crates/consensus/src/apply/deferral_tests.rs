@@ -28,14 +28,14 @@ use crate::types::clock::{Clock, TimeSource};
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 
 #[derive(Default)]
-struct ManualSeconds(AtomicU64);
+struct ManualSecondsClock(AtomicU64);
 
-impl TimeSource for ManualSeconds {
+impl TimeSource for ManualSecondsClock {
     fn monotonic(&self) -> Duration {
         Duration::from_secs(self.0.load(Ordering::Relaxed))
     }
 
-    fn unix(&self) -> Duration {
+    fn unix_time(&self) -> Duration {
         self.monotonic()
     }
 }
@@ -45,17 +45,17 @@ struct DeferralFixture {
     published: Arc<PublishedState>,
     checkpointer: Arc<Checkpointer>,
     applier: Applier,
-    time: Arc<ManualSeconds>,
+    time: Arc<ManualSecondsClock>,
 }
 
 impl DeferralFixture {
     async fn open(path: &Path) -> Self {
         let dir = DataDir::lock(path).unwrap();
-        let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-        let time = Arc::new(ManualSeconds::default());
+        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        let time = Arc::new(ManualSecondsClock::default());
         let published =
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
-        let snapshots = SnapshotStore::new(dir.snapshots(), recovered.snapshot, &published);
+        let snapshots = SnapshotStore::new(dir.snapshot_dir(), recovered.snapshot, &published);
         let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
         let applier = Applier::new(RaftId(LEADER.node), Arc::clone(&published), Arc::clone(&checkpointer), snapshots);
         Self { published, checkpointer, applier, time }
@@ -65,7 +65,7 @@ impl DeferralFixture {
         let node = Self::open(path).await;
         let bootstrap =
             BootstrapCluster { cluster: ClusterId(7), counter_start: 1, limits: Limits::default(), level: LEVEL_MAX };
-        node.apply([Operation::Found(bootstrap)]);
+        node.apply([Operation::Bootstrap(bootstrap)]);
         node.checkpointer.checkpoint_now().await.unwrap();
         node
     }
@@ -73,9 +73,9 @@ impl DeferralFixture {
     fn apply(&self, operations: impl IntoIterator<Item = Operation>) {
         let command = |operation| Command { principal: None, not_after: None, operation };
         let batch =
-            Batch { at: LogTime(0), stamped_by: LEADER, commands: operations.into_iter().map(command).collect() };
+            Batch { time: LogTime(0), stamped_by: LEADER, commands: operations.into_iter().map(command).collect() };
         let mut state = self.published.state.write();
-        let index = state.applied().map_or(1, |entry| entry.index + 1);
+        let index = state.last_applied().map_or(1, |entry| entry.index + 1);
         state.apply(EntryId { leader: LEADER, index }, &batch);
     }
 
@@ -86,7 +86,7 @@ impl DeferralFixture {
         );
     }
 
-    fn hash(&self) -> u128 {
+    fn state_hash(&self) -> u128 {
         self.published.state.write().state_hash()
     }
 
@@ -96,7 +96,7 @@ impl DeferralFixture {
 
     async fn snapshot(&mut self) -> SnapshotFile {
         let file = self.applier.build_snapshot().await.unwrap().snapshot;
-        assert_eq!(file.load().unwrap().state_hash(), self.hash());
+        assert_eq!(file.load().unwrap().state_hash(), self.state_hash());
         file
     }
 }
@@ -110,8 +110,8 @@ fn high_request_rate_defers_changes_until_retention_ends() {
     assert!(deferral.should_defer(1_000, seconds(2)));
     assert!(deferral.should_defer(2_000, seconds(1_000)));
     assert!(!deferral.should_defer(10, seconds(1_001)));
-    assert!(!deferral.is_catch_up_due(seconds(1_000) + Duration::from_millis(REQUEST_RETENTION_MS)));
-    assert!(deferral.is_catch_up_due(seconds(1_000) + CATCH_UP_DELAY));
+    assert!(!deferral.is_flush_due(seconds(1_000) + Duration::from_millis(REQUEST_RETENTION_MS)));
+    assert!(deferral.is_flush_due(seconds(1_000) + BACKLOG_FLUSH_DELAY));
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     let mut node = DeferralFixture::bootstrap(dir.path()).await;
     node.end_holds(1, 1_000, 1);
     node.checkpointer.checkpoint_now().await.unwrap();
-    let before = node.hash();
+    let before = node.state_hash();
     assert_eq!(node.hash_on_disk(), before, "consecutive requests are written at once");
 
     node.end_holds(2, 1_000, 1 << 20);
@@ -129,7 +129,7 @@ async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     node.checkpointer.checkpoint_now().await.unwrap();
     assert_eq!(node.hash_on_disk(), before);
 
-    node.time.0.store(CATCH_UP_DELAY.as_secs(), Ordering::Relaxed);
+    node.time.0.store(BACKLOG_FLUSH_DELAY.as_secs(), Ordering::Relaxed);
     let stop = CancellationToken::new();
     let task = node.checkpointer.run(Duration::from_millis(5), stop.clone(), |error| panic!("{error}"));
     let caught_up = async {
@@ -140,24 +140,24 @@ async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     tokio::time::timeout(TEST_TIMEOUT, caught_up).await.unwrap();
     stop.cancel();
     task.await.unwrap();
-    assert_eq!(node.checkpointer.checkpoint().load().unwrap().unwrap().state_hash(), node.hash());
+    assert_eq!(node.checkpointer.checkpoint().load().unwrap().unwrap().state_hash(), node.state_hash());
 }
 
 #[tokio::test]
 async fn restart_from_large_snapshot_does_not_rewrite_checkpoint() {
     let dir = TempDir::new().unwrap();
     let mut node = DeferralFixture::bootstrap(dir.path()).await;
-    let before = node.hash();
+    let before = node.state_hash();
     node.end_holds(1, DIRECT_INSTALL_ROWS_MAX, 1 << 20);
     node.applier.build_snapshot().await.unwrap();
-    let expected = node.hash();
+    let expected = node.state_hash();
     drop(node);
 
     let mut node = DeferralFixture::open(dir.path()).await;
-    assert_eq!((node.hash(), node.hash_on_disk()), (expected, before));
+    assert_eq!((node.state_hash(), node.hash_on_disk()), (expected, before));
     node.end_holds(2, 1, 1);
     let file = node.applier.build_snapshot().await.unwrap().snapshot;
-    assert_eq!(file.state_header().unwrap().state_hash, node.hash());
+    assert_eq!(file.state_header().unwrap().state_hash, node.state_hash());
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ pub(crate) const QUORUM_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// The current leader's log time, in µs.
 ///
 /// The clock starts once the leader has applied an entry with its own leader id. Its initial value is the applied `now`
-/// plus the time tracked by [`super::unwritten_time`]. While the leader has a quorum, it advances with the monotonic
+/// plus the time tracked by [`super::unlogged_time`]. While the leader has a quorum, it advances with the monotonic
 /// clock, slowed by `drift_max_ppm`. It is never more than `LOG_TIME_STEP_MS_MAX` ahead of the applied `now`.
 ///
 /// All other time is dropped permanently, so that an outage does not count against holders. Catching up would expire a
@@ -24,32 +24,32 @@ pub(crate) const QUORUM_SILENCE_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct LeaderClock {
     drift_max_ppm: u32,
-    running: Option<RunningClock>,
+    running_clock: Option<RunningClock>,
     /// Total time dropped while deadlines were pending. Exported as a metric.
-    dropped: Duration,
+    dropped_time: Duration,
 }
 
 #[derive(Debug)]
 struct RunningClock {
     leader: LeaderStamp,
-    /// Log time at `base_at`, in µs.
+    /// Log time at `base_real_time`, in µs.
     base_micros: u64,
     /// The real time that readings are computed from. A fixed base keeps frequent reads from accumulating rounding
     /// errors.
-    base_at: Duration,
+    base_real_time: Duration,
     /// Real time of the last contact with a quorum.
-    last_quorum_at: Duration,
+    last_quorum_contact: Duration,
 }
 
 impl LeaderClock {
     pub(crate) fn new(drift_max_ppm: u32) -> Self {
         assert!(drift_max_ppm < 1_000_000, "a clock must run forward");
-        Self { drift_max_ppm, running: None, dropped: Duration::ZERO }
+        Self { drift_max_ppm, running_clock: None, dropped_time: Duration::ZERO }
     }
 
     /// Returns the leader id that the clock is running for.
     pub(crate) fn leader(&self) -> Option<LeaderStamp> {
-        self.running.as_ref().map(|running| running.leader)
+        self.running_clock.as_ref().map(|running| running.leader)
     }
 
     /// Starts the clock at `applied` plus `unwritten`, once the leader has applied its first entry. Does nothing if the
@@ -57,7 +57,8 @@ impl LeaderClock {
     pub(crate) fn start(&mut self, leader: LeaderStamp, applied: LogTime, unwritten: Duration, real_time: Duration) {
         if self.leader() != Some(leader) {
             let base_micros = (applied.0 * MICROS_PER_MS).saturating_add(self.to_log_micros(unwritten));
-            self.running = Some(RunningClock { leader, base_micros, base_at: real_time, last_quorum_at: real_time });
+            self.running_clock =
+                Some(RunningClock { leader, base_micros, base_real_time: real_time, last_quorum_contact: real_time });
         }
     }
 
@@ -69,7 +70,7 @@ impl LeaderClock {
 
     /// Stops the clock when this node loses leadership.
     pub(crate) fn stop(&mut self) {
-        self.running = None;
+        self.running_clock = None;
     }
 
     /// Records contact with a quorum at `real_time`. A stalled clock resumes from its current reading. If the evidence
@@ -77,32 +78,36 @@ impl LeaderClock {
     pub(crate) fn record_quorum_contact(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) {
         // Clamp against the old `now`. Otherwise the clock would catch up on the dropped time step by step.
         self.advance(applied, real_time, has_deadlines);
-        let Some(running) = self.running.as_mut() else { return };
-        let stalled_for = real_time.saturating_sub(running.last_quorum_at + QUORUM_SILENCE_MAX);
-        running.base_at += stalled_for;
-        running.last_quorum_at = real_time.max(running.last_quorum_at);
+        let Some(running) = self.running_clock.as_mut() else { return };
+        let stalled_for = real_time.saturating_sub(running.last_quorum_contact + QUORUM_SILENCE_MAX);
+        running.base_real_time += stalled_for;
+        running.last_quorum_contact = real_time.max(running.last_quorum_contact);
         if has_deadlines {
-            self.dropped += stalled_for;
+            self.dropped_time += stalled_for;
         }
     }
 
     /// Returns the reading at `real_time` in µs of log time, capped at `LOG_TIME_STEP_MS_MAX` after `applied`. Dropped
     /// time is only counted if `has_deadlines` is set, because log time normally does not advance in an idle cluster.
     fn advance(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) -> Option<u64> {
-        let running = self.running.as_ref()?;
-        debug_assert!(running.base_at <= running.last_quorum_at + QUORUM_SILENCE_MAX, "the base is not in a stall");
-        let real_time = real_time.min(running.last_quorum_at + QUORUM_SILENCE_MAX);
-        let reading = running.base_micros.saturating_add(self.to_log_micros(real_time.saturating_sub(running.base_at)));
+        let running = self.running_clock.as_ref()?;
+        debug_assert!(
+            running.base_real_time <= running.last_quorum_contact + QUORUM_SILENCE_MAX,
+            "the base is not in a stall"
+        );
+        let real_time = real_time.min(running.last_quorum_contact + QUORUM_SILENCE_MAX);
+        let reading =
+            running.base_micros.saturating_add(self.to_log_micros(real_time.saturating_sub(running.base_real_time)));
         let bound = (applied.0 * MICROS_PER_MS).saturating_add(STEP_MICROS_MAX);
         if reading <= bound {
             return Some(reading);
         }
         if has_deadlines {
-            self.dropped += Duration::from_micros(reading - bound);
+            self.dropped_time += Duration::from_micros(reading - bound);
         }
-        let running = self.running.as_mut()?;
+        let running = self.running_clock.as_mut()?;
         running.base_micros = bound;
-        running.base_at = real_time;
+        running.base_real_time = real_time;
         Some(bound)
     }
 
@@ -118,18 +123,18 @@ impl LeaderClock {
     }
 
     /// Returns the real time until a stamp would be later than `deadline`, or `None` if the clock is not running.
-    pub(crate) fn time_until_past(&self, deadline: LogTime, real_time: Duration) -> Option<Duration> {
-        let running = self.running.as_ref()?;
+    pub(crate) fn time_until_deadline(&self, deadline: LogTime, real_time: Duration) -> Option<Duration> {
+        let running = self.running_clock.as_ref()?;
         let target = deadline.0.saturating_add(1).saturating_mul(MICROS_PER_MS);
         let log_micros = target.saturating_sub(running.base_micros);
         let real_micros = u128::from(log_micros) * 1_000_000 / u128::from(1_000_000 - self.drift_max_ppm) + 1;
-        let at = running.base_at + Duration::from_micros(u64::try_from(real_micros).unwrap_or(u64::MAX));
+        let at = running.base_real_time + Duration::from_micros(u64::try_from(real_micros).unwrap_or(u64::MAX));
         Some(at.saturating_sub(real_time))
     }
 
     /// Returns the total time dropped while deadlines were pending, since the process started.
-    pub(crate) fn dropped(&self) -> Duration {
-        self.dropped
+    pub(crate) fn dropped_time(&self) -> Duration {
+        self.dropped_time
     }
 }
 
@@ -139,7 +144,7 @@ mod tests {
 
     const LEADER: LeaderStamp = LeaderStamp { term: 3, node: 1 };
 
-    fn clock() -> LeaderClock {
+    fn started_clock() -> LeaderClock {
         let mut clock = LeaderClock::new(1_000);
         clock.start(LEADER, LogTime(5_000), Duration::ZERO, Duration::from_secs(100));
         clock
@@ -147,36 +152,36 @@ mod tests {
 
     #[test]
     fn starts_at_applied_time_and_runs_slower_by_the_drift_bound() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         assert_eq!(clock.stamp(LogTime(5_000), Duration::from_secs(100), true), Some((LogTime(5_000), LEADER)));
         assert_eq!(clock.stamp(LogTime(5_000), Duration::from_millis(100_500), true), Some((LogTime(5_499), LEADER)));
     }
 
     #[test]
     fn stamp_is_at_most_one_step_ahead_and_excess_is_dropped() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         // The leader stays in contact with a quorum, but the applied time lags.
         for ms in (0..=30_000).step_by(250) {
             clock.record_quorum_contact(LogTime(5_000), Duration::from_millis(100_000 + ms), true);
         }
         assert_eq!(clock.stamp(LogTime(5_000), Duration::from_secs(130), true), Some((LogTime(6_000), LEADER)));
-        assert!(clock.dropped() > Duration::from_secs(28));
+        assert!(clock.dropped_time() > Duration::from_secs(28));
         // Once the entry is applied, the dropped 29 s are not recovered.
         assert_eq!(clock.stamp(LogTime(6_000), Duration::from_millis(130_010), true), Some((LogTime(6_009), LEADER)));
     }
 
     #[test]
     fn dropped_time_is_not_counted_without_pending_deadlines() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         clock.record_quorum_contact(LogTime(5_000), Duration::from_secs(130), false);
         assert_eq!(clock.stamp(LogTime(5_000), Duration::from_secs(130), false), Some((LogTime(5_499), LEADER)));
-        assert_eq!(clock.dropped(), Duration::ZERO);
+        assert_eq!(clock.dropped_time(), Duration::ZERO);
     }
 
     /// Stamps an entry at each of `stamped_at_ms` and commits them all at `recovered_at_ms`. Returns the last of these
     /// stamps and a new one taken 50 ms after the recovery.
     fn stamps_across_outage(stamped_at_ms: &[u64], recovered_at_ms: u64) -> (LogTime, LogTime) {
-        let mut clock = clock();
+        let mut clock = started_clock();
         let at = |ms| Duration::from_millis(100_000 + ms);
         let stamps: Vec<LogTime> =
             stamped_at_ms.iter().map(|ms| clock.stamp(LogTime(5_000), at(*ms), true).unwrap().0).collect();
@@ -203,7 +208,7 @@ mod tests {
     /// Each sync takes 400 ms and covers many entries.
     #[test]
     fn slow_disk_does_not_slow_clock() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         let (mut applied, mut in_flight) = (LogTime(5_000), LogTime(5_000));
         for ms in (0..60_000).step_by(10) {
             let real_time = Duration::from_millis(100_000 + ms);
@@ -214,7 +219,7 @@ mod tests {
             }
             clock.stamp(applied, real_time, true);
         }
-        assert_eq!(clock.dropped(), Duration::ZERO);
+        assert_eq!(clock.dropped_time(), Duration::ZERO);
         let (stamp, _) = clock.stamp(applied, Duration::from_secs(160), true).unwrap();
         assert!((64_930..=64_950).contains(&stamp.0), "{stamp}");
     }
@@ -222,7 +227,7 @@ mod tests {
     /// A lease granted while the clock is stalled must still last for its full TTL.
     #[test]
     fn log_time_never_advances_faster_than_real_time() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         let mut applied = LogTime(5_000);
         let mut stamps: Vec<(u64, u64)> = Vec::new();
         // The gaps between quorum contacts get progressively longer.
@@ -245,7 +250,7 @@ mod tests {
 
     #[test]
     fn frequent_reads_lose_no_time_to_rounding() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         for micros in 0..200_000_u64 {
             clock.stamp(LogTime(5_000), Duration::from_micros(100_000_000 + micros), true);
         }
@@ -255,19 +260,19 @@ mod tests {
 
     #[test]
     fn stamp_after_time_until_past_exceeds_deadline() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         let start = Duration::from_secs(100);
-        let wait = clock.time_until_past(LogTime(5_400), start).unwrap();
+        let wait = clock.time_until_deadline(LogTime(5_400), start).unwrap();
         let (stamp, _) = clock.stamp(LogTime(5_000), start + wait, true).unwrap();
         assert_eq!(stamp, LogTime(5_401));
         let (before, _) =
-            self::clock().stamp(LogTime(5_000), start + wait - Duration::from_micros(1_100), true).unwrap();
+            self::started_clock().stamp(LogTime(5_000), start + wait - Duration::from_micros(1_100), true).unwrap();
         assert!(before <= LogTime(5_400));
     }
 
     #[test]
     fn start_resets_clock_only_for_new_leader_id() {
-        let mut clock = clock();
+        let mut clock = started_clock();
         clock.start(LEADER, LogTime(9_000), Duration::ZERO, Duration::from_secs(101));
         assert_eq!(clock.stamp(LogTime(5_000), Duration::from_secs(100), true).unwrap().0, LogTime(5_000));
         let next = LeaderStamp { term: 4, node: 1 };

@@ -6,25 +6,25 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::leader_clock::LeaderClock;
-use super::unwritten_time::UnwrittenTime;
+use super::unlogged_time::UnloggedTime;
 
 pub(crate) struct LogClock {
-    pub(crate) leader: Mutex<LeaderClock>,
+    pub(crate) leader_clock: Mutex<LeaderClock>,
     /// Added to the applied log time when this node becomes the leader.
-    pub(crate) unwritten: UnwrittenTime,
+    pub(crate) unlogged_time: UnloggedTime,
     /// Wakes the proposer when the clock has started, a deadline has moved closer, or a pause has ended.
-    pub(crate) proposer_wake: Notify,
+    pub(crate) proposer_notify: Notify,
     /// The term in which this node is the leader, or 0.
     leader_term: AtomicU64,
 }
 
 impl LogClock {
     pub(super) fn new(drift_max_ppm: u32) -> Self {
-        let (unwritten, proposer_wake, leader_term) = Default::default();
-        Self { leader: Mutex::new(LeaderClock::new(drift_max_ppm)), unwritten, proposer_wake, leader_term }
+        let (unlogged_time, proposer_notify, leader_term) = Default::default();
+        Self { leader_clock: Mutex::new(LeaderClock::new(drift_max_ppm)), unlogged_time, proposer_notify, leader_term }
     }
 
-    pub(crate) fn is_leader_in(&self, term: u64) -> bool {
+    pub(crate) fn is_leader_in_term(&self, term: u64) -> bool {
         self.leader_term.load(Ordering::Relaxed) == term
     }
 

@@ -31,33 +31,33 @@ const CAUGHT_UP_LAG_MAX: u64 = 1_000;
 pub(crate) struct SnapshotTransfers {
     recipients: Arc<watch::Sender<SnapshotRecipients>>,
     /// Index of the last applied entry.
-    applied: watch::Receiver<u64>,
+    applied_index: watch::Receiver<u64>,
     /// Entries before this index are purged even if a peer needs them, because the log uses too much disk space. It is
     /// set repeatedly while that condition lasts.
-    retain_from: Arc<watch::Sender<u64>>,
+    min_retained_index: Arc<watch::Sender<u64>>,
 }
 
 #[derive(Default)]
 struct SnapshotRecipients {
     /// Number of snapshots being sent.
-    in_flight: usize,
+    sends_in_flight: usize,
     /// The matching log index of each peer that is catching up from a snapshot.
-    catching_up: BTreeMap<RaftId, u64>,
+    match_indexes: BTreeMap<RaftId, u64>,
     /// Number of snapshots that each peer has received since it was last caught up.
     snapshot_counts: BTreeMap<RaftId, u32>,
 }
 
 impl SnapshotRecipients {
     fn have_all_reached(&self, snapshot: u64) -> bool {
-        self.in_flight == 0 && self.catching_up.values().all(|matching| *matching >= snapshot)
+        self.sends_in_flight == 0 && self.match_indexes.values().all(|matching| *matching >= snapshot)
     }
 
-    fn needed_multiple_snapshots(&self, peer: RaftId) -> bool {
+    fn has_repeated_transfer(&self, peer: RaftId) -> bool {
         self.snapshot_counts.get(&peer).is_some_and(|count| *count > 1)
     }
 
-    fn any_needed_multiple_snapshots(&self) -> bool {
-        self.catching_up.keys().any(|peer| self.needed_multiple_snapshots(*peer))
+    fn has_any_repeated_transfer(&self) -> bool {
+        self.match_indexes.keys().any(|peer| self.has_repeated_transfer(*peer))
     }
 }
 
@@ -65,27 +65,27 @@ impl SnapshotRecipients {
 pub(crate) struct SnapshotTransferGuard(SnapshotTransfers);
 
 impl SnapshotTransfers {
-    pub(crate) fn new(applied: watch::Receiver<u64>) -> Self {
-        Self { recipients: Arc::default(), applied, retain_from: Arc::default() }
+    pub(crate) fn new(applied_index: watch::Receiver<u64>) -> Self {
+        Self { recipients: Arc::default(), applied_index, min_retained_index: Arc::default() }
     }
 
     pub(crate) fn begin(&self) -> SnapshotTransferGuard {
-        self.recipients.send_modify(|recipients| recipients.in_flight += 1);
+        self.recipients.send_modify(|recipients| recipients.sends_in_flight += 1);
         SnapshotTransferGuard(self.clone())
     }
 
     /// Records that the peer's log matches this node's log up to `matching`.
-    pub(crate) fn record_matching(&self, peer: RaftId, matching: u64) {
+    pub(crate) fn record_match_index(&self, peer: RaftId, matching: u64) {
         if self.recipients.borrow().snapshot_counts.is_empty() {
             return;
         }
-        let is_caught_up = matching.saturating_add(CAUGHT_UP_LAG_MAX) >= *self.applied.borrow();
+        let is_caught_up = matching.saturating_add(CAUGHT_UP_LAG_MAX) >= *self.applied_index.borrow();
         self.recipients.send_if_modified(|recipients| {
             if is_caught_up {
                 recipients.snapshot_counts.remove(&peer);
-                return recipients.catching_up.remove(&peer).is_some();
+                return recipients.match_indexes.remove(&peer).is_some();
             }
-            let recorded = recipients.catching_up.get_mut(&peer);
+            let recorded = recipients.match_indexes.get_mut(&peer);
             recorded.is_some_and(|recorded| std::mem::replace(recorded, matching) != matching)
         });
     }
@@ -94,33 +94,33 @@ impl SnapshotTransfers {
     pub(crate) fn clear(&self) {
         self.recipients.send_if_modified(|recipients| {
             recipients.snapshot_counts.clear();
-            !std::mem::take(&mut recipients.catching_up).is_empty()
+            !std::mem::take(&mut recipients.match_indexes).is_empty()
         });
     }
 
     /// Returns whether a peer that is still catching up has needed more than one snapshot.
     pub(crate) fn has_repeated_transfer(&self) -> bool {
-        self.recipients.borrow().any_needed_multiple_snapshots()
+        self.recipients.borrow().has_any_repeated_transfer()
     }
 
     /// Called when the log is far too large. Entries before `index` are no longer retained for lagging peers or sent to
     /// them.
-    pub(crate) fn set_retain_from(&self, index: u64) {
-        self.retain_from.send_replace(index);
+    pub(crate) fn set_min_retained_index(&self, index: u64) {
+        self.min_retained_index.send_replace(index);
     }
 
     /// Returns whether a peer whose log ends at `matching` should get a snapshot instead of entries.
     pub(crate) fn needs_snapshot(&self, peer: RaftId, matching: u64) -> bool {
-        let is_far_behind = matching.saturating_add(RETAINED_ENTRIES_MAX) < *self.applied.borrow();
-        is_far_behind && !self.recipients.borrow().needed_multiple_snapshots(peer)
-            || matching < *self.retain_from.borrow()
+        let is_far_behind = matching.saturating_add(RETAINED_ENTRIES_MAX) < *self.applied_index.borrow();
+        is_far_behind && !self.recipients.borrow().has_repeated_transfer(peer)
+            || matching < *self.min_retained_index.borrow()
     }
 
     /// Returns once no snapshot recipient has made progress for [`STALL_TIMEOUT`].
     async fn wait_until_all_stalled(&self) {
         let mut recipients = self.recipients.subscribe();
         // The timeout does not apply during a transfer, which may take longer but always ends.
-        while recipients.wait_for(|recipients| recipients.in_flight == 0).await.is_ok()
+        while recipients.wait_for(|recipients| recipients.sends_in_flight == 0).await.is_ok()
             && matches!(tokio::time::timeout(STALL_TIMEOUT, recipients.changed()).await, Ok(Ok(())))
         {}
     }
@@ -128,8 +128,8 @@ impl SnapshotTransfers {
     /// Waits until the log may be purged up to the index `snapshot`: either no peer needs the older entries, or the log
     /// has grown too long to retain them.
     pub(crate) async fn wait_until_purgeable(&self, snapshot: u64) {
-        let (mut recipients, mut applied) = (self.recipients.subscribe(), self.applied.clone());
-        let mut retain_from = self.retain_from.subscribe();
+        let (mut recipients, mut applied) = (self.recipients.subscribe(), self.applied_index.clone());
+        let mut retain_from = self.min_retained_index.subscribe();
         let is_log_too_long =
             |applied: &u64| *applied >= snapshot.saturating_add(RETAINED_ENTRIES_MAX) && !self.has_repeated_transfer();
         // A closed channel means that the node has stopped.
@@ -149,7 +149,7 @@ impl SnapshotTransfers {
                      it will need a new snapshot");
             }
         }
-        self.recipients.send_if_modified(|recipients| !std::mem::take(&mut recipients.catching_up).is_empty());
+        self.recipients.send_if_modified(|recipients| !std::mem::take(&mut recipients.match_indexes).is_empty());
     }
 }
 
@@ -157,7 +157,7 @@ impl SnapshotTransferGuard {
     /// Records that the peer has received the snapshot, whose last entry is `last`.
     pub(crate) fn complete(self, peer: RaftId, last: u64) {
         self.0.recipients.send_modify(|recipients| {
-            recipients.catching_up.insert(peer, last);
+            recipients.match_indexes.insert(peer, last);
             *recipients.snapshot_counts.entry(peer).or_default() += 1;
         });
     }
@@ -165,7 +165,7 @@ impl SnapshotTransferGuard {
 
 impl Drop for SnapshotTransferGuard {
     fn drop(&mut self) {
-        self.0.recipients.send_modify(|recipients| recipients.in_flight -= 1);
+        self.0.recipients.send_modify(|recipients| recipients.sends_in_flight -= 1);
     }
 }
 
@@ -203,10 +203,10 @@ mod tests {
         transfers.begin().complete(RaftId(2), 40);
         let mut purgeable = pin!(transfers.wait_until_purgeable(70));
         assert!(!is_ready(purgeable.as_mut()));
-        transfers.record_matching(RaftId(3), 70);
-        transfers.record_matching(RaftId(2), 69);
+        transfers.record_match_index(RaftId(3), 70);
+        transfers.record_match_index(RaftId(2), 69);
         assert!(!is_ready(purgeable.as_mut()));
-        transfers.record_matching(RaftId(2), 70);
+        transfers.record_match_index(RaftId(2), 70);
         assert!(is_ready(purgeable));
         assert!(is_ready(pin!(transfers.wait_until_purgeable(90))), "a caught-up peer no longer blocks purging");
     }
@@ -216,7 +216,7 @@ mod tests {
         let applied = watch::Sender::new(9_000);
         let transfers = SnapshotTransfers::new(applied.subscribe());
         transfers.begin().complete(RaftId(2), 40);
-        transfers.record_matching(RaftId(2), 9_000 - CAUGHT_UP_LAG_MAX);
+        transfers.record_match_index(RaftId(2), 9_000 - CAUGHT_UP_LAG_MAX);
         applied.send_replace(20_000);
         assert!(is_ready(pin!(transfers.wait_until_purgeable(19_000))));
         transfers.begin().complete(RaftId(2), 19_000);
@@ -233,7 +233,7 @@ mod tests {
         let progress = async {
             for matching in 41..44 {
                 tokio::time::sleep(STALL_TIMEOUT / 2).await;
-                transfers.record_matching(RaftId(2), matching);
+                transfers.record_match_index(RaftId(2), matching);
             }
         };
         tokio::join!(transfers.wait_until_purgeable(9_000), progress);
@@ -247,7 +247,7 @@ mod tests {
         let _in_flight = transfers.begin();
         let mut purgeable = pin!(transfers.wait_until_purgeable(70));
         assert!(!is_ready(purgeable.as_mut()) && !transfers.needs_snapshot(RaftId(2), 39));
-        transfers.set_retain_from(40);
+        transfers.set_min_retained_index(40);
         assert!(
             is_ready(purgeable) && transfers.needs_snapshot(RaftId(2), 39) && !transfers.needs_snapshot(RaftId(2), 40)
         );
@@ -280,10 +280,10 @@ mod tests {
                 && !transfers.needs_snapshot(RaftId(2), 60)
         );
         assert!(transfers.needs_snapshot(RaftId(3), 60), "other peers still need one");
-        transfers.set_retain_from(61);
+        transfers.set_min_retained_index(61);
         assert!(is_ready(purgeable) && transfers.needs_snapshot(RaftId(2), 60));
         transfers.begin().complete(RaftId(2), 80);
-        transfers.record_matching(RaftId(2), 2 * RETAINED_ENTRIES_MAX);
+        transfers.record_match_index(RaftId(2), 2 * RETAINED_ENTRIES_MAX);
         assert!(!transfers.has_repeated_transfer(), "the peer caught up");
     }
 }

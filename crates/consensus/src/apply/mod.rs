@@ -19,4 +19,4 @@ pub(crate) mod state_hashes;
 #[cfg(test)]
 mod storage_suite;
 mod throttle;
-mod unwritten_time;
+mod unlogged_time;

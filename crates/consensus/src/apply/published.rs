@@ -7,7 +7,7 @@ use leasehold_state_machine::{LogTime, StateMachine};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::apply::commit_notices::UrgentCommit;
+use crate::apply::commit_notices::UrgentCommitIndex;
 use crate::apply::log_clock::LogClock;
 use crate::apply::observer::ApplyObserver;
 use crate::apply::state_hashes::{StateHash, StateHashes};
@@ -21,18 +21,18 @@ pub(crate) struct PublishedState {
     pub(crate) state: RwLock<StateMachine>,
     pub(crate) log_clock: LogClock,
     /// The index of the last applied entry. Linearizable reads wait for it.
-    pub(crate) applied: watch::Sender<u64>,
+    pub(crate) applied_index: watch::Sender<u64>,
     pub(super) observer: Arc<dyn ApplyObserver>,
     /// State hashes that the applier records for comparison between nodes.
     pub(crate) state_hashes: Mutex<StateHashes>,
     /// Rejects entries and snapshots above the format level that this node supports.
     pub(crate) level_guard: LevelGuard,
     /// The index up to which this node, as the leader, must notify followers of commits immediately.
-    pub(crate) urgent_commit: UrgentCommit,
+    pub(crate) urgent_commit: UrgentCommitIndex,
     /// The earliest pending deadline after the last applied entry, or `u64::MAX` if there is none.
     earliest_deadline: AtomicU64,
     /// The applied log time, readable without locking `state`.
-    now: AtomicU64,
+    log_time: AtomicU64,
     /// The format level after the last applied entry.
     current_level: AtomicU32,
 }
@@ -45,17 +45,17 @@ impl PublishedState {
         level_max: u32,
         observer: Arc<dyn ApplyObserver>,
     ) -> Arc<Self> {
-        let applied = watch::Sender::new(state.applied().map_or(0, |entry| entry.index));
+        let applied_index = watch::Sender::new(state.last_applied().map_or(0, |entry| entry.index));
         let published = Self {
             clock,
             log_clock: LogClock::new(drift_max_ppm),
-            applied,
+            applied_index,
             observer,
             state_hashes: Mutex::default(),
             level_guard: LevelGuard::new(level_max),
-            urgent_commit: UrgentCommit::default(),
+            urgent_commit: UrgentCommitIndex::default(),
             earliest_deadline: AtomicU64::new(u64::MAX),
-            now: AtomicU64::new(0),
+            log_time: AtomicU64::new(0),
             current_level: AtomicU32::new(0),
             state: RwLock::new(state),
         };
@@ -70,12 +70,12 @@ impl PublishedState {
     /// Updates the values that can be read without locking the state, and wakes the proposer if the earliest deadline
     /// has moved closer. Called after the state has changed.
     pub(crate) fn publish(&self, state: &StateMachine) {
-        self.log_clock.unwritten.reset(self.clock.monotonic());
+        self.log_clock.unlogged_time.reset(self.clock.monotonic());
         let earliest = state.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
-        self.now.store(state.now().0, Ordering::Release);
+        self.log_time.store(state.now().0, Ordering::Release);
         self.current_level.store(state.level(), Ordering::Release);
         if self.earliest_deadline.swap(earliest, Ordering::AcqRel) > earliest {
-            self.log_clock.proposer_wake.notify_one();
+            self.log_clock.proposer_notify.notify_one();
         }
     }
 
@@ -87,7 +87,7 @@ impl PublishedState {
     /// Returns the index of the last applied entry and the state hash, or `None` if no entry has been applied.
     pub(crate) fn current_hash(&self) -> Option<(u64, StateHash)> {
         let mut state = self.state.write();
-        let entry = state.applied()?;
+        let entry = state.last_applied()?;
         Some((entry.index, StateHash { leader: entry.leader, hash: state.state_hash() }))
     }
 
@@ -97,8 +97,8 @@ impl PublishedState {
     }
 
     /// Returns the applied log time.
-    pub(crate) fn now(&self) -> LogTime {
-        LogTime(self.now.load(Ordering::Acquire))
+    pub(crate) fn log_time(&self) -> LogTime {
+        LogTime(self.log_time.load(Ordering::Acquire))
     }
 
     pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {

@@ -15,13 +15,13 @@ use crate::apply::state_ahead::StateAheadOfLog;
 use crate::storage::data_dir::DataDir;
 use crate::storage::format_level::{LevelGuard, UnsupportedLevel};
 use crate::storage::log::LogStore;
-use crate::storage::remedy::{self, REPLACE_DATA_DIR};
+use crate::storage::remedy::{self, REPLACE_DIR_ADVICE};
 use crate::storage::{Backend, Storage};
 use crate::types::runtime::spawn_blocking;
 use crate::types::{LogId, StartError, StoredMembership, entry_id, log_id, stored_membership};
 
 /// Maximum number of bytes per log read.
-const READ_BYTES: usize = 4 << 20;
+const LOG_READ_BYTES_MAX: usize = 4 << 20;
 
 /// The contents of a data directory after recovery. All parts are consistent with each other.
 pub(crate) struct RecoveredStorage {
@@ -36,16 +36,16 @@ pub(crate) struct RecoveredStorage {
 /// Opens the log, the checkpoint and the newest snapshot, and reconciles them. Fails, leaving the stored state
 /// unchanged, if its format level is higher than this node supports.
 pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> Result<RecoveredStorage, StartError> {
-    let (log_dir, checkpoint_dir, snapshot_dir) = (dir.log(), dir.checkpoint(), dir.snapshots());
-    let work = move || open_all(&storage, &log_dir, &checkpoint_dir, &snapshot_dir, level_max);
+    let (log_dir, checkpoint_dir, snapshot_dir) = (dir.log_dir(), dir.checkpoint_dir(), dir.snapshot_dir());
+    let work = move || open_storage(&storage, &log_dir, &checkpoint_dir, &snapshot_dir, level_max);
     let mut recovered = spawn_blocking(work).await.map_err(data_error)??;
-    if let Some(applied) = recovered.state.applied()
+    if let Some(applied) = recovered.state.last_applied()
         && !log_covers(&recovered.log, log_id(applied))?
     {
         // A follower applies entries before they are on its own disk, and installs a snapshot before updating its log,
         // so the state can be ahead of the log after a crash. The log may also end in uncommitted entries from a former
         // leader.
-        let last = recovered.log.last().map(|id| id.index);
+        let last = recovered.log.last_log_id().map(|id| id.index);
         tracing::warn!(applied = applied.index, last, "the checkpoint is ahead of the log");
         let resumed = match recovered.find_resume_point(applied)? {
             Some((committed, state_ahead)) => {
@@ -53,7 +53,7 @@ pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> 
                 committed
             }
             None => {
-                recovered.snapshot = recovered.ensure_snapshot(applied, dir.snapshots()).await?;
+                recovered.snapshot = recovered.ensure_snapshot(applied, dir.snapshot_dir()).await?;
                 log_id(applied)
             }
         };
@@ -72,7 +72,7 @@ fn log_error(error: io::Error) -> StartError {
 
 /// Returns whether the log contains this committed entry or has purged it.
 fn log_covers(log: &LogStore, id: LogId) -> Result<bool, StartError> {
-    let is_long_enough = log.last().is_some_and(|last| last.index >= id.index);
+    let is_long_enough = log.last_log_id().is_some_and(|last| last.index >= id.index);
     Ok(is_long_enough && !log.conflicts_with(id).map_err(log_error)?)
 }
 
@@ -85,7 +85,7 @@ impl RecoveredStorage {
         let Self { log, snapshot, state, .. } = self;
         let membership = stored_membership(state.membership()).map_err(data_error)?;
         let in_snapshot = snapshot.as_ref().and_then(|file| file.header.last_entry).map(log_id);
-        let committed = log.committed().max(log.purged()).max(in_snapshot);
+        let committed = log.committed_id().max(log.last_purged_id()).max(in_snapshot);
         let Some(committed) = committed.filter(|_| membership.membership().voter_ids().count() > 1) else {
             return Ok(None);
         };
@@ -119,10 +119,10 @@ impl RecoveredStorage {
 
 /// Returns the last membership in the part of the log that is known to be committed.
 fn last_membership(log: &LogStore) -> io::Result<Option<StoredMembership>> {
-    let end = log.committed().map_or(0, |committed| committed.index + 1);
-    let (mut next, mut found) = (log.purged().map_or(0, |purged| purged.index + 1), None);
+    let end = log.committed_id().map_or(0, |committed| committed.index + 1);
+    let (mut next, mut found) = (log.last_purged_id().map_or(0, |purged| purged.index + 1), None);
     while next < end {
-        let entries = log.read(next, end, READ_BYTES)?;
+        let entries = log.read(next, end, LOG_READ_BYTES_MAX)?;
         let Some(last) = entries.last() else { break };
         next = last.log_id.index + 1;
         for entry in entries {
@@ -147,7 +147,7 @@ async fn resume_log_after(log: &mut LogStore, id: LogId) -> Result<(), StartErro
     log.purge_through(id).await.map_err(log_error)
 }
 
-fn open_all(
+fn open_storage(
     storage: &Storage,
     log_dir: &Path,
     checkpoint_dir: &Path,
@@ -159,12 +159,12 @@ fn open_all(
     std::fs::create_dir_all(snapshot_dir).map_err(data_error)?;
     // The log and snapshot directories must survive a power failure, or the node would restart as a new node.
     files::sync_parent(snapshot_dir).map_err(data_error)?;
-    let (snapshot, corruption) = match SnapshotFile::newest(snapshot_dir) {
+    let (snapshot, corruption) = match SnapshotFile::open_newest(snapshot_dir) {
         Err(corruption @ SnapshotError::Corrupt { .. }) => (None, Some(corruption)),
         found => (found.map_err(|error| StartError::Data(remedy::describe_snapshot_error(&error)))?, None),
     };
     failpoint!("recovery::snapshot::after").map_err(data_error)?;
-    let purged = log.purged().map(|id| id.index);
+    let purged = log.last_purged_id().map(|id| id.index);
     let level_guard = LevelGuard::new(level_max);
     // Ignore a snapshot that ends before the log begins.
     let snapshot = snapshot.filter(|file| file.header.last_entry.map(|id| id.index) >= purged);
@@ -191,7 +191,7 @@ fn open_all(
             // The checkpoint may need the disk space used by older snapshots.
             file.remove_older(snapshot_dir).map_err(data_error)?;
             failpoint!("recovery::install::before").map_err(data_error)?;
-            deferral::install(&checkpoint, file).map_err(data_error)?;
+            deferral::install_snapshot(&checkpoint, file).map_err(data_error)?;
             failpoint!("recovery::install::after").map_err(data_error)?;
             let log_index = applied_index(&state);
             tracing::info!(log_index, "rebuilt the state from snapshot {}", file.path.display());
@@ -217,7 +217,7 @@ enum StateSource<'a> {
 }
 
 fn applied_index(state: &StateMachine) -> Option<u64> {
-    state.applied().map(|id| id.index)
+    state.last_applied().map(|id| id.index)
 }
 
 /// Chooses the newest state that the log can be replayed onto. `snapshot` must already meet that condition. A
@@ -229,14 +229,14 @@ fn choose_state_source(
 ) -> Result<StateSource<'_>, StartError> {
     let checkpoint = checkpoint.filter(|state| applied_index(state) >= purged);
     match (checkpoint, snapshot) {
-        (Some(state), Some(file)) if file.header.last_entry > state.applied() => Ok(StateSource::Snapshot(file)),
+        (Some(state), Some(file)) if file.header.last_entry > state.last_applied() => Ok(StateSource::Snapshot(file)),
         (Some(state), _) => Ok(StateSource::Checkpoint(Box::new(state))),
         (None, Some(file)) => Ok(StateSource::Snapshot(file)),
         (None, None) => match purged {
             None => Ok(StateSource::Empty),
             Some(purged) => Err(StartError::Data(format!(
                 "the log begins after entry {purged}, and neither the checkpoint nor a snapshot covers the earlier \
-                 entries. {REPLACE_DATA_DIR}"
+                 entries. {REPLACE_DIR_ADVICE}"
             ))),
         },
     }
@@ -264,7 +264,7 @@ fn open_checkpoint(
     };
     let checkpoint_error = |error: &dyn Display| StartError::Data(format!("checkpoint {}: {error}", dir.display()));
     let mut opened = open();
-    if !can_rebuild && matches!(opened, Err(CheckpointError::Interrupted { .. })) {
+    if !can_rebuild && matches!(opened, Err(CheckpointError::OpenInterrupted { .. })) {
         tracing::warn!(
             "the previous run exited while reading the checkpoint; retrying, because the checkpoint cannot be rebuilt"
         );

@@ -13,11 +13,11 @@ use crate::types::{Entry, Member, Membership, RaftId, TypeConfig, leader_id};
 
 const LEADER: LeaderStamp = LeaderStamp { term: 2, node: 1 };
 
-fn id(index: u64) -> LogId {
+fn log_id_at(index: u64) -> LogId {
     LogId { leader_id: leader_id(LEADER), index }
 }
 
-fn applied_through(index: u64) -> StateMachine {
+fn state_at(index: u64) -> StateMachine {
     let mut state = StateMachine::new();
     state.apply_blank(EntryId { leader: LEADER, index });
     state
@@ -27,16 +27,17 @@ fn applied_through(index: u64) -> StateMachine {
 async fn prepare_data_dir(from: u64, to: u64, checkpoint: u64) -> (TempDir, DataDir) {
     let temp_dir = TempDir::new().unwrap();
     let dir = DataDir::lock(temp_dir.path()).unwrap();
-    let mut log = LogStore::open(&dir.log(), &Storage::files()).unwrap();
+    let mut log = LogStore::open(&dir.log_dir(), &Storage::on_disk()).unwrap();
     let (done, flushed) = TypeConfig::oneshot();
-    let entries: Vec<Entry> = (0..=to).map(|index| Entry { log_id: id(index), payload: EntryPayload::Blank }).collect();
+    let entries: Vec<Entry> =
+        (0..=to).map(|index| Entry { log_id: log_id_at(index), payload: EntryPayload::Blank }).collect();
     log.append(entries, IOFlushed::signal(done)).await.unwrap();
     flushed.await.unwrap().unwrap();
     if from > 0 {
-        log.purge_through(id(from - 1)).await.unwrap();
+        log.purge_through(log_id_at(from - 1)).await.unwrap();
     }
-    let store = Checkpoint::open(&dir.checkpoint()).unwrap();
-    store.write(applied_through(checkpoint).take_changes()).unwrap();
+    let store = Checkpoint::open(&dir.checkpoint_dir()).unwrap();
+    store.write(state_at(checkpoint).take_changes()).unwrap();
     store.flush().unwrap();
     (temp_dir, dir)
 }
@@ -44,18 +45,18 @@ async fn prepare_data_dir(from: u64, to: u64, checkpoint: u64) -> (TempDir, Data
 #[tokio::test]
 async fn recovery_uses_checkpoint_within_log() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-    assert_eq!((applied_index(&recovered.state), recovered.log.last()), (Some(5), Some(id(9))));
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    assert_eq!((applied_index(&recovered.state), recovered.log.last_log_id()), (Some(5), Some(log_id_at(9))));
 }
 
 /// Using the checkpoint would skip entries, and the node's state would diverge.
 #[tokio::test]
 async fn checkpoint_before_purge_point_is_not_used() {
     let (_temp_dir, dir) = prepare_data_dir(8, 9, 5).await;
-    let error = recover(&dir, Storage::files(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
+    let error = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
     assert!(error.contains("begins after entry 7"), "{error}");
-    SnapshotFile::write_state(&dir.snapshots(), &mut applied_through(8)).unwrap();
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+    SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state_at(8)).unwrap();
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
     assert_eq!(applied_index(&recovered.state), Some(8));
 }
 
@@ -63,9 +64,12 @@ async fn checkpoint_before_purge_point_is_not_used() {
 #[tokio::test]
 async fn log_shorter_than_checkpoint_is_purged_to_checkpoint() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 20).await;
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
     assert_eq!(applied_index(&recovered.state), Some(20));
-    assert_eq!((recovered.log.purged(), recovered.log.last()), (Some(id(20)), Some(id(20))));
+    assert_eq!(
+        (recovered.log.last_purged_id(), recovered.log.last_log_id()),
+        (Some(log_id_at(20)), Some(log_id_at(20)))
+    );
 }
 
 /// A partitioned leader wrote entries that no other node has. It then reconnected, installed a snapshot, and was killed
@@ -77,11 +81,11 @@ async fn log_conflicting_with_snapshot_resumes_from_snapshot() {
     let last = LogId { leader_id: leader_id(leader), index: 7 };
     let mut state = StateMachine::new();
     state.apply_blank(EntryId { leader, index: 7 });
-    SnapshotFile::write_state(&dir.snapshots(), &mut state).unwrap();
+    SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state).unwrap();
     for start in 0..2 {
-        let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
         assert_eq!(
-            (applied_index(&recovered.state), recovered.log.purged(), recovered.log.last()),
+            (applied_index(&recovered.state), recovered.log.last_purged_id(), recovered.log.last_log_id()),
             (Some(7), Some(last), Some(last)),
             "{start}"
         );
@@ -92,12 +96,12 @@ async fn log_conflicting_with_snapshot_resumes_from_snapshot() {
 #[tokio::test]
 async fn corrupt_snapshot_is_rebuilt_from_checkpoint() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
-    std::fs::create_dir_all(dir.snapshots()).unwrap();
-    let corrupt = SnapshotFile::write_state(&dir.snapshots(), &mut applied_through(4)).unwrap().path;
+    std::fs::create_dir_all(dir.snapshot_dir()).unwrap();
+    let corrupt = SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state_at(4)).unwrap().path;
     let mut bytes = std::fs::read(&corrupt).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(&corrupt, bytes).unwrap();
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
     assert_eq!(
         (applied_index(&recovered.state), recovered.snapshot.unwrap().header.last_entry.unwrap().index),
         (Some(5), 5)
@@ -108,9 +112,9 @@ async fn corrupt_snapshot_is_rebuilt_from_checkpoint() {
 #[tokio::test]
 async fn snapshot_before_purge_point_is_rebuilt() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
-    std::fs::create_dir_all(dir.snapshots()).unwrap();
-    SnapshotFile::write_state(&dir.snapshots(), &mut applied_through(1)).unwrap();
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+    std::fs::create_dir_all(dir.snapshot_dir()).unwrap();
+    SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state_at(1)).unwrap();
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
     assert_eq!(recovered.snapshot.unwrap().header.last_entry.unwrap().index, 5);
 }
 
@@ -121,9 +125,9 @@ fn write_state_ahead_of_log(dir: &DataDir, snapshot: u64) {
     let mut state = StateMachine::new();
     state.apply_membership(EntryId { leader: LEADER, index: 1 }, codec::encode(&voters));
     state.apply_blank(EntryId { leader: LEADER, index: snapshot });
-    SnapshotFile::write_state(&dir.snapshots(), &mut state).unwrap();
+    SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state).unwrap();
     state.apply_blank(EntryId { leader: LEADER, index: 20 });
-    let store = Checkpoint::open(&dir.checkpoint()).unwrap();
+    let store = Checkpoint::open(&dir.checkpoint_dir()).unwrap();
     store.write(state.take_changes()).unwrap();
     store.flush().unwrap();
 }
@@ -135,12 +139,19 @@ async fn state_ahead_of_log_needs_no_new_snapshot_with_multiple_voters() {
     for (snapshot, log_purged) in [(5, 2), (12, 12)] {
         let (_temp_dir, dir) = prepare_data_dir(3, 9, 2).await;
         write_state_ahead_of_log(&dir, snapshot);
-        let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-        assert_eq!((applied_index(&recovered.state), recovered.log.purged()), (Some(20), Some(id(log_purged))));
-        assert_eq!(recovered.log.last(), Some(id(log_purged.max(9))));
+        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        assert_eq!(
+            (applied_index(&recovered.state), recovered.log.last_purged_id()),
+            (Some(20), Some(log_id_at(log_purged)))
+        );
+        assert_eq!(recovered.log.last_log_id(), Some(log_id_at(log_purged.max(9))));
         let (reported, membership) = recovered.state_ahead.reported_applied().unwrap();
-        assert_eq!((reported, membership.membership().voter_ids().count()), (Some(id(snapshot)), 3));
-        assert_eq!(std::fs::read_dir(dir.snapshots()).unwrap().count(), 1, "a second snapshot might not fit on disk");
+        assert_eq!((reported, membership.membership().voter_ids().count()), (Some(log_id_at(snapshot)), 3));
+        assert_eq!(
+            std::fs::read_dir(dir.snapshot_dir()).unwrap().count(),
+            1,
+            "a second snapshot might not fit on disk"
+        );
     }
 }
 
@@ -148,11 +159,11 @@ async fn state_ahead_of_log_needs_no_new_snapshot_with_multiple_voters() {
 #[tokio::test]
 async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 20).await;
-    std::fs::create_dir_all(dir.snapshots()).unwrap();
-    let installed = SnapshotFile::write_state(&dir.snapshots(), &mut applied_through(20)).unwrap().path;
+    std::fs::create_dir_all(dir.snapshot_dir()).unwrap();
+    let installed = SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state_at(20)).unwrap().path;
     let before = std::fs::metadata(&installed).unwrap().ino();
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-    assert_eq!((applied_index(&recovered.state), recovered.log.purged()), (Some(20), Some(id(20))));
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    assert_eq!((applied_index(&recovered.state), recovered.log.last_purged_id()), (Some(20), Some(log_id_at(20))));
     assert_eq!(
         (recovered.snapshot.unwrap().path, std::fs::metadata(&installed).unwrap().ino()),
         (installed.clone(), before)
@@ -163,16 +174,16 @@ async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
 #[tokio::test]
 async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
-    std::fs::write(dir.checkpoint().with_extension("opening"), []).unwrap();
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
+    std::fs::write(dir.checkpoint_dir().with_extension("opening"), []).unwrap();
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
     assert_eq!(applied_index(&recovered.state), Some(5));
     drop(recovered);
     // Recovery wrote a snapshot. Remove it and repeat with a corrupt checkpoint.
-    std::fs::remove_dir_all(dir.snapshots()).unwrap();
-    let rows = dir.checkpoint().join("db");
+    std::fs::remove_dir_all(dir.snapshot_dir()).unwrap();
+    let rows = dir.checkpoint_dir().join("db");
     std::fs::write(&rows, b"this is no database, this is garbage of a length that looks like something").unwrap();
-    let error = recover(&dir, Storage::files(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
-    assert!(error.contains(dir.checkpoint().to_str().unwrap()) && error.contains("left unchanged"), "{error}");
+    let error = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
+    assert!(error.contains(dir.checkpoint_dir().to_str().unwrap()) && error.contains("left unchanged"), "{error}");
     assert!(std::fs::read(&rows).unwrap().starts_with(b"this is no database"));
 }
 
@@ -180,15 +191,15 @@ async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
 #[tokio::test]
 async fn interrupted_checkpoint_replacement_is_rebuilt_from_log() {
     let (_temp_dir, dir) = prepare_data_dir(0, 9, 5).await;
-    let store = Checkpoint::open(&dir.checkpoint()).unwrap();
+    let store = Checkpoint::open(&dir.checkpoint_dir()).unwrap();
     let rows = std::iter::once((b"a".to_vec(), Vec::new())).chain(std::iter::from_fn(|| panic!("simulated crash")));
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| store.replace(rows))).unwrap_err();
     assert!(store.is_replacing());
     store.flush().unwrap();
     drop(store);
-    let recovered = recover(&dir, Storage::files(), LEVEL_MAX).await.unwrap();
-    assert_eq!((applied_index(&recovered.state), recovered.log.last()), (None, Some(id(9))));
+    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    assert_eq!((applied_index(&recovered.state), recovered.log.last_log_id()), (None, Some(log_id_at(9))));
     // The checkpoint is writable again.
-    recovered.checkpoint.write(applied_through(7).take_changes()).unwrap();
+    recovered.checkpoint.write(state_at(7).take_changes()).unwrap();
     assert_eq!(recovered.checkpoint.load().unwrap().as_ref().and_then(applied_index), Some(7));
 }

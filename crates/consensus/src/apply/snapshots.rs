@@ -25,15 +25,15 @@ pub(crate) struct SnapshotStore {
     pub(crate) dir: PathBuf,
     pub(crate) newest: Mutex<Option<SnapshotFile>>,
     /// Requests a new snapshot, for example because the newest one is corrupt.
-    pub(crate) requested: Notify,
+    pub(crate) build_request: Notify,
     /// The snapshots that this node is sending.
     pub(crate) transfers: SnapshotTransfers,
 }
 
 impl SnapshotStore {
     pub(crate) fn new(dir: PathBuf, newest: Option<SnapshotFile>, published: &PublishedState) -> Arc<Self> {
-        let transfers = SnapshotTransfers::new(published.applied.subscribe());
-        Arc::new(Self { dir, newest: Mutex::new(newest), requested: Notify::new(), transfers })
+        let transfers = SnapshotTransfers::new(published.applied_index.subscribe());
+        Arc::new(Self { dir, newest: Mutex::new(newest), build_request: Notify::new(), transfers })
     }
 
     /// Waits until the disk has space for a snapshot slightly larger than the newest one. The wait is bounded, because
@@ -44,8 +44,8 @@ impl SnapshotStore {
     pub(super) async fn wait_for_disk_space(&self) {
         let Some(newest) = self.newest.lock().clone() else { return };
         // Free the space used by snapshots that were left by a crash or were already outdated when they were written.
-        self.remove_older(&newest).await;
-        let bytes = newest.bytes;
+        self.remove_older_than(&newest).await;
+        let bytes = newest.size_bytes;
         for attempt in 0..DISK_SPACE_CHECKS_MAX {
             // Some file systems do not report their size.
             let Some(disk) = statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0) else { return };
@@ -64,7 +64,7 @@ impl SnapshotStore {
         }
     }
 
-    async fn remove_older(&self, file: &SnapshotFile) {
+    async fn remove_older_than(&self, file: &SnapshotFile) {
         let (dir, file) = (self.dir.clone(), file.clone());
         let removed = spawn_blocking(move || file.remove_older(&dir)).await;
         if let Err(error) = removed.map_err(io::Error::other).and_then(|removed| removed.map_err(io::Error::other)) {
@@ -83,6 +83,6 @@ impl SnapshotStore {
             }
             *newest = Some(file.clone());
         }
-        self.remove_older(&file).await;
+        self.remove_older_than(&file).await;
     }
 }

@@ -22,15 +22,15 @@ pub(crate) struct StateAheadOfLog(Mutex<Option<AppliedGap>>);
 #[derive(Debug, Clone)]
 struct AppliedGap {
     /// The last entry that the state includes.
-    state_applied: EntryId,
+    actual_applied: EntryId,
     reported_applied: (Option<LogId>, StoredMembership),
 }
 
 impl StateAheadOfLog {
     /// Creates a tracker for a state that includes entries up to `state_applied`. `committed` is reported to openraft
     /// as the last applied entry, and `membership` must be the membership at that entry.
-    pub(crate) fn new(state_applied: EntryId, committed: LogId, membership: StoredMembership) -> Self {
-        Self(Mutex::new(Some(AppliedGap { state_applied, reported_applied: (Some(committed), membership) })))
+    pub(crate) fn new(actual_applied: EntryId, committed: LogId, membership: StoredMembership) -> Self {
+        Self(Mutex::new(Some(AppliedGap { actual_applied, reported_applied: (Some(committed), membership) })))
     }
 
     /// Returns the applied entry and membership to report to openraft at startup, or `None` if the state is not ahead.
@@ -47,7 +47,7 @@ impl StateAheadOfLog {
     /// Returns whether the state already includes this committed entry. Must be called for every entry, in log order.
     pub(crate) fn check_already_applied(&self, entry: EntryId) -> io::Result<bool> {
         let mut ahead = self.0.lock();
-        let Some(state_applied) = ahead.as_ref().map(|ahead| ahead.state_applied) else { return Ok(false) };
+        let Some(state_applied) = ahead.as_ref().map(|ahead| ahead.actual_applied) else { return Ok(false) };
         let is_applied = entry.index <= state_applied.index;
         if conflicts_with_applied(entry, state_applied) {
             let (included, committed) = (log_id(state_applied), log_id(entry));
@@ -70,36 +70,38 @@ mod tests {
 
     use super::*;
 
-    fn entry(term: u64, index: u64) -> EntryId {
+    fn entry_id(term: u64, index: u64) -> EntryId {
         EntryId { leader: LeaderStamp { term, node: 1 }, index }
     }
 
-    fn ahead() -> StateAheadOfLog {
-        StateAheadOfLog::new(entry(2, 9), log_id(entry(1, 5)), StoredMembership::default())
+    fn state_ahead_of_log() -> StateAheadOfLog {
+        StateAheadOfLog::new(entry_id(2, 9), log_id(entry_id(1, 5)), StoredMembership::default())
     }
 
     #[test]
     fn already_applied_entries_are_skipped() {
-        let state_ahead = ahead();
-        assert_eq!(state_ahead.reported_applied().unwrap().0, Some(log_id(entry(1, 5))));
+        let state_ahead = state_ahead_of_log();
+        assert_eq!(state_ahead.reported_applied().unwrap().0, Some(log_id(entry_id(1, 5))));
         for (term, index) in [(1, 6), (1, 7), (2, 8), (2, 9)] {
-            assert!(state_ahead.is_active() && state_ahead.check_already_applied(entry(term, index)).unwrap());
+            assert!(state_ahead.is_active() && state_ahead.check_already_applied(entry_id(term, index)).unwrap());
         }
         assert!(!state_ahead.is_active() && state_ahead.reported_applied().is_none());
-        assert!(!state_ahead.check_already_applied(entry(2, 10)).unwrap());
+        assert!(!state_ahead.check_already_applied(entry_id(2, 10)).unwrap());
     }
 
     #[test]
     fn later_snapshot_closes_the_gap() {
-        let state_ahead = ahead();
-        assert!(!state_ahead.check_already_applied(entry(3, 30)).unwrap());
+        let state_ahead = state_ahead_of_log();
+        assert!(!state_ahead.check_already_applied(entry_id(3, 30)).unwrap());
         assert!(!state_ahead.is_active());
     }
 
     #[test]
     fn conflicting_committed_entry_is_rejected() {
-        for other in [entry(3, 7), entry(1, 9)] {
-            assert!(ahead().check_already_applied(other).unwrap_err().to_string().contains("has committed"));
+        for other in [entry_id(3, 7), entry_id(1, 9)] {
+            assert!(
+                state_ahead_of_log().check_already_applied(other).unwrap_err().to_string().contains("has committed")
+            );
         }
     }
 }

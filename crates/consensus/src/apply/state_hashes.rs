@@ -44,7 +44,7 @@ impl StateHashes {
     }
 
     /// Returns the oldest hashes after `index`, up to the limit for one response.
-    pub(crate) fn after(&self, index: u64) -> Vec<(u64, StateHash)> {
+    pub(crate) fn page_after(&self, index: u64) -> Vec<(u64, StateHash)> {
         let from = index.saturating_add(1);
         self.hashes.range(from..).take(HASHES_PER_RESPONSE_MAX).map(|(index, hash)| (*index, *hash)).collect()
     }
@@ -53,7 +53,7 @@ impl StateHashes {
         self.hashes.keys().next().copied()
     }
 
-    pub(crate) fn all(&self) -> BTreeMap<u64, StateHash> {
+    pub(crate) fn to_map(&self) -> BTreeMap<u64, StateHash> {
         self.hashes.clone()
     }
 }
@@ -72,12 +72,12 @@ mod tests {
             hashes.record(entry, u128::from(position));
         }
         assert_eq!(hashes.first_index(), Some(4 * HASH_INTERVAL));
-        let first = hashes.after(0);
+        let first = hashes.page_after(0);
         assert_eq!((first.len(), first[0].0, first[0].1.hash), (HASHES_PER_RESPONSE_MAX, 4 * HASH_INTERVAL, 4));
-        let last = hashes.after((count - 1) * HASH_INTERVAL);
+        let last = hashes.page_after((count - 1) * HASH_INTERVAL);
         assert_eq!((last.len(), last[0].0, last[0].1.hash), (1, count * HASH_INTERVAL, u128::from(count)));
-        assert_eq!(hashes.after(u64::MAX), []);
+        assert_eq!(hashes.page_after(u64::MAX), []);
         hashes.clear();
-        assert_eq!((hashes.first_index(), hashes.after(0)), (None, vec![]));
+        assert_eq!((hashes.first_index(), hashes.page_after(0)), (None, vec![]));
     }
 }

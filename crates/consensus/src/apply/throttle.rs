@@ -17,9 +17,9 @@ const SAMPLE_ROWS_MIN: usize = 1_000;
 /// Cap on the estimated time per row, so that a stalled disk does not stop the applier for hours.
 const ROW_DURATION_MAX: Duration = Duration::from_micros(100);
 /// Shorter delays are accumulated, because they are below the timer resolution.
-const WAIT_MIN: Duration = Duration::from_millis(2);
+const DELAY_MIN: Duration = Duration::from_millis(2);
 /// Maximum delay per entry.
-const WAIT_MAX: Duration = Duration::from_millis(250);
+const DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// The time to checkpoint one row, measured on the last sufficiently large checkpoint.
 #[derive(Debug, Default)]
@@ -35,7 +35,7 @@ impl CheckpointRate {
         }
     }
 
-    fn per_row(&self) -> Duration {
+    fn time_per_row(&self) -> Duration {
         Duration::from_nanos(self.nanos_per_row.load(Ordering::Relaxed))
     }
 }
@@ -57,8 +57,8 @@ impl ApplyThrottle {
             self.pending_delay = Duration::ZERO;
             return None;
         }
-        self.pending_delay += rate.per_row() * u32::try_from(added).unwrap_or(u32::MAX);
-        (self.pending_delay >= WAIT_MIN).then(|| std::mem::take(&mut self.pending_delay).min(WAIT_MAX))
+        self.pending_delay += rate.time_per_row() * u32::try_from(added).unwrap_or(u32::MAX);
+        (self.pending_delay >= DELAY_MIN).then(|| std::mem::take(&mut self.pending_delay).min(DELAY_MAX))
     }
 }
 
@@ -66,7 +66,7 @@ impl ApplyThrottle {
 mod tests {
     use super::*;
 
-    fn rate_with(per_row: Duration) -> CheckpointRate {
+    fn checkpoint_rate(per_row: Duration) -> CheckpointRate {
         let rate = CheckpointRate::default();
         rate.record(10_000, per_row * 10_000);
         rate
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn no_delay_with_few_changed_rows_or_unknown_rate() {
         let mut throttle = ApplyThrottle::default();
-        assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX, &rate_with(ROW_DURATION_MAX)), None);
+        assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX, &checkpoint_rate(ROW_DURATION_MAX)), None);
         assert_eq!(throttle.record_applied(10 * UNTHROTTLED_ROWS_MAX, &CheckpointRate::default()), None);
         // The sample is too small to be used.
         let rate = CheckpointRate::default();
@@ -85,19 +85,19 @@ mod tests {
 
     #[test]
     fn delay_is_proportional_to_added_rows() {
-        let (mut throttle, rate) = (ApplyThrottle::default(), rate_with(Duration::from_micros(10)));
+        let (mut throttle, rate) = (ApplyThrottle::default(), checkpoint_rate(Duration::from_micros(10)));
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX, &rate), None);
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 1_000, &rate), Some(Duration::from_millis(10)));
         // Changing the same rows again adds no delay.
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 1_000, &rate), None);
         // A checkpoint has collected the changed rows, which resets the count.
         assert_eq!(throttle.record_applied(100, &rate), None);
-        assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 100, &rate), Some(WAIT_MAX));
+        assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 100, &rate), Some(DELAY_MAX));
     }
 
     #[test]
     fn short_delays_accumulate() {
-        let (mut throttle, rate) = (ApplyThrottle::default(), rate_with(Duration::from_micros(10)));
+        let (mut throttle, rate) = (ApplyThrottle::default(), checkpoint_rate(Duration::from_micros(10)));
         throttle.record_applied(UNTHROTTLED_ROWS_MAX, &rate);
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 150, &rate), None);
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 250, &rate), Some(Duration::from_micros(2_500)));
@@ -109,6 +109,6 @@ mod tests {
         rate.record(SAMPLE_ROWS_MIN, Duration::from_secs(3_600));
         throttle.record_applied(UNTHROTTLED_ROWS_MAX, &rate);
         assert_eq!(throttle.record_applied(UNTHROTTLED_ROWS_MAX + 1_000, &rate), Some(ROW_DURATION_MAX * 1_000));
-        assert_eq!(throttle.record_applied(usize::MAX, &rate), Some(WAIT_MAX));
+        assert_eq!(throttle.record_applied(usize::MAX, &rate), Some(DELAY_MAX));
     }
 }

@@ -35,7 +35,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct JoinCandidate {
     pub(crate) id: RaftId,
     pub(crate) member: Member,
-    pub(crate) cluster: String,
+    pub(crate) cluster_id: String,
     /// Whether the node was started with `--join`, which allows a node number that the cluster does not have yet.
     pub(crate) is_new_node: bool,
 }
@@ -48,14 +48,14 @@ impl From<pb::JoinRequest> for JoinCandidate {
             incarnation: request.incarnation,
             level_max: request.level_max,
         };
-        Self { id: RaftId(request.member_id), member, cluster: request.cluster_id, is_new_node: request.new_node }
+        Self { id: RaftId(request.member_id), member, cluster_id: request.cluster_id, is_new_node: request.new_node }
     }
 }
 
 /// Admits joining nodes while this node is the leader.
 #[derive(Clone)]
 pub(crate) struct Admission {
-    pub(crate) changes: Arc<MembershipChanger>,
+    pub(crate) changer: Arc<MembershipChanger>,
     pub(crate) published: Arc<PublishedState>,
     pub(crate) identity: Arc<IdentityFile>,
     pub(crate) transport: Arc<Transport>,
@@ -120,19 +120,19 @@ impl Admission {
         let progress =
             |state: State, reason: String| pb::JoinProgress { state: state.into(), why: reason, ..Default::default() };
         let own_cluster = self.identity.get().cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
-        if own_cluster != candidate.cluster {
-            let reason = format!("the leader belongs to cluster {own_cluster}, not {}", candidate.cluster);
+        if own_cluster != candidate.cluster_id {
+            let reason = format!("the leader belongs to cluster {own_cluster}, not {}", candidate.cluster_id);
             return progress(State::Refused, reason);
         }
         if !candidate.id.matches_incarnation(candidate.member.incarnation) {
             return progress(State::Refused, format!("invalid member ID {} for a joining node", candidate.id));
         }
-        let Some(committed) = self.changes.committed_membership() else {
+        let Some(committed) = self.changer.committed_membership() else {
             return progress(State::NotLeading, String::new());
         };
         let (membership, id) = (committed.membership(), candidate.id);
         let catching_up = || {
-            let (matched, last) = self.changes.progress(id);
+            let (matched, last) = self.changer.replication_progress(id);
             pb::JoinProgress { state: State::CatchingUp.into(), why: String::new(), matched, last }
         };
         if is_joint(membership) {
@@ -158,7 +158,7 @@ impl Admission {
             return progress(State::Refused, reason.to_owned());
         }
         if learner.is_some() {
-            let (matched, last) = self.changes.progress(id);
+            let (matched, last) = self.changer.replication_progress(id);
             if !has_caught_up(matched, last) {
                 return catching_up();
             }
@@ -169,11 +169,11 @@ impl Admission {
         }
         if learner.is_some() {
             tracing::info!(node = id.number(), member = id.0, "a joining node has caught up: promoting it to voter");
-            self.changes.change_membership(&committed, promotion_change(membership, id)).await;
+            self.changer.change_membership(&committed, promotion_change(membership, id)).await;
         } else {
             tracing::info!(node = id.number(), member = id.0, "a node is joining with a new data directory");
             let nodes = BTreeMap::from([(id, candidate.member.clone())]);
-            self.changes.change_membership(&committed, ChangeMembers::AddNodes(nodes)).await;
+            self.changer.change_membership(&committed, ChangeMembers::AddNodes(nodes)).await;
             failpoint!("membership::learner::after", pass);
         }
         catching_up()
@@ -190,7 +190,7 @@ impl Admission {
         }
         let old: Vec<(RaftId, &Member)> = voter_members(membership).filter(|(id, _)| id.number() == number).collect();
         if old.is_empty() {
-            let is_expected = self.transport.address_book.configured().contains(&number)
+            let is_expected = self.transport.address_book.configured_nodes().contains(&number)
                 && self.published.state.read().grace_period_left_ms().is_some();
             if !candidate.is_new_node && !is_expected {
                 return Err(format!("the cluster has no node {number}: start this node with --join to add it"));
@@ -198,12 +198,12 @@ impl Admission {
             return self.check_can_add_node(candidate, membership).await;
         }
         for (id, member) in old {
-            let found = self.transport.address_book.find(id, member, &self.transport).await;
+            let found = self.transport.address_book.find_peer(id, member, &self.transport).await;
             let last_address = self.transport.address_book.address(id, member);
             let state = match found {
                 Some(_) => OldMemberState::Reachable,
-                None if last_address == *address => OldMemberState::AddressReused(self.changes.time_since_contact(id)),
-                None => OldMemberState::Unreachable(self.changes.time_since_contact(id)),
+                None if last_address == *address => OldMemberState::AddressReused(self.changer.time_since_contact(id)),
+                None => OldMemberState::Unreachable(self.changer.time_since_contact(id)),
             };
             state.check_replaceable(number, &last_address)?;
         }
@@ -217,8 +217,8 @@ impl Admission {
         let nodes: BTreeSet<NodeNumber> = membership.voter_ids().map(RaftId::number).chain([number]).collect();
         for (id, member) in voter_members(membership) {
             let voter = id.number();
-            let listed = if id == self.changes.own_id() {
-                self.transport.address_book.configured()
+            let listed = if id == self.changer.own_id() {
+                self.transport.address_book.configured_nodes()
             } else {
                 let response = self.transport.identify(&self.transport.address_book.address(id, member)).await;
                 let response =
@@ -228,7 +228,7 @@ impl Admission {
                 }
                 response.listed
             };
-            check_lists_other_node(voter, &listed, &nodes, &format!("{number}={address}"))?;
+            check_voter_peer_list(voter, &listed, &nodes, &format!("{number}={address}"))?;
         }
         Ok(())
     }
@@ -241,7 +241,7 @@ fn has_caught_up(matched: u64, last: u64) -> bool {
 }
 
 /// Returns an error if `listed` contains no cluster node other than `voter`.
-fn check_lists_other_node(
+fn check_voter_peer_list(
     voter: NodeNumber,
     listed: &[NodeNumber],
     nodes: &BTreeSet<NodeNumber>,
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn adding_node_is_rejected_if_voter_lists_no_other_member() {
         let nodes = BTreeSet::from([1, 2]);
-        let check = |listed: &[u64]| check_lists_other_node(1, listed, &nodes, "2=10.0.0.2:7401");
+        let check = |listed: &[u64]| check_voter_peer_list(1, listed, &nodes, "2=10.0.0.2:7401");
         assert!(check(&[1]).unwrap_err().contains("add 2=10.0.0.2:7401 to its --peers"));
         assert!(check(&[1, 7]).is_err(), "node 7 is a foreign node");
         assert_eq!(check(&[1, 2]), Ok(()));

@@ -27,11 +27,11 @@ use crate::raft::Raft;
 use crate::storage::identity::{self, Identity, IdentityFile};
 use crate::transport::Transport;
 use crate::types::audit::AUDIT_TARGET;
-use crate::types::{Member, NODE_NUMBER_MAX, NodeNumber, RaftId, StopReason, format_numbers};
+use crate::types::{Member, NODE_NUMBER_MAX, NodeNumber, RaftId, StopReason, format_node_numbers};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of rounds between log lines that report what this node is waiting for.
-const ROUNDS_PER_LOG: u32 = 50;
+const ROUNDS_PER_LOG_LINE: u32 = 50;
 /// How long a node that lists only itself waits before it bootstraps, in case an existing cluster still has it as a
 /// member. That cluster's leader would send several heartbeats within this time.
 const SINGLE_NODE_BOOTSTRAP_DELAY: Duration = Duration::from_secs(2);
@@ -68,8 +68,8 @@ pub(crate) enum BootstrapOutcome {
 
 /// The result of one round of queries to the peers.
 pub(super) enum BootstrapStep {
-    Formed,
-    Wait(String),
+    Bootstrapped,
+    Waiting(String),
     /// No progress is possible until an operator intervenes.
     Blocked(String),
     /// The cluster exists, and this node has not finished joining it.
@@ -89,23 +89,23 @@ impl Bootstrap {
             let Some(step) = stop.run_until_cancelled(Box::pin(self.step())).await else {
                 return BootstrapOutcome::Member;
             };
-            let should_log = round.is_multiple_of(ROUNDS_PER_LOG);
+            let should_log = round.is_multiple_of(ROUNDS_PER_LOG_LINE);
             let node_id = self.options.node_id;
             match &step {
-                BootstrapStep::Wait(why) if should_log => tracing::info!(node_id, "not a member yet: {why}"),
+                BootstrapStep::Waiting(why) if should_log => tracing::info!(node_id, "not a member yet: {why}"),
                 BootstrapStep::Blocked(why) if should_log => tracing::warn!(node_id, "cluster not formed: {why}"),
                 BootstrapStep::Joining(why) if should_log => tracing::warn!(node_id, "not a member yet: {why}"),
                 _ => {}
             }
             let membership_state = match step {
-                BootstrapStep::Formed => {
+                BootstrapStep::Bootstrapped => {
                     self.identity.end_bootstrap();
                     self.audit_join();
                     MembershipState::Member
                 }
                 BootstrapStep::Rejected(reason) => return BootstrapOutcome::Rejected(reason),
                 BootstrapStep::RaftIdChanged => return BootstrapOutcome::RaftIdChanged,
-                BootstrapStep::Wait(why) | BootstrapStep::Blocked(why) => MembershipState::Bootstrapping(why),
+                BootstrapStep::Waiting(why) | BootstrapStep::Blocked(why) => MembershipState::Bootstrapping(why),
                 BootstrapStep::Joining(why) => MembershipState::Joining(why),
             };
             *self.membership_state.lock() = membership_state.clone();
@@ -146,7 +146,7 @@ impl Bootstrap {
     async fn step(&self) -> BootstrapStep {
         let own = self.identity.get();
         let Some(voter_status) = self.voter_status(own).await else {
-            return BootstrapStep::Wait("this node is stopping".to_owned());
+            return BootstrapStep::Waiting("this node is stopping".to_owned());
         };
         if voter_status == VoterStatus::Member {
             if own.node_id.is_joined() {
@@ -155,7 +155,7 @@ impl Bootstrap {
                 self.identity.mark_as_voter();
                 tracing::info!(node_id = self.options.node_id, "this node has joined as a voter");
             }
-            return BootstrapStep::Formed;
+            return BootstrapStep::Bootstrapped;
         }
         let mut responses = PeerResponses::new();
         let mut unreachable = Vec::new();
@@ -188,9 +188,9 @@ impl Bootstrap {
         let clusters: BTreeSet<&String> =
             responses.values().filter_map(|response| response.cluster_id.as_ref()).collect();
         match clusters.len() {
-            0 if !restoring_nodes.is_empty() => BootstrapStep::Wait(format!(
+            0 if !restoring_nodes.is_empty() => BootstrapStep::Waiting(format!(
                 "node {} is restoring the cluster; this node will join it",
-                format_numbers(&restoring_nodes)
+                format_node_numbers(&restoring_nodes)
             )),
             0 if own.node_id.is_joined() => {
                 let reason = "no reachable node in --peers belongs to a cluster";
@@ -214,18 +214,18 @@ impl Bootstrap {
     /// Bootstraps the cluster if this node is responsible for doing so and all peers are new.
     async fn try_bootstrap(&self, responses: PeerResponses, unreachable: &[String]) -> BootstrapStep {
         if !self.options.bootstrap {
-            return BootstrapStep::Wait("started without --bootstrap; waiting to be added to a cluster".into());
+            return BootstrapStep::Waiting("started without --bootstrap; waiting to be added to a cluster".into());
         }
         if !unreachable.is_empty() {
             let reason = "waiting for all peers to confirm that they are new";
-            return BootstrapStep::Wait(format!("{reason}; unreachable: {}", unreachable.join("; ")));
+            return BootstrapStep::Waiting(format!("{reason}; unreachable: {}", unreachable.join("; ")));
         }
         if self.options.peers.keys().next() != Some(&self.options.node_id) {
             let reason = "waiting for the node with the lowest ID in --peers to form the cluster";
-            return BootstrapStep::Wait(reason.into());
+            return BootstrapStep::Waiting(reason.into());
         }
         if self.options.peers.len() == 1 {
-            if let Some(contacting_member) = self.transport.address_book.contacting_member() {
+            if let Some(contacting_member) = self.transport.address_book.join_hint() {
                 return BootstrapStep::Blocked(format!(
                     "this node has lost its data, but an existing cluster still lists it as a member: add {contacting_member} to \
                      --peers so that it can rejoin"
@@ -234,7 +234,7 @@ impl Bootstrap {
             let waited = self.options.clock.monotonic().saturating_sub(self.started_at);
             // A cluster on other machines cannot have this node as a member under a loopback address.
             if waited < SINGLE_NODE_BOOTSTRAP_DELAY && !is_loopback(&self.options.peer_address) {
-                return BootstrapStep::Wait("checking whether an existing cluster has this node as a member".into());
+                return BootstrapStep::Waiting("checking whether an existing cluster has this node as a member".into());
             }
         }
         if let Err(error) = self.check_clocks().await {
@@ -246,8 +246,8 @@ impl Bootstrap {
     /// Reads the peers' clocks, and checks that the first leader can seed the counters from them.
     pub(super) async fn check_clocks(&self) -> Result<(), ClockBehindError> {
         probe::read_clocks(&self.raft, &self.published, &self.transport).await;
-        self.transport.clocks.wait_for_readings().await;
-        self.bootstrap_command.counter_start(self.transport.clocks.median_or_own()).map(drop)
+        self.transport.peer_clocks.wait_for_readings().await;
+        self.bootstrap_command.initial_counter(self.transport.peer_clocks.median_time()).map(drop)
     }
 
     /// Determines this node's status in an existing cluster, and joins the cluster if the node is not a member yet.
@@ -268,7 +268,7 @@ impl Bootstrap {
         let members: Vec<&pb::Member> = responses.values().flat_map(|response| &response.members).collect();
         let is_own = |member: &&pb::Member| member.node_id == own.node_id.0 && member.incarnation == own.incarnation;
         if members.is_empty() || (!own.node_id.is_joined() && members.iter().any(is_own)) {
-            return BootstrapStep::Wait("the cluster is formed; waiting for its leader to contact this node".into());
+            return BootstrapStep::Waiting("the cluster is formed; waiting for its leader to contact this node".into());
         }
         // A restored cluster starts with a single member, which reports the nodes that it expects to join.
         let is_expected = responses.values().any(|response| response.awaited.contains(&self.options.node_id));
@@ -292,7 +292,7 @@ impl Bootstrap {
                 "this node's ID is too high to join a cluster: set --node-id to {NODE_NUMBER_MAX} or lower"
             ));
         }
-        if let Err(error) = self.identity.assign_joined_id(self.options.clock.unix()) {
+        if let Err(error) = self.identity.assign_joined_id(self.options.clock.unix_time()) {
             return BootstrapStep::Joining(format!("cannot write the identity file: {error}"));
         }
         let node_id = own.node_id.0;
@@ -305,9 +305,9 @@ impl Bootstrap {
         let own = self.identity.get();
         let is_restore = self.options.restore.is_some();
         let new_cluster = self.identity.pending_cluster().unwrap_or_else(identity::new_cluster_id);
-        let cluster = match self.identity.join(new_cluster) {
+        let cluster = match self.identity.record_cluster(new_cluster) {
             Ok(cluster) => cluster,
-            Err(error) => return BootstrapStep::Wait(format!("cannot write the identity file: {error}")),
+            Err(error) => return BootstrapStep::Waiting(format!("cannot write the identity file: {error}")),
         };
         let mut members = BTreeMap::new();
         let is_initial_member = |node_number: &NodeNumber| !is_restore || *node_number == self.options.node_id;
@@ -336,10 +336,10 @@ impl Bootstrap {
             Ok(()) => {
                 let node = own.node_id.0;
                 tracing::info!(target: AUDIT_TARGET, act = "form_cluster", node, %cluster, members = listed, result = "done");
-                BootstrapStep::Formed
+                BootstrapStep::Bootstrapped
             }
-            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => BootstrapStep::Formed,
-            Err(error) => BootstrapStep::Wait(format!("the cluster cannot be formed yet: {error}")),
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => BootstrapStep::Bootstrapped,
+            Err(error) => BootstrapStep::Waiting(format!("the cluster cannot be formed yet: {error}")),
         }
     }
 }

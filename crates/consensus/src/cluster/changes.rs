@@ -87,7 +87,7 @@ impl MembershipChanger {
     }
 
     /// Returns the member's match index and the leader's last log index.
-    pub(crate) fn progress(&self, member: RaftId) -> (u64, u64) {
+    pub(crate) fn replication_progress(&self, member: RaftId) -> (u64, u64) {
         let metrics = self.leadership.raft.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&member)?.as_ref().map(|id| id.index));
@@ -192,7 +192,7 @@ mod tests {
     #[tokio::test]
     async fn leader_completes_abandoned_joint_config() {
         let dir = TempDir::new().unwrap();
-        let (node, _) = testing::start(dir.path()).await;
+        let (node, _) = testing::start_node(dir.path()).await;
         let raft = node.raft();
         let before = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
         let nodes: BTreeMap<RaftId, Member> =

@@ -18,7 +18,7 @@ use crate::leader::queue::{Proposal, ProposerHandle, Reply};
 use crate::raft::{Raft, membership};
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
-use crate::types::{NodeNumber, format_numbers};
+use crate::types::{NodeNumber, format_node_numbers};
 
 /// How often to check whether the grace period can end, if no entry is applied in the meantime.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct GracePeriodMonitor {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<PublishedState>,
-    pub(crate) changes: Arc<MembershipChanger>,
+    pub(crate) changer: Arc<MembershipChanger>,
     pub(crate) proposer: ProposerHandle,
     pub(crate) transport: Arc<Transport>,
 }
@@ -35,7 +35,7 @@ pub(crate) struct GracePeriodMonitor {
 impl GracePeriodMonitor {
     /// Returns once the cluster is bootstrapped and not in a grace period.
     pub(crate) async fn run(self) {
-        let mut applied = self.published.applied.subscribe();
+        let mut applied = self.published.applied_index.subscribe();
         loop {
             let _seen = *applied.borrow_and_update();
             let (is_bootstrapped, left_ms) = {
@@ -53,7 +53,7 @@ impl GracePeriodMonitor {
     }
 
     fn can_end_grace_period(&self) -> bool {
-        let is_stable = self.changes.committed_membership().is_some_and(|committed| !is_joint(committed.membership()));
+        let is_stable = self.changer.committed_membership().is_some_and(|committed| !is_joint(committed.membership()));
         is_stable && missing_voters(&self.raft, &self.transport.address_book).is_empty()
     }
 
@@ -61,7 +61,7 @@ impl GracePeriodMonitor {
         if self.published.current_level() >= LEVEL_RAISE_COUNTERS && !self.raise_counters().await {
             return;
         }
-        self.propose(Operation::Open).await;
+        self.propose(Operation::EndGracePeriod).await;
         if self.published.state.read().grace_period_left_ms().is_none() {
             tracing::info!("the grace period has ended: the cluster now grants locks");
         }
@@ -71,10 +71,10 @@ impl GracePeriodMonitor {
     /// applied.
     async fn raise_counters(&self) -> bool {
         probe::read_clocks(&self.raft, &self.published, &self.transport).await;
-        self.transport.clocks.wait_for_readings().await;
-        let to = counter_after_grace_period(&self.published, &self.transport.clocks);
-        self.propose(Operation::RaiseCounters(RaiseCounters { to })).await;
-        self.published.state.read().are_counters_at_least(to)
+        self.transport.peer_clocks.wait_for_readings().await;
+        let minimum = counter_after_grace_period(&self.published, &self.transport.peer_clocks);
+        self.propose(Operation::RaiseCounters(RaiseCounters { minimum })).await;
+        self.published.state.read().are_counters_at_least(minimum)
     }
 
     /// Proposes an operation and waits until it is applied or fails. The caller must check the state for the result.
@@ -89,12 +89,12 @@ impl GracePeriodMonitor {
 /// Returns the nodes in this node's `--peers` that are not voters yet.
 pub(crate) fn missing_voters(raft: &Raft, book: &AddressBook) -> Vec<NodeNumber> {
     let voters = membership::voter_node_numbers(raft);
-    book.configured().into_iter().filter(|node| !voters.contains(node)).collect()
+    book.configured_nodes().into_iter().filter(|node| !voters.contains(node)).collect()
 }
 
 /// Describes when the cluster will start granting locks, for use in messages.
 pub(crate) fn describe_remaining(left_ms: u64, missing: &[u64]) -> String {
-    let nodes = format_numbers(missing);
+    let nodes = format_node_numbers(missing);
     match (left_ms, missing) {
         (_, []) => describe_grace_period(left_ms.max(1)),
         (0, _) => format!("starts granting locks once these nodes in --peers have joined: {nodes}"),

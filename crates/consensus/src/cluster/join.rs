@@ -9,14 +9,14 @@ use tonic::Code;
 
 use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, MembershipState, PeerResponses};
 use crate::storage::identity::Identity;
-use crate::storage::remedy::CHECK_OTHER_NODES;
+use crate::storage::remedy::CHECK_NODES_ADVICE;
 use crate::transport::ConnectionPurpose;
 use crate::types::{Member, RaftId, StopReason};
 
 /// How long to wait for each progress update from the leader.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of progress updates per log line.
-const UPDATES_PER_LOG: u32 = 50;
+const UPDATES_PER_LOG_LINE: u32 = 50;
 
 impl Bootstrap {
     /// Sends a join request to the leader and follows the progress updates.
@@ -35,7 +35,7 @@ impl Bootstrap {
         };
         let call = async {
             let mut client = self.transport.client(&member.peer_address, ConnectionPurpose::Control)?;
-            client.join(self.transport.request(leader, &member, request)).await
+            client.join(self.transport.request_to(leader, &member, request)).await
         };
         let mut progress = match tokio::time::timeout(PROGRESS_TIMEOUT, call).await {
             Ok(Ok(response)) => response.into_inner(),
@@ -51,9 +51,9 @@ impl Bootstrap {
             match update.state() {
                 State::CatchingUp => {
                     let pb::JoinProgress { matched, last, .. } = update;
-                    let share = percent(matched, last);
+                    let share = percent_applied(matched, last);
                     let text = format!("joining the cluster: {share}% of the log received (entry {matched} of {last})");
-                    if update_count.is_multiple_of(UPDATES_PER_LOG) {
+                    if update_count.is_multiple_of(UPDATES_PER_LOG_LINE) {
                         tracing::info!(node_id = self.options.node_id, "{text}");
                     }
                     update_count += 1;
@@ -87,17 +87,17 @@ pub(super) fn reason_to_delay_join(
     match (2 * agreeing > peers, responses.len() == peers) {
         (true, _) => None,
         (false, true) if find_leader(responses).is_some() => None,
-        (false, true) => Some(format!("{summary}, which has no leader, and the others are new. {CHECK_OTHER_NODES}")),
+        (false, true) => Some(format!("{summary}, which has no leader, and the others are new. {CHECK_NODES_ADVICE}")),
         (false, false) => Some(format!(
             "{summary}, and the others may belong to a different cluster (unreachable: {}). Start the unreachable \
-             nodes, or remove those that no longer exist from --peers. {CHECK_OTHER_NODES}",
+             nodes, or remove those that no longer exist from --peers. {CHECK_NODES_ADVICE}",
             unreachable.join("; ")
         )),
     }
 }
 
 /// Returns `applied` as a percentage of `last`, capped at 100.
-pub(crate) fn percent(applied: u64, last: u64) -> u32 {
+pub(crate) fn percent_applied(applied: u64, last: u64) -> u32 {
     let percent = applied.saturating_mul(100).checked_div(last).unwrap_or(0);
     u32::try_from(percent.min(100)).unwrap_or(100)
 }

@@ -17,7 +17,7 @@ use crate::integrity::foreign_cluster::find_replaced_reason;
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::storage::identity::IdentityFile;
-use crate::storage::join_date::date_of;
+use crate::storage::join_date::extract_date;
 use crate::transport::Transport;
 use crate::types::clock::Clock;
 use crate::types::{NodeNumber, RaftId};
@@ -45,7 +45,7 @@ struct MembershipReport {
 
 /// Returns the current voters if a majority of them report that `own` is no longer a member. `known_index` is the log
 /// index of this node's latest membership; only newer memberships count.
-fn replacement_voters(own: RaftId, known_index: u64, reports: &[MembershipReport]) -> Option<&BTreeSet<RaftId>> {
+fn voters_if_removed(own: RaftId, known_index: u64, reports: &[MembershipReport]) -> Option<&BTreeSet<RaftId>> {
     let newest =
         reports.iter().max_by_key(|report| report.log_index).filter(|report| report.log_index > known_index)?;
     let excludes_own = |report: &&MembershipReport| {
@@ -118,12 +118,12 @@ impl RemovalWatcher {
             Some(MembershipReport { reporter: RaftId(response.node_id), log_index: response.membership_at?, voters })
         };
         let reports: Vec<MembershipReport> = responses.values().filter_map(report).collect();
-        let voters = replacement_voters(own.node_id, known_index, &reports)?;
+        let voters = voters_if_removed(own.node_id, known_index, &reports)?;
         let successor = voters.iter().find(|voter| voter.number() == own.node_id.number());
         let mut members = responses.values().flat_map(|response| &response.members);
         let incarnation =
             members.find(|member| Some(&RaftId(member.node_id)) == successor).map(|member| member.incarnation);
-        let date = incarnation.and_then(|incarnation| date_of(incarnation, self.clock.unix()));
+        let date = incarnation.and_then(|incarnation| extract_date(incarnation, self.clock.unix_time()));
         Some(removal_message(own.node_id.number(), successor.is_some(), date))
     }
 }
@@ -145,27 +145,37 @@ fn removal_message(node_number: NodeNumber, has_successor: bool, date: Option<St
 mod tests {
     use super::*;
 
-    fn report(reporter: u64, log_index: u64, voters: &[u64]) -> MembershipReport {
+    fn membership_report(reporter: u64, log_index: u64, voters: &[u64]) -> MembershipReport {
         MembershipReport { reporter: RaftId(reporter), log_index, voters: voters.iter().copied().map(RaftId).collect() }
     }
 
     #[test]
     fn removal_requires_majority_of_current_voters() {
         let new = [1, 2, 30];
-        let is_removed = |reports: &[MembershipReport]| replacement_voters(RaftId(3), 10, reports).is_some();
-        assert!(is_removed(&[report(1, 20, &new), report(2, 20, &new)]));
-        assert!(is_removed(&[report(1, 20, &new), report(30, 25, &new)]));
-        assert!(!is_removed(&[report(1, 20, &new)]), "one node may be wrong");
-        assert!(!is_removed(&[report(1, 20, &new), report(4, 20, &new)]), "node 4 is not a voter");
+        let is_removed = |reports: &[MembershipReport]| voters_if_removed(RaftId(3), 10, reports).is_some();
+        assert!(is_removed(&[membership_report(1, 20, &new), membership_report(2, 20, &new)]));
+        assert!(is_removed(&[membership_report(1, 20, &new), membership_report(30, 25, &new)]));
+        assert!(!is_removed(&[membership_report(1, 20, &new)]), "one node may be wrong");
+        assert!(
+            !is_removed(&[membership_report(1, 20, &new), membership_report(4, 20, &new)]),
+            "node 4 is not a voter"
+        );
         assert!(!is_removed(&[]));
     }
 
     #[test]
     fn outdated_memberships_are_ignored() {
         let before = [1, 2];
-        assert_eq!(replacement_voters(RaftId(3), 10, &[report(1, 10, &before), report(2, 9, &before)]), None);
-        let readded = [report(1, 20, &before), report(2, 20, &before), report(4, 30, &[1, 2, 3, 4])];
-        assert_eq!(replacement_voters(RaftId(3), 10, &readded), None, "the newest membership includes it");
+        assert_eq!(
+            voters_if_removed(RaftId(3), 10, &[membership_report(1, 10, &before), membership_report(2, 9, &before)]),
+            None
+        );
+        let readded = [
+            membership_report(1, 20, &before),
+            membership_report(2, 20, &before),
+            membership_report(4, 30, &[1, 2, 3, 4]),
+        ];
+        assert_eq!(voters_if_removed(RaftId(3), 10, &readded), None, "the newest membership includes it");
     }
 
     #[test]

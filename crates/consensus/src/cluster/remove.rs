@@ -7,12 +7,12 @@ use futures_util::future::join_all;
 
 use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
 use crate::transport::Transport;
-use crate::types::{NodeNumber, RaftId, format_numbers};
+use crate::types::{NodeNumber, RaftId, format_node_numbers};
 
 /// Removes nodes while this node is the leader.
 #[derive(Clone)]
 pub(crate) struct NodeRemover {
-    pub(crate) changes: Arc<MembershipChanger>,
+    pub(crate) changer: Arc<MembershipChanger>,
     pub(crate) transport: Arc<Transport>,
 }
 
@@ -29,17 +29,17 @@ pub(crate) enum RemoveOutcome {
 impl NodeRemover {
     /// Removes a node, including any members left over from its earlier data directories.
     pub(crate) async fn remove(&self, number: NodeNumber) -> RemoveOutcome {
-        let committed = self.changes.committed_membership().filter(|committed| !is_joint(committed.membership()));
+        let committed = self.changer.committed_membership().filter(|committed| !is_joint(committed.membership()));
         let Some(committed) = committed else { return RemoveOutcome::NotLeader };
         let membership = committed.membership();
         let belongs_to_node = |id: &RaftId| id.number() == number;
         if !membership.nodes().any(|(id, _)| belongs_to_node(id)) {
             let nodes: BTreeSet<NodeNumber> = membership.nodes().map(|(id, _)| id.number()).collect();
-            let nodes = format_numbers(&nodes);
+            let nodes = format_node_numbers(&nodes);
             return RemoveOutcome::UnknownNode(format!("the cluster has no node {number}; its nodes are {nodes}"));
         }
         let probes = join_all(membership.nodes().map(|(id, member)| async move {
-            let is_up = *id == self.changes.own_id()
+            let is_up = *id == self.changer.own_id()
                 || self.transport.is_member_at(&self.transport.address_book.address(*id, member), *id, member).await;
             (*id, is_up)
         }));
@@ -53,14 +53,14 @@ impl NodeRemover {
             let reason = format!("node {number} is joining and would rejoin if removed: stop it first");
             return RemoveOutcome::Rejected(reason);
         }
-        if belongs_to_node(&self.changes.own_id()) {
+        if belongs_to_node(&self.changer.own_id()) {
             // The leader does not remove itself. The caller retries with the new leader.
-            self.changes.transfer_leadership().await;
+            self.changer.transfer_leadership().await;
             return RemoveOutcome::NotLeader;
         }
         tracing::info!(node = number, "removing a node from the cluster");
-        self.changes.change_membership(&committed, removal_change(membership, number)).await;
-        let after = self.changes.committed_membership();
+        self.changer.change_membership(&committed, removal_change(membership, number)).await;
+        let after = self.changer.committed_membership();
         let is_removed = after.is_some_and(|after| !after.nodes().any(|(id, _)| belongs_to_node(id)));
         if is_removed { RemoveOutcome::Removed } else { RemoveOutcome::NotLeader }
     }
@@ -81,7 +81,10 @@ fn check_quorum_after_removal(number: NodeNumber, voters: &[(RaftId, bool)]) -> 
     };
     let unreachable: BTreeSet<NodeNumber> =
         voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| id.number()).collect();
-    Err(format!("{problem}, because these nodes are unreachable: {}. Start them first", format_numbers(&unreachable)))
+    Err(format!(
+        "{problem}, because these nodes are unreachable: {}. Start them first",
+        format_node_numbers(&unreachable)
+    ))
 }
 
 #[cfg(test)]

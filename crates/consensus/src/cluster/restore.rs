@@ -68,7 +68,7 @@ pub(super) fn check_lineage(
 }
 
 /// Removes the responses of nodes whose cluster has been replaced. Those nodes are notified separately and stop.
-fn remove_replaced_cluster_nodes(responses: &mut PeerResponses) {
+fn drop_replaced_nodes(responses: &mut PeerResponses) {
     let lost: BTreeSet<String> = responses.values().flat_map(|response| response.replaced.iter().cloned()).collect();
     responses.retain(|_, response| response.cluster_id.as_ref().is_none_or(|cluster| !lost.contains(cluster)));
 }
@@ -76,7 +76,7 @@ fn remove_replaced_cluster_nodes(responses: &mut PeerResponses) {
 /// Removes and returns the peers that are about to restore a cluster. Afterward, `responses` contains only peers that
 /// are new or belong to a current cluster.
 pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<NodeNumber> {
-    remove_replaced_cluster_nodes(responses);
+    drop_replaced_nodes(responses);
     let is_restoring = |response: &pb::IdentifyResponse| response.founds_anew && response.members.is_empty();
     let restoring_nodes: BTreeSet<NodeNumber> =
         responses.iter().filter(|(_, response)| is_restoring(response)).map(|(id, _)| *id).collect();
@@ -132,7 +132,9 @@ impl Bootstrap {
             Err(blocker) => return Some(BootstrapStep::Blocked(blocker.to_string())),
         }
         if let Some(first) = restoring_nodes.first().filter(|first| **first < self.options.node_id) {
-            return Some(BootstrapStep::Wait(format!("node {first} is restoring the cluster; this node will join it")));
+            return Some(BootstrapStep::Waiting(format!(
+                "node {first} is restoring the cluster; this node will join it"
+            )));
         }
         if let Some(backup) = &restore.backup
             && let Some(blocker) = find_running_old_member(backup, &self.transport).await

@@ -18,7 +18,7 @@ use crate::storage::identity::IdentityFile;
 use crate::storage::stop_marker::{self, StopMarker};
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
-use crate::types::timing::Timing;
+use crate::types::timing::AdaptiveTiming;
 use crate::types::{RaftId, StartError};
 
 /// Returns the error with which startup would reject the backup in `options`, or otherwise warnings about why startup
@@ -28,8 +28,9 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
         return Ok(Vec::new());
     };
     let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), Vec::new());
-    let identity = Arc::new(IdentityFile::detached(options.node_id));
-    let transport = Transport::new(identity, options.dialer.clone(), book, Timing::unmeasured(), options.clock.clone());
+    let identity = Arc::new(IdentityFile::in_memory(options.node_id));
+    let transport =
+        Transport::new(identity, options.dialer.clone(), book, AdaptiveTiming::unmeasured(), options.clock.clone());
     // If this marker is present, startup sets the existing data aside first.
     if options.data_dir.is_dir() && stop_marker::read(&options.data_dir, StopMarker::LogConflict)?.is_none() {
         stop_marker::check(&options.data_dir)?;
@@ -37,7 +38,7 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
             // A directory of the backed-up cluster is rejected regardless of its contents, so there is no need to open
             // it.
             let replaced =
-                if own == backup.cluster { None } else { clusters_replaced_by(own, options, &transport).await? };
+                if own == backup.cluster { None } else { load_replaced_clusters(own, options, &transport).await? };
             let is_restored = replaced.is_some();
             check_lineage(backup, &options.data_dir, own, replaced)?;
             if is_restored {
@@ -45,13 +46,13 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
             }
         }
     }
-    let reasons = reasons_to_wait(backup, options, &transport).await;
+    let reasons = describe_blockers(backup, options, &transport).await;
     Ok(reasons.into_iter().map(|reason| format!("restore: a start would wait: {reason}")).collect())
 }
 
 /// Returns the clusters that the data directory's cluster has replaced, or `None` if the directory has no state yet. If
 /// a running node has locked the directory, queries that node instead.
-async fn clusters_replaced_by(
+async fn load_replaced_clusters(
     own: ClusterId,
     options: &NodeOptions,
     transport: &Transport,
@@ -62,20 +63,20 @@ async fn clusters_replaced_by(
         return Ok((!running.members.is_empty()).then_some(running.replaced));
     }
     match backup_from_data_dir(&options.data_dir) {
-        Ok(stored) => Ok(Some(stored.replaced.iter().map(|lost| lost.cluster.to_string()).collect())),
-        Err(DumpError::Directory(_)) => Ok(None),
+        Ok(stored) => Ok(Some(stored.replaced_clusters.iter().map(|lost| lost.cluster.to_string()).collect())),
+        Err(DumpError::BadDataDir(_)) => Ok(None),
         Err(error) => Err(StartError::Data(error.to_string())),
     }
 }
 
-async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Transport) -> Vec<String> {
+async fn describe_blockers(backup: &Backup, options: &NodeOptions, transport: &Transport) -> Vec<String> {
     let peers = options.peers.iter().filter(|(node, _)| **node != options.node_id);
     let requests = peers.map(|(node, address)| async move {
         let response = transport.identify(address).await.ok()?;
         (RaftId(response.node_id).number() == *node).then_some((*node, response))
     });
     let mut responses: PeerResponses = join_all(requests).await.into_iter().flatten().collect();
-    let clocks = &transport.clocks;
+    let clocks = &transport.peer_clocks;
     // Record each clock twice, because a first reading that is ahead invalidates the others.
     for (node, response) in responses.iter().chain(&responses) {
         clocks.record(RaftId(*node), response.unix_ms);
@@ -96,6 +97,6 @@ async fn reasons_to_wait(backup: &Backup, options: &NodeOptions, transport: &Tra
         other @ RestoreBlocker::OtherCluster { .. } => other.to_string(),
     });
     let bootstrap_command = BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm);
-    let clock_error = bootstrap_command.counter_start(clocks.median_or_own()).err();
+    let clock_error = bootstrap_command.initial_counter(clocks.median_time()).err();
     blocker.into_iter().chain(clock_error.map(|clock_error| clock_error.to_string())).collect()
 }

@@ -17,7 +17,7 @@ use super::rollback::AckReports;
 use super::{Action, Event, IntegrityState, Query};
 use crate::apply::published::PublishedState;
 use crate::leader::leadership::Leadership;
-use crate::raft::acknowledgements::Acknowledged;
+use crate::raft::acknowledgements::PeerAck;
 use crate::raft::{Raft, membership};
 use crate::storage::identity::IdentityFile;
 use crate::storage::log::LogStore;
@@ -88,15 +88,15 @@ impl Integrity {
             let response = self.transport.identify(&self.transport.address_book.address(*id, member)).await.ok()?;
             let response = Some(response).filter(|response| RaftId(response.node_id).number() == id.number())?;
             // The first election after startup may happen before the next periodic probe.
-            self.transport.clocks.record(*id, response.unix_ms);
+            self.transport.peer_clocks.record(*id, response.unix_ms);
             Some(response)
         });
         let responses: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
         Some(AckReports {
-            latest_ack: responses.iter().filter_map(|response| Acknowledged::from_pb(response.promise?).ok()).max(),
+            latest_ack: responses.iter().filter_map(|response| PeerAck::from_pb(response.promise?).ok()).max(),
             peers_last_log_id: responses.iter().filter_map(|response| log_id_from_pb(response.last?).ok()).max(),
             all_responded: responses.len() == members.len(),
-            own_log: self.log.vote_and_last(),
+            own_log: self.log.vote_and_last_id(),
             has_leader: leadership.known_leader().borrow().is_some(),
         })
     }
@@ -110,7 +110,7 @@ impl Integrity {
                 continue;
             };
             self.save_addresses(data_dir, &mut saved).await;
-            let addresses = book.unreached_addresses(&membership::members(&self.raft));
+            let addresses = book.non_member_addresses(&membership::members(&self.raft));
             let requests = addresses.into_iter().map(|address| async move {
                 let response = self.transport.identify(&address).await.ok()?;
                 Some((Some(address).filter(|address| book.is_configured(address)), response))

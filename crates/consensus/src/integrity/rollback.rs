@@ -7,7 +7,7 @@
 //! campaign, and votes only for candidates that have those entries.
 
 use super::{Action, Query};
-use crate::raft::acknowledgements::Acknowledged;
+use crate::raft::acknowledgements::PeerAck;
 use crate::types::{LeaderId, LogId};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -17,14 +17,14 @@ pub(super) enum RollbackCheck {
     Pending,
     Intact,
     /// This node no longer has this vote or entry, which it acknowledged.
-    RolledBack(Acknowledged),
+    RolledBack(PeerAck),
 }
 
 /// The result of one round of queries.
 #[derive(Debug)]
 pub(super) struct AckReports {
     /// The latest acknowledgement from this node that any member has recorded.
-    pub(super) latest_ack: Option<Acknowledged>,
+    pub(super) latest_ack: Option<PeerAck>,
     /// The most up-to-date last entry among the members that responded.
     pub(super) peers_last_log_id: Option<LogId>,
     pub(super) all_responded: bool,
@@ -48,7 +48,7 @@ impl RollbackCheck {
         let (vote, last) = reports.own_log;
         if !matches!(self, Self::RolledBack(_)) {
             // If this node's vote is higher than the acknowledged one, a later leader may have truncated its log.
-            let is_lost = |ack: &Acknowledged| (vote, last) < (Some(ack.leader_id), ack.last_log_id);
+            let is_lost = |ack: &PeerAck| (vote, last) < (Some(ack.leader_id), ack.last_log_id);
             *self = reports.latest_ack.filter(is_lost).map_or(Self::Intact, Self::RolledBack);
             if let Self::RolledBack(ack) = self {
                 let missing = ack.last_log_id.map_or(0, |id| id.index).saturating_sub(last.map_or(0, |id| id.index));

@@ -7,7 +7,7 @@ use leasehold_state_machine::LeaderStamp;
 
 use super::*;
 use crate::apply::state_hashes::StateHash;
-use crate::raft::acknowledgements::Acknowledged;
+use crate::raft::acknowledgements::PeerAck;
 use crate::types::Term;
 
 const NO_ACTION: &str = "";
@@ -50,7 +50,7 @@ fn vote_request(term: u64, node: u64, last_log_id: Option<LogId>) -> Event<'stat
 /// All members report that this node acknowledged entry 100 of term 5. It now has this vote and last entry.
 fn ack_reports(vote_term: u64, last_log_id: Option<LogId>) -> AckReports {
     AckReports {
-        latest_ack: Some(Acknowledged { leader_id: leader(5, 2), last_log_id: entry(5, 100) }),
+        latest_ack: Some(PeerAck { leader_id: leader(5, 2), last_log_id: entry(5, 100) }),
         peers_last_log_id: entry(5, 100),
         all_responded: true,
         has_leader: false,

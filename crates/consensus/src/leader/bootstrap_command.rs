@@ -37,13 +37,13 @@ pub(crate) enum ClockBehindError {
         "this node's clock is wrong: it is {days} days behind the date of this build. Fencing tokens are seeded from \
          the clock, so the cluster cannot be bootstrapped until the clock is corrected: check `date` and NTP"
     )]
-    Build { days: u64 },
+    BeforeBuild { days: u64 },
     #[error(
         "this node's clock is {seconds} s behind the backup's timestamp: either this clock is wrong, or the backup's \
          timestamp is. Fencing tokens would go backwards, so the restore cannot start until the clock is past that \
          timestamp: check `date` and NTP"
     )]
-    Backup { seconds: u64 },
+    BeforeBackup { seconds: u64 },
 }
 
 /// Builds the bootstrap or restore command, in case this node has to propose it.
@@ -59,12 +59,12 @@ impl BootstrapCommand {
     }
 
     /// Returns the first token and lease number of a cluster that is bootstrapped at Unix time `unix`.
-    pub(crate) fn counter_start(&self, unix: Duration) -> Result<u64, ClockBehindError> {
-        let start = counter_start_from_clock(unix)?;
+    pub(crate) fn initial_counter(&self, unix: Duration) -> Result<u64, ClockBehindError> {
+        let start = counter_from_clock(unix)?;
         let Some(backup) = self.restore.as_ref().and_then(|restore| restore.backup.as_ref()) else { return Ok(start) };
-        let backup_time = Duration::from_secs(backup.time);
+        let backup_time = Duration::from_secs(backup.created_at_s);
         let Some(elapsed) = unix.checked_sub(backup_time) else {
-            return Err(ClockBehindError::Backup { seconds: (backup_time - unix).as_secs().max(1) });
+            return Err(ClockBehindError::BeforeBackup { seconds: (backup_time - unix).as_secs().max(1) });
         };
         // The lost cluster may have kept issuing tokens after the backup. The backup's timestamp is rounded down to
         // whole seconds.
@@ -73,32 +73,37 @@ impl BootstrapCommand {
 
     /// Returns the operation that bootstraps or restores the cluster. `level` is the highest format level that all
     /// initial members support.
-    pub(crate) fn operation(
+    pub(crate) fn build_operation(
         &self,
         cluster: ClusterId,
         unix: Duration,
         level: u32,
     ) -> Result<Operation, ClockBehindError> {
-        let counter_start = self.counter_start(unix)?;
+        let counter_start = self.initial_counter(unix)?;
         let Some(restore) = &self.restore else {
-            return Ok(Operation::Found(BootstrapCluster { cluster, counter_start, limits: Limits::default(), level }));
+            return Ok(Operation::Bootstrap(BootstrapCluster {
+                cluster,
+                counter_start,
+                limits: Limits::default(),
+                level,
+            }));
         };
         let backup = restore.backup.as_ref();
         let counter_start =
-            provisional_start(backup).filter(|_| level >= LEVEL_RAISE_COUNTERS).unwrap_or(counter_start);
+            provisional_counter(backup).filter(|_| level >= LEVEL_RAISE_COUNTERS).unwrap_or(counter_start);
         let limits = backup.map(|backup| backup.limits.clone()).unwrap_or_default();
         let grace_period = restore.grace_period.unwrap_or_else(|| {
             let ttl_max = backup.map_or(Duration::from_millis(limits.ttl_ms_max), |backup| backup.ttl_max());
             // The longest time that a lease can last (RULES.md, M40).
             ttl_max + ttl_max * (2 * self.drift_max_ppm) / 1_000_000
         });
-        Ok(Operation::Refound(RestoreCluster {
-            found: BootstrapCluster { cluster, counter_start, limits, level },
-            own_limits: backup.map(|backup| backup.limit_overrides.clone()).unwrap_or_default(),
-            quiet_ms: u64::try_from(grace_period.as_millis()).unwrap_or(u64::MAX),
-            replaced: backup.map(|backup| backup.lost_clusters()).unwrap_or_default(),
-            access: backup.map(|backup| backup.access.clone()).unwrap_or_default(),
-            access_required: backup.is_some_and(|backup| backup.access_required),
+        Ok(Operation::Restore(RestoreCluster {
+            bootstrap: BootstrapCluster { cluster, counter_start, limits, level },
+            limit_overrides: backup.map(|backup| backup.limit_overrides.clone()).unwrap_or_default(),
+            grace_period_ms: u64::try_from(grace_period.as_millis()).unwrap_or(u64::MAX),
+            replaced_clusters: backup.map(|backup| backup.clusters_to_replace()).unwrap_or_default(),
+            access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
+            token_required: backup.is_some_and(|backup| backup.access_required),
         }))
     }
 }
@@ -106,25 +111,25 @@ impl BootstrapCommand {
 /// Returns the value at which a restored cluster's counters can stay until [`counter_after_grace_period`] applies.
 /// Returns `None` if the backup's tokens were ahead of its timestamp, because the leader that ends the grace period may
 /// not have the backup and could not account for that offset.
-fn provisional_start(backup: Option<&Backup>) -> Option<u64> {
+fn provisional_counter(backup: Option<&Backup>) -> Option<u64> {
     let Some(backup) = backup else { return Some(time_to_counter(EARLIEST_VALID_TIME)) };
-    let bound = time_to_counter(Duration::from_secs(backup.time) + BACKUP_TIME_RESOLUTION);
+    let bound = time_to_counter(Duration::from_secs(backup.created_at_s) + BACKUP_TIME_RESOLUTION);
     (backup.next_number <= bound).then_some(bound)
 }
 
 /// Returns the minimum token and lease number that a restored cluster may issue after its grace period.
 pub(crate) fn counter_after_grace_period(published: &PublishedState, clocks: &PeerClocks) -> u64 {
-    let counter_time = counter_to_time(published.state.read().highest_counter());
-    let now = clocks.estimate_now(counter_time).unwrap_or_else(|| published.clock.unix());
-    // `provisional_start` allows the lost cluster's tokens to be this far ahead.
+    let counter_time = counter_to_time(published.state.read().counter_upper_bound());
+    let now = clocks.estimate_now(counter_time).unwrap_or_else(|| published.clock.unix_time());
+    // `provisional_counter` allows the lost cluster's tokens to be this far ahead.
     time_to_counter(now + BACKUP_TIME_RESOLUTION).min(RAISED_COUNTER_MAX)
 }
 
 /// Returns the initial counter value of a cluster that has no backup to start from.
-fn counter_start_from_clock(unix: Duration) -> Result<u64, ClockBehindError> {
+fn counter_from_clock(unix: Duration) -> Result<u64, ClockBehindError> {
     const DAY: u64 = 24 * 60 * 60;
     if unix < EARLIEST_VALID_TIME {
-        return Err(ClockBehindError::Build { days: (EARLIEST_VALID_TIME - unix).as_secs().div_ceil(DAY) });
+        return Err(ClockBehindError::BeforeBuild { days: (EARLIEST_VALID_TIME - unix).as_secs().div_ceil(DAY) });
     }
     Ok(time_to_counter(unix))
 }
@@ -148,7 +153,7 @@ mod tests {
     #[test]
     fn successive_clusters_get_disjoint_counter_ranges() {
         let second = EARLIEST_VALID_TIME.as_secs() + 7;
-        let at = |nanos| counter_start_from_clock(Duration::new(second, nanos)).unwrap();
+        let at = |nanos| counter_from_clock(Duration::new(second, nanos)).unwrap();
         assert_eq!(at(0), second << 20, "matches the start value of earlier builds");
         // Killing and restarting a node takes longer than a millisecond.
         assert!(at(1_000_000) >= at(0) + 1_000 && at(999_999_999) > at(998_999_999));
@@ -160,47 +165,52 @@ mod tests {
     #[test]
     fn counters_stay_json_safe_for_200_years() {
         const YEAR: u64 = 366 * 24 * 60 * 60;
-        assert!(counter_start_from_clock(EARLIEST_VALID_TIME + Duration::from_secs(200 * YEAR)).unwrap() < 1 << 53);
+        assert!(counter_from_clock(EARLIEST_VALID_TIME + Duration::from_secs(200 * YEAR)).unwrap() < 1 << 53);
     }
 
     #[test]
     fn clock_before_build_date_is_rejected_with_hint() {
         for unix in [Duration::ZERO, EARLIEST_VALID_TIME - Duration::from_nanos(1)] {
-            let message = counter_start_from_clock(unix).unwrap_err().to_string();
+            let message = counter_from_clock(unix).unwrap_err().to_string();
             assert!(message.contains("days behind the date of this build") && message.contains("`date`"), "{message}");
         }
-        assert_eq!(counter_start_from_clock(Duration::ZERO), Err(ClockBehindError::Build { days: 20_557 }));
+        assert_eq!(counter_from_clock(Duration::ZERO), Err(ClockBehindError::BeforeBuild { days: 20_557 }));
     }
 
     /// The clock was ahead when the lost cluster was bootstrapped.
     #[test]
     fn restored_counter_exceeds_backup_by_elapsed_time() {
-        let (time, next_number) = (EARLIEST_VALID_TIME.as_secs() + 100, (EARLIEST_VALID_TIME.as_secs() + 5_000) << 20);
-        let backup = Backup { time, next_number, ..backup() };
+        let (created_at_s, next_number) =
+            (EARLIEST_VALID_TIME.as_secs() + 100, (EARLIEST_VALID_TIME.as_secs() + 5_000) << 20);
+        let backup = Backup { created_at_s, next_number, ..sample_backup() };
         let restore = RestoreOptions { backup: Some(backup), grace_period: None };
         let command = BootstrapCommand { restore: Some(Arc::new(restore)), drift_max_ppm: 1_000 };
-        let at = |second| command.counter_start(Duration::from_secs(second));
-        assert_eq!(at(time), Ok(next_number + (1 << 20)));
-        assert_eq!(at(time + 9), Ok(next_number + (10 << 20)));
-        let error = at(time - 3).unwrap_err();
-        assert_eq!(error, ClockBehindError::Backup { seconds: 3 });
+        let at = |second| command.initial_counter(Duration::from_secs(second));
+        assert_eq!(at(created_at_s), Ok(next_number + (1 << 20)));
+        assert_eq!(at(created_at_s + 9), Ok(next_number + (10 << 20)));
+        let error = at(created_at_s - 3).unwrap_err();
+        assert_eq!(error, ClockBehindError::BeforeBackup { seconds: 3 });
         assert!(error.to_string().contains("3 s behind the backup's timestamp"), "{error}");
-        let Ok(Operation::Refound(restored)) = command.operation(ClusterId(5), Duration::from_secs(time), 3) else {
+        let Ok(Operation::Restore(restored)) =
+            command.build_operation(ClusterId(5), Duration::from_secs(created_at_s), 3)
+        else {
             panic!("not a restore")
         };
-        assert_eq!(restored.quiet_ms, 86_400_000 + 172_800, "one day plus clock drift");
-        let Ok(Operation::Refound(ahead)) = command.operation(ClusterId(5), Duration::from_secs(time + 9), 4) else {
+        assert_eq!(restored.grace_period_ms, 86_400_000 + 172_800, "one day plus clock drift");
+        let Ok(Operation::Restore(ahead)) =
+            command.build_operation(ClusterId(5), Duration::from_secs(created_at_s + 9), 4)
+        else {
             panic!("not a restore")
         };
-        assert_eq!(ahead.found.counter_start, next_number + (10 << 20), "the offset is applied at bootstrap");
-        assert_eq!((restored.found.limits.leases_max, restored.replaced.len()), (7, 1));
+        assert_eq!(ahead.bootstrap.counter_start, next_number + (10 << 20), "the offset is applied at bootstrap");
+        assert_eq!((restored.bootstrap.limits.leases_max, restored.replaced_clusters.len()), (7, 1));
     }
 
-    fn backup() -> Backup {
+    fn sample_backup() -> Backup {
         let limits = Limits { leases_max: 7, ..Limits::default() };
         Backup {
             cluster: ClusterId(4),
-            time: 0,
+            created_at_s: 0,
             level: 2,
             longest_lease_ms: 0,
             next_number: 0,
@@ -208,8 +218,8 @@ mod tests {
             other_addresses: Vec::new(),
             limits,
             limit_overrides: Default::default(),
-            replaced: Vec::new(),
-            access: Vec::new(),
+            replaced_clusters: Vec::new(),
+            principals: Vec::new(),
             access_required: false,
         }
     }

@@ -36,18 +36,18 @@ const PROBES_MAX: u32 = 5;
 const MISSED_HEARTBEATS_MAX: u32 = 3;
 /// The length of each follower's turn: enough for an election on a busy machine, including syncing two votes to disk. A
 /// slower election may overlap with the next follower's turn.
-const TURN_DURATION: Duration = Duration::from_millis(40);
+const CAMPAIGN_STAGGER: Duration = Duration::from_millis(40);
 /// The offsets within its turn at which a follower campaigns. The other followers may detect the exit slightly later
 /// and reject the first pre-vote, which is harmless.
 const CAMPAIGN_OFFSETS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(15)];
-/// The round trip that `TURN_DURATION` and `CAMPAIGN_OFFSETS` already allow for. Probes take a few ms on any busy
+/// The round trip that `CAMPAIGN_STAGGER` and `CAMPAIGN_OFFSETS` already allow for. Probes take a few ms on any busy
 /// machine, and adding that time delayed failover by 4 ms in a single-machine cluster.
 const ROUND_TRIP_ALLOWANCE: Duration = Duration::from_millis(10);
 /// A follower with more unapplied entries than this leaves the campaign to the others, or to the election timeout. A
 /// new leader accepts no commands until it has caught up.
 const APPLY_LAG_MAX: u64 = 1_000;
 /// After this many turns per follower, the normal election timeout takes over.
-const ROUNDS_MAX: u32 = 6;
+const CAMPAIGN_ROUNDS_MAX: u32 = 6;
 
 /// A handle to the task that probes the leader after a broken stream or missed heartbeats.
 pub(crate) struct FailoverHandle {
@@ -88,11 +88,11 @@ impl LeaderMonitor {
     /// Waits until the leader has missed `MISSED_HEARTBEATS_MAX` heartbeats. Every call waits at least that long, even
     /// if the leader was already overdue.
     async fn wait_for_missed_heartbeats(&self) {
-        let timeout = self.transport.timing.scaled(self.heartbeat_interval * MISSED_HEARTBEATS_MAX);
+        let timeout = self.transport.timing.scale_timeout(self.heartbeat_interval * MISSED_HEARTBEATS_MAX);
         let mut remaining = timeout;
         while !remaining.is_zero() {
             tokio::time::sleep(remaining).await;
-            remaining = timeout.saturating_sub(self.leadership.since_leader_contact().unwrap_or_default());
+            remaining = timeout.saturating_sub(self.leadership.leader_contact_age().unwrap_or_default());
         }
     }
 
@@ -126,10 +126,10 @@ impl LeaderMonitor {
         }
         // A turn must fit two pre-votes and a vote. Starting the second pre-vote any earlier would cancel the first.
         let round_trip = self.transport.timing.round_trip().saturating_sub(ROUND_TRIP_ALLOWANCE);
-        let turn = TURN_DURATION + 3 * round_trip;
+        let turn = CAMPAIGN_STAGGER + 3 * round_trip;
         let offsets = [CAMPAIGN_OFFSETS[0], CAMPAIGN_OFFSETS[1] + round_trip * 5 / 4];
         let mut waited = Duration::ZERO;
-        for round in 0..ROUNDS_MAX {
+        for round in 0..CAMPAIGN_ROUNDS_MAX {
             for offset in offsets {
                 let until = turn * (round * followers + position) + offset;
                 tokio::time::sleep(until - waited).await;

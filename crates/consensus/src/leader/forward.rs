@@ -13,7 +13,7 @@ use pb::forwarded_outcome::Result as Wire;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::apply::commit_notices::UrgentCommit;
+use crate::apply::commit_notices::UrgentCommitIndex;
 use crate::leader::queue::{COMMAND_BYTES_MAX, Proposal, ProposalResult, ProposerHandle, Reply};
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::runtime::spawn;
@@ -27,7 +27,7 @@ const MESSAGES_IN_FLIGHT_MAX: usize = 16;
 /// is closed first and its pending replies are dropped, so late responses from the former leader are ignored.
 pub(crate) struct Forwarder {
     transport: Arc<Transport>,
-    current: Mutex<Option<LeaderStream>>,
+    stream: Mutex<Option<LeaderStream>>,
     progress: Arc<ForwardProgress>,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Forwarder {
 #[derive(Default)]
 struct ForwardProgress {
     acknowledged_index: AtomicU64,
-    urgent_commit: UrgentCommit,
+    urgent_commit: UrgentCommitIndex,
 }
 
 struct LeaderStream {
@@ -46,7 +46,7 @@ struct LeaderStream {
 
 impl Forwarder {
     pub(crate) fn new(transport: Arc<Transport>) -> Self {
-        Self { transport, current: Mutex::new(None), progress: Arc::default() }
+        Self { transport, stream: Mutex::new(None), progress: Arc::default() }
     }
 
     /// Returns a committed log index that covers all commands whose outcomes have arrived, or 0 if the leader does not
@@ -58,12 +58,12 @@ impl Forwarder {
     /// Requests the commit notice for `index` immediately. The leader would otherwise delay it in case another entry
     /// follows.
     pub(crate) fn request_commit_notice(&self, index: u64) {
-        self.progress.urgent_commit.raise(index);
+        self.progress.urgent_commit.raise_to(index);
     }
 
     /// Sends one command to the leader. If `reply` is dropped, the stream broke and the command's outcome is unknown.
     pub(crate) fn forward(&self, leader: RaftId, member: &Member, command: Bytes, reply: Reply) {
-        let mut current = self.current.lock();
+        let mut current = self.stream.lock();
         // Dropping the old sender ends the old stream's task, which drops all its pending replies.
         current.take_if(|stream| stream.leader != leader || stream.member != *member || stream.commands.is_closed());
         let stream = current.get_or_insert_with(|| {
@@ -91,7 +91,7 @@ async fn run_stream(
 ) {
     let mut urgent_commit = progress.urgent_commit.subscribe();
     let (sender, receiver) = mpsc::channel(MESSAGES_IN_FLIGHT_MAX);
-    let request = transport.request(leader, &member, ReceiverStream::new(receiver));
+    let request = transport.request_to(leader, &member, ReceiverStream::new(receiver));
     let Ok(mut client) = transport.member_client(leader, &member, ConnectionPurpose::Forward) else { return };
     let mut outcomes = match client.forward(request).await {
         Ok(response) => response.into_inner(),
@@ -214,9 +214,9 @@ pub(crate) fn propose_forwarded(
         let bytes = forwarded.command.len();
         let command = codec::decode_command(&forwarded.command).ok();
         let command = command.filter(|_| bytes <= COMMAND_BYTES_MAX).ok_or(bytes)?;
-        let reply = Reply::Forwarded { id: forwarded.id, to: results.clone() };
+        let reply = Reply::Forwarded { id: forwarded.id, sender: results.clone() };
         // The sender checked the level against its own applied state, which may be ahead of or behind this node's.
-        if command.operation.level() > current_level() {
+        if command.operation.required_level() > current_level() {
             reply.send(ProposalResult::LevelTooLow);
             continue;
         }
@@ -267,7 +267,7 @@ mod tests {
     fn large_outcomes_are_split_across_messages() {
         let result = |length| {
             let rejection = Rejection::Invalid { field: "a".repeat(length), problem: String::new() };
-            ProposalResult::Applied(Outcome::Refused(rejection))
+            ProposalResult::Applied(Outcome::Rejected(rejection))
         };
         // The first two fit in one message. The third exceeds the message size limit by itself.
         let lengths = [MESSAGE_BYTES_MAX / 3, MESSAGE_BYTES_MAX / 2, 2 * MESSAGE_BYTES_MAX, 1];

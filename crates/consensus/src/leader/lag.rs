@@ -24,7 +24,7 @@ impl CommitHistory {
 
     /// Returns the commit index as of [`LAG_MAX`] ago. A node that has not applied it is lagging. Returns `None` if no
     /// leader has reported a commit index yet.
-    pub(crate) fn required_index(&self) -> Option<u64> {
+    pub(crate) fn catch_up_index(&self) -> Option<u64> {
         self.0.front().map(|(_, committed)| *committed)
     }
 }
@@ -36,17 +36,17 @@ mod tests {
     #[test]
     fn required_index_trails_commit_index_by_lag_limit() {
         let (mut commits, ms) = (CommitHistory::default(), Duration::from_millis);
-        assert_eq!(commits.required_index(), None);
+        assert_eq!(commits.catch_up_index(), None);
         // Initially, the node must have applied everything up to the first sample.
         commits.record(ms(5_000), 1_000_000);
-        assert_eq!(commits.required_index(), Some(1_000_000));
+        assert_eq!(commits.catch_up_index(), Some(1_000_000));
         // Under load, the node is allowed to trail the latest entries.
         for step in 1..=30 {
             commits.record(ms(5_000 + 100 * step), 1_000_000 + step);
-            assert_eq!(commits.required_index(), Some(1_000_000 + step.saturating_sub(10)), "step {step}");
+            assert_eq!(commits.catch_up_index(), Some(1_000_000 + step.saturating_sub(10)), "step {step}");
         }
         // Samples from before an interruption are discarded.
         commits.record(ms(60_000), 1_000_090);
-        assert_eq!(commits.required_index(), Some(1_000_090));
+        assert_eq!(commits.catch_up_index(), Some(1_000_090));
     }
 }

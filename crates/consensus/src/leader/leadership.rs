@@ -33,9 +33,9 @@ pub(crate) struct Leadership {
     /// The latest leader that sent this node a commit index, and that index.
     reported_commit: Mutex<Option<(LeaderId, u64)>>,
     /// Monotonic time of the last message from a leader with a quorum, or 0.
-    leader_contact_ms: AtomicU64,
+    last_contact_ms: AtomicU64,
     /// The number of live [`super::transfer::ProposalPause`] guards. Proposals pause while it is above 0.
-    pub(super) pauses: AtomicUsize,
+    pub(super) proposal_pauses: AtomicUsize,
     /// The term in which this node became the leader through a manual transfer.
     pub(super) manual_transfer_term: Mutex<Option<u64>>,
     /// The time from the proposal of an entry until this leader has applied it.
@@ -78,7 +78,7 @@ struct UnconfirmedLeader {
 
 impl UnconfirmedLeader {
     /// Returns the time since the first call for this term.
-    fn since(state: &mut Option<Self>, term: u64, now: Duration) -> Duration {
+    fn track_elapsed(state: &mut Option<Self>, term: u64, now: Duration) -> Duration {
         state.take_if(|state| state.term != term);
         now.saturating_sub(state.get_or_insert(Self { term, since: now }).since)
     }
@@ -93,7 +93,7 @@ impl Leadership {
         known_leader: KnownLeader,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let (commit_history, reported_commit, leader_contact_ms, pauses, manual_transfer_term, commit_latency) =
+        let (commit_history, reported_commit, last_contact_ms, proposal_pauses, manual_transfer_term, commit_latency) =
             Default::default();
         let this = Arc::new(Self {
             raft: raft.clone(),
@@ -103,8 +103,8 @@ impl Leadership {
             known_leader,
             commit_history,
             reported_commit,
-            leader_contact_ms,
-            pauses,
+            last_contact_ms,
+            proposal_pauses,
             manual_transfer_term,
             commit_latency,
         });
@@ -112,7 +112,7 @@ impl Leadership {
         spawn(async move {
             let (mut changes, mut unconfirmed) = (watcher.raft.server_metrics(), None);
             while !stop.is_cancelled() {
-                watcher.refresh(&mut unconfirmed);
+                watcher.refresh_known_leader(&mut unconfirmed);
                 tokio::select! {
                     () = stop.cancelled() => {}
                     changed = changes.changed() => if changed.is_err() { break },
@@ -124,8 +124,9 @@ impl Leadership {
         this
     }
 
-    fn refresh(&self, unconfirmed: &mut Option<UnconfirmedLeader>) {
-        let leader = self.is_in_contact(unconfirmed).then(|| self.current_leader().map(|(leader, _)| leader)).flatten();
+    fn refresh_known_leader(&self, unconfirmed: &mut Option<UnconfirmedLeader>) {
+        let leader =
+            self.has_recent_contact(unconfirmed).then(|| self.current_leader().map(|(leader, _)| leader)).flatten();
         let was_known = self.known_leader.raft_id.borrow().is_some();
         self.known_leader.set(leader);
         // Skip the first sample after contact is established: openraft may not have processed the leader's commit index
@@ -137,8 +138,8 @@ impl Leadership {
 
     /// Returns whether this node has had recent contact with a quorum if it is the leader, or with the leader
     /// otherwise.
-    fn is_in_contact(&self, unconfirmed: &mut Option<UnconfirmedLeader>) -> bool {
-        let contact_timeout = self.network.transport.timing.scaled(self.contact_timeout);
+    fn has_recent_contact(&self, unconfirmed: &mut Option<UnconfirmedLeader>) -> bool {
+        let contact_timeout = self.network.transport.timing.scale_timeout(self.contact_timeout);
         if let Ok(leader) = self.raft.as_leader() {
             // A sole voter receives no responses, so its last quorum acknowledgement would age while it is idle.
             if is_only_voter(&self.raft) {
@@ -147,7 +148,7 @@ impl Leadership {
             }
             let age = leader.last_quorum_acked().map(|acked| acked.elapsed());
             let age = age.unwrap_or_else(|| {
-                UnconfirmedLeader::since(unconfirmed, self.term(), self.published.clock.monotonic())
+                UnconfirmedLeader::track_elapsed(unconfirmed, self.term(), self.published.clock.monotonic())
             });
             // Appends carry this flag to the followers that this node can still reach.
             self.network.has_lost_quorum.store(age > contact_timeout, Ordering::Relaxed);
@@ -155,7 +156,7 @@ impl Leadership {
         }
         self.network.has_lost_quorum.store(false, Ordering::Relaxed);
         self.network.snapshots.transfers.clear();
-        self.since_leader_contact().is_some_and(|age| age <= contact_timeout)
+        self.leader_contact_age().is_some_and(|age| age <= contact_timeout)
     }
 
     pub(crate) fn record_commit(&self, leader: LeaderId, commit: Option<LogId>) {
@@ -171,14 +172,14 @@ impl Leadership {
     /// Records that a message from a leader has just arrived.
     pub(crate) fn record_leader_contact(&self) {
         let now = self.published.clock.monotonic();
-        self.published.log_clock.unwritten.record_leader_contact(now);
+        self.published.log_clock.unlogged_time.record_leader_contact(now);
         let ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX).max(1);
-        self.leader_contact_ms.store(ms, Ordering::Release);
+        self.last_contact_ms.store(ms, Ordering::Release);
     }
 
     /// Returns the time since the last message from a leader, or `None` if there has been none.
-    pub(crate) fn since_leader_contact(&self) -> Option<Duration> {
-        match self.leader_contact_ms.load(Ordering::Acquire) {
+    pub(crate) fn leader_contact_age(&self) -> Option<Duration> {
+        match self.last_contact_ms.load(Ordering::Acquire) {
             0 => None,
             at => Some(self.published.clock.monotonic().saturating_sub(Duration::from_millis(at))),
         }
@@ -212,13 +213,13 @@ impl Leadership {
 
     /// Returns the number of entries that are known to be committed but not yet applied on this node.
     pub(crate) fn apply_lag(&self) -> u64 {
-        self.commit_index().saturating_sub(*self.published.applied.borrow())
+        self.commit_index().saturating_sub(*self.published.applied_index.borrow())
     }
 
     /// Returns the log index that a node must have applied to count as caught up, or `None` if no leader has reported a
     /// commit index yet.
-    pub(crate) fn required_index(&self) -> Option<u64> {
-        self.commit_history.lock().required_index()
+    pub(crate) fn catch_up_index(&self) -> Option<u64> {
+        self.commit_history.lock().catch_up_index()
     }
 
     pub(crate) fn term(&self) -> u64 {

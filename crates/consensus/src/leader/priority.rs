@@ -16,7 +16,7 @@ const DELAY_MIN: Duration = Duration::from_secs(5);
 /// The delay doubles with each transfer, so that a voter that keeps losing leadership rarely interrupts the cluster.
 const DELAY_MAX: Duration = Duration::from_secs(10 * 60);
 /// After this long without a transfer, the delay resets to [`DELAY_MIN`].
-const DELAY_RESET: Duration = Duration::from_secs(30 * 60);
+const DELAY_RESET_AFTER: Duration = Duration::from_secs(30 * 60);
 
 impl Leadership {
     /// Records that the leader with this vote is transferring leadership to this node at an operator's request.
@@ -38,7 +38,7 @@ pub(crate) async fn run(leadership: Arc<Leadership>, own_priority: u32) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = leadership.published.clock.monotonic();
         let may_transfer = leadership.role() == Role::Leader && !leadership.suspends_priorities();
-        let Some(since) = schedule.healthy_since(may_transfer.then(|| leadership.term()), now) else { continue };
+        let Some(since) = schedule.update_health_cutoff(may_transfer.then(|| leadership.term()), now) else { continue };
         let candidates = leadership.network.transport.links.leader_candidates(since);
         if let Some(preferred) = preferred_leader(own_priority, candidates) {
             tracing::info!(to = preferred.number(), "transferring leadership to a node with a higher leader-priority");
@@ -57,7 +57,7 @@ fn preferred_leader(own_priority: u32, candidates: Vec<(u32, RaftId)>) -> Option
 #[derive(Debug, Default)]
 struct TransferSchedule {
     /// The term in which this node is the leader, and when that leadership began.
-    leader_since: Option<(u64, Duration)>,
+    term_start: Option<(u64, Duration)>,
     /// When the last transfer started, and the delay before the next one.
     last_transfer: Option<(Duration, Duration)>,
 }
@@ -65,20 +65,21 @@ struct TransferSchedule {
 impl TransferSchedule {
     /// Returns the time since which a voter must have been healthy to receive leadership now, or `None` if it is too
     /// early for a transfer.
-    fn healthy_since(&mut self, led_term: Option<u64>, now: Duration) -> Option<Duration> {
-        self.leader_since =
-            led_term.map(|term| self.leader_since.filter(|(led, _)| *led == term).unwrap_or((term, now)));
-        let (_, leading_since) = self.leader_since?;
+    fn update_health_cutoff(&mut self, led_term: Option<u64>, now: Duration) -> Option<Duration> {
+        self.term_start = led_term.map(|term| self.term_start.filter(|(led, _)| *led == term).unwrap_or((term, now)));
+        let (_, leading_since) = self.term_start?;
         now.checked_sub(self.delay(now)).filter(|since| leading_since <= *since)
     }
 
     /// Records a transfer attempt. Failed attempts also increase the delay.
     fn record_transfer(&mut self, now: Duration) {
-        (self.leader_since, self.last_transfer) = (None, Some((now, (self.delay(now) * 2).min(DELAY_MAX))));
+        (self.term_start, self.last_transfer) = (None, Some((now, (self.delay(now) * 2).min(DELAY_MAX))));
     }
 
     fn delay(&self, now: Duration) -> Duration {
-        self.last_transfer.filter(|(at, _)| now.saturating_sub(*at) < DELAY_RESET).map_or(DELAY_MIN, |(_, delay)| delay)
+        self.last_transfer
+            .filter(|(at, _)| now.saturating_sub(*at) < DELAY_RESET_AFTER)
+            .map_or(DELAY_MIN, |(_, delay)| delay)
     }
 }
 
@@ -96,7 +97,7 @@ mod tests {
     /// Returns the number of seconds from the start of a leadership until its transfer.
     fn lead_until_transfer(schedule: &mut TransferSchedule, now: &mut Duration) -> u64 {
         let start = *now;
-        while schedule.healthy_since(Some(1), *now).is_none() {
+        while schedule.update_health_cutoff(Some(1), *now).is_none() {
             *now += Duration::from_secs(1);
         }
         schedule.record_transfer(*now);
@@ -108,16 +109,16 @@ mod tests {
         let (mut schedule, mut now) = (TransferSchedule::default(), Duration::ZERO);
         let delays = [(); 9].map(|()| lead_until_transfer(&mut schedule, &mut now));
         assert_eq!(delays, [5, 10, 20, 40, 80, 160, 320, 600, 600]);
-        now += DELAY_RESET;
+        now += DELAY_RESET_AFTER;
         assert_eq!(lead_until_transfer(&mut schedule, &mut now), 5);
     }
 
     #[test]
     fn delay_restarts_in_each_term() {
         let (mut schedule, at) = (TransferSchedule::default(), Duration::from_secs);
-        assert_eq!(schedule.healthy_since(Some(1), at(100)), None);
-        assert_eq!(schedule.healthy_since(Some(1), at(106)), Some(at(101)));
-        assert_eq!(schedule.healthy_since(Some(2), at(107)), None);
-        assert_eq!(schedule.healthy_since(None, at(200)), None);
+        assert_eq!(schedule.update_health_cutoff(Some(1), at(100)), None);
+        assert_eq!(schedule.update_health_cutoff(Some(1), at(106)), Some(at(101)));
+        assert_eq!(schedule.update_health_cutoff(Some(2), at(107)), None);
+        assert_eq!(schedule.update_health_cutoff(None, at(200)), None);
     }
 }

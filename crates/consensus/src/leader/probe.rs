@@ -19,14 +19,14 @@ use crate::transport::{Client, ConnectionPurpose, Transport, is_from_member};
 use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
 use crate::types::{NodeNumber, RaftId, histogram};
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Independent of the measured round trip, because a probe must still succeed right after the round trip has increased.
-const TIMEOUT: Duration = call_timeout(Duration::from_secs(1), ROUND_TRIP_MAX);
+const PROBE_TIMEOUT: Duration = call_timeout(Duration::from_secs(1), ROUND_TRIP_MAX);
 /// The maximum number of requests per probe: one that may have to connect, and three that can move the median.
-const REQUESTS_MAX: usize = 4;
+const PROBE_REQUESTS_MAX: usize = 4;
 /// At or above this round trip, the connections for appends and forwarded commands are kept open too. Below it, their
 /// keep-alive pings would cost an idle cluster more than a handshake costs a failover.
-const KEEP_OPEN_ROUND_TRIP_MIN: Duration = Duration::from_millis(10);
+const PRECONNECT_RTT_MIN: Duration = Duration::from_millis(10);
 
 pub(crate) struct Prober {
     pub(crate) raft: Raft,
@@ -43,46 +43,46 @@ impl Prober {
         let mut reported_skew = false;
         loop {
             let peers = probe_targets(&self.raft, &self.published, &self.transport);
-            self.transport.clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| id.number() != node));
+            self.transport.peer_clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| id.number() != node));
             self.transport.links.set_peers(&peers.iter().map(|(id, _)| *id).collect::<Vec<_>>());
             self.update_timing();
             self.log_clock_skew(&mut reported_skew);
             for (id, address) in peers.into_iter().filter(|(id, _)| probed.insert(*id)) {
                 running.push(async move {
                     self.probe(id, &address).await;
-                    tokio::time::sleep(INTERVAL).await;
+                    tokio::time::sleep(PROBE_INTERVAL).await;
                     id
                 });
             }
             tokio::select! {
                 biased;
-                () = self.transport.clocks.invalidated() => (running, probed) = Default::default(),
+                () = self.transport.peer_clocks.reread_requested() => (running, probed) = Default::default(),
                 Some(id) = running.next() => drop(probed.remove(&id)),
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(PROBE_INTERVAL) => {}
             }
         }
     }
 
     async fn probe(&self, id: RaftId, address: &str) {
-        let report = self.measure(id, address).await;
+        let report = self.measure_round_trip(id, address).await;
         self.transport.links.set_report(id, report, self.published.clock.monotonic());
         self.update_timing();
-        if report.is_some() && self.transport.timing.round_trip() >= KEEP_OPEN_ROUND_TRIP_MIN {
-            let keep_open = |purpose| async move { self.request(self.transport.client(address, purpose).ok()?).await };
+        if report.is_some() && self.transport.timing.round_trip() >= PRECONNECT_RTT_MIN {
+            let keep_open = |purpose| async move { self.identify(self.transport.client(address, purpose).ok()?).await };
             join_all([ConnectionPurpose::Append, ConnectionPurpose::Forward].map(keep_open)).await;
         }
     }
 
     /// Measures the round trip to a peer. A slow first response may include a handshake, so it is not used as a sample.
     /// The request is then repeated until a sample agrees with the estimated round trip.
-    async fn measure(&self, id: RaftId, address: &str) -> Option<ProbeReport> {
+    async fn measure_round_trip(&self, id: RaftId, address: &str) -> Option<ProbeReport> {
         let links = &self.transport.links;
         // Use one connection for all requests, even if a call with a shorter timeout makes the transport replace it.
         let client = self.transport.client(address, ConnectionPurpose::Control).ok()?;
         let mut report = None;
-        for number in 0..REQUESTS_MAX {
-            let (required_index, sent) = (self.leadership.required_index(), histogram::now());
-            let response = self.request(client.clone()).await;
+        for number in 0..PROBE_REQUESTS_MAX {
+            let (required_index, sent) = (self.leadership.catch_up_index(), histogram::now());
+            let response = self.identify(client.clone()).await;
             record_clock(&self.transport, id, response.as_ref());
             let response = response?;
             let sample = sent.elapsed();
@@ -98,9 +98,9 @@ impl Prober {
         report
     }
 
-    async fn request(&self, mut client: Client) -> Option<pb::IdentifyResponse> {
-        let request = self.transport.with_sender(pb::IdentifyRequest {});
-        Some(tokio::time::timeout(TIMEOUT, client.identify(request)).await.ok()?.ok()?.into_inner())
+    async fn identify(&self, mut client: Client) -> Option<pb::IdentifyResponse> {
+        let request = self.transport.new_request(pb::IdentifyRequest {});
+        Some(tokio::time::timeout(PROBE_TIMEOUT, client.identify(request)).await.ok()?.ok()?.into_inner())
     }
 
     /// Returns `None` if the response is not from this member. `required_index` is the entry that the member must have
@@ -115,7 +115,7 @@ impl Prober {
         let membership = membership::latest(&self.raft);
         membership.get_node(&id).filter(|member| is_from_member(response, id, member))?;
         let is_voter = membership.voter_ids().any(|voter| voter == id);
-        let own_ms = i64::try_from(self.published.clock.unix().saturating_sub(round_trip / 2).as_millis()).ok();
+        let own_ms = i64::try_from(self.published.clock.unix_time().saturating_sub(round_trip / 2).as_millis()).ok();
         let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
         let voters = membership::voter_node_numbers(&self.raft);
         let reached = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
@@ -132,12 +132,12 @@ impl Prober {
     fn update_timing(&self) {
         let (links, tuning) = (&self.transport.links, &self.tuning);
         let round_trip = links.longest_round_trip();
-        self.transport.timing.set(round_trip, links.is_measuring(), tuning.election_min, tuning.election_max);
+        self.transport.timing.update(round_trip, links.is_measuring(), tuning.election_min, tuning.election_max);
     }
 
     /// Logs when the skew exceeds the limit, and when it no longer does.
     fn log_clock_skew(&self, reported: &mut bool) {
-        let measurements = self.transport.links.measurements();
+        let measurements = self.transport.links.stats();
         let Some(skew_ms) = measurements.clock_skew_ms else { return };
         let description = measurements.describe_clock_skew();
         match (&description, *reported) {
@@ -185,7 +185,7 @@ fn probe_targets(raft: &Raft, published: &PublishedState, transport: &Transport)
 /// Records the peer's wall clock, which is used to derive tokens and terms. `response` is `None` if the request failed.
 fn record_clock(transport: &Transport, id: RaftId, response: Option<&pb::IdentifyResponse>) {
     match response.filter(|response| RaftId(response.node_id).number() == id.number() && response.unix_ms > 0) {
-        Some(response) => transport.clocks.record(id, response.unix_ms),
-        None => transport.clocks.mark_unreachable(|node| node == id.number()),
+        Some(response) => transport.peer_clocks.record(id, response.unix_ms),
+        None => transport.peer_clocks.mark_unreachable(|node| node == id.number()),
     }
 }

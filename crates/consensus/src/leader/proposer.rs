@@ -20,7 +20,7 @@ use leasehold_failpoints::failpoint;
 use leasehold_state_machine::{Command, LeaderStamp, LogTime, codec};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
-use pacing::Pacing;
+use pacing::Pacer;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +64,7 @@ pub(crate) struct Proposer {
     proposals: mpsc::Receiver<Proposal>,
     /// Commands that were dequeued but are not in an entry yet.
     pending: PendingProposals,
-    pacing: Pacing,
+    pacing: Pacer,
     in_flight: Arc<InFlightCounts>,
     /// The leadership that `in_flight` belongs to.
     leader_stamp: Option<LeaderStamp>,
@@ -75,10 +75,10 @@ pub(crate) struct Proposer {
     /// Monotonic time of the last proposed entry that contained commands.
     last_commands_at: Duration,
     /// The leader id under which the bootstrap command was proposed.
-    bootstrap_proposed_by: Option<LeaderStamp>,
+    bootstrap_leader: Option<LeaderStamp>,
     /// The monotonic time before which the bootstrap command is not proposed.
     bootstrap_not_before: Duration,
-    counters: CounterRaiser,
+    counter_raiser: CounterRaiser,
     stop: CancellationToken,
 }
 
@@ -97,15 +97,15 @@ impl Proposer {
             bootstrap_command,
             proposals,
             pending: PendingProposals::default(),
-            pacing: Pacing::default(),
+            pacing: Pacer::default(),
             in_flight: Arc::default(),
             leader_stamp: None,
             last_entry_at: Duration::ZERO,
             last_quorum_contact_at: Duration::ZERO,
             last_commands_at: Duration::ZERO,
-            bootstrap_proposed_by: None,
+            bootstrap_leader: None,
             bootstrap_not_before: Duration::ZERO,
-            counters: CounterRaiser::default(),
+            counter_raiser: CounterRaiser::default(),
             stop,
         };
         spawn(proposer.run());
@@ -144,13 +144,13 @@ impl Proposer {
                     self.collect_ready_proposals().await;
                 }
                 () = in_flight.entry_finished.notified() => {}
-                () = self.published.log_clock.proposer_wake.notified() => {}
+                () = self.published.log_clock.proposer_notify.notified() => {}
                 changed = leadership.changed() => {
                     if changed.is_err() {
                         break;
                     }
                 }
-                () = sleep_or_pending(tick_in) => {}
+                () = optional_sleep(tick_in) => {}
             }
         }
         self.reject_pending();
@@ -189,7 +189,7 @@ impl Proposer {
             let ended = std::mem::replace(&mut self.leader_stamp, current);
             self.in_flight = Arc::default();
             self.published.log_clock.set_leader_term(current.map(|leader| leader.term));
-            let mut clock = self.published.log_clock.leader.lock();
+            let mut clock = self.published.log_clock.leader_clock.lock();
             // The clock may already be running for this node's next leadership, which the metrics do not show yet.
             if current.is_none() && clock.leader() == ended {
                 clock.stop();
@@ -201,10 +201,10 @@ impl Proposer {
     /// Returns whether proposals are not paused, the clock is running for the current leadership, and another entry may
     /// be in flight.
     fn can_propose(&self) -> bool {
-        if self.leadership.pauses.load(Ordering::Acquire) > 0 {
+        if self.leadership.proposal_pauses.load(Ordering::Acquire) > 0 {
             return false;
         }
-        let started = self.published.log_clock.leader.lock().leader() == self.leader_stamp;
+        let started = self.published.log_clock.leader_clock.lock().leader() == self.leader_stamp;
         started && self.in_flight.entries.load(Ordering::Acquire) < ENTRIES_IN_FLIGHT_MAX
     }
 
@@ -224,7 +224,7 @@ impl Proposer {
     /// it is proposed until one copy is applied. Only the first copy has any effect.
     fn needs_bootstrap(&self) -> bool {
         let is_in_flight =
-            self.bootstrap_proposed_by == self.leader_stamp && self.in_flight.entries.load(Ordering::Acquire) > 0;
+            self.bootstrap_leader == self.leader_stamp && self.in_flight.entries.load(Ordering::Acquire) > 0;
         !is_in_flight && self.published.state.read().cluster().is_none()
     }
 
@@ -243,8 +243,12 @@ impl Proposer {
         let contact_at = if is_only_voter(raft) { Some(monotonic) } else { acked() };
         if let Some(contact_at) = contact_at.filter(|contact_at| *contact_at > self.last_quorum_contact_at) {
             self.last_quorum_contact_at = contact_at;
-            self.published.log_clock.leader.lock().record_quorum_contact(self.published.now(), contact_at, true);
-            self.published.log_clock.unwritten.record_leader_contact(contact_at);
+            self.published.log_clock.leader_clock.lock().record_quorum_contact(
+                self.published.log_time(),
+                contact_at,
+                true,
+            );
+            self.published.log_clock.unlogged_time.record_leader_contact(contact_at);
         }
     }
 
@@ -260,10 +264,10 @@ impl Proposer {
         let idle = (self.last_entry_at + TICK_INTERVAL)
             .min(self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL)
             .saturating_sub(monotonic);
-        let mut due = self.published.log_clock.leader.lock().time_until_past(deadline, monotonic)?;
+        let mut due = self.published.log_clock.leader_clock.lock().time_until_deadline(deadline, monotonic)?;
         // The last entry did not process all expirations that were due. While commands keep arriving, each of their
         // entries processes some of the rest.
-        if deadline < self.published.now() {
+        if deadline < self.published.log_time() {
             due = (self.last_commands_at + IDLE_THRESHOLD).saturating_sub(monotonic);
         }
         // An entry in flight may already cover the deadline, so do not write a second one for it.
@@ -282,8 +286,8 @@ impl Proposer {
     /// Encodes the bootstrap command. Returns `None` if the cluster cannot be bootstrapped yet.
     fn encode_bootstrap(&mut self) -> Option<Bytes> {
         let cluster = self.identity.get().cluster?;
-        let unix = self.leadership.network.transport.clocks.median_or_own();
-        let operation = match self.bootstrap_command.operation(cluster, unix, self.bootstrap_level()) {
+        let unix = self.leadership.network.transport.peer_clocks.median_time();
+        let operation = match self.bootstrap_command.build_operation(cluster, unix, self.bootstrap_level()) {
             Ok(operation) => operation,
             Err(error) => {
                 tracing::warn!("bootstrap postponed: {error}");
@@ -305,16 +309,18 @@ impl Proposer {
     async fn propose_entry(&mut self) -> Result<bool, RaftStopped> {
         let needs_bootstrap = self.needs_bootstrap();
         if needs_bootstrap {
-            self.leadership.network.transport.clocks.wait_for_readings().await;
+            self.leadership.network.transport.peer_clocks.wait_for_readings().await;
         } else if let Some(leader) = self.leader_stamp {
-            self.counters.update_target(&self.published, &self.leadership.network.transport.clocks, leader).await;
+            self.counter_raiser
+                .update_target(&self.published, &self.leadership.network.transport.peer_clocks, leader)
+                .await;
         }
         let monotonic = self.published.clock.monotonic();
         let bootstrap =
             if needs_bootstrap && monotonic >= self.bootstrap_not_before { self.encode_bootstrap() } else { None };
         let ProposalBatch { mut commands, mut replies, is_expensive } = match bootstrap {
             Some(bootstrap) => {
-                self.bootstrap_proposed_by = self.leader_stamp;
+                self.bootstrap_leader = self.leader_stamp;
                 ProposalBatch { commands: vec![bootstrap], ..ProposalBatch::default() }
             }
             None if needs_bootstrap && self.pending.is_empty() => return Ok(false),
@@ -322,11 +328,11 @@ impl Proposer {
             None => {
                 let published = &self.published;
                 let close_cost = |command: &Bytes| {
-                    codec::lease_closed_by(command).map_or(0, |lease| published.state.read().close_lease_cost(lease))
+                    codec::peek_close_lease(command).map_or(0, |lease| published.state.read().close_lease_cost(lease))
                 };
                 // Allow only one expensive entry in flight, so that a new command waits behind at most one.
                 let allow_expensive = self.in_flight.expensive_entries.load(Ordering::Acquire) == 0;
-                self.pending.reject_overdue(published.now());
+                self.pending.reject_overdue(published.log_time());
                 self.pending.take_batch(allow_expensive, close_cost)
             }
         };
@@ -335,7 +341,8 @@ impl Proposer {
             return Ok(false);
         }
         let has_deadline = self.published.earliest_deadline().is_some();
-        let stamp = self.published.log_clock.leader.lock().stamp(self.published.now(), monotonic, has_deadline);
+        let stamp =
+            self.published.log_clock.leader_clock.lock().stamp(self.published.log_time(), monotonic, has_deadline);
         let Some((at, leader)) = stamp.filter(|(_, leader)| Some(*leader) == self.leader_stamp) else {
             replies.into_iter().for_each(|reply| reply.send(ProposalResult::NotLeader));
             return Ok(false);
@@ -345,18 +352,18 @@ impl Proposer {
             self.last_commands_at = monotonic;
         }
         if let Some(raise) =
-            self.counters.next_command(&self.published, leader, self.bootstrap_proposed_by == Some(leader))
+            self.counter_raiser.next_command(&self.published, leader, self.bootstrap_leader == Some(leader))
         {
             commands.insert(0, raise);
-            replies.insert(0, Reply::discard());
+            replies.insert(0, Reply::noop());
         }
         failpoint!("propose::entry::before", pass);
-        self.write(at, leader, ProposalBatch { commands, replies, is_expensive }).await?;
+        self.write_entry(at, leader, ProposalBatch { commands, replies, is_expensive }).await?;
         failpoint!("propose::entry::after", pass);
         Ok(true)
     }
 
-    async fn write(&self, at: LogTime, leader: LeaderStamp, batch: ProposalBatch) -> Result<(), RaftStopped> {
+    async fn write_entry(&self, at: LogTime, leader: LeaderStamp, batch: ProposalBatch) -> Result<(), RaftStopped> {
         let ProposalBatch { commands, replies, is_expensive } = batch;
         debug_assert!(leader.node == self.leadership.raft.node_id().0, "a leader stamps entries with its own id");
         debug_assert!(replies.len() <= commands.len(), "every reply belongs to a command");
@@ -381,7 +388,7 @@ impl Proposer {
     }
 }
 
-async fn sleep_or_pending(wait: Option<Duration>) {
+async fn optional_sleep(wait: Option<Duration>) {
     match wait {
         Some(wait) => tokio::time::sleep(wait).await,
         None => std::future::pending().await,

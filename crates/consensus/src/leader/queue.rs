@@ -8,7 +8,7 @@ use leasehold_state_machine::Outcome;
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of queued commands. Additional commands are rejected as busy.
-pub(crate) const PENDING_MAX: usize = 65_536;
+pub(crate) const PROPOSALS_MAX: usize = 65_536;
 /// The maximum size of one encoded command.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 
@@ -32,20 +32,20 @@ pub(crate) enum Reply {
     /// A caller on this node that has many commands in flight.
     Pipelined(ResultSender),
     /// The stream on which a follower forwarded the command, and the id of the command on that stream.
-    Forwarded { id: u64, to: mpsc::UnboundedSender<(u64, ProposalResult)> },
+    Forwarded { id: u64, sender: mpsc::UnboundedSender<(u64, ProposalResult)> },
 }
 
 /// The channel on which one caller receives the results of its commands.
 pub(crate) struct ResultChannel {
     sender: mpsc::UnboundedSender<(u64, ProposalResult)>,
     /// The caller no longer needs any command with a sequence number below this.
-    pub(crate) done_below: AtomicU64,
+    pub(crate) low_water_mark: AtomicU64,
 }
 
 impl ResultChannel {
     pub(crate) fn new() -> (Arc<Self>, mpsc::UnboundedReceiver<(u64, ProposalResult)>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        (Arc::new(Self { sender, done_below: AtomicU64::new(0) }), receiver)
+        (Arc::new(Self { sender, low_water_mark: AtomicU64::new(0) }), receiver)
     }
 }
 
@@ -70,7 +70,7 @@ impl ResultSender {
     fn is_closed(&self) -> bool {
         self.channel
             .as_ref()
-            .is_none_or(|to| to.sender.is_closed() || self.sequence < to.done_below.load(Ordering::Relaxed))
+            .is_none_or(|to| to.sender.is_closed() || self.sequence < to.low_water_mark.load(Ordering::Relaxed))
     }
 }
 
@@ -82,7 +82,7 @@ impl Drop for ResultSender {
 
 impl Reply {
     /// Returns a reply that discards the result, for commands that the leader proposes itself.
-    pub(crate) fn discard() -> Self {
+    pub(crate) fn noop() -> Self {
         Self::Local(oneshot::channel().0)
     }
 
@@ -91,7 +91,7 @@ impl Reply {
         match self {
             Self::Local(reply) => drop(reply.send(result)),
             Self::Pipelined(mut sender) => sender.send(result),
-            Self::Forwarded { id, to } => drop(to.send((id, result))),
+            Self::Forwarded { id, sender: to } => drop(to.send((id, result))),
         }
     }
 
@@ -100,7 +100,7 @@ impl Reply {
         match self {
             Self::Local(reply) => reply.is_closed(),
             Self::Pipelined(sender) => sender.is_closed(),
-            Self::Forwarded { to, .. } => to.is_closed(),
+            Self::Forwarded { sender: to, .. } => to.is_closed(),
         }
     }
 }
@@ -120,7 +120,7 @@ pub(crate) struct ProposerHandle {
 impl ProposerHandle {
     /// Creates a queue. Returns the handle and the receiving end.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Proposal>) {
-        let (proposals, receiver) = mpsc::channel(PENDING_MAX);
+        let (proposals, receiver) = mpsc::channel(PROPOSALS_MAX);
         (Self { proposals }, receiver)
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::leadership::Leadership;
-use crate::leader::queue::PENDING_MAX;
+use crate::leader::queue::PROPOSALS_MAX;
 use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::transport::ConnectionPurpose;
 use crate::types::RaftId;
@@ -33,22 +33,22 @@ pub(crate) struct ReadPoint {
     pub(crate) index: u64,
     /// The log time that the leader would stamp on an entry now. `None` if its clock is not running or it did not
     /// report the time.
-    pub(crate) clock: Option<LogTime>,
+    pub(crate) log_time: Option<LogTime>,
 }
 
 /// A handle for requesting read indexes. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct ReadIndex {
+pub(crate) struct ReadIndexHandle {
     waiters: mpsc::Sender<oneshot::Sender<Option<ReadPoint>>>,
     request_count: Arc<AtomicU64>,
 }
 
-impl ReadIndex {
+impl ReadIndexHandle {
     pub(crate) fn start(leadership: Arc<Leadership>, quorum: Arc<QuorumChecker>, stop: CancellationToken) -> Self {
-        let (sender, mut receiver) = mpsc::channel(PENDING_MAX);
+        let (sender, mut receiver) = mpsc::channel(PROPOSALS_MAX);
         spawn(async move {
             let mut round: Vec<oneshot::Sender<Option<ReadPoint>>> = Vec::new();
-            while let Some(count) = stop.run_until_cancelled(receiver.recv_many(&mut round, PENDING_MAX)).await {
+            while let Some(count) = stop.run_until_cancelled(receiver.recv_many(&mut round, PROPOSALS_MAX)).await {
                 if count == 0 {
                     break;
                 }
@@ -70,7 +70,7 @@ impl ReadIndex {
     }
 
     /// Returns the read point for a read that starts now, or `None` if no leader confirmed one.
-    pub(crate) async fn get(&self) -> Option<ReadPoint> {
+    pub(crate) async fn read_point(&self) -> Option<ReadPoint> {
         self.request_count.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         self.waiters.try_send(sender).ok()?;
@@ -94,7 +94,7 @@ pub(crate) async fn wait_for_barrier<A: Future<Output = Option<ReadPoint>>>(
         tokio::select! {
             biased;
             // The senders live as long as the node.
-            _ = applied.wait_for(|applied| *applied >= point.index) => return point.clock,
+            _ = applied.wait_for(|applied| *applied >= point.index) => return point.log_time,
             // The entry at the read index may be uncommitted. The next leader may discard it and have a shorter log, so
             // request a new read point.
             _ = leader.changed() => {}
@@ -109,10 +109,10 @@ async fn request_read_point(leadership: &Leadership, quorum: &QuorumChecker) -> 
     }
     let transport = &leadership.network.transport;
     let mut client = transport.member_client(leader, &member, ConnectionPurpose::Control).ok()?;
-    let request = transport.request(leader, &member, pb::ReadIndexRequest {});
+    let request = transport.request_to(leader, &member, pb::ReadIndexRequest {});
     let result = client.read_index(request).await.inspect_err(|_| transport.address_book.mark_suspect(leader));
     let response = result.ok()?.into_inner();
-    Some(ReadPoint { index: response.index?, clock: response.clock_ms.map(LogTime) })
+    Some(ReadPoint { index: response.index?, log_time: response.clock_ms.map(LogTime) })
 }
 
 /// Computes a read point on the leader, after a quorum has confirmed its leadership during this call.
@@ -130,13 +130,13 @@ pub(crate) async fn confirm_as_leader(leadership: &Leadership, quorum: &QuorumCh
         return None;
     }
     let has_deadline = published.earliest_deadline().is_some();
-    let clock = published
+    let log_time = published
         .log_clock
-        .leader
+        .leader_clock
         .lock()
-        .stamp(published.now(), published.clock.monotonic(), has_deadline)
+        .stamp(published.log_time(), published.clock.monotonic(), has_deadline)
         .map(|(at, _)| at);
-    Some(ReadPoint { index: linearizer.read_log_id().index(), clock })
+    Some(ReadPoint { index: linearizer.read_log_id().index(), log_time })
 }
 
 #[cfg(test)]
@@ -152,7 +152,7 @@ mod tests {
         let request_point = || {
             request_count.set(request_count.get() + 1);
             let index = if *leader.borrow() == Some(RaftId(1)) { 9 } else { 6 };
-            std::future::ready(Some(ReadPoint { index, clock: None }))
+            std::future::ready(Some(ReadPoint { index, log_time: None }))
         };
         let read = wait_for_barrier(request_point, leader.subscribe(), applied.subscribe());
         let elected = async {

@@ -34,8 +34,7 @@ pub(crate) enum TransferInitiator {
 pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     let Some(successor) = best_successor(&leadership.raft) else { return };
     let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
-    let transferred =
-        tokio::time::timeout(timeout, trigger_and_wait(leadership, successor, TransferInitiator::Node)).await;
+    let transferred = tokio::time::timeout(timeout, run_transfer(leadership, successor, TransferInitiator::Node)).await;
     let successor = successor.number();
     match transferred {
         Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),
@@ -61,7 +60,7 @@ pub(crate) async fn transfer_leadership(
         let _pause = ProposalPause::new(leadership);
         let timeout = |base| leadership.network.transport.timing.call_timeout(base);
         if tokio::time::timeout(timeout(CATCH_UP_TIMEOUT), wait_until_caught_up(raft, successor)).await.is_ok() {
-            let election = trigger_and_wait(leadership, successor, initiator);
+            let election = run_transfer(leadership, successor, initiator);
             let _in_time = tokio::time::timeout(timeout(ELECTION_TIMEOUT), election).await;
         } else {
             let successor = successor.number();
@@ -80,15 +79,15 @@ pub(crate) struct ProposalPause<'a>(&'a Leadership);
 
 impl<'a> ProposalPause<'a> {
     pub(crate) fn new(leadership: &'a Leadership) -> Self {
-        leadership.pauses.fetch_add(1, Ordering::AcqRel);
+        leadership.proposal_pauses.fetch_add(1, Ordering::AcqRel);
         Self(leadership)
     }
 }
 
 impl Drop for ProposalPause<'_> {
     fn drop(&mut self) {
-        self.0.pauses.fetch_sub(1, Ordering::AcqRel);
-        self.0.published.log_clock.proposer_wake.notify_one();
+        self.0.proposal_pauses.fetch_sub(1, Ordering::AcqRel);
+        self.0.published.log_clock.proposer_notify.notify_one();
     }
 }
 
@@ -112,7 +111,7 @@ async fn wait_until_caught_up(raft: &Raft, successor: RaftId) {
 }
 
 /// Starts the transfer and waits until another node is the leader.
-async fn trigger_and_wait(leadership: &Leadership, successor: RaftId, initiator: TransferInitiator) {
+async fn run_transfer(leadership: &Leadership, successor: RaftId, initiator: TransferInitiator) {
     leadership.network.is_manual_transfer.store(initiator == TransferInitiator::Operator, Ordering::Release);
     let raft = &leadership.raft;
     let own = *raft.node_id();

@@ -19,7 +19,7 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct DiskUsage {
     /// The size of the file system and the bytes available to this node. `None` if the file system does not report
     /// them.
-    pub size_and_free: Option<(u64, u64)>,
+    pub total_and_free_bytes: Option<(u64, u64)>,
     /// The total size of the log files, including spare files for future entries.
     pub log_bytes: u64,
     /// The time since the newest snapshot was written. `None` if there is no snapshot.
@@ -36,16 +36,16 @@ pub(super) struct DiskSampler {
 impl RaftInstance {
     /// Starts a new sample unless one is in progress, waits briefly for it, and returns the latest completed sample.
     pub(super) async fn disk_usage(&self) -> Option<DiskUsage> {
-        let DiskSampler { is_sampling, last_sample } = &self.disk;
+        let DiskSampler { is_sampling, last_sample } = &self.disk_sampler;
         if !is_sampling.swap(true, Ordering::AcqRel) {
             let (is_sampling, last_sample) = (Arc::clone(is_sampling), Arc::clone(last_sample));
-            let (root, unix) = (self.options.data_dir.clone(), self.options.clock.unix());
-            let (log, snapshots) = (self.data_dir.log().join("wal"), Arc::clone(&self.snapshots));
+            let (root, unix) = (self.options.data_dir.clone(), self.options.clock.unix_time());
+            let (log, snapshots) = (self.data_dir.log_dir().join("wal"), Arc::clone(&self.snapshots));
             let sampling = spawn_blocking(move || {
                 let newest = snapshots.newest.lock().as_ref().map(|newest| newest.path.clone());
-                let size_and_free = size_and_free(&root);
+                let total_and_free_bytes = disk_space(&root);
                 let snapshot_age = newest.and_then(|path| file_age(&path, unix));
-                *last_sample.lock() = Some(DiskUsage { size_and_free, log_bytes: dir_size(&log), snapshot_age });
+                *last_sample.lock() = Some(DiskUsage { total_and_free_bytes, log_bytes: dir_size(&log), snapshot_age });
                 is_sampling.store(false, Ordering::Release);
             });
             // On timeout, the caller gets the previous sample.
@@ -55,7 +55,7 @@ impl RaftInstance {
     }
 }
 
-fn size_and_free(root: &Path) -> Option<(u64, u64)> {
+fn disk_space(root: &Path) -> Option<(u64, u64)> {
     let disk = statvfs(root).ok().filter(|disk| disk.f_blocks > 0)?;
     Some((disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
 }

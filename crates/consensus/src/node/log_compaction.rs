@@ -42,7 +42,7 @@ impl RaftInstance {
             };
             // To let a lagging peer catch up, the log may grow to twice its disk limit.
             if let Some(purge_index) = self.log.purge_point_for_size(disk_max.saturating_mul(2)) {
-                self.snapshots.transfers.set_retain_from(purge_index);
+                self.snapshots.transfers.set_min_retained_index(purge_index);
             }
             let covered =
                 |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|last| last.index >= purge_index);
@@ -61,7 +61,7 @@ impl RaftInstance {
     /// Writes a new snapshot if the newest one consists mostly of rows that have since been deleted. Otherwise peers
     /// would be sent all of those rows.
     async fn replace_oversized_snapshot(&self, bytes_max: u64) {
-        let bytes = self.snapshots.newest.lock().as_ref().map_or(0, |newest| newest.bytes);
+        let bytes = self.snapshots.newest.lock().as_ref().map_or(0, |newest| newest.size_bytes);
         if bytes > bytes_max {
             let _ = self.raft.trigger().snapshot().await;
         }
@@ -69,8 +69,8 @@ impl RaftInstance {
 
     /// Waits until the next check of the log. If the log has grown long because a peer is not catching up, throttles
     /// proposals in the meantime. Otherwise that peer would need one snapshot after another.
-    async fn throttle_until_next_check(&self, is_long: bool) {
-        if !is_long || !self.snapshots.transfers.has_repeated_transfer() {
+    async fn throttle_until_next_check(&self, is_log_long: bool) {
+        if !is_log_long || !self.snapshots.transfers.has_repeated_transfer() {
             return tokio::time::sleep(LOG_CHECK_INTERVAL).await;
         }
         tracing::warn!("a follower is falling behind: throttling writes");
@@ -104,23 +104,23 @@ mod tests {
     use crate::testing::{self, TEST_TIMEOUT};
     use crate::types::clock::deadline_after;
 
-    async fn start(dir: &Path, tuning: Tuning) -> Node {
-        testing::start_with(dir, tuning, Storage::new(Arc::new(SmallSegmentBackend))).await.0
+    async fn start_node(dir: &Path, tuning: Tuning) -> Node {
+        testing::start_node_with(dir, tuning, Storage::new(Arc::new(SmallSegmentBackend))).await.0
     }
 
-    fn session(number: u128) -> LeaseId {
+    fn session_id(number: u128) -> LeaseId {
         LeaseId(number << 64 | 1)
     }
 
     /// Writes an entry of more than 1 KiB.
-    async fn open(node: &Node, number: u128) {
+    async fn open_session(node: &Node, number: u128) {
         let (namespace, owner, metadata) = ("default".to_owned(), "o".to_owned(), "m".repeat(1_024));
-        let open = OpenSession { session: session(number), namespace, ttl_ms: 60_000, owner, metadata };
+        let open = OpenSession { session: session_id(number), namespace, ttl_ms: 60_000, owner, metadata };
         node.submit(Operation::OpenSession(open), deadline_after(TEST_TIMEOUT)).await.unwrap();
     }
 
-    async fn close(node: &Node, number: u128) {
-        let close = Operation::CloseLease(CloseLease { lease: session(number) });
+    async fn close_session(node: &Node, number: u128) {
+        let close = Operation::CloseLease(CloseLease { lease: session_id(number) });
         node.submit(close, deadline_after(TEST_TIMEOUT)).await.unwrap();
     }
 
@@ -135,8 +135,11 @@ mod tests {
 
     async fn assert_log_compacted(node: &Node) {
         let log = &node.instance.log;
-        eventually("it is shortened", || log.purge_point_for_size(512 << 10).is_none() && log.purged().is_some()).await;
-        let kept = log.last().unwrap().index - log.purged().unwrap().index;
+        eventually("it is shortened", || {
+            log.purge_point_for_size(512 << 10).is_none() && log.last_purged_id().is_some()
+        })
+        .await;
+        let kept = log.last_log_id().unwrap().index - log.last_purged_id().unwrap().index;
         assert!((50..900).contains(&kept), "the last {kept} are kept for lagging followers");
     }
 
@@ -144,9 +147,9 @@ mod tests {
     #[tokio::test]
     async fn log_is_compacted_when_it_exceeds_byte_limit() {
         let dir = TempDir::new().unwrap();
-        let node = start(dir.path(), Tuning { log_bytes_max: 512 << 10, ..Tuning::default() }).await;
+        let node = start_node(dir.path(), Tuning { log_bytes_max: 512 << 10, ..Tuning::default() }).await;
         for number in 1..=800 {
-            open(&node, number).await;
+            open_session(&node, number).await;
         }
         assert_log_compacted(&node).await;
         node.shutdown().await;
@@ -156,10 +159,10 @@ mod tests {
     #[tokio::test]
     async fn log_is_compacted_when_much_larger_than_state() {
         let dir = TempDir::new().unwrap();
-        let node = start(dir.path(), Tuning { replay_bytes: 512 << 10, ..Tuning::default() }).await;
+        let node = start_node(dir.path(), Tuning { replay_bytes: 512 << 10, ..Tuning::default() }).await;
         for number in 1..=800 {
-            open(&node, number).await;
-            close(&node, number).await;
+            open_session(&node, number).await;
+            close_session(&node, number).await;
         }
         assert_log_compacted(&node).await;
         node.shutdown().await;
@@ -168,18 +171,18 @@ mod tests {
     #[tokio::test]
     async fn oversized_snapshot_is_replaced_after_state_shrinks() {
         let dir = TempDir::new().unwrap();
-        let node = start(dir.path(), Tuning { replay_bytes: 256 << 10, ..Tuning::default() }).await;
+        let node = start_node(dir.path(), Tuning { replay_bytes: 256 << 10, ..Tuning::default() }).await;
         for number in 1..=300 {
-            open(&node, number).await;
+            open_session(&node, number).await;
         }
         node.instance.raft.trigger().snapshot().await.unwrap();
-        let bytes = || node.instance.snapshots.newest.lock().as_ref().map_or(0, |newest| newest.bytes);
+        let bytes = || node.instance.snapshots.newest.lock().as_ref().map_or(0, |newest| newest.size_bytes);
         eventually("there is a snapshot of all sessions", || bytes() > 300 << 10).await;
         // Purge the log, so that its size does not trigger another snapshot.
-        node.instance.raft.trigger().purge_log(node.instance.log.last().unwrap().index).await.unwrap();
+        node.instance.raft.trigger().purge_log(node.instance.log.last_log_id().unwrap().index).await.unwrap();
         eventually("the log is short", || node.instance.log.purge_point_for_size(128 << 10).is_none()).await;
         for number in 1..=300 {
-            close(&node, number).await;
+            close_session(&node, number).await;
         }
         eventually("there is a small one", || bytes() < 100 << 10).await;
         node.shutdown().await;

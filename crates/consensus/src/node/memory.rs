@@ -9,7 +9,7 @@ impl Node {
     /// locks, if any is known. Call this frequently: the leader checks its followers only here.
     pub fn sync_memory_status(&self, is_full: bool) -> Option<NodeNumber> {
         let instance = self.instance();
-        let memory = &instance.network.memory;
+        let memory = &instance.network.memory_status;
         memory.set_full(is_full);
         if instance.leadership.role() == Role::Leader {
             memory.set_out_of_memory_voter(instance.find_out_of_memory_voter().unwrap_or(0));
@@ -29,7 +29,7 @@ impl RaftInstance {
         let is_out_of_memory = |id: &RaftId| {
             let responsive_peer = || peers.get(id).filter(|peer| peer.has_responded_within(contact_timeout));
             if *id == *self.raft.node_id() {
-                self.network.memory.is_full()
+                self.network.memory_status.is_full()
             } else {
                 responsive_peer().is_some_and(|peer| peer.is_out_of_memory())
             }

@@ -10,7 +10,7 @@ pub use super::disk::DiskUsage;
 use super::{Node, RaftInstance};
 use crate::integrity::divergence::DivergenceStats;
 use crate::raft::membership;
-use crate::transport::links::Measurements;
+use crate::transport::links::LinkStats;
 use crate::types::histogram::HistogramSnapshot;
 use crate::types::{NodeNumber, RaftId, Role};
 
@@ -23,11 +23,11 @@ pub struct NodeMetrics {
     /// The current Raft term.
     pub term: u64,
     /// The number of voting nodes.
-    pub voters: usize,
+    pub voter_count: usize,
     /// How many more voters can fail without losing quorum. `None` unless this node is the leader.
     pub failures_tolerated: Option<usize>,
     /// Index of the last applied entry.
-    pub applied: u64,
+    pub applied_index: u64,
     /// The number of entries that are known to be committed but not yet applied on this node.
     pub apply_lag: u64,
     /// The current format level.
@@ -35,9 +35,9 @@ pub struct NodeMetrics {
     /// The highest format level that this node supports.
     pub level_max: u32,
     /// The sizes of the state's collections.
-    pub sizes: TableSizes,
+    pub table_sizes: TableSizes,
     /// Statistics on the entries that this node has committed as the leader.
-    pub stats: ApplyStats,
+    pub apply_stats: ApplyStats,
     /// The total time that this node, as the leader, excluded from log time.
     pub log_time_dropped: Duration,
     /// The results of comparing state hashes with the other members.
@@ -48,7 +48,7 @@ pub struct NodeMetrics {
     /// The round-trip time of the heartbeats that this node has sent as the leader, by the peer's node number.
     pub heartbeat_latency: BTreeMap<NodeNumber, HistogramSnapshot>,
     /// Round trips and clock skew.
-    pub measurements: Measurements,
+    pub link_stats: LinkStats,
     /// `None` until the first disk sample has completed.
     pub disk: Option<DiskUsage>,
 }
@@ -59,28 +59,28 @@ impl Node {
         let instance = self.instance();
         let disk = instance.disk_usage().await;
         let leader = *instance.leadership.known_leader().borrow();
-        let (sizes, stats, level) = {
+        let (table_sizes, apply_stats, level) = {
             let state = instance.published.state.read();
-            (state.sizes(), state.stats().clone(), state.level())
+            (state.table_sizes(), state.stats().clone(), state.level())
         };
         NodeMetrics {
             has_leader: leader.is_some(),
             is_leader: leader == Some(*instance.raft.node_id()),
             term: instance.leadership.term(),
-            voters: instance.voter_sets().iter().flatten().map(|id| id.number()).collect::<BTreeSet<_>>().len(),
+            voter_count: instance.voter_sets().iter().flatten().map(|id| id.number()).collect::<BTreeSet<_>>().len(),
             failures_tolerated: instance.failures_tolerated(),
-            applied: *instance.published.applied.borrow(),
+            applied_index: *instance.published.applied_index.borrow(),
             apply_lag: instance.leadership.apply_lag(),
             level,
             level_max: instance.options.level_max,
-            sizes,
-            stats,
+            table_sizes,
+            apply_stats,
             log_time_dropped: self.log_time_dropped(),
             divergence_stats: self.divergence_stats(),
             log_sync_latency: instance.log.sync_durations(),
             commit_latency: instance.leadership.commit_latency.snapshot(),
             heartbeat_latency: instance.network.peer_stats.latency_by_node(),
-            measurements: instance.transport.links.measurements(),
+            link_stats: instance.transport.links.stats(),
             disk,
         }
     }
@@ -100,8 +100,8 @@ impl RaftInstance {
         }
         let matching = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
         let peers = self.network.peer_stats.peers();
-        let contact_timeout = self.transport.timing.scaled(self.options.tuning.election_max * 2);
-        let required_index = self.leadership.required_index();
+        let contact_timeout = self.transport.timing.scale_timeout(self.options.tuning.election_max * 2);
+        let required_index = self.leadership.catch_up_index();
         let is_healthy = |id: &RaftId| {
             let is_caught_up = || matching.get(id).copied().flatten().map(|last| last.index) >= required_index;
             *id == *self.raft.node_id()

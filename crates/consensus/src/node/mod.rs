@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::redis_nodes::RedisNodeState;
 pub use self::remove_node::RemoveError;
-pub use self::submissions::{Completion, Submissions};
+pub use self::submissions::{Completion, SubmitPipeline};
 pub use self::submit_outcome::SubmitOutcome;
 use crate::apply::checkpointer::Checkpointer;
 use crate::apply::published::PublishedState;
@@ -52,7 +52,7 @@ use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::forward::Forwarder;
 use crate::leader::leadership::{KnownLeader, Leadership};
 use crate::leader::queue::ProposerHandle;
-use crate::leader::read_index::{self, ReadIndex};
+use crate::leader::read_index::{self, ReadIndexHandle};
 use crate::node::disk::DiskSampler;
 use crate::node::peer_listener::PeerListener;
 use crate::node::raise_level::{LevelChange, RaiseLevelError};
@@ -88,7 +88,7 @@ struct RaftInstance {
     quorum_checker: Arc<QuorumChecker>,
     proposer: ProposerHandle,
     forwarder: Forwarder,
-    read_index: ReadIndex,
+    read_index: ReadIndexHandle,
     membership_changer: Arc<MembershipChanger>,
     integrity: Arc<Integrity>,
     /// Cancels the tasks of this instance.
@@ -116,12 +116,12 @@ struct NodeContext {
     transport: Arc<Transport>,
     network: Arc<Network>,
     /// The latest log time that a leader has reported. It is ahead of the applied time while this node lags.
-    reported_time: Arc<AtomicU64>,
+    leader_log_time: Arc<AtomicU64>,
     checkpointer: Arc<Checkpointer>,
     snapshots: Arc<SnapshotStore>,
     state_ahead: Arc<StateAheadOfLog>,
     log: LogStore,
-    disk: DiskSampler,
+    disk_sampler: DiskSampler,
     membership_state: Arc<Mutex<MembershipState>>,
     /// Describes the unreachable members while there is no quorum.
     no_quorum_reason: Arc<Mutex<Option<Arc<str>>>>,
@@ -130,7 +130,7 @@ struct NodeContext {
     peer_listener: PeerListener,
     /// Cancels all tasks of the node.
     shutdown: CancellationToken,
-    stopped: watch::Sender<Option<StopReason>>,
+    stop_reason: watch::Sender<Option<StopReason>>,
     data_dir: Arc<DataDir>,
 }
 
@@ -153,8 +153,8 @@ impl Node {
 
     /// Subscribes to the index of the last entry that this node has applied.
     #[must_use]
-    pub fn applied(&self) -> watch::Receiver<u64> {
-        self.instance.published.applied.subscribe()
+    pub fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.instance.published.applied_index.subscribe()
     }
 
     /// Waits until this node has applied everything that was acknowledged before the call. A subsequent read of
@@ -169,7 +169,7 @@ impl Node {
         // The read index that a leader returned for this read, or 0 if there is none.
         let read_point_index = AtomicU64::new(0);
         let request_point = || async {
-            let point = instance.read_index.get().await;
+            let point = instance.read_index.read_point().await;
             read_point_index.store(point.map_or(0, |point| point.index), Ordering::Relaxed);
             point
         };
@@ -183,7 +183,7 @@ impl Node {
                 last => ReadError::NotReady { reason: instance.catch_up_message(last) },
             }
         };
-        let (leader, applied) = (instance.leadership.known_leader(), instance.published.applied.subscribe());
+        let (leader, applied) = (instance.leadership.known_leader(), instance.published.applied_index.subscribe());
         tokio::select! {
             biased;
             clock = read_index::wait_for_barrier(request_point, leader, applied) => Ok(clock),
@@ -200,20 +200,20 @@ impl Node {
     /// Subscribes to the node number of the leader that this node is in contact with. Lock waits end when there has
     /// been no leader for too long.
     #[must_use]
-    pub fn leader(&self) -> watch::Receiver<Option<NodeNumber>> {
+    pub fn watch_leader(&self) -> watch::Receiver<Option<NodeNumber>> {
         self.instance.known_leader.node_number()
     }
 
     /// Returns the log time of the applied state.
     #[must_use]
     pub fn now(&self) -> LogTime {
-        self.instance.published.now()
+        self.instance.published.log_time()
     }
 
     /// Returns the total time that this node, as the leader, excluded from log time because entries were stalled.
     #[must_use]
     pub fn log_time_dropped(&self) -> Duration {
-        self.instance.published.log_clock.leader.lock().dropped()
+        self.instance.published.log_clock.leader_clock.lock().dropped_time()
     }
 
     /// Returns the results of comparing this node's state hashes with those of the other members.
@@ -232,14 +232,14 @@ impl Node {
         let is_bootstrapped = instance.published.state.read().cluster().is_some();
         if !is_bootstrapped
             && instance.options.bootstrap
-            && let Err(error) = instance.bootstrap_command.counter_start(instance.options.clock.unix())
+            && let Err(error) = instance.bootstrap_command.initial_counter(instance.options.clock.unix_time())
         {
             return Readiness::NotReady(error.to_string());
         }
         // A joining node may already be receiving the log, but is not a voter yet. Operators wait for it to be ready
         // before they move on to the next node.
         if let Some(reason) = instance.joining_reason() {
-            return Readiness::Closed(reason);
+            return Readiness::Unavailable(reason);
         }
         if instance.leadership.known_leader().borrow().is_none() {
             return Readiness::NotReady("no leader is known".into());
@@ -248,21 +248,21 @@ impl Node {
             return Readiness::NotReady("the cluster is not bootstrapped yet".into());
         }
         if let Some(reason) = instance.grace_period_reason() {
-            return Readiness::Closed(reason);
+            return Readiness::Unavailable(reason);
         }
-        match instance.leadership.required_index() {
+        match instance.leadership.catch_up_index() {
             None => Readiness::NotReady("this node is still synchronizing with the leader".into()),
-            Some(required_index) if *instance.published.applied.borrow() < required_index => {
+            Some(required_index) if *instance.published.applied_index.borrow() < required_index => {
                 Readiness::NotReady(instance.catch_up_message(instance.leadership.commit_index()))
             }
-            Some(_) => instance.restriction_reason().map_or(Readiness::Ready, Readiness::Restricted),
+            Some(_) => instance.no_grants_reason().map_or(Readiness::Ready, Readiness::NoNewGrants),
         }
     }
 
     /// Adds detail to a reason from [`Node::readiness`]. If there is no leader, the other members may be the cause or
     /// may report it, so this queries them with a short timeout.
     pub async fn explain_not_ready(&self, reason: String) -> String {
-        if self.leader().borrow().is_some() {
+        if self.watch_leader().borrow().is_some() {
             return reason;
         }
         let status = self.status().await;
@@ -284,7 +284,7 @@ impl Node {
 
     /// Returns a receiver that is notified when a peer is found at a new address or becomes reachable again.
     #[must_use]
-    pub fn address_changes(&self) -> watch::Receiver<u64> {
+    pub fn watch_addresses(&self) -> watch::Receiver<u64> {
         self.instance().transport.address_book.address_changes()
     }
 
@@ -297,14 +297,18 @@ impl Node {
         };
         let leader = *instance.known_leader.node_number().borrow();
         // Read this before the query: members need not have applied entries that are committed while it runs.
-        let required_index = instance.leadership.required_index().unwrap_or(0);
+        let required_index = instance.leadership.catch_up_index().unwrap_or(0);
         let members = instance.query_members().await;
         let membership_state = instance.membership_state.lock().clone();
-        let restriction = instance.grace_period_reason().or_else(|| instance.restriction_reason());
+        let restriction = instance.grace_period_reason().or_else(|| instance.no_grants_reason());
         let foreign_nodes = instance.integrity.state().foreign_cluster.describe();
         ClusterStatus {
             // Advice about the number of nodes would be misleading while some have yet to join.
-            advice: if restriction.is_some() { None } else { status::advice(&members, access_required, foreign_nodes) },
+            advice: if restriction.is_some() {
+                None
+            } else {
+                status::operator_advice(&members, access_required, foreign_nodes)
+            },
             problem: status::describe_problem(leader, &membership_state, &members).or(restriction),
             failures_tolerated: status::failures_tolerated(&members, required_index),
             cluster,
@@ -320,8 +324,8 @@ impl Node {
     /// Returns a backup that reflects everything that was acknowledged before the call, or `None` if the cluster is not
     /// bootstrapped yet.
     pub async fn backup(&self, deadline: Instant) -> Result<Option<Backup>, ReadError> {
-        self.instance.transport.clocks.wait_for_readings().await;
-        let time = self.instance.transport.clocks.median_or_own();
+        self.instance.transport.peer_clocks.wait_for_readings().await;
+        let time = self.instance.transport.peer_clocks.median_time();
         self.read_barrier(deadline).await?;
         let instance = self.instance();
         let (membership, book) = (membership::latest(&instance.raft), &instance.transport.address_book);
@@ -344,14 +348,14 @@ impl Node {
     pub async fn raise_level(&self, level: Option<u32>, deadline: Instant) -> Result<LevelChange, RaiseLevelError> {
         // This node may not have applied the latest level change yet.
         self.read_barrier(deadline).await?;
-        let previous = self.instance.published.current_level();
-        let target = raise_level::target_level(level, previous, &self.instance().query_members().await)?;
-        if target == previous {
-            return Ok(LevelChange { level: target, previous });
+        let previous_level = self.instance.published.current_level();
+        let target = raise_level::target_level(level, previous_level, &self.instance().query_members().await)?;
+        if target == previous_level {
+            return Ok(LevelChange { level: target, previous_level });
         }
         match self.submit(Operation::SetLevel(SetLevel { level: target }), deadline).await? {
-            Outcome::Refused(rejection) => Err(rejection.into()),
-            _ => Ok(LevelChange { level: target, previous }),
+            Outcome::Rejected(rejection) => Err(rejection.into()),
+            _ => Ok(LevelChange { level: target, previous_level }),
         }
     }
 }
@@ -380,8 +384,9 @@ impl RaftInstance {
     }
 
     /// Returns the reason why this node grants no new locks, if a foreign cluster may be the authoritative one.
-    fn restriction_reason(&self) -> Option<String> {
-        let (voters, peers) = (membership::voter_node_numbers(&self.raft), self.transport.address_book.configured());
+    fn no_grants_reason(&self) -> Option<String> {
+        let (voters, peers) =
+            (membership::voter_node_numbers(&self.raft), self.transport.address_book.configured_nodes());
         self.integrity.state().foreign_cluster.restriction_reason(&voters, &peers)
     }
 
@@ -396,14 +401,14 @@ impl RaftInstance {
             address: self.options.client_address.clone(),
             peer_address: self.options.peer_address.clone(),
             role: self.leadership.role(),
-            applied: *self.published.applied.borrow(),
+            applied: *self.published.applied_index.borrow(),
             level_max: self.options.level_max,
-            agreement: None,
+            hash_agreement: None,
             is_up: true,
             version: crate::types::build_id::full_version(),
             encryption: self.transport.encryption().to_owned(),
-            secrets: self.transport.secrets(),
-            measurements: self.transport.links.measurements(),
+            secrets: self.transport.secret_names(),
+            link_stats: self.transport.links.stats(),
             leader_priority: self.options.leader_priority,
             suspends_priorities: self.leadership.suspends_priorities(),
         };
@@ -411,7 +416,7 @@ impl RaftInstance {
         let integrity = self.integrity.state();
         for state in &mut states {
             state.is_voter = membership.voter_ids().any(|id| id == state.raft_id);
-            state.agreement = integrity.divergence.stats.members.get(&state.raft_id).copied();
+            state.hash_agreement = integrity.divergence.stats.members.get(&state.raft_id).copied();
         }
         states
     }
@@ -430,7 +435,7 @@ mod tests {
     /// updates it.
     async fn simulate_lag(node: &Node) -> u64 {
         node.read_barrier(deadline_after(TEST_TIMEOUT)).await.unwrap();
-        node.instance.published.applied.send_replace(0)
+        node.instance.published.applied_index.send_replace(0)
     }
 
     async fn wait_for_readiness(node: &Node, expected: impl Fn(&Readiness) -> bool) {
@@ -446,12 +451,12 @@ mod tests {
     #[tokio::test]
     async fn lagging_node_is_not_ready() {
         let dir = TempDir::new().unwrap();
-        let (node, _) = testing::start(dir.path()).await;
+        let (node, _) = testing::start_node(dir.path()).await;
         wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
         let applied = simulate_lag(&node).await;
         let message = format!("catching up: applied log entry 0 of {applied}");
         wait_for_readiness(&node, |readiness| *readiness == Readiness::NotReady(message.clone())).await;
-        node.instance.published.applied.send_replace(applied);
+        node.instance.published.applied_index.send_replace(applied);
         wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
         node.shutdown().await;
     }
@@ -461,14 +466,14 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let leader_wait_max = Duration::from_millis(100);
         let tuning = Tuning { leader_wait_max, ..Tuning::default() };
-        let (node, _) = testing::start_with(dir.path(), tuning, Storage::files()).await;
+        let (node, _) = testing::start_node_with(dir.path(), tuning, Storage::on_disk()).await;
         let applied = simulate_lag(&node).await;
         let error = node.read_barrier(deadline_after(2 * leader_wait_max)).await.unwrap_err();
         assert!(matches!(&error, ReadError::NotReady { reason } if reason.contains("catching up")), "{error}");
         let mut read = std::pin::pin!(node.read_barrier(deadline_after(TEST_TIMEOUT)));
         let result = tokio::time::timeout(3 * leader_wait_max, read.as_mut()).await;
         assert!(result.is_err(), "should still wait: {result:?}");
-        node.instance.published.applied.send_replace(applied);
+        node.instance.published.applied_index.send_replace(applied);
         read.await.unwrap();
         node.shutdown().await;
     }
@@ -483,7 +488,7 @@ mod tests {
         assert_send(node.status());
         assert_send(node.raise_level(None, at));
         assert_send(node.transfer_leader(None, at));
-        assert_send(node.stopped());
+        assert_send(node.wait_for_stop());
         assert_send(node.shutdown());
     }
 
@@ -491,21 +496,21 @@ mod tests {
     #[tokio::test]
     async fn leader_contact_advances_unwritten_time() {
         let dir = TempDir::new().unwrap();
-        let (node, _) = testing::start(dir.path()).await;
+        let (node, _) = testing::start_node(dir.path()).await;
         let instance = node.instance();
         // Every applied entry resets the unwritten time, so one contact may not be enough.
         let advanced = async {
             loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
-                let before = instance.published.log_clock.unwritten.get();
+                let before = instance.published.log_clock.unlogged_time.elapsed();
                 instance.leadership.record_leader_contact();
-                if instance.published.log_clock.unwritten.get() > before {
+                if instance.published.log_clock.unlogged_time.elapsed() > before {
                     break;
                 }
             }
         };
         tokio::time::timeout(TEST_TIMEOUT, advanced).await.expect("the contact is recorded");
-        assert!(instance.leadership.since_leader_contact().is_some());
+        assert!(instance.leadership.leader_contact_age().is_some());
         node.shutdown().await;
     }
 }

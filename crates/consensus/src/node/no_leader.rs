@@ -46,7 +46,7 @@ impl RaftInstance {
 
     /// Describes this node's progress in applying the log up to index `last`.
     pub(super) fn catch_up_message(&self, last: u64) -> String {
-        format!("catching up: applied log entry {} of {last}", *self.published.applied.borrow())
+        format!("catching up: applied log entry {} of {last}", *self.published.applied_index.borrow())
     }
 
     /// Returns the error for a command that could not be sent to any leader.

@@ -16,7 +16,7 @@ impl Node {
     #[must_use]
     pub fn has_unapplied_writes(&self) -> bool {
         let instance = self.instance();
-        instance.forwarder.acknowledged_index() > *instance.published.applied.borrow()
+        instance.forwarder.acknowledged_index() > *instance.published.applied_index.borrow()
     }
 
     /// Waits until this node has applied the commands that it has acknowledged so far. Returns early if the node loses
@@ -24,11 +24,11 @@ impl Node {
     pub async fn wait_for_own_writes(&self, deadline: Instant) {
         let instance = self.instance();
         let index = instance.forwarder.acknowledged_index();
-        if *instance.published.applied.borrow() >= index {
+        if *instance.published.applied_index.borrow() >= index {
             return;
         }
         instance.forwarder.request_commit_notice(index);
-        let (mut applied, mut leader) = (self.applied(), instance.leadership.known_leader());
+        let (mut applied, mut leader) = (self.watch_applied(), instance.leadership.known_leader());
         tokio::select! {
             biased;
             _ = applied.wait_for(|applied| *applied >= index) => {}
@@ -39,7 +39,7 @@ impl Node {
 
     /// Returns the number of read indexes that this node's read barriers have requested.
     #[must_use]
-    pub fn read_index_requests(&self) -> u64 {
+    pub fn read_index_count(&self) -> u64 {
         self.instance().read_index.request_count()
     }
 }

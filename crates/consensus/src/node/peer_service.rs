@@ -71,7 +71,7 @@ impl PeerService {
     /// Runs a handler, and aborts it when this node stops. Otherwise the RPC would keep its connection open, and the
     /// peer would wait for a response that never arrives. A leader would wait for the full snapshot timeout, which is
     /// sized for the largest snapshot.
-    async fn unless_stopped<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    async fn run_until_stopped<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
         let stopping = || Err(Status::unavailable("this node is stopping"));
         self.stop.run_until_cancelled(call).await.unwrap_or_else(stopping)
     }
@@ -82,7 +82,7 @@ impl PeerService {
         let own = self.identity.get();
         let (from, to) = (parse_peer_header(metadata, FROM_HEADER)?, parse_peer_header(metadata, TO_HEADER)?);
         if to.node != own.node_id || to.incarnation != own.incarnation {
-            self.record_contacting_member(own, from, to, metadata);
+            self.record_join_hint(own, from, to, metadata);
             return Err(Status::failed_precondition(format!(
                 "the message is for node {} (data directory ID {:016x}), but this is node {} (data directory ID \
                  {:016x}): the directory was wiped or swapped",
@@ -106,7 +106,7 @@ impl PeerService {
         };
         let joined = match own.cluster {
             Some(joined) => joined,
-            None => self.identity.join(cluster).map_err(|error| Status::internal(error.to_string()))?,
+            None => self.identity.record_cluster(cluster).map_err(|error| Status::internal(error.to_string()))?,
         };
         if joined != cluster {
             return Err(Status::failed_precondition(format!(
@@ -118,13 +118,13 @@ impl PeerService {
     }
 
     /// Records the sender if this node has no data and the message is addressed to one of its earlier data directories.
-    fn record_contacting_member(&self, own: Identity, from: PeerId, to: PeerId, metadata: &MetadataMap) {
+    fn record_join_hint(&self, own: Identity, from: PeerId, to: PeerId, metadata: &MetadataMap) {
         let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
         if let Some(address) = address
             && own.cluster.is_none()
             && to.node.number() == own.node_id.number()
         {
-            self.transport.address_book.record_contacting_member(from.node.number(), address);
+            self.transport.address_book.record_join_hint(from.node.number(), address);
         }
     }
 
@@ -134,17 +134,18 @@ impl PeerService {
             && self.member_incarnation(from.node) == Some(from.incarnation)
         {
             let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
-            self.transport.address_book.record_advertised(from.node, address);
+            self.transport.address_book.set_advertised_address(from.node, address);
         }
     }
 
     /// Returns the members that have replicated an entry from this leader's term, and therefore all earlier entries
     /// too. Empty if this node is not the leader.
-    fn followers(&self) -> Vec<RaftId> {
+    fn synced_followers(&self) -> Vec<RaftId> {
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         let (clock, own) = (&self.published.log_clock, *self.raft.node_id());
-        let is_own_entry = |last: &LogId| clock.is_leader_in(last.leader_id.term.0) && last.leader_id.node_id == own;
+        let is_own_entry =
+            |last: &LogId| clock.is_leader_in_term(last.leader_id.term.0) && last.leader_id.node_id == own;
         let progress = metrics.replication.iter().flatten();
         progress.filter(|(_, last)| last.as_ref().is_some_and(is_own_entry)).map(|(id, _)| *id).collect()
     }
@@ -219,7 +220,7 @@ impl Peer for PeerService {
         // Call these before borrowing the metrics. Borrowing them twice in one task can deadlock with a waiting writer.
         let role = self.leadership.role();
         let suspends_priorities = self.leadership.suspends_priorities();
-        let measurements = self.transport.links.measurements();
+        let measurements = self.transport.links.stats();
         let leader = self.leadership.known_leader().borrow().map(|id| id.0);
         let in_grace_period = self.published.state.read().grace_period_left_ms().is_some();
         let replaced = self.published.replaced_cluster_ids();
@@ -239,23 +240,23 @@ impl Peer for PeerService {
             cluster_id: own.cluster.or(pending_cluster).map(|cluster| cluster.to_string()),
             members: members.collect(),
             address: self.client_address.clone(),
-            applied: *self.published.applied.borrow(),
+            applied: *self.published.applied_index.borrow(),
             role: convert::role_to_pb(role).into(),
             level_max: self.published.level_guard.level_max(),
             version: crate::types::build_id::full_version(),
             leader,
             membership_at: committed.log_id().map(|id| id.index),
             voters: committed.membership().voter_ids().map(|id| id.0).collect(),
-            listed: book.configured(),
+            listed: book.configured_nodes(),
             founds_anew: pending_cluster.is_some(),
             awaited,
             replaced,
             encryption: self.transport.encryption().to_owned(),
-            secrets: self.transport.secrets(),
+            secrets: self.transport.secret_names(),
             redis_address: book.redis_address(),
             promise,
-            last: self.log.vote_and_last().1.map(convert::log_id_to_pb),
-            followers: self.followers().iter().map(|id| id.0).collect(),
+            last: self.log.vote_and_last_id().1.map(convert::log_id_to_pb),
+            followers: self.synced_followers().iter().map(|id| id.0).collect(),
             unix_ms: peer_clocks::unix_ms(&self.published.clock),
             round_trips: measurements.round_trips_to_pb(),
             clock_skew_ms: measurements.clock_skew_ms,
@@ -276,7 +277,7 @@ impl Peer for PeerService {
                 && !message.alone
             {
                 leadership.record_leader_contact();
-                network.memory.set_out_of_memory_voter(message.voter_without_memory);
+                network.memory_status.set_out_of_memory_voter(message.voter_without_memory);
             }
             // The first bad message ends the stream.
             std::future::ready(match message {
@@ -294,7 +295,7 @@ impl Peer for PeerService {
         let (leadership, log, mut bound) = (Arc::clone(&self.leadership), self.log.clone(), CommitBound::default());
         let requests = requests.map(move |mut message| {
             leadership.record_commit(message.vote.leader_id, message.leader_commit);
-            bound.clamp_commit(&mut message, log.vote_and_last());
+            bound.clamp_commit(&mut message, log.vote_and_last_id());
             message
         });
         let responses = if are_heartbeats {
@@ -305,7 +306,7 @@ impl Peer for PeerService {
         let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| {
             let result = result.map_err(fatal_status)?;
             failpoint!("peer_append::answer::before", pass);
-            let without_memory = response_network.memory.is_full();
+            let without_memory = response_network.memory_status.is_full();
             Ok(pb::AppendResponse { without_memory, ..convert::append_result_to_pb(result) })
         });
         Ok(Response::new(Box::pin(responses)))
@@ -321,7 +322,7 @@ impl Peer for PeerService {
             let response = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };
             response.map_err(fatal_status)
         };
-        let response = self.unless_stopped(response).await?;
+        let response = self.run_until_stopped(response).await?;
         failpoint!("peer_vote::answer::before", pass);
         let unix_ms = peer_clocks::unix_ms(&self.published.clock);
         Ok(Response::new(pb::VoteResponse { unix_ms, ..convert::vote_response_to_pb(&response) }))
@@ -330,7 +331,7 @@ impl Peer for PeerService {
     async fn install_snapshot(&self, request: Request<Streaming<SnapshotChunk>>) -> RpcResult<InstallSnapshotResponse> {
         self.check_sender(request.metadata())?;
         self.integrity.check_stream(parse_peer_header(request.metadata(), FROM_HEADER)?.node).await?;
-        let result = self.unless_stopped(self.receive_snapshot(request.into_inner())).await;
+        let result = self.run_until_stopped(self.receive_snapshot(request.into_inner())).await;
         if let Err(status) = &result {
             tracing::warn!(%status, "failed to install a snapshot");
         }
@@ -350,7 +351,7 @@ impl Peer for PeerService {
         }
         let transfer = TransferLeaderRequest::new(from, RaftId(message.to), last);
         // The successor chooses its term immediately, without a pre-vote.
-        self.transport.clocks.wait_for_readings().await;
+        self.transport.peer_clocks.wait_for_readings().await;
         let response = self.raft.handle_transfer_leader(transfer).await.map_err(fatal_status)?;
         response.map_err(|error| Status::failed_precondition(error.to_string()))?;
         Ok(Response::new(pb::TransferLeaderResponse {}))
@@ -365,8 +366,8 @@ impl Peer for PeerService {
         spawn(async move {
             while let Ok(Some(message)) = commands.message().await {
                 if message.awaited_index > 0 {
-                    let applied = *published.applied.borrow();
-                    published.urgent_commit.raise(message.awaited_index.min(applied));
+                    let applied = *published.applied_index.borrow();
+                    published.urgent_commit.raise_to(message.awaited_index.min(applied));
                 }
                 if let Err(bytes) = forward::propose_forwarded(message, || published.current_level(), &proposer, &to) {
                     tracing::error!(bytes, "a forwarded command is malformed or too large");
@@ -374,7 +375,7 @@ impl Peer for PeerService {
                 }
             }
         });
-        let applied = self.published.applied.subscribe();
+        let applied = self.published.applied_index.subscribe();
         let responses = async_stream::stream! {
             let mut settled = Vec::new();
             while results.recv_many(&mut settled, OUTCOMES_PER_MESSAGE_MAX).await > 0 {
@@ -403,12 +404,12 @@ impl Peer for PeerService {
     async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> RpcResult<pb::ReadIndexResponse> {
         self.check_sender(request.metadata())?;
         let confirm = async { Ok(read_index::confirm_as_leader(&self.leadership, &self.quorum_checker).await) };
-        let point = self.unless_stopped(confirm).await?;
+        let point = self.run_until_stopped(confirm).await?;
         if let Some(point) = point {
-            self.published.urgent_commit.raise(point.index);
+            self.published.urgent_commit.raise_to(point.index);
         }
         failpoint!("peer_read_index::answer::before", pass);
-        let clock_ms = point.and_then(|point| point.clock).map(|clock| clock.0);
+        let clock_ms = point.and_then(|point| point.log_time).map(|clock| clock.0);
         Ok(Response::new(pb::ReadIndexResponse { index: point.map(|point| point.index), clock_ms }))
     }
 
@@ -416,7 +417,7 @@ impl Peer for PeerService {
         use pb::remove_response::Outcome as Wire;
         self.check_sender(request.metadata())?;
         let removing = async { Ok(Box::pin(self.remover.remove(request.into_inner().node)).await) };
-        let (outcome, why) = match self.unless_stopped(removing).await? {
+        let (outcome, why) = match self.run_until_stopped(removing).await? {
             RemoveOutcome::Removed => (Wire::Removed, String::new()),
             RemoveOutcome::NotLeader => (Wire::NotLeading, String::new()),
             RemoveOutcome::UnknownNode(why) => (Wire::Unknown, why),

@@ -10,7 +10,7 @@ use crate::types::{NodeNumber, ReadError, SubmitError, format_nodes};
 pub struct LevelChange {
     /// The current level.
     pub level: u32,
-    pub previous: u32,
+    pub previous_level: u32,
 }
 
 /// An error from raising the format level.

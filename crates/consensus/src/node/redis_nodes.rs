@@ -16,14 +16,14 @@ use crate::types::{Member, NodeNumber, RaftId, Role};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RedisNodeState {
     /// The node does not accept Redis clients, or its process has exited.
-    Closed,
+    NotListening,
     /// The node did not respond in time. It may only be busy.
     Unresponsive,
     /// The node accepts clients at this address, but currently has no leader. This happens briefly during every
     /// failover.
     Leaderless(String),
     /// The node accepts clients at this address.
-    Open(String),
+    Listening(String),
 }
 
 impl Node {
@@ -39,12 +39,12 @@ impl Node {
         let others = membership::peers(&instance.raft).into_iter();
         let requests =
             others.map(|(id, member)| async move { (id.number(), instance.query_redis_state(id, &member).await) });
-        let has_leader = self.leader().borrow().is_some();
+        let has_leader = self.watch_leader().borrow().is_some();
         let mut nodes =
             BTreeMap::from([(self.id(), redis_state(instance.transport.address_book.redis_address(), has_leader))]);
         for (node, state) in join_all(requests).await {
             // A node that rejoins with a new data directory temporarily has two members.
-            let known = nodes.entry(node).or_insert(RedisNodeState::Closed);
+            let known = nodes.entry(node).or_insert(RedisNodeState::NotListening);
             *known = state.max(known.clone());
         }
         nodes
@@ -58,11 +58,11 @@ impl RaftInstance {
             Ok(response) if is_from_member(&response, id, member) && role_from_pb(response.role()) != Role::Learner => {
                 redis_state(response.redis_address, response.leader.is_some())
             }
-            Ok(_) => RedisNodeState::Closed,
+            Ok(_) => RedisNodeState::NotListening,
             Err(status) => {
                 book.mark_suspect(id);
                 let has_timed_out = status.code() == Code::DeadlineExceeded;
-                if has_timed_out { RedisNodeState::Unresponsive } else { RedisNodeState::Closed }
+                if has_timed_out { RedisNodeState::Unresponsive } else { RedisNodeState::NotListening }
             }
         }
     }
@@ -70,8 +70,8 @@ impl RaftInstance {
 
 fn redis_state(address: String, has_leader: bool) -> RedisNodeState {
     match address {
-        none if none.is_empty() => RedisNodeState::Closed,
-        address if has_leader => RedisNodeState::Open(address),
+        none if none.is_empty() => RedisNodeState::NotListening,
+        address if has_leader => RedisNodeState::Listening(address),
         address => RedisNodeState::Leaderless(address),
     }
 }

@@ -81,7 +81,8 @@ impl RaftInstance {
         let Ok(mut client) = self.transport.member_client(leader, &member, ConnectionPurpose::Control) else {
             return RemoveOutcome::NotLeader;
         };
-        let response = match client.remove(self.transport.request(leader, &member, pb::RemoveRequest { node })).await {
+        let response = match client.remove(self.transport.request_to(leader, &member, pb::RemoveRequest { node })).await
+        {
             Ok(response) => response.into_inner(),
             Err(status) if status.code() == tonic::Code::Unimplemented => {
                 let reason = "the leader runs an older build that cannot remove nodes: upgrade it";

@@ -16,7 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Spawns a task that shortens the cluster's grace period to this node's setting, if it has one.
-    pub(super) fn spawn_shorten_grace_period(&self) {
+    pub(super) fn spawn_grace_period_task(&self) {
         let Some(grace_period) = self.instance.options.restore.as_ref().and_then(|restore| restore.grace_period) else {
             return;
         };
@@ -27,7 +27,7 @@ impl Node {
             let mut is_submitted = false;
             while let Some(current_end) = node.grace_period_end() {
                 if current_end > until && !is_submitted {
-                    is_submitted = node.submit_shorten_grace_period(until).await;
+                    is_submitted = node.shorten_grace_period(until).await;
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -46,10 +46,10 @@ impl Node {
     }
 
     /// Returns false if the command got no outcome and must be retried.
-    async fn submit_shorten_grace_period(&self, until: LogTime) -> bool {
-        let shorten = Operation::ShortenQuiet(ShortenGracePeriod { until });
+    async fn shorten_grace_period(&self, until: LogTime) -> bool {
+        let shorten = Operation::ShortenGracePeriod(ShortenGracePeriod { until });
         match self.submit(shorten, deadline_after(RETRY_INTERVAL)).await {
-            Ok(Outcome::Refused(refusal)) => tracing::warn!(%refusal, "failed to shorten the grace period"),
+            Ok(Outcome::Rejected(refusal)) => tracing::warn!(%refusal, "failed to shorten the grace period"),
             Ok(_) => tracing::info!("shortened the cluster's grace period to this node's setting"),
             Err(_) => return false,
         }

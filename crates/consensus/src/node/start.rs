@@ -26,7 +26,7 @@ use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::forward::Forwarder;
 use crate::leader::leadership::{KnownLeader, Leadership};
 use crate::leader::proposer::Proposer;
-use crate::leader::read_index::ReadIndex;
+use crate::leader::read_index::ReadIndexHandle;
 use crate::node::disk::DiskSampler;
 use crate::node::peer_listener::PeerListener;
 use crate::options::NodeOptions;
@@ -39,7 +39,7 @@ use crate::storage::{move_aside, past_addresses, stop_marker};
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::clock::EARLIEST_VALID_TIME;
-use crate::types::timing::Timing;
+use crate::types::timing::AdaptiveTiming;
 use crate::types::{StartError, term};
 
 impl Node {
@@ -76,7 +76,7 @@ impl Node {
             set_hash_seed([secret.next_u64(), secret.next_u64()]);
         }
         let data_dir = DataDir::lock(&options.data_dir)?;
-        move_aside::after_log_conflict(&options.data_dir, &options.storage)?;
+        move_aside::move_if_conflicting(&options.data_dir, &options.storage)?;
         stop_marker::check(&options.data_dir)?;
         let identity = Arc::new(IdentityFile::open(&options.data_dir, options.node_id)?);
         let recovered = recover(&data_dir, options.storage.clone(), options.level_max).await?;
@@ -91,30 +91,35 @@ impl Node {
             PublishedState::new(clock.clone(), recovered.state, tuning.drift_max_ppm, options.level_max, observer);
         let past = past_addresses::read(&options.data_dir);
         let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), past.addresses);
-        options.dialer.hosts().remember(past.hosts);
-        let transport =
-            Transport::new(Arc::clone(&identity), options.dialer.clone(), book, Timing::default(), clock.clone());
-        let snapshots = SnapshotStore::new(data_dir.snapshots(), recovered.snapshot, &published);
+        options.dialer.hosts().restore(past.hosts);
+        let transport = Transport::new(
+            Arc::clone(&identity),
+            options.dialer.clone(),
+            book,
+            AdaptiveTiming::default(),
+            clock.clone(),
+        );
+        let snapshots = SnapshotStore::new(data_dir.snapshot_dir(), recovered.snapshot, &published);
         let urgent_commit = published.urgent_commit.clone();
         let membership_state = MembershipState::Bootstrapping("this node has not contacted its peers yet".to_owned());
         let instance = RaftInstance::start(NodeContext {
             checkpointer: Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots)),
             network: Network::new(Arc::clone(&transport), Arc::clone(&snapshots), urgent_commit, tuning.heartbeat),
-            reported_time: Arc::default(),
+            leader_log_time: Arc::default(),
             snapshots,
             transport,
             published,
             identity,
             state_ahead: Arc::new(recovered.state_ahead),
             log: recovered.log,
-            disk: DiskSampler::default(),
+            disk_sampler: DiskSampler::default(),
             membership_state: Arc::new(Mutex::new(membership_state)),
             no_quorum_reason: Arc::default(),
             known_leader: KnownLeader::default(),
             bootstrap_command: BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm),
             peer_listener: PeerListener::default(),
             shutdown: CancellationToken::new(),
-            stopped: watch::Sender::new(None),
+            stop_reason: watch::Sender::new(None),
             data_dir: Arc::new(data_dir),
             options,
         })
@@ -122,7 +127,7 @@ impl Node {
         instance.serve_peers(peer_listener);
         instance.spawn_tasks();
         let node = Self { instance };
-        node.spawn_shorten_grace_period();
+        node.spawn_grace_period_task();
         Ok(node)
     }
 }
@@ -139,7 +144,7 @@ impl RaftInstance {
         let config = config::build_config(tuning)?;
         let starting = Raft::new(id, config, Arc::clone(network), context.log.clone(), applier);
         let starting = Arc::clone(&transport.timing).scope(starting);
-        let starting = term::with_clock(election_clock(Arc::clone(published), Arc::clone(transport)), starting);
+        let starting = term::with_clock(term_clock(Arc::clone(published), Arc::clone(transport)), starting);
         let raft = starting.await.map_err(|error| {
             // openraft applies the entries after the checkpoint during startup. One of them may require a higher
             // format level than this node supports.
@@ -154,7 +159,7 @@ impl RaftInstance {
         let bootstrap_command = context.bootstrap_command.clone();
         let proposer = Proposer::start(Arc::clone(&leadership), Arc::clone(identity), bootstrap_command, stop.clone());
         let quorum_checker = Arc::new(QuorumChecker::new(raft.clone(), Arc::clone(network)));
-        let read_index = ReadIndex::start(Arc::clone(&leadership), Arc::clone(&quorum_checker), stop.clone());
+        let read_index = ReadIndexHandle::start(Arc::clone(&leadership), Arc::clone(&quorum_checker), stop.clone());
         let integrity = Integrity::new(raft.clone(), Arc::clone(published), context.log.clone(), Arc::clone(transport));
         let instance = Arc::new(Self {
             integrity: Arc::new(integrity),
@@ -193,9 +198,9 @@ impl RaftInstance {
 
 /// Returns the clock from which terms are derived. It is used only at format level 4 and above, because older builds
 /// show the full term to users.
-fn election_clock(published: Arc<PublishedState>, transport: Arc<Transport>) -> term::TermClock {
+fn term_clock(published: Arc<PublishedState>, transport: Arc<Transport>) -> term::TermClock {
     Arc::new(move |last| {
         let applies = published.current_level() >= LEVEL_RAISE_COUNTERS;
-        applies.then(|| transport.clocks.estimate_now(last.max(EARLIEST_VALID_TIME))).flatten()
+        applies.then(|| transport.peer_clocks.estimate_now(last.max(EARLIEST_VALID_TIME))).flatten()
     })
 }

@@ -6,13 +6,13 @@ use futures_util::future::join_all;
 use leasehold_state_machine::{ClusterId, LEVEL_MIN, LogTime};
 
 use crate::cluster::bootstrap::MembershipState;
-use crate::cluster::join::percent;
+use crate::cluster::join::percent_applied;
 use crate::integrity::divergence::PeerAgreement;
-use crate::storage::remedy::CHECK_OTHER_NODES;
+use crate::storage::remedy::CHECK_NODES_ADVICE;
 use crate::transport::convert::role_from_pb;
-use crate::transport::links::Measurements;
+use crate::transport::links::LinkStats;
 use crate::transport::{Transport, is_from_member};
-use crate::types::{Member, NodeNumber, RaftId, Role, format_numbers};
+use crate::types::{Member, NodeNumber, RaftId, Role, format_node_numbers};
 
 /// One node's view of the cluster.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ pub struct NodeState {
     pub level_max: u32,
     /// The result of comparing this node's state hashes with the reporting node's. `None` for the reporting node
     /// itself.
-    pub agreement: Option<PeerAgreement>,
+    pub hash_agreement: Option<PeerAgreement>,
     /// Whether the node responded within a short timeout.
     pub is_up: bool,
     /// The build version. Empty if the node did not respond or did not report it.
@@ -69,7 +69,7 @@ pub struct NodeState {
     /// not report them.
     pub secrets: Vec<String>,
     /// The node's round trips and clock skew. Empty if not reported.
-    pub measurements: Measurements,
+    pub link_stats: LinkStats,
     /// The node's leader priority. Leadership returns to the healthy voter with the highest one.
     pub leader_priority: u32,
     /// Whether the node became the leader through a manual transfer, and therefore ignores leader priorities.
@@ -85,10 +85,10 @@ pub enum Readiness {
     NotReady(String),
     /// The node serves renewals and releases but grants no new locks, because a node in its `--peers` belongs to
     /// another cluster.
-    Restricted(String),
+    NoNewGrants(String),
     /// The node will not serve requests for some time, because it is joining or the cluster is in the grace period
     /// after a restore. The message gives the reason.
-    Closed(String),
+    Unavailable(String),
 }
 
 impl NodeState {
@@ -96,25 +96,29 @@ impl NodeState {
     /// is the highest index that any node has applied.
     #[must_use]
     pub fn catch_up_percent(&self, last: u64) -> Option<u32> {
-        (self.is_up && !self.is_voter).then(|| percent(self.applied, last))
+        (self.is_up && !self.is_voter).then(|| percent_applied(self.applied, last))
     }
 }
 
 /// Returns how many more voters can fail before the healthy ones are no longer a majority. A voter that has not applied
 /// `required_index` is lagging and counts as failed. Returns `None` if no majority is reachable.
-pub(crate) fn failures_tolerated(members: &[NodeState], required_index: u64) -> Option<u32> {
+pub(crate) fn failures_tolerated(members: &[NodeState], catch_up_index: u64) -> Option<u32> {
     let count = |predicate: &dyn Fn(&NodeState) -> bool| {
         members.iter().filter(|member| member.is_voter && predicate(member)).count()
     };
     let majority = count(&|_| true) / 2 + 1;
-    let healthy = count(&|voter| voter.is_up && voter.applied >= required_index);
+    let healthy = count(&|voter| voter.is_up && voter.applied >= catch_up_index);
     (count(&|voter| voter.is_up) >= majority)
         .then(|| u32::try_from(healthy.saturating_sub(majority)).unwrap_or(u32::MAX))
 }
 
 /// Returns recommendations for the operator. `foreign_nodes` describes the nodes in `--peers` that belong to other
 /// clusters.
-pub(crate) fn advice(members: &[NodeState], access_required: bool, foreign_nodes: Option<String>) -> Option<String> {
+pub(crate) fn operator_advice(
+    members: &[NodeState],
+    access_required: bool,
+    foreign_nodes: Option<String>,
+) -> Option<String> {
     let plaintext = access_required.then(|| plaintext_advice(members)).flatten();
     let foreign_nodes = foreign_nodes
         .map(|description| format!("{description}: see \"Nodes of different clusters\" in docs/runbook.md"));
@@ -126,7 +130,7 @@ pub(crate) fn advice(members: &[NodeState], access_required: bool, foreign_nodes
 
 fn clock_skew_advice(members: &[NodeState]) -> Option<String> {
     let describe =
-        |node: &NodeState| Some(format!("the clock of node {} {}", node.id, node.measurements.describe_clock_skew()?));
+        |node: &NodeState| Some(format!("the clock of node {} {}", node.id, node.link_stats.describe_clock_skew()?));
     let descriptions: Vec<String> = members.iter().filter_map(describe).collect();
     (!descriptions.is_empty())
         .then(|| format!("{}: see \"Clock skew\" in docs/runbook.md", descriptions.join(", and ")))
@@ -173,7 +177,7 @@ pub(crate) fn describe_problem(
         MembershipState::Joining(reason) => return Some(format!("this node is not a member yet: {reason}")),
         MembershipState::Member => {}
     }
-    let no_quorum = describe_quorum_loss(members).map(|message| format!("{message}. {CHECK_OTHER_NODES}"));
+    let no_quorum = describe_quorum_loss(members).map(|message| format!("{message}. {CHECK_NODES_ADVICE}"));
     no_quorum.or_else(|| leader.is_none().then(|| "no leader has been elected yet".to_owned()))
 }
 
@@ -186,7 +190,11 @@ pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
     (!unreachable.is_empty() && 2 * unreachable.len() >= nodes.len()).then(|| {
         let up = nodes.len() - unreachable.len();
         let verb = if up == 1 { "is reachable" } else { "are reachable" };
-        format!("no majority: {up} of {} nodes {verb} (unreachable: {})", nodes.len(), format_numbers(&unreachable))
+        format!(
+            "no majority: {up} of {} nodes {verb} (unreachable: {})",
+            nodes.len(),
+            format_node_numbers(&unreachable)
+        )
     })
 }
 
@@ -228,7 +236,7 @@ async fn query_member(transport: &Transport, id: RaftId, member: Member) -> Node
     };
     NodeState {
         role: role_from_pb(response.role()),
-        measurements: Measurements::from_response(&response),
+        link_stats: LinkStats::from_response(&response),
         leader_priority: response.leader_priority,
         suspends_priorities: response.suspends_priorities,
         address: response.address,
@@ -260,7 +268,7 @@ mod tests {
             |leader, up: &[bool]| describe_problem(leader, &MembershipState::Member, &members(up)).unwrap_or_default();
         assert_eq!(problem(Some(1), &[true, false, true]), "");
         // The message advises the operator to check the other nodes first.
-        let with_hint = |text: &str| format!("{text}. {CHECK_OTHER_NODES}");
+        let with_hint = |text: &str| format!("{text}. {CHECK_NODES_ADVICE}");
         assert_eq!(
             problem(Some(1), &[true, false, false]),
             with_hint("no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)")
@@ -294,8 +302,8 @@ mod tests {
         let at = |applied: [u64; 3]| applied.map(|applied| NodeState { applied, ..test_node(applied, true) });
         let cases = [[9, 9, 9], [9, 8, 9], [9, 8, 8]].map(|applied| failures_tolerated(&at(applied), 9));
         assert_eq!(cases, [Some(1), Some(0), Some(0)], "a lagging node counts as failed");
-        assert_eq!(advice(&members(&[true; 3]), false, None), None);
-        let even = advice(&members(&[true; 4]), false, None).unwrap();
+        assert_eq!(operator_advice(&members(&[true; 3]), false, None), None);
+        let even = operator_advice(&members(&[true; 4]), false, None).unwrap();
         assert!(even.contains("4 nodes tolerate no more failures than 3"), "{even}");
     }
 
@@ -303,10 +311,10 @@ mod tests {
     fn advice_lists_plaintext_nodes_when_tokens_are_required() {
         let node = |id, up, encryption: &str| NodeState { encryption: encryption.to_owned(), ..test_node(id, up) };
         let nodes = [node(1, true, "required"), node(2, true, "optional"), node(3, false, "")];
-        assert_eq!(advice(&nodes, false, None), None);
-        let message = advice(&nodes, true, None).unwrap();
+        assert_eq!(operator_advice(&nodes, false, None), None);
+        let message = operator_advice(&nodes, true, None).unwrap();
         assert!(message.contains("accept plaintext (IDs: 2)") && message.contains("--plaintext deny"), "{message}");
-        assert_eq!(advice(&nodes[..1], true, None), None);
+        assert_eq!(operator_advice(&nodes[..1], true, None), None);
     }
 
     #[test]

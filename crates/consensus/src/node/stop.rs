@@ -13,8 +13,8 @@ const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Waits until the node has stopped, either by itself or through [`Node::shutdown`], and returns the reason.
-    pub async fn stopped(&self) -> StopReason {
-        let mut stopped = self.instance.stopped.subscribe();
+    pub async fn wait_for_stop(&self) -> StopReason {
+        let mut stopped = self.instance.stop_reason.subscribe();
         let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
         reason.unwrap_or(StopReason::Shutdown)
     }
@@ -46,7 +46,7 @@ impl Node {
         // A snapshot that is being kept for a peer holds the checkpoint open.
         instance.snapshots.transfers.clear();
         failpoint!("stop::checkpoint::before", pass);
-        match tokio::time::timeout(SHUTDOWN_STEP_TIMEOUT, instance.checkpointer.finish()).await {
+        match tokio::time::timeout(SHUTDOWN_STEP_TIMEOUT, instance.checkpointer.write_final_checkpoint()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 tracing::warn!(%error, "failed to write the final checkpoint; the log still has the data");
@@ -70,7 +70,7 @@ impl Node {
 impl RaftInstance {
     pub(super) fn stop_with(&self, reason: StopReason) {
         self.shutdown.cancel();
-        self.stopped.send_if_modified(|stopped| {
+        self.stop_reason.send_if_modified(|stopped| {
             let first = stopped.is_none();
             stopped.get_or_insert(reason);
             first

@@ -31,7 +31,7 @@ pub type Completion<T> = (T, Result<SubmitOutcome, SubmitError>);
 /// its result.
 ///
 /// If this is dropped, the operations may still take effect, but their results are lost.
-pub struct Submissions<T> {
+pub struct SubmitPipeline<T> {
     node: Node,
     leader: watch::Receiver<Option<RaftId>>,
     in_flight: SendWindow<T>,
@@ -39,7 +39,7 @@ pub struct Submissions<T> {
     results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
     result_buffer: Vec<(u64, ProposalResult)>,
     /// Operations that could not be completed with a single immediate send.
-    slow_path: FuturesUnordered<Pin<Box<dyn Future<Output = Completion<T>> + Send>>>,
+    slow_submits: FuturesUnordered<Pin<Box<dyn Future<Output = Completion<T>> + Send>>>,
     /// Fires no later than the earliest deadline.
     deadline_timer: Pin<Box<Sleep>>,
 }
@@ -55,26 +55,26 @@ struct SentCommand<T> {
 impl Node {
     /// Returns an empty pipeline, for a caller that keeps many operations in flight.
     #[must_use]
-    pub fn submissions<T: Send + 'static>(&self) -> Submissions<T> {
+    pub fn new_pipeline<T: Send + 'static>(&self) -> SubmitPipeline<T> {
         let (channel, results) = ResultChannel::new();
-        Submissions {
+        SubmitPipeline {
             node: self.clone(),
             leader: self.instance().leadership.known_leader(),
             in_flight: SendWindow::default(),
             channel,
             results,
             result_buffer: Vec::new(),
-            slow_path: FuturesUnordered::new(),
+            slow_submits: FuturesUnordered::new(),
             deadline_timer: Box::pin(tokio::time::sleep_until(deadline_after(Duration::ZERO))),
         }
     }
 }
 
-impl<T: Send + 'static> Submissions<T> {
+impl<T: Send + 'static> SubmitPipeline<T> {
     /// Returns the number of operations in flight.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.in_flight.len + self.slow_path.len()
+        self.in_flight.len + self.slow_submits.len()
     }
 
     #[must_use]
@@ -86,18 +86,18 @@ impl<T: Send + 'static> Submissions<T> {
     pub fn submit(&mut self, tag: T, principal: Option<Principal>, operation: Operation, deadline: Instant) {
         let instance = self.node.instance();
         let leader = *self.leader.borrow();
-        let is_allowed = operation.level() <= instance.published.current_level()
+        let is_allowed = operation.required_level() <= instance.published.current_level()
             && self.node.state().check_submission(principal.as_ref(), &operation).is_ok();
         let (Some(leader), true) = (leader, is_allowed) else {
             return self.submit_slow_path(tag, principal, operation, deadline);
         };
-        let command = match instance.encode(principal, operation, deadline) {
+        let command = match instance.encode_command(principal, operation, deadline) {
             Ok(command) => command,
-            Err(error) => return self.slow_path.push(Box::pin(std::future::ready((tag, Err(error))))),
+            Err(error) => return self.slow_submits.push(Box::pin(std::future::ready((tag, Err(error))))),
         };
         let sequence = self.in_flight.push(SentCommand { tag, command: command.clone(), deadline, leader });
         let reply = || Reply::Pipelined(ResultSender::new(sequence, Arc::clone(&self.channel)));
-        if !instance.send(leader, &command, reply) {
+        if !instance.send_command(leader, &command, reply) {
             let sent = self.take(sequence).expect("it was just inserted");
             return self.resend(sent, false, true);
         }
@@ -109,7 +109,7 @@ impl<T: Send + 'static> Submissions<T> {
     fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {
         let sent = self.in_flight.take(sequence);
         // Queued commands with a lower sequence number are no longer needed.
-        self.channel.done_below.store(self.in_flight.first_sequence, Ordering::Relaxed);
+        self.channel.low_water_mark.store(self.in_flight.first_sequence, Ordering::Relaxed);
         sent
     }
 
@@ -122,13 +122,13 @@ impl<T: Send + 'static> Submissions<T> {
     /// Submits an operation that cannot be sent immediately.
     fn submit_slow_path(&mut self, tag: T, principal: Option<Principal>, operation: Operation, deadline: Instant) {
         let node = self.node.clone();
-        self.slow_path.push(Box::pin(async move { (tag, node.submit_as(principal, operation, deadline).await) }));
+        self.slow_submits.push(Box::pin(async move { (tag, node.submit_as(principal, operation, deadline).await) }));
     }
 
     /// Resends an operation, after a delay if `pause` is set.
     fn resend(&mut self, sent: SentCommand<T>, maybe_applied: bool, pause: bool) {
         let instance = Arc::clone(self.node.instance());
-        self.slow_path.push(Box::pin(async move {
+        self.slow_submits.push(Box::pin(async move {
             let SentCommand { tag, command, deadline, .. } = sent;
             (tag, instance.submit_encoded(&command, deadline, maybe_applied, pause).await)
         }));
@@ -141,7 +141,7 @@ impl<T: Send + 'static> Submissions<T> {
             tokio::select! {
                 biased;
                 _ = self.results.recv_many(&mut self.result_buffer, RESULT_BATCH_MAX) => self.handle_results(completions),
-                Some(other) = self.slow_path.next(), if !self.slow_path.is_empty() => completions.push(other),
+                Some(other) = self.slow_submits.next(), if !self.slow_submits.is_empty() => completions.push(other),
                 // This channel closes when the node stops, but it first reports that there is no leader.
                 Ok(()) = self.leader.changed() => self.handle_leader_change(),
                 () = &mut self.deadline_timer, if self.in_flight.len > 0 => self.fail_overdue(completions),

@@ -11,7 +11,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::{Node, RETRY_INTERVAL, RaftInstance, SubmitOutcome};
-use crate::leader::queue::{COMMAND_BYTES_MAX, PENDING_MAX, Proposal, ProposalResult, Reply};
+use crate::leader::queue::{COMMAND_BYTES_MAX, PROPOSALS_MAX, Proposal, ProposalResult, Reply};
 use crate::types::clock::{deadline_after, time_until};
 use crate::types::{Member, RaftId, ReadError, SubmitError};
 
@@ -51,16 +51,16 @@ impl Node {
         operation: Operation,
         deadline: Instant,
     ) -> impl Future<Output = SubmitResult> + Send + '_ {
-        let required_level = operation.level();
+        let required_level = operation.required_level();
         let may_be_denied = self.state().check_submission(principal.as_ref(), &operation).is_err();
         // Encode the command before the first poll. Many of these futures exist at the same time, and they are smaller
         // if they do not hold the operation.
-        let command = self.instance.encode(principal, operation, deadline);
+        let command = self.instance.encode_command(principal, operation, deadline);
         async move {
             if required_level > self.instance.published.current_level()
                 && let Some(rejection) = Box::pin(self.check_level(required_level, deadline)).await?
             {
-                return Ok(SubmitOutcome::Certain(Outcome::Refused(rejection)));
+                return Ok(SubmitOutcome::Certain(Outcome::Rejected(rejection)));
             }
             let command = command?;
             if may_be_denied {
@@ -74,13 +74,13 @@ impl Node {
     /// recent level change, so it catches up first.
     async fn check_level(&self, required_level: u32, deadline: Instant) -> Result<Option<Rejection>, SubmitError> {
         let published = &self.instance.published;
-        self.catch_up(deadline).await?;
+        self.wait_for_catch_up(deadline).await?;
         let level = published.current_level();
         if required_level <= level {
             Ok(None)
         } else if self.state().cluster().is_none() {
             // The level is unknown until the cluster is bootstrapped.
-            Ok(Some(Rejection::NotFounded))
+            Ok(Some(Rejection::NotBootstrapped))
         } else {
             Err(SubmitError::LevelTooLow { needed: required_level, level })
         }
@@ -89,13 +89,13 @@ impl Node {
     /// Denies a command without a log entry. This node may not have applied a recent grant of access, so it catches up
     /// first. A command that passes is checked again when it is applied (M89).
     async fn check_permission(&self, command: &Bytes, deadline: Instant) -> Result<(), SubmitError> {
-        self.catch_up(deadline).await?;
-        let (principal, operation) = decode(command);
+        self.wait_for_catch_up(deadline).await?;
+        let (principal, operation) = decode_command(command);
         let checked = self.state().check_submission(principal.as_ref(), &operation);
-        checked.map_err(|why| self.instance.denial_error(principal, &operation, why))
+        checked.map_err(|reason| self.instance.denial_error(principal, &operation, reason))
     }
 
-    async fn catch_up(&self, deadline: Instant) -> Result<(), SubmitError> {
+    async fn wait_for_catch_up(&self, deadline: Instant) -> Result<(), SubmitError> {
         self.read_barrier(deadline).await.map(drop).map_err(|error| match error {
             ReadError::NoLeader { retry_after, reason } => SubmitError::NoLeader { retry_after, reason },
             ReadError::NotReady { reason } => SubmitError::NotReady { reason },
@@ -105,14 +105,18 @@ impl Node {
 }
 
 /// Reverses [`RaftInstance::encode`]. Only denials need this, so other commands do not pay for keeping the operation.
-fn decode(command: &Bytes) -> (Option<Principal>, Operation) {
+fn decode_command(command: &Bytes) -> (Option<Principal>, Operation) {
     let command = codec::decode_command(command).expect("this node encoded the command");
     (command.principal.as_deref().and_then(Principal::from_text), command.operation)
 }
 
 impl RaftInstance {
-    fn denial_error(&self, principal: Option<Principal>, operation: &Operation, why: DenialReason) -> SubmitError {
-        SubmitError::Denied(Box::new(self.published.state.read().operation_denial(principal.as_ref(), why, operation)))
+    fn denial_error(&self, principal: Option<Principal>, operation: &Operation, reason: DenialReason) -> SubmitError {
+        SubmitError::Denied(Box::new(self.published.state.read().operation_denial(
+            principal.as_ref(),
+            reason,
+            operation,
+        )))
     }
 
     /// Determines the next step after `result`, for a caller that waits until `deadline`. `maybe_applied` is true if an
@@ -128,7 +132,7 @@ impl RaftInstance {
             ProposalResult::Applied(outcome) => {
                 NextStep::Respond(self.interpret_outcome(command, SubmitOutcome::new(outcome, maybe_applied), deadline))
             }
-            ProposalResult::Busy => NextStep::Respond(Err(SubmitError::Busy { pending: PENDING_MAX })),
+            ProposalResult::Busy => NextStep::Respond(Err(SubmitError::Busy { pending: PROPOSALS_MAX })),
             // The command was not proposed. If the leader's level was too low, this node has already applied the entry
             // that raises it, and the leader soon will.
             ProposalResult::NotLeader | ProposalResult::LevelTooLow => NextStep::Resend { in_doubt: false },
@@ -144,33 +148,33 @@ impl RaftInstance {
     /// to another node.
     fn interpret_outcome(&self, command: &Bytes, submitted: SubmitOutcome, deadline: Instant) -> SubmitResult {
         if let SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome) = &submitted
-            && let Outcome::Refused(Rejection::TooLate { now, .. }) = outcome
+            && let Outcome::Rejected(Rejection::DeadlineExceeded { now, .. }) = outcome
         {
-            self.reported_time.fetch_max(now.0, Ordering::AcqRel);
+            self.leader_log_time.fetch_max(now.0, Ordering::AcqRel);
         }
         match submitted {
-            SubmitOutcome::Ambiguous(Outcome::Refused(_)) => Err(SubmitError::OutcomeUnknown),
-            SubmitOutcome::Certain(Outcome::Refused(Rejection::TooLate { .. }))
+            SubmitOutcome::Ambiguous(Outcome::Rejected(_)) => Err(SubmitError::OutcomeUnknown),
+            SubmitOutcome::Certain(Outcome::Rejected(Rejection::DeadlineExceeded { .. }))
                 if time_until(deadline) > RETRY_INTERVAL =>
             {
                 Err(SubmitError::StaleDeadline)
             }
-            SubmitOutcome::Certain(Outcome::Refused(Rejection::Denied(why))) => {
-                let (principal, operation) = decode(command);
-                Err(self.denial_error(principal, &operation, why))
+            SubmitOutcome::Certain(Outcome::Rejected(Rejection::Denied(reason))) => {
+                let (principal, operation) = decode_command(command);
+                Err(self.denial_error(principal, &operation, reason))
             }
             submitted => Ok(submitted),
         }
     }
 
-    pub(super) fn encode(
+    pub(super) fn encode_command(
         &self,
         client: Option<Principal>,
         operation: Operation,
         deadline: Instant,
     ) -> Result<Bytes, SubmitError> {
         let remaining_ms = u64::try_from(time_until(deadline).as_millis()).unwrap_or(u64::MAX).min(CALL_MS_MAX);
-        let now = self.published.now().max(LogTime(self.reported_time.load(Ordering::Acquire)));
+        let now = self.published.log_time().max(LogTime(self.leader_log_time.load(Ordering::Acquire)));
         let not_after = match operation {
             Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Tick => None,
             _ => Some(now.plus_ms(LOG_TIME_STEP_MS_MAX + remaining_ms)),
@@ -215,7 +219,7 @@ impl RaftInstance {
                 None => Box::pin(self.wait_for_leader(&mut known, deadline)).await?,
             };
             let (reply, result) = oneshot::channel();
-            if !self.send(leader, command, || Reply::Local(reply)) {
+            if !self.send_command(leader, command, || Reply::Local(reply)) {
                 Box::pin(self.sleep_before_retry(deadline)).await?;
                 continue;
             }
@@ -244,7 +248,7 @@ impl RaftInstance {
     }
 
     /// Sends a command to `leader`. Returns false if openraft no longer considers that node the leader.
-    pub(super) fn send(&self, leader: RaftId, command: &Bytes, reply: impl FnOnce() -> Reply) -> bool {
+    pub(super) fn send_command(&self, leader: RaftId, command: &Bytes, reply: impl FnOnce() -> Reply) -> bool {
         if leader == *self.raft.node_id() {
             self.proposer.propose(Proposal { command: command.clone(), reply: reply() });
             return true;
@@ -290,7 +294,7 @@ mod tests {
     use super::*;
     use crate::testing::{self, TEST_TIMEOUT};
 
-    fn open(session: u128) -> Operation {
+    fn open_session(session: u128) -> Operation {
         let (namespace, owner, metadata) = ("default".to_owned(), "o".to_owned(), String::new());
         Operation::OpenSession(OpenSession {
             session: LeaseId(session << 64 | 1),
@@ -305,18 +309,22 @@ mod tests {
     #[tokio::test]
     async fn command_with_stale_deadline_is_not_retried_by_node() {
         let dir = TempDir::new().unwrap();
-        let (node, _) = testing::start(dir.path()).await;
+        let (node, _) = testing::start_node(dir.path()).await;
         // Log time advances only while there is a lease.
-        node.submit(open(1), deadline_after(TEST_TIMEOUT)).await.unwrap();
-        let mut applied = node.applied();
+        node.submit(open_session(1), deadline_after(TEST_TIMEOUT)).await.unwrap();
+        let mut applied = node.watch_applied();
         let time_advanced = applied.wait_for(|_| node.state().now() > LogTime(0));
         tokio::time::timeout(TEST_TIMEOUT, time_advanced).await.expect("log time should advance").unwrap();
-        let late = codec::encode_command(&Command { principal: None, not_after: Some(LogTime(0)), operation: open(2) });
+        let late = codec::encode_command(&Command {
+            principal: None,
+            not_after: Some(LogTime(0)),
+            operation: open_session(2),
+        });
         let result_for =
             |maybe_applied| node.instance.submit_encoded(&late, deadline_after(TEST_TIMEOUT), maybe_applied, false);
         assert_eq!(result_for(false).await, Err(SubmitError::StaleDeadline));
         assert_eq!(result_for(true).await, Err(SubmitError::OutcomeUnknown), "an earlier send may have been applied");
-        assert!(node.state().session(LeaseId(2 << 64 | 1)).is_none(), "nothing was applied");
+        assert!(node.state().get_session(LeaseId(2 << 64 | 1)).is_none(), "nothing was applied");
         node.shutdown().await;
     }
 
@@ -325,10 +333,10 @@ mod tests {
     #[tokio::test]
     async fn denial_after_resend_is_unknown_outcome() {
         let dir = TempDir::new().unwrap();
-        let (node, _) = testing::start(dir.path()).await;
-        let denied = Outcome::Refused(Rejection::Denied(DenialReason::Unknown));
+        let (node, _) = testing::start_node(dir.path()).await;
+        let denied = Outcome::Rejected(Rejection::Denied(DenialReason::UnknownToken));
         let now = deadline_after(TEST_TIMEOUT);
-        let command = node.instance.encode(None, open(1), now).unwrap();
+        let command = node.instance.encode_command(None, open_session(1), now).unwrap();
         let result_for = |maybe_applied| {
             node.instance.interpret_outcome(&command, SubmitOutcome::new(denied.clone(), maybe_applied), now)
         };
@@ -340,8 +348,8 @@ mod tests {
     #[tokio::test]
     async fn not_after_is_based_on_latest_reported_log_time() {
         let dir = TempDir::new().unwrap();
-        let (node, _) = testing::start(dir.path()).await;
-        let rejection = Outcome::Refused(Rejection::TooLate { not_after: LogTime(0), now: LogTime(70_000) });
+        let (node, _) = testing::start_node(dir.path()).await;
+        let rejection = Outcome::Rejected(Rejection::DeadlineExceeded { not_after: LogTime(0), now: LogTime(70_000) });
         let now = deadline_after(std::time::Duration::ZERO);
         let rejection = SubmitOutcome::Certain(rejection);
         assert_eq!(
@@ -349,8 +357,9 @@ mod tests {
             Ok(rejection),
             "its deadline passed"
         );
-        assert_eq!(node.instance.reported_time.load(Ordering::Acquire), 70_000);
-        let command = codec::decode_command(&node.instance.encode(None, open(1), now).unwrap()).unwrap();
+        assert_eq!(node.instance.leader_log_time.load(Ordering::Acquire), 70_000);
+        let command =
+            codec::decode_command(&node.instance.encode_command(None, open_session(1), now).unwrap()).unwrap();
         assert_eq!(command.not_after, Some(LogTime(70_000 + LOG_TIME_STEP_MS_MAX)));
         node.shutdown().await;
     }

@@ -34,11 +34,11 @@ impl SubmitOutcome {
 
 fn may_hide_earlier_effect(outcome: &Outcome) -> bool {
     match outcome {
-        Outcome::Refused(rejection) => !rules_out_earlier_effect(rejection),
+        Outcome::Rejected(rejection) => !rules_out_earlier_effect(rejection),
         Outcome::Released(locks) => locks.iter().any(|lock| !lock.released),
         Outcome::ForceReleased(lock) => !lock.released,
         Outcome::Renewed(leases) => leases.iter().any(|lease| !matches!(lease, RenewOutcome::Alive { .. })),
-        Outcome::Closed(lease) => !lease.closed,
+        Outcome::LeaseClosed(lease) => !lease.closed,
         Outcome::ValueSet(set) => matches!(set, SetValueOutcome::Conflict { .. }),
         // These report the state of a request id, which all attempts share (M17, M26).
         Outcome::Granted(_)
@@ -48,9 +48,9 @@ fn may_hide_earlier_effect(outcome: &Outcome) -> bool {
         | Outcome::Deadlock(_)
         | Outcome::Cancelled(_)
         // These report success.
-        | Outcome::Founded
+        | Outcome::Bootstrapped
         | Outcome::Done
-        | Outcome::Opened(_)
+        | Outcome::SessionOpened(_)
         | Outcome::LimitsChanged(_)
         | Outcome::AccessChanged => false,
     }
@@ -61,10 +61,10 @@ fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
     match rejection {
         // Checked only for a request that has had no effect so far (M22).
         Rejection::LimitReached { .. }
-        | Rejection::LimitConflict { .. }
-        | Rejection::Quiet { .. }
+        | Rejection::PermitLimitConflict { .. }
+        | Rejection::GracePeriod { .. }
         // Every earlier attempt would have been rejected in the same way.
-        | Rejection::NotFounded
+        | Rejection::NotBootstrapped
         | Rejection::WrongToken { .. }
         | Rejection::BodyMismatch
         // The target has ended, or a later attempt has taken it over.
@@ -72,11 +72,11 @@ fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
         | Rejection::NotHeld { .. }
         | Rejection::Superseded { .. } => true,
         // Time, access rights, limits and the format level can change between two attempts.
-        Rejection::TooLate { .. }
+        Rejection::DeadlineExceeded { .. }
         | Rejection::Denied(_)
         | Rejection::Invalid { .. }
-        | Rejection::AlreadyAnswered { .. }
-        | Rejection::Level { .. } => false,
+        | Rejection::BelowLowWaterMark { .. }
+        | Rejection::FormatLevel { .. } => false,
     }
 }
 
@@ -90,10 +90,10 @@ mod tests {
     fn rejection_after_in_doubt_attempt_is_unknown_outcome() {
         let invalid = Rejection::Invalid { field: "name".into(), problem: "no such principal".into() };
         for outcome in [
-            Outcome::Refused(Rejection::Denied(DenialReason::Unknown)),
-            Outcome::Refused(invalid),
+            Outcome::Rejected(Rejection::Denied(DenialReason::UnknownToken)),
+            Outcome::Rejected(invalid),
             Outcome::Renewed(vec![RenewOutcome::Denied]),
-            Outcome::Renewed(vec![RenewOutcome::Untouched]),
+            Outcome::Renewed(vec![RenewOutcome::Skipped]),
         ] {
             assert_eq!(
                 SubmitOutcome::new(outcome.clone(), true).into_certain(),

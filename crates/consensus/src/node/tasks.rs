@@ -37,7 +37,7 @@ impl RaftInstance {
     }
 
     pub(super) fn node_remover(&self) -> NodeRemover {
-        NodeRemover { changes: Arc::clone(&self.membership_changer), transport: Arc::clone(&self.transport) }
+        NodeRemover { changer: Arc::clone(&self.membership_changer), transport: Arc::clone(&self.transport) }
     }
 
     /// Builds the peer service for the current Raft id.
@@ -49,7 +49,7 @@ impl RaftInstance {
             heartbeat_interval: self.options.tuning.heartbeat,
         };
         let admission = Admission {
-            changes: Arc::clone(&self.membership_changer),
+            changer: Arc::clone(&self.membership_changer),
             published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
@@ -94,24 +94,24 @@ impl RaftInstance {
         self.spawn(Self::bootstrap);
         self.spawn_until_stopped(Self::stop_on_removal);
         self.spawn_until_stopped(|node| async move {
-            node.transport.address_book.search(|| membership::peers(&node.raft), &node.transport).await;
+            node.transport.address_book.run_discovery(|| membership::peers(&node.raft), &node.transport).await;
         });
         self.spawn_until_stopped(|node| async move { node.membership_changer.run().await });
         self.spawn_until_stopped(|node| async move { node.monitor_quorum_loss().await });
         self.spawn(Self::stop_on_raft_exit);
         self.spawn_until_stopped(|node| async move {
             loop {
-                node.snapshots.requested.notified().await;
+                node.snapshots.build_request.notified().await;
                 // This fails only if openraft has stopped.
                 let _ = node.raft.trigger().snapshot().await;
             }
         });
         self.spawn_until_stopped(|node| async move { node.run_log_compaction().await });
         self.spawn_until_stopped(|node| {
-            let (raft, changes, proposer) =
+            let (raft, changer, proposer) =
                 (node.raft.clone(), Arc::clone(&node.membership_changer), node.proposer.clone());
             let (published, transport) = (Arc::clone(&node.published), Arc::clone(&node.transport));
-            GracePeriodMonitor { raft, published, changes, proposer, transport }.run()
+            GracePeriodMonitor { raft, published, changer, proposer, transport }.run()
         });
         self.spawn_until_stopped(|node| {
             notify_replaced_clusters(Arc::clone(&node.published), Arc::clone(&node.transport))

@@ -19,7 +19,7 @@ pub struct LeaderChange {
     /// The current leader.
     pub leader: NodeNumber,
     /// The previous leader, which may be the same node.
-    pub previous: NodeNumber,
+    pub previous_leader: NodeNumber,
 }
 
 /// An error from transferring leadership.
@@ -42,13 +42,11 @@ pub enum TransferLeaderError {
     #[error("node {node} is not a voter, so it cannot become the leader")]
     NotVoter { node: NodeNumber },
     /// The target node lags too far behind the leader.
-    #[error(
-        "node {node} is {behind} entries behind the leader (maximum: {LAG_ENTRIES_MAX}): wait until it has caught up"
-    )]
+    #[error("node {node} is {lag} entries behind the leader (maximum: {LAG_ENTRIES_MAX}): wait until it has caught up")]
     Lagging {
         node: NodeNumber,
         /// The lag, in entries.
-        behind: u64,
+        lag: u64,
     },
     /// The leader's build is too old to support the request.
     #[error(
@@ -85,11 +83,11 @@ fn choose_successor(to: Option<NodeNumber>, leader: NodeNumber, members: &[NodeS
     }
     let applied = members.iter().find(|member| member.id == leader).map_or(0, |leader| leader.applied);
     let check_eligible = |member: &NodeState| {
-        let (node, behind) = (member.id, applied.saturating_sub(member.applied));
+        let (node, lag) = (member.id, applied.saturating_sub(member.applied));
         match member {
             _ if !member.is_up => Err(TransferLeaderError::Unreachable { node }),
             _ if !member.is_voter => Err(TransferLeaderError::NotVoter { node }),
-            _ if behind > LAG_ENTRIES_MAX => Err(TransferLeaderError::Lagging { node, behind }),
+            _ if lag > LAG_ENTRIES_MAX => Err(TransferLeaderError::Lagging { node, lag }),
             _ => Ok(node),
         }
     };
@@ -114,19 +112,19 @@ impl Node {
         let Some((leader_id, member)) = instance.leadership.current_leader() else {
             return Err(instance.no_leader_read_error().into());
         };
-        let previous = leader_id.number();
+        let previous_leader = leader_id.number();
         let members = dedup_by_node(instance.query_members().await);
-        let node = choose_successor(to, previous, &members)?;
+        let node = choose_successor(to, previous_leader, &members)?;
         let successor = members.iter().find(|member| member.id == node).map(|member| member.raft_id);
-        let Some(successor) = successor.filter(|_| node != previous) else {
-            return Ok(LeaderChange { leader: node, previous });
+        let Some(successor) = successor.filter(|_| node != previous_leader) else {
+            return Ok(LeaderChange { leader: node, previous_leader });
         };
         let result = tokio::time::timeout_at(deadline, instance.request_transfer(leader_id, &member, successor)).await;
         let leader =
             result.unwrap_or(Ok(None))?.or_else(|| *instance.leadership.known_leader().borrow()).map(RaftId::number);
         if leader == Some(node) {
-            tracing::info!(leader, before = previous, "transferred leadership on request");
-            return Ok(LeaderChange { leader: node, previous });
+            tracing::info!(leader, before = previous_leader, "transferred leadership on request");
+            return Ok(LeaderChange { leader: node, previous_leader });
         }
         Err(TransferLeaderError::Failed { node, leader })
     }
@@ -141,7 +139,7 @@ impl RaftInstance {
         let Ok(mut client) = self.transport.member_client(leader, member, ConnectionPurpose::Control) else {
             return Ok(None);
         };
-        let request = self.transport.request(leader, member, pb::HandOverRequest { to: to.0 });
+        let request = self.transport.request_to(leader, member, pb::HandOverRequest { to: to.0 });
         let leader = leader.number();
         match client.hand_over(request).await {
             Ok(response) => Ok(response.into_inner().leader.map(RaftId)),
@@ -180,7 +178,7 @@ mod tests {
     #[tokio::test]
     async fn leader_keeps_serving_if_successor_does_not_catch_up() {
         let dir = tempfile::tempdir().unwrap();
-        let (node, _) = testing::start(dir.path()).await;
+        let (node, _) = testing::start_node(dir.path()).await;
         assert_eq!(
             transfer_leadership(&node.instance.leadership, Some(RaftId(2)), TransferInitiator::Operator).await,
             Some(RaftId(1))
@@ -196,12 +194,9 @@ mod tests {
         let learner = NodeState { is_voter: false, ..member(4, 5_000) };
         let members = [member(1, 5_000), member(2, 0), member(3, 3_999), learner];
         assert_eq!(choose_successor(Some(2), 1, &members), Err(TransferLeaderError::Unreachable { node: 2 }));
-        assert_eq!(
-            choose_successor(Some(3), 1, &members),
-            Err(TransferLeaderError::Lagging { node: 3, behind: 1_001 })
-        );
+        assert_eq!(choose_successor(Some(3), 1, &members), Err(TransferLeaderError::Lagging { node: 3, lag: 1_001 }));
         assert_eq!(choose_successor(Some(4), 1, &members), Err(TransferLeaderError::NotVoter { node: 4 }));
-        assert_eq!(choose_successor(None, 1, &members), Err(TransferLeaderError::Lagging { node: 3, behind: 1_001 }));
+        assert_eq!(choose_successor(None, 1, &members), Err(TransferLeaderError::Lagging { node: 3, lag: 1_001 }));
         assert_eq!(choose_successor(None, 1, &members[..2]), Err(TransferLeaderError::Unreachable { node: 2 }));
         assert_eq!(choose_successor(None, 1, &members[..1]), Err(TransferLeaderError::SingleNode));
         let unknown = choose_successor(Some(9), 1, &members[..2]).unwrap_err();

@@ -13,12 +13,12 @@ use crate::types::{LeaderId, LogId, RaftId, Vote};
 
 /// The highest vote that a node has granted, and the last entry that it acknowledged to that leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Acknowledged {
+pub(crate) struct PeerAck {
     pub(crate) leader_id: LeaderId,
     pub(crate) last_log_id: Option<LogId>,
 }
 
-impl Acknowledged {
+impl PeerAck {
     pub(crate) fn from_pb(ack: pb::Promise) -> Result<Self, MalformedMessage> {
         let last_log_id = ack.last.map(convert::log_id_from_pb).transpose()?;
         Ok(Self { leader_id: convert::vote_from_pb(ack.vote)?.leader_id, last_log_id })
@@ -32,10 +32,10 @@ impl Acknowledged {
 
 /// The acknowledgements of every peer that has voted for this node or stored its entries since this node started.
 #[derive(Debug, Default)]
-pub(crate) struct PeerAcks(Mutex<BTreeMap<RaftId, Acknowledged>>);
+pub(crate) struct PeerAcks(Mutex<BTreeMap<RaftId, PeerAck>>);
 
 impl PeerAcks {
-    pub(crate) fn record(&self, node: RaftId, ack: Acknowledged) {
+    pub(crate) fn record(&self, node: RaftId, ack: PeerAck) {
         let mut entry = self.0.lock();
         let entry = entry.entry(node).or_insert(ack);
         *entry = (*entry).max(ack);
@@ -43,6 +43,6 @@ impl PeerAcks {
 
     /// Returns a peer's latest acknowledgement, in the form in which it is reported back to that peer.
     pub(crate) fn get(&self, node: RaftId) -> Option<pb::Promise> {
-        self.0.lock().get(&node).copied().map(Acknowledged::to_pb)
+        self.0.lock().get(&node).copied().map(PeerAck::to_pb)
     }
 }

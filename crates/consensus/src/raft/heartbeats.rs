@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::raft::compat::stream_end::AppendTracker;
-use crate::raft::network::{APPEND_TIMEOUT, PeerLink, Rpc, unreachable_error};
+use crate::raft::network::{APPEND_TIMEOUT, PeerLink, RaftResult, unreachable_error};
 use crate::raft::peer_stats::PeerStats;
 use crate::types::{TypeConfig, histogram};
 
@@ -32,23 +32,24 @@ pub(crate) struct HeartbeatStream {
 impl HeartbeatStream {
     /// Opens the stream with the first heartbeat already queued, so that opening and the first response take a single
     /// round trip.
-    pub(crate) async fn open(link: &PeerLink, first: AppendEntriesRequest<TypeConfig>) -> Rpc<Self> {
+    pub(crate) async fn open(link: &PeerLink, first: AppendEntriesRequest<TypeConfig>) -> RaftResult<Self> {
         let sent_at = histogram::now();
         let (requests, receiver) = mpsc::channel(1);
         requests.try_send(first).expect("the channel has room");
         let tracker = AppendTracker::new(link.stats(), APPEND_TIMEOUT);
-        let responses =
-            link.open_append(tracker.track_requests(ReceiverStream::new(receiver), Arc::clone(&link.network))).await?;
+        let responses = link
+            .open_append_stream(tracker.track_requests(ReceiverStream::new(receiver), Arc::clone(&link.network)))
+            .await?;
         Ok(Self { requests, responses, tracker, sent_at, stats: link.stats() })
     }
 
-    pub(crate) async fn send(&mut self, heartbeat: AppendEntriesRequest<TypeConfig>) -> Rpc<()> {
+    pub(crate) async fn send(&mut self, heartbeat: AppendEntriesRequest<TypeConfig>) -> RaftResult<()> {
         self.sent_at = histogram::now();
         self.requests.send(heartbeat).await.map_err(|_| stream_closed_error())
     }
 
     /// Waits for the response to the last heartbeat.
-    pub(crate) async fn next_response(&mut self) -> Rpc<StreamAppendResult<TypeConfig>> {
+    pub(crate) async fn next_response(&mut self) -> RaftResult<StreamAppendResult<TypeConfig>> {
         let response =
             self.tracker.next_response(&mut self.responses).await.unwrap_or_else(|| Err(stream_closed_error()));
         if matches!(response, Ok(Ok(_))) {

@@ -34,12 +34,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::apply::commit_notices::UrgentCommit;
+use crate::apply::commit_notices::UrgentCommitIndex;
 use crate::apply::snapshots::SnapshotStore;
-use crate::raft::acknowledgements::{Acknowledged, PeerAcks};
+use crate::raft::acknowledgements::{PeerAck, PeerAcks};
 use crate::raft::compat::late_ack::AckFences;
-use crate::raft::compat::open_backoff::{self, OpenBackoff};
-use crate::raft::compat::stream_end::{AppendTracker, STORE_TIMEOUT};
+use crate::raft::compat::open_backoff::{self, ReconnectBackoff};
+use crate::raft::compat::stream_end::{AppendTracker, PERSIST_TIMEOUT};
 use crate::raft::heartbeats::HeartbeatStream;
 use crate::raft::memory::MemoryStatus;
 use crate::raft::peer_stats::{PeerStats, PeerStatsMap};
@@ -57,25 +57,25 @@ const CHUNK_BYTES: usize = 1 << 20;
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// The number of responses that a stream must deliver before it can be aborted because the peer lags. This guarantees
 /// that the peer makes some progress, even if the log is no longer retained for it.
-const RESPONSES_BEFORE_ABORT_MIN: u64 = 1_000;
+const STREAM_RESPONSES_MIN: u64 = 1_000;
 
-pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
-pub(crate) type AppendRpcResult = Rpc<StreamAppendResult<TypeConfig>>;
-type VoteRpcResult = Rpc<VoteResponse<TypeConfig>>;
+pub(crate) type RaftResult<T> = Result<T, RPCError<TypeConfig>>;
+pub(crate) type AppendRpcResult = RaftResult<StreamAppendResult<TypeConfig>>;
+type VoteRpcResult = RaftResult<VoteResponse<TypeConfig>>;
 
 /// Creates the links that openraft requests, and holds the state that they share.
 pub(crate) struct Network {
     pub(crate) transport: Arc<Transport>,
     pub(crate) snapshots: Arc<SnapshotStore>,
     pub(crate) peer_stats: PeerStatsMap,
-    pub(crate) memory: MemoryStatus,
+    pub(crate) memory_status: MemoryStatus,
     pub(crate) acks: PeerAcks,
     /// Whether this node is the leader but has lost contact with a quorum. Sent with each append.
     pub(crate) has_lost_quorum: AtomicBool,
     /// Whether an operator requested the current leadership transfer. Sent with the transfer request.
     pub(crate) is_manual_transfer: AtomicBool,
     ack_fences: AckFences,
-    urgent_commit: UrgentCommit,
+    urgent_commit: UrgentCommitIndex,
     heartbeat_interval: Duration,
 }
 
@@ -83,15 +83,15 @@ impl Network {
     pub(crate) fn new(
         transport: Arc<Transport>,
         snapshots: Arc<SnapshotStore>,
-        urgent_commit: UrgentCommit,
+        urgent_commit: UrgentCommitIndex,
         heartbeat_interval: Duration,
     ) -> Arc<Self> {
-        let (peer_stats, memory, acks, has_lost_quorum, is_manual_transfer, ack_fences) = Default::default();
+        let (peer_stats, memory_status, acks, has_lost_quorum, is_manual_transfer, ack_fences) = Default::default();
         Arc::new(Self {
             transport,
             snapshots,
             peer_stats,
-            memory,
+            memory_status,
             acks,
             has_lost_quorum,
             is_manual_transfer,
@@ -101,9 +101,9 @@ impl Network {
         })
     }
 
-    pub(crate) fn link(self: &Arc<Self>, target: RaftId, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
+    pub(crate) fn new_link(self: &Arc<Self>, target: RaftId, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
         let (network, member) = (Arc::clone(self), member.clone());
-        PeerLink { network, target, member, purpose, backoff: OpenBackoff::default(), heartbeats: None }
+        PeerLink { network, target, member, purpose, backoff: ReconnectBackoff::default(), heartbeats: None }
     }
 }
 
@@ -111,15 +111,15 @@ impl RaftNetworkFactory<TypeConfig> for Arc<Network> {
     type Network = PeerLink;
 
     async fn new_client(&mut self, target: RaftId, node: &Member) -> PeerLink {
-        self.link(target, node, ConnectionPurpose::Append)
+        self.new_link(target, node, ConnectionPurpose::Append)
     }
 
     async fn new_heartbeat_client(&mut self, target: RaftId, node: &Member) -> PeerLink {
-        self.link(target, node, ConnectionPurpose::Control)
+        self.new_link(target, node, ConnectionPurpose::Control)
     }
 
     async fn new_snapshot_client(&mut self, target: RaftId, node: &Member) -> PeerLink {
-        self.link(target, node, ConnectionPurpose::Snapshot)
+        self.new_link(target, node, ConnectionPurpose::Snapshot)
     }
 }
 
@@ -129,7 +129,7 @@ pub(crate) struct PeerLink {
     target: RaftId,
     member: Member,
     purpose: ConnectionPurpose,
-    backoff: OpenBackoff,
+    backoff: ReconnectBackoff,
     heartbeats: Option<HeartbeatStream>,
 }
 
@@ -158,11 +158,11 @@ impl PeerLink {
         };
         if is_corrupt {
             tracing::error!(%error, "cannot send the local snapshot because it is corrupt: writing a new one");
-            self.network.snapshots.requested.notify_one();
+            self.network.snapshots.build_request.notify_one();
         }
     }
 
-    fn client(&self) -> Rpc<Client> {
+    fn client(&self) -> RaftResult<Client> {
         let client = self.network.transport.member_client(self.target, &self.member, self.purpose);
         client.map_err(|status| unreachable_error(&status))
     }
@@ -183,12 +183,12 @@ impl PeerLink {
         unreachable_error(status)
     }
 
-    pub(crate) async fn open_append<S>(&self, requests: S) -> Rpc<tonic::Streaming<pb::AppendResponse>>
+    pub(crate) async fn open_append_stream<S>(&self, requests: S) -> RaftResult<tonic::Streaming<pb::AppendResponse>>
     where
         S: Stream<Item = pb::AppendRequest> + Send + 'static,
     {
         let mut client = self.client()?;
-        let mut request = self.network.transport.request(self.target, &self.member, requests);
+        let mut request = self.network.transport.request_to(self.target, &self.member, requests);
         if self.purpose == ConnectionPurpose::Control {
             request.metadata_mut().insert(HEARTBEATS_HEADER, MetadataValue::from_static("1"));
         }
@@ -204,7 +204,7 @@ impl PeerLink {
     }
 
     /// Sends the heartbeats from `input`. Keeps the heartbeat stream open unless one fails or is rejected.
-    pub(crate) async fn send_heartbeats<S>(&mut self, mut input: S) -> Rpc<Vec<AppendRpcResult>>
+    pub(crate) async fn send_heartbeats<S>(&mut self, mut input: S) -> RaftResult<Vec<AppendRpcResult>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
     {
@@ -241,20 +241,20 @@ impl PeerLink {
     async fn send_vote(&self, request: VoteRequest<TypeConfig>, pre_vote: bool, option: RPCOption) -> VoteRpcResult {
         let mut client = self.client()?;
         let message = convert::vote_request_to_pb(&request, pre_vote);
-        let message = self.network.transport.request(self.target, &self.member, message);
+        let message = self.network.transport.request_to(self.target, &self.member, message);
         let timeout = self.vote_timeout(&option);
         failpoint!("peer_vote::send::before", pass);
         match tokio::time::timeout(timeout, client.vote(message)).await {
             Ok(Ok(response)) => {
                 failpoint!("peer_vote::answer::after", pass);
                 let response = response.into_inner();
-                self.network.transport.clocks.record(self.target, response.unix_ms);
+                self.network.transport.peer_clocks.record(self.target, response.unix_ms);
                 if response.granted && pre_vote {
                     // openraft chooses the term as soon as it has this response.
-                    self.network.transport.clocks.wait_for_readings().await;
+                    self.network.transport.peer_clocks.wait_for_readings().await;
                 }
                 if response.granted && !pre_vote {
-                    let ack = Acknowledged { leader_id: request.vote.leader_id, last_log_id: None };
+                    let ack = PeerAck { leader_id: request.vote.leader_id, last_log_id: None };
                     self.network.acks.record(self.target, ack);
                 }
                 convert::vote_response_from_pb(response).map_err(network_error)
@@ -269,7 +269,11 @@ impl PeerLink {
 }
 
 impl NetStreamAppend<TypeConfig> for PeerLink {
-    fn stream_append<'s, S>(&'s mut self, input: S, _: RPCOption) -> BoxFuture<'s, Rpc<BoxStream<'s, AppendRpcResult>>>
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _: RPCOption,
+    ) -> BoxFuture<'s, RaftResult<BoxStream<'s, AppendRpcResult>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + openraft::OptionalSend + Unpin + 'static,
     {
@@ -277,17 +281,17 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
         if self.purpose == ConnectionPurpose::Control {
             return Box::pin(async move {
                 let results = self.send_heartbeats(input).await?;
-                fence.observe(&results).await;
+                fence.record_conflicts(&results).await;
                 Ok(stream::iter(results).boxed())
             });
         }
         Box::pin(async move {
             self.backoff.wait().await;
             let acks = fence.into_filter().await;
-            let tracker = AppendTracker::new(self.stats(), STORE_TIMEOUT);
+            let tracker = AppendTracker::new(self.stats(), PERSIST_TIMEOUT);
             let input = Arc::clone(&self.network.transport.timing).scope_stream(input);
             let requests = self.network.urgent_commit.coalesce(input, self.network.heartbeat_interval);
-            let opened = self.open_append(tracker.track_requests(requests, Arc::clone(&self.network))).await;
+            let opened = self.open_append_stream(tracker.track_requests(requests, Arc::clone(&self.network))).await;
             self.backoff.record(opened.is_ok());
             let responses = opened?;
             let this: &'s Self = self;
@@ -299,11 +303,11 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
                 }
                 if let Ok(Ok(Some(matching))) = &result {
                     if let Some(leader_id) = tracker.leader() {
-                        this.network.acks.record(this.target, Acknowledged { leader_id, last_log_id: Some(*matching) });
+                        this.network.acks.record(this.target, PeerAck { leader_id, last_log_id: Some(*matching) });
                     }
                     let transfers = &this.network.snapshots.transfers;
-                    transfers.record_matching(this.target, matching.index);
-                    let may_abort = response_count >= RESPONSES_BEFORE_ABORT_MIN;
+                    transfers.record_match_index(this.target, matching.index);
+                    let may_abort = response_count >= STREAM_RESPONSES_MIN;
                     if may_abort && transfers.needs_snapshot(this.target, matching.index) {
                         let node = this.target.number();
                         let text = format!("node {node} cannot keep up with the log: it needs a snapshot");
@@ -339,7 +343,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
+    ) -> RaftResult<TransferLeaderResponse<TypeConfig>> {
         let mut client = self.client()?;
         let message = pb::TransferLeaderRequest {
             from: Some(convert::vote_to_pb(*request.from_leader())),
@@ -347,7 +351,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
             last: request.last_log_id().copied().map(convert::log_id_to_pb),
             automatic: !self.network.is_manual_transfer.load(Ordering::Acquire),
         };
-        let message = self.network.transport.request(self.target, &self.member, message);
+        let message = self.network.transport.request_to(self.target, &self.member, message);
         let node = self.target.number();
         match tokio::time::timeout(self.vote_timeout(&option), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
@@ -374,7 +378,7 @@ impl NetSnapshot<TypeConfig> for PeerLink {
         failpoint!("peer_snapshot::send::before", pass);
         let header = pb::SnapshotHead { vote: Some(convert::vote_to_pb(vote)) };
         let (sender, receiver) = mpsc::channel(CHUNKS_IN_FLIGHT);
-        let request = self.network.transport.request(self.target, &self.member, ReceiverStream::new(receiver));
+        let request = self.network.transport.request_to(self.target, &self.member, ReceiverStream::new(receiver));
         let install = async {
             let sending = send_chunks(file, header, sender);
             let (sent, rpc_result) = tokio::join!(sending, client.install_snapshot(request));
@@ -406,7 +410,7 @@ impl NetSnapshot<TypeConfig> for PeerLink {
 type ChunkSender = mpsc::Sender<pb::SnapshotChunk>;
 
 /// Sends the file in chunks. Reads only a few chunks ahead, so the whole file is never in memory.
-async fn send_chunks(file: SnapshotFile, header: pb::SnapshotHead, sender: ChunkSender) -> Rpc<()> {
+async fn send_chunks(file: SnapshotFile, header: pb::SnapshotHead, sender: ChunkSender) -> RaftResult<()> {
     let part = |part| pb::SnapshotChunk { part: Some(part) };
     let closed = |_| network_error("the peer closed the snapshot stream");
     sender.send(part(pb::snapshot_chunk::Part::Head(header))).await.map_err(closed)?;

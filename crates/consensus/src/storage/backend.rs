@@ -19,7 +19,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Removes an unusable checkpoint.
     fn discard_checkpoint(&self, dir: &Path) -> io::Result<()>;
     /// Discards any data stored outside the data directory. Called when the node moves its data aside to rejoin.
-    fn move_aside(&self) -> io::Result<()> {
+    fn discard_external_data(&self) -> io::Result<()> {
         Ok(())
     }
 }
@@ -31,7 +31,7 @@ pub struct Storage(Arc<dyn Backend>);
 impl Storage {
     /// Creates storage backed by the file system.
     #[must_use]
-    pub fn files() -> Self {
+    pub fn on_disk() -> Self {
         Self(Arc::new(FileBackend))
     }
 

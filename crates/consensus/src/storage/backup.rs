@@ -24,7 +24,7 @@ const FORMAT: u32 = 1;
 pub struct Backup {
     pub cluster: ClusterId,
     /// Creation time, in seconds since the Unix epoch.
-    pub time: u64,
+    pub created_at_s: u64,
     /// The format level of the cluster.
     pub level: u32,
     /// The first number not yet used for a fencing token or a lease.
@@ -41,9 +41,9 @@ pub struct Backup {
     /// Per-namespace overrides of the limits.
     pub limit_overrides: BTreeMap<String, BTreeMap<Limit, u64>>,
     /// The clusters that this cluster replaced.
-    pub replaced: Vec<ReplacedCluster>,
+    pub replaced_clusters: Vec<ReplacedCluster>,
     /// The principals and their permissions. Timestamps are not saved, nor are passwords from config files.
-    pub access: Vec<AccessEntry>,
+    pub principals: Vec<AccessEntry>,
     /// Whether every request requires an access token.
     pub access_required: bool,
 }
@@ -84,7 +84,7 @@ struct BackupFile {
     cluster: String,
     /// `time` in human-readable form.
     #[serde(rename = "made")]
-    made: String,
+    created_at: String,
     time: u64,
     level: u32,
     next_number: u64,
@@ -113,7 +113,7 @@ struct SavedPrincipal {
     tokens: Vec<TokenHash>,
     /// Whether the principal came from a password in a config file.
     #[serde(rename = "configured", default, skip_serializing_if = "std::ops::Not::not")]
-    configured: bool,
+    is_from_config: bool,
 }
 
 /// An entry of [`Backup::replaced`].
@@ -149,23 +149,23 @@ impl Backup {
         Some(Self {
             other_addresses: addresses.into_iter().filter(is_other).collect(),
             cluster: state.cluster()?,
-            time: time.as_secs(),
+            created_at_s: time.as_secs(),
             level: state.level(),
-            next_number: state.highest_counter(),
+            next_number: state.counter_upper_bound(),
             longest_lease_ms,
             members,
             limits: state.cluster_limits().clone(),
             limit_overrides: state.all_limit_overrides(),
-            replaced: state.replaced_clusters().to_vec(),
-            access: saved.map(|entry| AccessEntry { since: LogTime(0), ..entry.clone() }).collect(),
+            replaced_clusters: state.replaced_clusters().to_vec(),
+            principals: saved.map(|entry| AccessEntry { created_at: LogTime(0), ..entry.clone() }).collect(),
             access_required: state.is_token_required(),
         })
     }
 
     /// Returns the creation time in RFC 3339 format.
     #[must_use]
-    pub fn created_at(&self) -> String {
-        humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(self.time)).to_string()
+    pub fn format_created_at(&self) -> String {
+        humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(self.created_at_s)).to_string()
     }
 
     /// Returns the longest time that a lease can last without a renewal.
@@ -178,9 +178,9 @@ impl Backup {
 
     /// Returns the clusters that a restore from this backup replaces, ending with the backed-up cluster.
     #[must_use]
-    pub fn lost_clusters(&self) -> Vec<ReplacedCluster> {
+    pub fn clusters_to_replace(&self) -> Vec<ReplacedCluster> {
         let this = ReplacedCluster { cluster: self.cluster, addresses: self.addresses().cloned().collect() };
-        self.replaced.iter().cloned().chain([this]).collect()
+        self.replaced_clusters.iter().cloned().chain([this]).collect()
     }
 
     /// Returns all addresses at which nodes of this cluster may be running.
@@ -191,7 +191,7 @@ impl Backup {
     #[must_use]
     pub fn to_text(&self) -> String {
         // Limits set before `ChangeLimits` existed may be out of range.
-        let value = |limit: Limit, value: u64| value.clamp(limit.range().lowest, limit.range().highest);
+        let value = |limit: Limit, value: u64| value.clamp(limit.range().min, limit.range().max);
         let named = |(limit, set): (Limit, u64)| (limit.name().to_owned(), value(limit, set));
         let limits = Limit::ALL.into_iter().map(|limit| (limit, limit.get(&self.limits)));
         let namespace_overrides = |(namespace, namespace_overrides): (&String, &BTreeMap<Limit, u64>)| {
@@ -207,16 +207,16 @@ impl Backup {
         let content = BackupFile {
             format: FORMAT,
             cluster: self.cluster.to_string(),
-            made: self.created_at(),
-            time: self.time,
+            created_at: self.format_created_at(),
+            time: self.created_at_s,
             level: self.level,
             next_number: self.next_number,
             longest_lease_ms: self.longest_lease_ms,
             members: self.members.iter().map(|(node, address)| (node.to_string(), address.clone())).collect(),
             limits: limits.map(named).collect(),
             namespaces: self.limit_overrides.iter().map(namespace_overrides).collect(),
-            replaced: self.replaced.iter().chain(&elsewhere).map(lost).collect(),
-            access: self.access.iter().cloned().map(SavedPrincipal::from_entry).collect(),
+            replaced: self.replaced_clusters.iter().chain(&elsewhere).map(lost).collect(),
+            access: self.principals.iter().cloned().map(SavedPrincipal::from_entry).collect(),
             access_required: self.access_required,
         };
         let content = toml::to_string(&content).expect("strings, maps and numbers below 2^63 are valid TOML");
@@ -264,20 +264,22 @@ impl BackupFile {
             Ok(ReplacedCluster { cluster: parse_cluster_id(&old.cluster)?, addresses: old.addresses })
         };
         let own_cluster = parse_cluster_id(&self.cluster)?;
-        let replaced: Vec<ReplacedCluster> = self.replaced.into_iter().map(lost).collect::<Result<_, String>>()?;
-        let (elsewhere, replaced): (Vec<_>, Vec<_>) = replaced.into_iter().partition(|old| old.cluster == own_cluster);
+        let replaced_clusters: Vec<ReplacedCluster> =
+            self.replaced.into_iter().map(lost).collect::<Result<_, String>>()?;
+        let (elsewhere, replaced_clusters): (Vec<_>, Vec<_>) =
+            replaced_clusters.into_iter().partition(|old| old.cluster == own_cluster);
         Ok(Backup {
             cluster: own_cluster,
             other_addresses: elsewhere.into_iter().flat_map(|old| old.addresses).collect(),
-            time: self.time,
+            created_at_s: self.time,
             level: self.level,
             next_number: self.next_number,
             longest_lease_ms: self.longest_lease_ms,
             members: self.members.into_iter().map(member).collect::<Result<_, _>>()?,
             limits,
             limit_overrides: self.namespaces.into_iter().map(parse_namespace).collect::<Result<_, String>>()?,
-            replaced,
-            access: self.access.into_iter().map(SavedPrincipal::into_entry).collect(),
+            replaced_clusters,
+            principals: self.access.into_iter().map(SavedPrincipal::into_entry).collect(),
             access_required: self.access_required,
         })
     }
@@ -285,13 +287,13 @@ impl BackupFile {
 
 impl SavedPrincipal {
     fn from_entry(entry: AccessEntry) -> Self {
-        let AccessEntry { name, role, namespaces, tokens, configured, since: _ } = entry;
-        Self { name, role, namespaces, tokens, configured }
+        let AccessEntry { name, role, namespaces, tokens, configured: is_from_config, created_at: _ } = entry;
+        Self { name, role, namespaces, tokens, is_from_config }
     }
 
     fn into_entry(self) -> AccessEntry {
-        let Self { name, role, namespaces, tokens, configured } = self;
-        AccessEntry { name, role, namespaces, tokens, configured, since: LogTime(0) }
+        let Self { name, role, namespaces, tokens, is_from_config } = self;
+        AccessEntry { name, role, namespaces, tokens, configured: is_from_config, created_at: LogTime(0) }
     }
 }
 
@@ -302,9 +304,9 @@ fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
 fn parse_limit((name, value): (String, u64)) -> Result<(Limit, u64), String> {
     let limit = Limit::ALL.into_iter().find(|limit| limit.name() == name);
     let limit = limit.ok_or_else(|| format!("unknown limit {name}"))?;
-    let LimitRange { lowest, highest, .. } = limit.range();
-    if !(lowest..=highest).contains(&value) {
-        return Err(format!("{name} is {value}, but must be between {lowest} and {highest}"));
+    let LimitRange { min, max, .. } = limit.range();
+    if !(min..=max).contains(&value) {
+        return Err(format!("{name} is {value}, but must be between {min} and {max}"));
     }
     Ok((limit, value))
 }
@@ -313,21 +315,21 @@ fn parse_limit((name, value): (String, u64)) -> Result<(Limit, u64), String> {
 mod tests {
     use super::*;
 
-    fn entry(name: &str, tokens: &[&[u8]]) -> AccessEntry {
+    fn access_entry(name: &str, tokens: &[&[u8]]) -> AccessEntry {
         AccessEntry {
             name: name.to_owned(),
             role: Role::Use,
             namespaces: vec!["billing*".to_owned()],
             tokens: tokens.iter().map(|token| TokenHash::from_token(token)).collect(),
             configured: tokens.is_empty(),
-            since: LogTime(0),
+            created_at: LogTime(0),
         }
     }
 
-    fn backup() -> Backup {
+    fn sample_backup() -> Backup {
         Backup {
             cluster: ClusterId(0x5f),
-            time: 1_797_947_000,
+            created_at_s: 1_797_947_000,
             level: 2,
             next_number: 1_885_000_000_000_000,
             longest_lease_ms: 3_600_000,
@@ -338,17 +340,17 @@ mod tests {
                 "billing \"EU\"".to_owned(),
                 BTreeMap::from([(Limit::TtlMsMax, 172_800_000)]),
             )]),
-            replaced: vec![ReplacedCluster { cluster: ClusterId(9), addresses: vec!["old:1".to_owned()] }],
-            access: vec![entry("billing", &[b"new", b"old"]), entry("a revoked password", &[])],
+            replaced_clusters: vec![ReplacedCluster { cluster: ClusterId(9), addresses: vec!["old:1".to_owned()] }],
+            principals: vec![access_entry("billing", &[b"new", b"old"]), access_entry("a revoked password", &[])],
             access_required: true,
         }
     }
 
     #[test]
     fn backup_round_trips_as_readable_toml() {
-        let text = backup().to_text();
-        assert_eq!(Backup::parse(&text), Ok(backup()), "{text}");
-        assert_eq!(Backup::parse(&text.replace('\n', "\r\n")), Ok(backup()));
+        let text = sample_backup().to_text();
+        assert_eq!(Backup::parse(&text), Ok(sample_backup()), "{text}");
+        assert_eq!(Backup::parse(&text.replace('\n', "\r\n")), Ok(sample_backup()));
         for expected in [
             "role = \"use\"",
             "access-required = true",
@@ -358,21 +360,21 @@ mod tests {
         ] {
             assert!(text.contains(expected), "{expected} in {text}");
         }
-        assert_eq!(backup().ttl_max(), Duration::from_secs(172_800), "the namespace limit");
-        let older = Backup { longest_lease_ms: 259_200_000, ..backup() };
+        assert_eq!(sample_backup().ttl_max(), Duration::from_secs(172_800), "the namespace limit");
+        let older = Backup { longest_lease_ms: 259_200_000, ..sample_backup() };
         assert_eq!(older.ttl_max(), Duration::from_secs(259_200), "a lease that predates the limits");
         // A backup without principals has no access section, like one from a build without access control.
-        let none = Backup { access: Vec::new(), access_required: false, ..backup() };
+        let none = Backup { principals: Vec::new(), access_required: false, ..sample_backup() };
         assert!(!none.to_text().contains("access"));
         assert_eq!(Backup::parse(&none.to_text()), Ok(none));
-        let lost = backup().lost_clusters();
+        let lost = sample_backup().clusters_to_replace();
         assert_eq!(lost.iter().map(|one| one.cluster.0).collect::<Vec<_>>(), [9, 0x5f]);
         assert_eq!(lost[1].addresses, ["10.0.0.1:7401", "[::1]:7401", "10.0.0.9:7401"], "all known addresses");
     }
 
     #[test]
     fn invalid_backup_is_rejected_with_specific_error() {
-        let text = backup().to_text();
+        let text = sample_backup().to_text();
         for length in HEADER_PREFIX.len()..text.len() - 1 {
             assert_eq!(Backup::parse(&text[..length]), Err(BackupError::Truncated), "{length} bytes");
         }

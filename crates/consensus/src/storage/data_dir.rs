@@ -43,15 +43,15 @@ impl DataDir {
         Ok(Self { root: root.to_path_buf(), _lock: lock })
     }
 
-    pub(crate) fn log(&self) -> PathBuf {
+    pub(crate) fn log_dir(&self) -> PathBuf {
         self.root.join("log")
     }
 
-    pub(crate) fn checkpoint(&self) -> PathBuf {
+    pub(crate) fn checkpoint_dir(&self) -> PathBuf {
         self.root.join("checkpoint")
     }
 
-    pub(crate) fn snapshots(&self) -> PathBuf {
+    pub(crate) fn snapshot_dir(&self) -> PathBuf {
         self.root.join("snapshots")
     }
 }

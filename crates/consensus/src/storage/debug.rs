@@ -27,20 +27,20 @@ use crate::types::{Entry, Term, entry_id, stored_membership, voter_members};
 pub enum DumpError {
     /// The path is not a node's data directory, or the node is running.
     #[error("{0}")]
-    Directory(String),
+    BadDataDir(String),
     /// The data is corrupt or was written by an incompatible build.
     #[error("{0}")]
-    Data(String),
+    BadData(String),
     /// An I/O error occurred.
     #[error("cannot read the directory or write the dump: {0}")]
-    Output(#[from] std::io::Error),
+    Io(#[from] std::io::Error),
 }
 
 fn data_error(error: impl std::fmt::Display) -> DumpError {
-    DumpError::Data(error.to_string())
+    DumpError::BadData(error.to_string())
 }
 
-const READ_BYTES: usize = 4 << 20;
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the number of elections up to this term, which is the term number shown to users.
 #[must_use]
@@ -57,9 +57,9 @@ struct DumpLine {
     kind: &'static str,
     /// The log time stamped on the entry, in ms.
     #[serde(rename = "at")]
-    at: Option<u64>,
+    entry_time: Option<u64>,
     #[serde(rename = "stamped")]
-    stamped: Option<LeaderStamp>,
+    leader_stamp: Option<LeaderStamp>,
     /// Whether the entry is covered by the last commit index that this node persisted.
     committed: bool,
     commands: Vec<Command>,
@@ -67,7 +67,7 @@ struct DumpLine {
     outcomes: Option<Vec<Outcome>>,
     /// Log time after the entry, in ms.
     #[serde(rename = "now")]
-    now: Option<u64>,
+    time_after_apply: Option<u64>,
     /// State hash after the entry, in hexadecimal.
     hash: Option<String>,
 }
@@ -82,12 +82,12 @@ impl PasswordRedactor {
         self.0.extend(entry.password_hash().map(|hash| (hash, entry.name.clone())));
     }
 
-    fn add_from(&mut self, operation: &Operation) {
+    fn add_operation(&mut self, operation: &Operation) {
         match operation {
-            Operation::ChangeAccess(ChangeAccess::Configured { name, token, .. }) => {
+            Operation::ChangeAccess(ChangeAccess::RegisterPassword { name, token, .. }) => {
                 self.0.insert(*token, name.clone());
             }
-            Operation::Refound(restore) => restore.access.iter().for_each(|entry| self.add_entry(entry)),
+            Operation::Restore(restore) => restore.access_entries.iter().for_each(|entry| self.add_entry(entry)),
             _ => {}
         }
     }
@@ -106,7 +106,7 @@ impl PasswordRedactor {
 ///
 /// The node must not be running. This function blocks, and must be called within the async runtime.
 pub fn dump_log(data_dir: &Path, out: &mut dyn Write) -> Result<(), DumpError> {
-    dump_log_with_storage(&Storage::files(), data_dir, out)
+    dump_log_with_storage(&Storage::on_disk(), data_dir, out)
 }
 
 /// Like [`dump_log`], but with a custom storage backend.
@@ -115,14 +115,14 @@ pub fn dump_log_with_storage(storage: &Storage, data_dir: &Path, out: &mut dyn W
     let mut passwords = PasswordRedactor::default();
     state.access_entries().for_each(|entry| passwords.add_entry(entry));
     let mut write = |line: &DumpLine| -> Result<(), DumpError> {
-        line.commands.iter().for_each(|command| passwords.add_from(&command.operation));
+        line.commands.iter().for_each(|command| passwords.add_operation(&command.operation));
         let text = serde_json::to_string(line).map_err(std::io::Error::from)?;
         Ok(writeln!(out, "{}", passwords.redact(text))?)
     };
-    if let Some(last) = state.applied() {
+    if let Some(last) = state.last_applied() {
         write(&snapshot_line(&mut state, last))?;
     }
-    replay(&log, &mut state, write)
+    replay_log(&log, &mut state, write)
 }
 
 /// Creates a backup from the data directory of a stopped node. All log entries are applied, because entries beyond the
@@ -133,16 +133,16 @@ pub fn backup_from_data_dir(data_dir: &Path) -> Result<Backup, DumpError> {
     // Date the backup at the last write: the cluster may have continued to issue tokens without this node.
     let last_written = std::fs::metadata(data_dir.join("log").join("mark")).and_then(|mark| mark.modified()).ok();
     let last_written = last_written.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-    let StoppedNode { _dir, log, mut state } = StoppedNode::open(&Storage::files(), data_dir)?;
-    replay(&log, &mut state, |_| Ok(()))?;
+    let StoppedNode { _dir, log, mut state } = StoppedNode::open(&Storage::on_disk(), data_dir)?;
+    replay_log(&log, &mut state, |_| Ok(()))?;
     let membership = stored_membership(state.membership())?;
     let voters = voter_members(membership.membership());
     let members = voters.map(|(id, member)| (id.number(), member.peer_address.clone())).collect();
-    let time = last_written.unwrap_or_else(|| Clock::system().unix());
+    let time = last_written.unwrap_or_else(|| Clock::system().unix_time());
     let addresses = past_addresses::read(data_dir).addresses;
     Backup::from_state(&state, state.longest_lease_ms(), time, members, addresses).ok_or_else(|| {
         let dir = display_path(data_dir);
-        DumpError::Directory(format!("{dir} does not belong to a cluster yet: there is nothing to back up"))
+        DumpError::BadDataDir(format!("{dir} does not belong to a cluster yet: there is nothing to back up"))
     })
 }
 
@@ -158,12 +158,12 @@ impl StoppedNode {
     fn open(storage: &Storage, data_dir: &Path) -> Result<Self, DumpError> {
         if !data_dir.join("log").exists() {
             let dir = display_path(data_dir);
-            return Err(DumpError::Directory(format!("{dir} is not a node's data directory: it has no log")));
+            return Err(DumpError::BadDataDir(format!("{dir} is not a node's data directory: it has no log")));
         }
-        let dir = DataDir::lock(data_dir).map_err(|error| DumpError::Directory(error.to_string()))?;
-        let log = LogStore::open(&dir.log(), storage).map_err(data_error)?;
-        let state = if log.purged().is_some() {
-            let snapshot = SnapshotFile::newest(&dir.snapshots()).map_err(data_error)?;
+        let dir = DataDir::lock(data_dir).map_err(|error| DumpError::BadDataDir(error.to_string()))?;
+        let log = LogStore::open(&dir.log_dir(), storage).map_err(data_error)?;
+        let state = if log.last_purged_id().is_some() {
+            let snapshot = SnapshotFile::open_newest(&dir.snapshot_dir()).map_err(data_error)?;
             let snapshot = snapshot.ok_or_else(|| data_error("the log was purged and there is no snapshot"))?;
             let header = snapshot.state_header().map_err(data_error)?;
             LevelGuard::new(LEVEL_MAX).check_state("snapshot", &snapshot.path, header.level).map_err(data_error)?;
@@ -176,16 +176,16 @@ impl StoppedNode {
 }
 
 /// Applies all log entries, and calls `on_line` for each.
-fn replay(
+fn replay_log(
     log: &LogStore,
     state: &mut StateMachine,
     mut on_line: impl FnMut(&DumpLine) -> Result<(), DumpError>,
 ) -> Result<(), DumpError> {
-    let purged = log.purged().map(|id| id.index);
-    let committed = log.committed().map_or(0, |id| id.index);
-    let (mut next, end) = (purged.map_or(0, |index| index + 1), log.last().map_or(0, |id| id.index + 1));
+    let purged = log.last_purged_id().map(|id| id.index);
+    let committed = log.committed_id().map_or(0, |id| id.index);
+    let (mut next, end) = (purged.map_or(0, |index| index + 1), log.last_log_id().map_or(0, |id| id.index + 1));
     while next < end {
-        let entries = log.read(next, end, READ_BYTES).map_err(data_error)?;
+        let entries = log.read(next, end, READ_BYTES_MAX).map_err(data_error)?;
         if entries.is_empty() {
             return Err(data_error(format!("log entry {next} is missing, although the log ends at entry {}", end - 1)));
         }
@@ -205,7 +205,7 @@ fn snapshot_line(state: &mut StateMachine, last: EntryId) -> DumpLine {
         leader: last.leader.node,
         kind: "snapshot",
         committed: true,
-        now: Some(state.now().0),
+        time_after_apply: Some(state.now().0),
         hash: Some(format!("{:032x}", state.state_hash())),
         ..DumpLine::default()
     }
@@ -213,13 +213,13 @@ fn snapshot_line(state: &mut StateMachine, last: EntryId) -> DumpLine {
 
 fn replay_entry(state: &mut StateMachine, entry: Entry, committed: u64) -> Result<DumpLine, DumpError> {
     let id = entry_id(entry.log_id);
-    let should_apply = state.applied().is_none_or(|applied| applied.index < id.index);
+    let should_apply = state.last_applied().is_none_or(|applied| applied.index < id.index);
     let (kind, batch): (_, Option<Batch>) = match &entry.payload {
         EntryPayload::Blank => ("blank", None),
         EntryPayload::Membership(_) => ("membership", None),
         EntryPayload::Normal(bytes) => {
             let batch = codec::decode_batch(&bytes.0);
-            ("normal", Some(batch.map_err(|error| DumpError::Data(format!("log entry {}: {error}", id.index)))?))
+            ("normal", Some(batch.map_err(|error| DumpError::BadData(format!("log entry {}: {error}", id.index)))?))
         }
     };
     if let Some(batch) = batch.as_ref().filter(|_| should_apply) {
@@ -236,18 +236,18 @@ fn replay_entry(state: &mut StateMachine, entry: Entry, committed: u64) -> Resul
             Vec::new()
         }
     });
-    let (at, stamped) = batch.as_ref().map(|batch| (batch.at.0, batch.stamped_by)).unzip();
+    let (entry_time, leader_stamp) = batch.as_ref().map(|batch| (batch.time.0, batch.stamped_by)).unzip();
     Ok(DumpLine {
         index: id.index,
         term: id.leader.term,
         leader: id.leader.node,
         kind,
-        at,
-        stamped,
+        entry_time,
+        leader_stamp,
         committed: id.index <= committed,
         commands: batch.map(|batch| batch.commands).unwrap_or_default(),
         outcomes,
-        now: should_apply.then(|| state.now().0),
+        time_after_apply: should_apply.then(|| state.now().0),
         hash: should_apply.then(|| format!("{:032x}", state.state_hash())),
     })
 }

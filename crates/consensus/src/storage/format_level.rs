@@ -71,9 +71,9 @@ fn required_level(operation: &Operation, is_bootstrapped: bool) -> u32 {
         // Entries at the new level may follow this one.
         Operation::SetLevel(set) => set.level,
         // Only the first bootstrap takes effect.
-        Operation::Found(bootstrap) if !is_bootstrapped => bootstrap.level,
-        Operation::Refound(restore) if !is_bootstrapped => restore.found.level.max(operation.level()),
-        other => other.level(),
+        Operation::Bootstrap(bootstrap) if !is_bootstrapped => bootstrap.level,
+        Operation::Restore(restore) if !is_bootstrapped => restore.bootstrap.level.max(operation.required_level()),
+        other => other.required_level(),
     }
 }
 
@@ -85,7 +85,7 @@ mod tests {
 
     fn batch(operation: Operation) -> Batch {
         let command = Command { principal: None, not_after: None, operation };
-        Batch { at: LogTime(1), stamped_by: LeaderStamp::default(), commands: vec![command] }
+        Batch { time: LogTime(1), stamped_by: LeaderStamp::default(), commands: vec![command] }
     }
 
     fn open_session() -> Operation {

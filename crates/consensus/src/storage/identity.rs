@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 
-use crate::storage::join_date::with_date;
-use crate::storage::remedy::{self, REPLACE_DATA_DIR};
+use crate::storage::join_date::embed_date;
+use crate::storage::remedy::{self, REPLACE_DIR_ADVICE};
 use crate::types::{NodeNumber, RaftId, StartError};
 
-const FILE: &str = "identity";
+const IDENTITY_FILE: &str = "identity";
 const MAGIC: [u8; 8] = *b"LHIDENT\n";
 const VERSION: u8 = 1;
 /// Created once a node that joined with this directory has become a voter.
@@ -26,13 +26,13 @@ const VOTED_FILE: &str = "voted";
 /// Returns whether `path` is the data directory of a node.
 #[must_use]
 pub fn is_data_dir(path: &Path) -> bool {
-    path.join(FILE).exists()
+    path.join(IDENTITY_FILE).exists()
 }
 
 /// Returns whether the data directory belongs to a cluster. Returns false if its identity cannot be read.
 #[must_use]
 pub fn belongs_to_cluster(path: &Path) -> bool {
-    let payload = files::read_record(&path.join(FILE), MAGIC, VERSION).ok().flatten();
+    let payload = files::read_record(&path.join(IDENTITY_FILE), MAGIC, VERSION).ok().flatten();
     payload.and_then(|payload| codec::decode::<Identity>(&payload).ok()).is_some_and(|found| found.cluster.is_some())
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct IdentityFile {
 impl IdentityFile {
     /// Reads the identity of a data directory, or creates one if the directory is new.
     pub(crate) fn open(data_dir: &Path, node_id: NodeNumber) -> Result<Self, StartError> {
-        let path = data_dir.join(FILE);
+        let path = data_dir.join(IDENTITY_FILE);
         let identity = match Self::read(data_dir, node_id)? {
             Some(identity) => identity,
             None => {
@@ -69,7 +69,8 @@ impl IdentityFile {
                     Identity { node_id: RaftId(node_id), incarnation: random::rng().random(), cluster: None };
                 let io = |error: io::Error| StartError::Data(format!("{}: {error}", path.display()));
                 failpoint!("identity::create::before").map_err(io)?;
-                write(&path, &identity).map_err(|error| StartError::Data(format!("{}: {error}", path.display())))?;
+                write_identity(&path, &identity)
+                    .map_err(|error| StartError::Data(format!("{}: {error}", path.display())))?;
                 failpoint!("identity::create::after").map_err(io)?;
                 identity
             }
@@ -80,21 +81,21 @@ impl IdentityFile {
 
     /// Reads and validates the identity of a data directory. Returns `None` if the directory is new.
     pub(crate) fn read(data_dir: &Path, node_id: NodeNumber) -> Result<Option<Identity>, StartError> {
-        let path = data_dir.join(FILE);
+        let path = data_dir.join(IDENTITY_FILE);
         let found = files::read_record(&path, MAGIC, VERSION)
             .map_err(|error| StartError::Data(remedy::describe_record_error(&error)))?;
         let Some(payload) = found else {
             if ["log", "snapshots"].iter().any(|name| data_dir.join(name).exists()) {
                 return Err(StartError::Data(format!(
                     "{} is missing, but the data directory has a log: the directory is corrupt or was only partly \
-                     copied. Restore the file if you have a copy. {REPLACE_DATA_DIR}",
+                     copied. Restore the file if you have a copy. {REPLACE_DIR_ADVICE}",
                     path.display()
                 )));
             }
             return Ok(None);
         };
         let identity: Identity = codec::decode(&payload)
-            .map_err(|error| StartError::Data(format!("{}: {error}. {REPLACE_DATA_DIR}", path.display())))?;
+            .map_err(|error| StartError::Data(format!("{}: {error}. {REPLACE_DIR_ADVICE}", path.display())))?;
         let owner = identity.node_id.number();
         if owner != node_id && identity.node_id.0 != node_id {
             return Err(StartError::Identity(format!(
@@ -107,7 +108,7 @@ impl IdentityFile {
     }
 
     /// Creates an identity without a file or a cluster, which is enough to call `Identify` on other nodes.
-    pub(crate) fn detached(node_id: NodeNumber) -> Self {
+    pub(crate) fn in_memory(node_id: NodeNumber) -> Self {
         let current = Mutex::new(Identity { node_id: RaftId(node_id), incarnation: 0, cluster: None });
         Self {
             path: PathBuf::new(),
@@ -159,10 +160,10 @@ impl IdentityFile {
         let mut current = self.current.lock();
         if current.cluster.is_none() {
             let node_id = RaftId::joined(current.node_id.number(), current.incarnation);
-            let updated = Identity { node_id, incarnation: with_date(current.incarnation, now), ..*current };
+            let updated = Identity { node_id, incarnation: embed_date(current.incarnation, now), ..*current };
             let io = |source| RecordError::Io { path: self.path.clone(), source };
             failpoint!("identity::rename::before").map_err(io)?;
-            write(&self.path, &updated)?;
+            write_identity(&self.path, &updated)?;
             *current = updated;
             failpoint!("identity::rename::after").map_err(io)?;
         }
@@ -170,7 +171,7 @@ impl IdentityFile {
     }
 
     /// Durably records `cluster`, unless a cluster is already recorded. Returns the recorded cluster.
-    pub(crate) fn join(&self, cluster: ClusterId) -> Result<ClusterId, RecordError> {
+    pub(crate) fn record_cluster(&self, cluster: ClusterId) -> Result<ClusterId, RecordError> {
         let mut current = self.current.lock();
         if let Some(existing) = current.cluster {
             return Ok(existing);
@@ -178,7 +179,7 @@ impl IdentityFile {
         let joined = Identity { cluster: Some(cluster), ..*current };
         let io = |source| RecordError::Io { path: self.path.clone(), source };
         failpoint!("identity::join::before").map_err(io)?;
-        write(&self.path, &joined)?;
+        write_identity(&self.path, &joined)?;
         *current = joined;
         failpoint!("identity::join::after").map_err(io)?;
         tracing::info!(%cluster, "joined a cluster");
@@ -191,6 +192,6 @@ pub(crate) fn new_cluster_id() -> ClusterId {
     ClusterId(random::rng().random::<u128>().max(1))
 }
 
-fn write(path: &Path, identity: &Identity) -> Result<(), RecordError> {
+fn write_identity(path: &Path, identity: &Identity) -> Result<(), RecordError> {
     files::write_record(path, MAGIC, VERSION, &codec::encode(identity))
 }

@@ -12,13 +12,13 @@ const SECONDS_PER_HOUR: u64 = 60 * 60;
 const EARLIEST_HOUR: u64 = 56 * 365 * 24;
 
 /// Returns `incarnation` with its low bits set to the hour of the Unix time `now`.
-pub(crate) fn with_date(incarnation: u64, now: Duration) -> u64 {
+pub(crate) fn embed_date(incarnation: u64, now: Duration) -> u64 {
     let hour = (now.as_secs() / SECONDS_PER_HOUR) & ((1 << HOUR_BITS) - 1);
     incarnation >> HOUR_BITS << HOUR_BITS | hour
 }
 
 /// Returns the date on which the directory joined, or `None` if the incarnation contains no plausible date.
-pub(crate) fn date_of(incarnation: u64, now: Duration) -> Option<String> {
+pub(crate) fn extract_date(incarnation: u64, now: Duration) -> Option<String> {
     let hour = incarnation & ((1 << HOUR_BITS) - 1);
     let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(hour * SECONDS_PER_HOUR)).to_string();
     let is_plausible = (EARLIEST_HOUR..=now.as_secs() / SECONDS_PER_HOUR + 24).contains(&hour);
@@ -34,15 +34,15 @@ mod tests {
     fn incarnation_encodes_join_date() {
         let at = Duration::from_secs(1_800_000_000);
         let random = 0xfedc_ba98_7654_3210;
-        let incarnation = with_date(random, at);
-        assert_eq!(date_of(incarnation, at).as_deref(), Some("2027-01-15"));
+        let incarnation = embed_date(random, at);
+        assert_eq!(extract_date(incarnation, at).as_deref(), Some("2027-01-15"));
         assert_eq!(RaftId::joined(3, incarnation), RaftId::joined(3, random), "the id is unchanged");
     }
 
     #[test]
     fn incarnation_with_implausible_date_returns_none() {
         let now = Duration::from_secs(1_800_000_000);
-        let later = with_date(7, now + Duration::from_secs(48 * SECONDS_PER_HOUR));
-        assert_eq!((date_of(0, now), date_of(u64::MAX, now), date_of(later, now)), (None, None, None));
+        let later = embed_date(7, now + Duration::from_secs(48 * SECONDS_PER_HOUR));
+        assert_eq!((extract_date(0, now), extract_date(u64::MAX, now), extract_date(later, now)), (None, None, None));
     }
 }

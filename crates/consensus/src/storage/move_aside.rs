@@ -17,9 +17,9 @@ use crate::types::StartError;
 const DATA_FILE_PREFIXES: [&str; 5] = ["log", "checkpoint", "snapshots", "voted", "identity"];
 
 /// Moves the data aside if the directory has a log conflict marker.
-pub(crate) fn after_log_conflict(data_dir: &Path, storage: &Storage) -> Result<(), StartError> {
+pub(crate) fn move_if_conflicting(data_dir: &Path, storage: &Storage) -> Result<(), StartError> {
     let Some(reason) = stop_marker::read(data_dir, StopMarker::LogConflict)? else { return Ok(()) };
-    let moved = storage.backend().move_aside().and_then(|()| move_data_aside(data_dir));
+    let moved = storage.backend().discard_external_data().and_then(|()| move_data_aside(data_dir));
     let target = moved.map_err(|error| {
         StartError::Data(format!("the data in {} cannot be moved aside: {error}", data_dir.display()))
     })?;
@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    fn names(dir: &Path) -> Vec<String> {
+    fn file_names(dir: &Path) -> Vec<String> {
         let mut names: Vec<String> =
             std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         names.sort();
@@ -70,19 +70,19 @@ mod tests {
     fn only_data_files_are_moved_once_per_marker() {
         let temp_dir = TempDir::new().unwrap();
         let dir = temp_dir.path();
-        after_log_conflict(dir, &Storage::files()).unwrap();
+        move_if_conflicting(dir, &Storage::on_disk()).unwrap();
         for round in 1..=2 {
             std::fs::create_dir_all(dir.join("log")).unwrap();
             for file in ["identity", "checkpoint.old", "addresses", "lock"] {
                 std::fs::write(dir.join(file), round.to_string()).unwrap();
             }
             stop_marker::write(dir, StopMarker::LogConflict, "why").unwrap();
-            after_log_conflict(dir, &Storage::files()).unwrap();
+            move_if_conflicting(dir, &Storage::on_disk()).unwrap();
             let aside = dir.join(format!("set-aside-{round}"));
-            assert_eq!(names(&aside), ["checkpoint.old", "identity", "log", "outrun"]);
+            assert_eq!(file_names(&aside), ["checkpoint.old", "identity", "log", "outrun"]);
             assert_eq!(std::fs::read_to_string(aside.join("identity")).unwrap(), round.to_string());
         }
-        assert_eq!(names(dir), ["addresses", "lock", "set-aside-1", "set-aside-2"]);
+        assert_eq!(file_names(dir), ["addresses", "lock", "set-aside-1", "set-aside-2"]);
     }
 
     #[test]
@@ -92,8 +92,8 @@ mod tests {
         std::fs::create_dir_all(dir.join("set-aside-1").join("log")).unwrap();
         std::fs::write(dir.join("identity"), "").unwrap();
         stop_marker::write(dir, StopMarker::LogConflict, "why").unwrap();
-        after_log_conflict(dir, &Storage::files()).unwrap();
-        assert_eq!(names(dir), ["set-aside-1"]);
-        assert_eq!(names(&dir.join("set-aside-1")), ["identity", "log", "outrun"]);
+        move_if_conflicting(dir, &Storage::on_disk()).unwrap();
+        assert_eq!(file_names(dir), ["set-aside-1"]);
+        assert_eq!(file_names(&dir.join("set-aside-1")), ["identity", "log", "outrun"]);
     }
 }

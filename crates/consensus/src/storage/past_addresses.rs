@@ -14,7 +14,7 @@ use std::path::Path;
 use leasehold_state_machine::storage::files::{self, RecordError};
 use parking_lot::Mutex;
 
-const FILE: &str = "addresses";
+const ADDRESSES_FILE: &str = "addresses";
 const HOSTS_FILE: &str = "hosts";
 const MAGIC: [u8; 8] = *b"LHADDRES";
 const VERSION: u8 = 1;
@@ -39,7 +39,7 @@ impl PastAddresses {
         }
     }
 
-    pub(crate) fn all(&self) -> Vec<String> {
+    pub(crate) fn to_vec(&self) -> Vec<String> {
         self.0.lock().clone()
     }
 }
@@ -66,7 +66,7 @@ pub(crate) fn read(data_dir: &Path) -> PeerLocations {
         let (name, addresses) = line.split_once(' ')?;
         Some((name.to_owned(), addresses.split(' ').filter_map(|address| address.parse().ok()).collect()))
     };
-    PeerLocations { addresses: lines(FILE), hosts: lines(HOSTS_FILE).iter().filter_map(host).collect() }
+    PeerLocations { addresses: lines(ADDRESSES_FILE), hosts: lines(HOSTS_FILE).iter().filter_map(host).collect() }
 }
 
 /// Durably writes the files whose contents differ from `written`.
@@ -75,7 +75,7 @@ pub(crate) fn write(data_dir: &Path, written: &PeerLocations, known: &PeerLocati
         files::write_record(&data_dir.join(file), MAGIC, VERSION, lines.join("\n").as_bytes())
     };
     if written.addresses != known.addresses {
-        write(FILE, &known.addresses)?;
+        write(ADDRESSES_FILE, &known.addresses)?;
     }
     if written.hosts != known.hosts {
         let host = |(name, addresses): (&String, &BTreeSet<IpAddr>)| {
@@ -98,11 +98,12 @@ mod tests {
         let past = PastAddresses::new(empty.addresses.clone());
         (0..=ADDRESSES_MAX).chain([7]).for_each(|node| past.record(&format!("10.0.0.1:{node}")));
         let hosts = [("box-1".to_owned(), ["10.0.0.1", "::1"].map(|address| address.parse().unwrap()).into())];
-        write(temp_dir.path(), &empty, &PeerLocations { addresses: past.all(), hosts: hosts.clone().into() }).unwrap();
+        write(temp_dir.path(), &empty, &PeerLocations { addresses: past.to_vec(), hosts: hosts.clone().into() })
+            .unwrap();
         let known = read(temp_dir.path());
         assert_eq!((known.addresses.len(), &*known.addresses[0]), (ADDRESSES_MAX, "10.0.0.1:1"));
-        assert_eq!((known.addresses.last(), known.hosts), (past.all().last(), hosts.into()));
-        std::fs::write(temp_dir.path().join(FILE), "garbage").unwrap();
+        assert_eq!((known.addresses.last(), known.hosts), (past.to_vec().last(), hosts.into()));
+        std::fs::write(temp_dir.path().join(ADDRESSES_FILE), "garbage").unwrap();
         assert!(read(temp_dir.path()).addresses.is_empty());
     }
 }

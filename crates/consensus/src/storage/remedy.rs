@@ -9,13 +9,13 @@ use leasehold_state_machine::storage::files::RecordError;
 use leasehold_state_machine::storage::{CheckpointError, SnapshotError};
 
 /// Advice for a node whose data is unusable.
-pub(crate) const REPLACE_DATA_DIR: &str = "Run `leasehold cluster status` against another node. If it shows a leader and \
+pub(crate) const REPLACE_DIR_ADVICE: &str = "Run `leasehold cluster status` against another node. If it shows a leader and \
      reports no errors, no locks have been lost: move this data directory aside and restart this node, and it \
      will rejoin. Otherwise this directory may be the only copy: keep it, and see \"Loss of quorum\" in \
      docs/runbook.md";
 
 /// Advice for a node that cannot reach a majority.
-pub(crate) const CHECK_OTHER_NODES: &str = "Run `leasehold cluster status` against every other node before you change \
+pub(crate) const CHECK_NODES_ADVICE: &str = "Run `leasehold cluster status` against every other node before you change \
      anything. If any of them shows a leader and reports no errors, the cluster is available and only this node is cut \
      off. Otherwise see \"Loss of quorum\" in docs/runbook.md";
 
@@ -23,7 +23,7 @@ pub(crate) const CHECK_OTHER_NODES: &str = "Run `leasehold cluster status` again
 /// many open files and disk errors do not.
 pub(crate) fn for_io_error(error: &Error) -> &'static str {
     match error.kind() {
-        ErrorKind::InvalidData | ErrorKind::UnexpectedEof => REPLACE_DATA_DIR,
+        ErrorKind::InvalidData | ErrorKind::UnexpectedEof => REPLACE_DIR_ADVICE,
         ErrorKind::PermissionDenied => {
             "The data is not corrupt: change the owner of the data directory and its contents to the user that runs \
              this node (`chown -R`)"
@@ -39,8 +39,8 @@ pub(crate) fn for_io_error(error: &Error) -> &'static str {
 pub(crate) fn describe_record_error(error: &RecordError) -> String {
     match error {
         RecordError::Io { source, .. } => format!("{error}. {}", for_io_error(source)),
-        RecordError::Corrupt { .. } => format!("{error}. {REPLACE_DATA_DIR}"),
-        RecordError::BadMagic { .. } | RecordError::Version { .. } => error.to_string(),
+        RecordError::Corrupt { .. } => format!("{error}. {REPLACE_DIR_ADVICE}"),
+        RecordError::BadMagic { .. } | RecordError::UnsupportedVersion { .. } => error.to_string(),
     }
 }
 
@@ -49,16 +49,16 @@ pub(crate) fn describe_snapshot_error(error: &SnapshotError) -> String {
     match error {
         SnapshotError::Io { source, .. } => format!("{error}. {}", for_io_error(source)),
         SnapshotError::Corrupt { .. } => {
-            format!("{error}. This node has no other copy of its contents. {REPLACE_DATA_DIR}")
+            format!("{error}. This node has no other copy of its contents. {REPLACE_DIR_ADVICE}")
         }
         SnapshotError::Checkpoint(error) => describe_checkpoint_error(error),
-        SnapshotError::Version { .. } | SnapshotError::WrongCluster { .. } => error.to_string(),
+        SnapshotError::UnsupportedVersion { .. } | SnapshotError::WrongCluster { .. } => error.to_string(),
     }
 }
 
 /// Formats the error together with advice, for a checkpoint that cannot be rebuilt from a snapshot and the log.
 pub(crate) fn describe_checkpoint_error(error: &CheckpointError) -> String {
-    let advice = error.as_io_error().map_or(REPLACE_DATA_DIR, for_io_error);
+    let advice = error.as_io_error().map_or(REPLACE_DIR_ADVICE, for_io_error);
     format!("{error}. It cannot be rebuilt from a snapshot or the log, so the directory was left unchanged. {advice}")
 }
 
@@ -71,7 +71,7 @@ mod tests {
         let advice = |kind: ErrorKind| for_io_error(&Error::from(kind));
         assert_eq!(
             (advice(ErrorKind::InvalidData), advice(ErrorKind::UnexpectedEof)),
-            (REPLACE_DATA_DIR, REPLACE_DATA_DIR)
+            (REPLACE_DIR_ADVICE, REPLACE_DIR_ADVICE)
         );
         let too_many_files = for_io_error(&Error::from_raw_os_error(24));
         let io_error = for_io_error(&Error::from_raw_os_error(5));

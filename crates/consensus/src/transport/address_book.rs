@@ -27,13 +27,13 @@ pub(crate) struct AddressBook {
     /// This node's peer address.
     pub(crate) own_address: String,
     /// The peer addresses in this node's configuration, by node number.
-    configured: BTreeMap<NodeNumber, String>,
+    configured_peers: BTreeMap<NodeNumber, String>,
     peers: Mutex<BTreeMap<RaftId, PeerAddresses>>,
     past_addresses: PastAddresses,
     /// The address of this node's Redis listener, or empty if there is none.
     redis_address: Mutex<String>,
     /// A member of an existing cluster that has contacted this node as a fellow member, although this node has no data.
-    contacting_member: Mutex<Option<String>>,
+    join_hint: Mutex<Option<String>>,
     search_requested: Notify,
     /// Incremented whenever a peer changes its address or becomes reachable again.
     address_changes: watch::Sender<u64>,
@@ -54,10 +54,10 @@ struct PeerAddresses {
 
 impl AddressBook {
     /// Creates an address book. `past` lists addresses that nodes are known to have used.
-    pub(crate) fn new(own_address: String, configured: BTreeMap<NodeNumber, String>, past: Vec<String>) -> Self {
+    pub(crate) fn new(own_address: String, configured_peers: BTreeMap<NodeNumber, String>, past: Vec<String>) -> Self {
         let past_addresses = PastAddresses::new(past);
-        configured.values().chain([&own_address]).for_each(|address| past_addresses.record(address));
-        Self { own_address, configured, past_addresses, ..Self::default() }
+        configured_peers.values().chain([&own_address]).for_each(|address| past_addresses.record(address));
+        Self { own_address, configured_peers, past_addresses, ..Self::default() }
     }
 
     pub(crate) fn set_redis_address(&self, address: String) {
@@ -70,28 +70,28 @@ impl AddressBook {
     }
 
     /// Returns the configured node numbers, including this node's.
-    pub(crate) fn configured(&self) -> Vec<NodeNumber> {
-        self.configured.keys().copied().collect()
+    pub(crate) fn configured_nodes(&self) -> Vec<NodeNumber> {
+        self.configured_peers.keys().copied().collect()
     }
 
     pub(crate) fn configured_addresses(&self) -> &BTreeMap<NodeNumber, String> {
-        &self.configured
+        &self.configured_peers
     }
 
     pub(crate) fn is_configured(&self, address: &str) -> bool {
-        self.configured.values().any(|listed| listed == address)
+        self.configured_peers.values().any(|listed| listed == address)
     }
 
     /// Returns all addresses that nodes of this cluster are known to have used.
     pub(crate) fn past_addresses(&self) -> Vec<String> {
-        self.past_addresses.all()
+        self.past_addresses.to_vec()
     }
 
     /// Returns the known addresses at which no current member is reachable. A node that is not a member may be running
     /// at any of them.
-    pub(crate) fn unreached_addresses(&self, members: &[(RaftId, Member)]) -> BTreeSet<String> {
+    pub(crate) fn non_member_addresses(&self, members: &[(RaftId, Member)]) -> BTreeSet<String> {
         let recorded = members.iter().map(|(_, member)| member.peer_address.clone());
-        let mut addresses: BTreeSet<String> = self.past_addresses.all().into_iter().chain(recorded).collect();
+        let mut addresses: BTreeSet<String> = self.past_addresses.to_vec().into_iter().chain(recorded).collect();
         addresses.remove(&self.own_address);
         let known = self.peers.lock();
         let verified = members.iter().filter_map(|(id, _)| known.get(id)).filter(|known| !known.is_suspect);
@@ -106,13 +106,13 @@ impl AddressBook {
     }
 
     /// Records that a member of an existing cluster expects this node to have data.
-    pub(crate) fn record_contacting_member(&self, node: NodeNumber, address: &str) {
-        *self.contacting_member.lock() = Some(format!("{node}={address}"));
+    pub(crate) fn record_join_hint(&self, node: NodeNumber, address: &str) {
+        *self.join_hint.lock() = Some(format!("{node}={address}"));
     }
 
-    /// Returns the member recorded by `record_contacting_member`, if any, in the configuration syntax `NUMBER=ADDRESS`.
-    pub(crate) fn contacting_member(&self) -> Option<String> {
-        self.contacting_member.lock().clone()
+    /// Returns the member recorded by `record_join_hint`, if any, in the configuration syntax `NUMBER=ADDRESS`.
+    pub(crate) fn join_hint(&self) -> Option<String> {
+        self.join_hint.lock().clone()
     }
 
     /// Returns the most likely address of a peer. Call this for every connection attempt instead of caching the result.
@@ -121,7 +121,7 @@ impl AddressBook {
         if self.peers.lock().get(&id).is_none_or(|known| known.is_suspect) {
             self.mark_suspect(id);
         }
-        self.candidates(id, member).swap_remove(0)
+        self.candidate_addresses(id, member).swap_remove(0)
     }
 
     /// Returns the address at which the peer last responded. A refused connection implies that the peer's process has
@@ -137,7 +137,7 @@ impl AddressBook {
     }
 
     /// Records the address that a member advertised in a message, and triggers a search if it is new.
-    pub(crate) fn record_advertised(&self, id: RaftId, address: Option<&str>) {
+    pub(crate) fn set_advertised_address(&self, id: RaftId, address: Option<&str>) {
         let mut known = self.peers.lock();
         if known.get(&id).is_none_or(|known| address.is_some() && known.advertised_address.as_deref() != address) {
             known.entry(id).or_default().advertised_address = address.map(ToOwned::to_owned);
@@ -156,7 +156,7 @@ impl AddressBook {
         self.peers.lock().get(&id).is_some_and(|known| known.is_suspect)
     }
 
-    fn record_verified(&self, id: RaftId, address: String, client_address: String) {
+    fn set_verified_address(&self, id: RaftId, address: String, client_address: String) {
         self.past_addresses.record(&address);
         let mut known = self.peers.lock();
         let known = known.entry(id).or_default();
@@ -169,11 +169,11 @@ impl AddressBook {
     }
 
     /// Returns the possible addresses of a peer, most likely first. The list is never empty.
-    fn candidates(&self, id: RaftId, member: &Member) -> Vec<String> {
+    fn candidate_addresses(&self, id: RaftId, member: &Member) -> Vec<String> {
         let peers = self.peers.lock();
         let verified = peers.get(&id).and_then(|known| known.verified_address.as_ref());
         let advertised = peers.get(&id).and_then(|known| known.advertised_address.as_ref());
-        let listed = self.configured.get(&id.number());
+        let listed = self.configured_peers.get(&id.number());
         let mut addresses: Vec<String> = Vec::new();
         for address in [verified, listed, advertised, Some(&member.peer_address)].into_iter().flatten() {
             if !addresses.contains(address) {
@@ -184,7 +184,7 @@ impl AddressBook {
     }
 
     /// Searches for suspect peers until the future is dropped.
-    pub(crate) async fn search(&self, peers: impl Fn() -> Vec<(RaftId, Member)>, transport: &Transport) {
+    pub(crate) async fn run_discovery(&self, peers: impl Fn() -> Vec<(RaftId, Member)>, transport: &Transport) {
         loop {
             self.search_requested.notified().await;
             let mut backoff = SEARCH_BACKOFF_MIN;
@@ -194,7 +194,8 @@ impl AddressBook {
                 if members.is_empty() {
                     break;
                 }
-                let found = join_all(members.iter().map(|(id, member)| self.try_find(*id, member, transport))).await;
+                let found =
+                    join_all(members.iter().map(|(id, member)| self.try_find_peer(*id, member, transport))).await;
                 members.iter().zip(found).for_each(|((id, _), found)| self.update_reachability(*id, found.err()));
                 tokio::time::sleep(backoff).await;
                 backoff = (backoff * 2).min(SEARCH_BACKOFF_MAX);
@@ -230,19 +231,19 @@ impl AddressBook {
     }
 
     /// Probes all possible addresses of a peer, and returns the one at which it responds.
-    pub(crate) async fn find(&self, id: RaftId, member: &Member, transport: &Transport) -> Option<String> {
-        self.try_find(id, member, transport).await.ok()
+    pub(crate) async fn find_peer(&self, id: RaftId, member: &Member, transport: &Transport) -> Option<String> {
+        self.try_find_peer(id, member, transport).await.ok()
     }
 
     /// Like `find`, but returns the reason if the peer is unreachable.
-    async fn try_find(&self, id: RaftId, member: &Member, transport: &Transport) -> Result<String, String> {
-        let candidates = self.candidates(id, member);
+    async fn try_find_peer(&self, id: RaftId, member: &Member, transport: &Transport) -> Result<String, String> {
+        let candidates = self.candidate_addresses(id, member);
         let probes = join_all(candidates.iter().map(|address| transport.verify_member_at(address, id, member))).await;
         let mut reasons = Vec::new();
         for (address, probe) in candidates.into_iter().zip(probes) {
             match probe {
                 Ok(client_address) => {
-                    self.record_verified(id, address.clone(), client_address);
+                    self.set_verified_address(id, address.clone(), client_address);
                     return Ok(address);
                 }
                 Err(why) => reasons.push(format!("{address}: {why}")),
@@ -263,18 +264,18 @@ mod tests {
         let joined = crate::types::RaftId::joined(3, 1 << 40);
         assert_eq!(book.address(joined, &member), "listed:1", "configured addresses are by node number");
         assert_eq!(book.address(RaftId(4), &member), "recorded:1");
-        book.record_advertised(RaftId(4), Some("said:1"));
-        book.record_advertised(joined, Some("said:1"));
+        book.set_advertised_address(RaftId(4), Some("said:1"));
+        book.set_advertised_address(joined, Some("said:1"));
         assert_eq!((book.address(RaftId(4), &member), book.verified_address(RaftId(4))), ("said:1".to_owned(), None));
-        assert_eq!(book.candidates(joined, &member), ["listed:1", "said:1", "recorded:1"]);
+        assert_eq!(book.candidate_addresses(joined, &member), ["listed:1", "said:1", "recorded:1"]);
         assert!(book.is_suspect(joined));
-        book.record_verified(joined, "said:1".to_owned(), "clients:1".to_owned());
+        book.set_verified_address(joined, "said:1".to_owned(), "clients:1".to_owned());
         assert_eq!(book.client_address(joined, &member), "clients:1");
         assert!(!book.is_suspect(joined));
-        assert_eq!(book.candidates(joined, &member), ["said:1", "listed:1", "recorded:1"]);
+        assert_eq!(book.candidate_addresses(joined, &member), ["said:1", "listed:1", "recorded:1"]);
         let elsewhere = ["listed:1", "recorded:1"].map(str::to_owned);
         assert_eq!(
-            book.unreached_addresses(&[(joined, member)]),
+            book.non_member_addresses(&[(joined, member)]),
             BTreeSet::from(elsewhere),
             "excludes the verified address"
         );
@@ -284,7 +285,7 @@ mod tests {
         book.update_reachability(joined, None);
         assert!(book.unreachable_reasons(|_| false).is_empty());
         // Advertising the same address again does not trigger a search.
-        book.record_advertised(joined, Some("said:1"));
+        book.set_advertised_address(joined, Some("said:1"));
         assert!(!book.is_suspect(joined));
     }
 }

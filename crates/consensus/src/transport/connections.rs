@@ -21,7 +21,7 @@ use crate::transport::address_book::AddressBook;
 use crate::transport::links::Links;
 use crate::transport::peer_clocks::PeerClocks;
 use crate::types::clock::Clock;
-use crate::types::timing::{ROUND_TRIP_MAX, Timing};
+use crate::types::timing::{AdaptiveTiming, ROUND_TRIP_MAX};
 use crate::types::{Member, RaftId};
 
 /// Maximum size of a peer message. It exceeds the largest batch of entries.
@@ -80,9 +80,9 @@ impl PeerId {
 /// Keeps one connection per peer and purpose.
 pub(crate) struct Transport {
     pub(crate) address_book: AddressBook,
-    pub(crate) timing: Arc<Timing>,
+    pub(crate) timing: Arc<AdaptiveTiming>,
     pub(crate) links: Links,
-    pub(crate) clocks: PeerClocks,
+    pub(crate) peer_clocks: PeerClocks,
     identity: Arc<IdentityFile>,
     dialer: Dialer,
     channels: Mutex<BTreeMap<(String, ConnectionPurpose), Channel>>,
@@ -95,11 +95,11 @@ impl Transport {
         identity: Arc<IdentityFile>,
         dialer: Dialer,
         address_book: AddressBook,
-        timing: Timing,
+        timing: AdaptiveTiming,
         clock: Clock,
     ) -> Arc<Self> {
-        let (timing, links, clocks) = (Arc::new(timing), Links::default(), PeerClocks::new(clock));
-        Arc::new(Self { address_book, timing, links, clocks, identity, dialer, channels: Mutex::default() })
+        let (timing, links, peer_clocks) = (Arc::new(timing), Links::default(), PeerClocks::new(clock));
+        Arc::new(Self { address_book, timing, links, peer_clocks, identity, dialer, channels: Mutex::default() })
     }
 
     /// Returns this node's TLS mode: `none`, `optional` or `required`.
@@ -109,11 +109,11 @@ impl Transport {
 
     /// Returns the resolved IP addresses of the peers' host names.
     pub(crate) fn known_hosts(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
-        self.dialer.hosts().known()
+        self.dialer.hosts().export()
     }
 
     /// Returns the public names of the secrets that this node currently trusts.
-    pub(crate) fn secrets(&self) -> Vec<String> {
+    pub(crate) fn secret_names(&self) -> Vec<String> {
         self.dialer.present_secrets()
     }
 
@@ -153,7 +153,7 @@ impl Transport {
     pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse> {
         let mut client = self.client(address, ConnectionPurpose::Control)?;
         let timeout = self.timing.call_timeout(IDENTIFY_TIMEOUT);
-        match tokio::time::timeout(timeout, client.identify(self.with_sender(pb::IdentifyRequest {}))).await {
+        match tokio::time::timeout(timeout, client.identify(self.new_request(pb::IdentifyRequest {}))).await {
             Ok(response) => Ok(response?.into_inner()),
             Err(_) => {
                 self.drop_connection(address, ConnectionPurpose::Control);
@@ -195,15 +195,15 @@ impl Transport {
     }
 
     /// Builds a request with headers that identify the cluster, the sender and the recipient.
-    pub(crate) fn request<T>(&self, target: RaftId, member: &Member, message: T) -> Request<T> {
-        let mut request = self.with_sender(message);
+    pub(crate) fn request_to<T>(&self, target: RaftId, member: &Member, message: T) -> Request<T> {
+        let mut request = self.new_request(message);
         let to = PeerId { node: target, incarnation: member.incarnation };
         request.metadata_mut().insert(TO_HEADER, to.to_header());
         request
     }
 
     /// Builds a request with headers that identify the cluster, the sender and the sender's address.
-    pub(crate) fn with_sender<T>(&self, message: T) -> Request<T> {
+    pub(crate) fn new_request<T>(&self, message: T) -> Request<T> {
         let identity = self.identity.get();
         let mut request = Request::new(message);
         let metadata = request.metadata_mut();

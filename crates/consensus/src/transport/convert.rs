@@ -13,7 +13,7 @@ use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Role, Term, TypeC
 #[error("malformed peer message: {0}")]
 pub(crate) struct MalformedMessage(pub(crate) String);
 
-fn missing(field: &str) -> MalformedMessage {
+fn missing_field(field: &str) -> MalformedMessage {
     MalformedMessage(format!("{field} is missing"))
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn vote_to_pb(vote: Vote) -> pb::Vote {
 }
 
 pub(crate) fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, MalformedMessage> {
-    let vote = vote.ok_or_else(|| missing("vote"))?;
+    let vote = vote.ok_or_else(|| missing_field("vote"))?;
     Ok(Vote { leader_id: leader_from_pb(vote.leader)?, committed: vote.committed })
 }
 
@@ -39,7 +39,7 @@ fn leader_to_pb(id: LeaderId) -> pb::LeaderId {
 }
 
 fn leader_from_pb(id: Option<pb::LeaderId>) -> Result<LeaderId, MalformedMessage> {
-    let id = id.ok_or_else(|| missing("leader"))?;
+    let id = id.ok_or_else(|| missing_field("leader"))?;
     Ok(LeaderId { term: Term(id.term), node_id: RaftId(id.node) })
 }
 
@@ -53,8 +53,8 @@ fn entry_to_pb(entry: Entry) -> pb::Entry {
 }
 
 fn entry_from_pb(entry: pb::Entry) -> Result<Entry, MalformedMessage> {
-    let log_id = log_id_from_pb(entry.id.ok_or_else(|| missing("entry.id"))?)?;
-    let payload = match entry.payload.ok_or_else(|| missing("entry.payload"))? {
+    let log_id = log_id_from_pb(entry.id.ok_or_else(|| missing_field("entry.id"))?)?;
+    let payload = match entry.payload.ok_or_else(|| missing_field("entry.payload"))? {
         pb::entry::Payload::Blank(_) => EntryPayload::Blank,
         pb::entry::Payload::Batch(bytes) => EntryPayload::Normal(BatchBytes(bytes)),
         pb::entry::Payload::Membership(bytes) => {
@@ -100,7 +100,7 @@ pub(crate) fn append_result_to_pb(result: AppendResult) -> pb::AppendResponse {
 
 pub(crate) fn append_result_from_pb(response: pb::AppendResponse) -> Result<AppendResult, MalformedMessage> {
     use pb::append_response::Result as R;
-    Ok(match response.result.ok_or_else(|| missing("result"))? {
+    Ok(match response.result.ok_or_else(|| missing_field("result"))? {
         R::Matched(matched) => Ok(matched.last.map(log_id_from_pb).transpose()?),
         R::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_pb(id)?)),
         R::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_pb(Some(vote))?)),

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::types::{NodeNumber, RaftId};
 
 /// The round trip to a peer is the median of this many samples.
-const SAMPLES: usize = 5;
+const ROUND_TRIP_SAMPLES: usize = 5;
 /// Variation that a busy machine adds to any sample.
 const JITTER_ALLOWANCE: Duration = Duration::from_millis(5);
 
@@ -18,7 +18,7 @@ const CLOCK_SKEW_MAX: Duration = Duration::from_secs(2);
 
 /// The round trips and clock skew measured by one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Measurements {
+pub struct LinkStats {
     /// The round trip to each reachable member, by node number.
     pub round_trips: BTreeMap<NodeNumber, Duration>,
     /// This node's wall clock minus the median of the voters' wall clocks, or `None` if no other voter reports its
@@ -26,7 +26,7 @@ pub struct Measurements {
     pub clock_skew_ms: Option<i64>,
 }
 
-impl Measurements {
+impl LinkStats {
     pub(crate) fn from_response(response: &pb::IdentifyResponse) -> Self {
         let round_trips = response.round_trips.iter().map(|to| (to.node, Duration::from_micros(to.micros)));
         Self { round_trips: round_trips.collect(), clock_skew_ms: response.clock_skew_ms }
@@ -70,7 +70,7 @@ struct Link {
     /// `None` if the last probe failed.
     report: Option<ProbeReport>,
     /// Monotonic time since which every report has had `can_lead` set.
-    can_lead_since: Option<Duration>,
+    eligible_since: Option<Duration>,
 }
 
 impl Link {
@@ -99,7 +99,7 @@ impl Links {
 
     pub(crate) fn add_sample(&self, id: RaftId, sample: Duration) {
         if let Some(link) = self.0.lock().get_mut(&id) {
-            if link.samples.len() == SAMPLES {
+            if link.samples.len() == ROUND_TRIP_SAMPLES {
                 link.samples.pop_front();
             }
             link.samples.push_back(sample);
@@ -110,7 +110,7 @@ impl Links {
     pub(crate) fn set_report(&self, id: RaftId, report: Option<ProbeReport>, now: Duration) {
         if let Some(link) = self.0.lock().get_mut(&id) {
             let can_lead = report.is_some_and(|report| report.can_lead);
-            link.can_lead_since = can_lead.then(|| link.can_lead_since.unwrap_or(now));
+            link.eligible_since = can_lead.then(|| link.eligible_since.unwrap_or(now));
             (link.was_probed, link.report) = (true, report);
         }
     }
@@ -127,14 +127,14 @@ impl Links {
     /// Returns the priority and id of each peer that has been able to lead continuously since `since`.
     pub(crate) fn leader_candidates(&self, since: Duration) -> Vec<(u32, RaftId)> {
         let links = self.0.lock();
-        let stable = links.iter().filter(|(_, link)| link.can_lead_since.is_some_and(|from| from <= since));
+        let stable = links.iter().filter(|(_, link)| link.eligible_since.is_some_and(|from| from <= since));
         stable.filter_map(|(id, link)| Some((link.report?.leader_priority, *id))).collect()
     }
 
-    pub(crate) fn measurements(&self) -> Measurements {
+    pub(crate) fn stats(&self) -> LinkStats {
         let links = self.0.lock();
         let reachable = links.iter().filter(|(_, link)| link.report.is_some());
-        Measurements {
+        LinkStats {
             round_trips: reachable.filter_map(|(id, link)| Some((id.number(), link.round_trip()?))).collect(),
             clock_skew_ms: clock_skew_ms(links.values().filter_map(|link| link.report?.clock_offset_ms).collect()),
         }
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn clock_skew_description_has_amount_and_direction() {
-        let text = |ms| Measurements { clock_skew_ms: Some(ms), ..Measurements::default() }.describe_clock_skew();
+        let text = |ms| LinkStats { clock_skew_ms: Some(ms), ..LinkStats::default() }.describe_clock_skew();
         assert_eq!(text(-2_000), None);
         assert_eq!(text(59_990).unwrap(), "is 1m ahead of the other nodes");
         assert_eq!(text(-3_000).unwrap(), "is 3s behind the other nodes");

@@ -23,14 +23,14 @@ use crate::types::{NodeNumber, RaftId};
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Maximum lead of a credible clock over the next-latest one. A smaller value would reject the correct clock if the
 /// other node is a VM that resumed from a snapshot with its old time.
-const AHEAD_MAX: Duration = DAY.saturating_mul(30);
+const SKEW_MAX: Duration = DAY.saturating_mul(30);
 /// Maximum lead of a clock over the last known time when no other clock is available. No cluster keeps the same leader,
 /// or stays offline, for longer than this.
-const AHEAD_WITHOUT_PEERS_MAX: Duration = DAY.saturating_mul(3_650);
+const JUMP_WITHOUT_PEERS_MAX: Duration = DAY.saturating_mul(3_650);
 /// Readings within this tolerance are considered to agree. A reading lags by the transit time of the response that
 /// carried it.
-const TOLERANCE: Duration = Duration::from_secs(1);
-/// How long a reading remains usable. At a drift of 0.1 %, its error stays within [`TOLERANCE`].
+const SKEW_TOLERANCE: Duration = Duration::from_secs(1);
+/// How long a reading remains usable. At a drift of 0.1 %, its error stays within [`SKEW_TOLERANCE`].
 const READING_AGE_MAX: Duration = Duration::from_secs(600);
 /// Maximum wait for invalidated readings to be refreshed. The probe normally refreshes them within one round trip.
 const REREAD_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -43,8 +43,8 @@ pub(crate) struct PeerClocks {
     clock: Clock,
     readings: Mutex<ClockReadings>,
     /// Wakes the probe.
-    invalidated: Notify,
-    updated: Notify,
+    reread_requested: Notify,
+    readings_updated: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -52,14 +52,14 @@ struct ClockReadings {
     /// By node number, so that a machine counts once even if its data directory was replaced.
     peers: BTreeMap<NodeNumber, ClockReading>,
     /// The previous reading of this node's own clock, to detect a step.
-    own: Option<ClockReading>,
+    own_reading: Option<ClockReading>,
     /// Whether the current disagreement of two clocks has been logged.
-    is_reported: bool,
+    is_skew_logged: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct ClockReading {
-    unix: Duration,
+    unix_time: Duration,
     /// This node's monotonic time when the reading arrived.
     received_at: Duration,
     /// False once another clock has stepped forward.
@@ -70,7 +70,7 @@ struct ClockReading {
 
 impl PeerClocks {
     pub(crate) fn new(clock: Clock) -> Self {
-        Self { clock, readings: Mutex::default(), invalidated: Notify::new(), updated: Notify::new() }
+        Self { clock, readings: Mutex::default(), reread_requested: Notify::new(), readings_updated: Notify::new() }
     }
 
     /// Records the clock in a response that has just arrived. Older builds report 0.
@@ -79,24 +79,24 @@ impl PeerClocks {
             return;
         }
         let (mut readings, own) = self.lock();
-        let reading = ClockReading { unix: Duration::from_millis(unix_ms), ..own };
+        let reading = ClockReading { unix_time: Duration::from_millis(unix_ms), ..own };
         if reading.is_ahead_of(readings.peers.remove(&id.number()).unwrap_or(own)) {
             self.invalidate(&mut readings);
         }
         readings.peers.insert(id.number(), reading);
-        self.updated.notify_waiters();
+        self.readings_updated.notify_waiters();
     }
 
     /// Records that no new readings are expected from the matching node numbers.
     pub(crate) fn mark_unreachable(&self, matches: impl Fn(NodeNumber) -> bool) {
         let mut readings = self.readings.lock();
         readings.peers.iter_mut().filter(|(node, _)| matches(**node)).for_each(|(_, peer)| peer.is_reachable = false);
-        self.updated.notify_waiters();
+        self.readings_updated.notify_waiters();
     }
 
     /// Waits until the peers' clocks need to be read again.
-    pub(crate) async fn invalidated(&self) {
-        self.invalidated.notified().await;
+    pub(crate) async fn reread_requested(&self) {
+        self.reread_requested.notified().await;
     }
 
     /// Waits for invalidated readings to be refreshed, if the estimate depends on them. Returns immediately unless a
@@ -104,7 +104,7 @@ impl PeerClocks {
     pub(crate) async fn wait_for_readings(&self) {
         let settled = async {
             loop {
-                let updated = self.updated.notified();
+                let updated = self.readings_updated.notified();
                 if !self.needs_reread() {
                     return;
                 }
@@ -119,31 +119,31 @@ impl PeerClocks {
     /// earlier than `last_known`, the time of the latest token or term. Call [`Self::wait_for_readings`] first.
     pub(crate) fn estimate_now(&self, last_known: Duration) -> Option<Duration> {
         let (mut readings, own) = self.lock();
-        let times = readings.times(own);
+        let times = readings.sorted_times(own);
         let skew = times[times.len() - 1] - times[0];
-        let is_undecidable = times.len() < MEDIAN_READINGS_MIN && skew > TOLERANCE && !readings.needs_reread(own);
-        if !std::mem::replace(&mut readings.is_reported, is_undecidable) && is_undecidable {
+        let is_undecidable = times.len() < MEDIAN_READINGS_MIN && skew > SKEW_TOLERANCE && !readings.needs_reread(own);
+        if !std::mem::replace(&mut readings.is_skew_logged, is_undecidable) && is_undecidable {
             tracing::warn!(
                 skew_s = skew.as_secs(),
-                peer = readings.valid(own).next().map(|(node, _)| node),
+                peer = readings.peer_times(own).next().map(|(node, _)| node),
                 "this node's clock and its peer's clock disagree, and no third clock is available: fencing tokens and \
                  terms may follow the wrong one. Check `date` and NTP on both nodes"
             );
         }
-        estimate(last_known, &times)
+        estimate_time(last_known, &times)
     }
 
     /// Returns the Unix time to use for a bootstrap or a backup: the median, or this node's clock if there are too few
     /// readings. Call [`Self::wait_for_readings`] first.
-    pub(crate) fn median_or_own(&self) -> Duration {
+    pub(crate) fn median_time(&self) -> Duration {
         let has_median = {
             let (readings, own) = self.lock();
-            readings.times(own).len() >= MEDIAN_READINGS_MIN
+            readings.sorted_times(own).len() >= MEDIAN_READINGS_MIN
         };
         match self.estimate_now(EARLIEST_VALID_TIME) {
             Some(now) if has_median => now,
-            Some(now) => now.min(self.clock.unix()),
-            None => self.clock.unix(),
+            Some(now) => now.min(self.clock.unix_time()),
+            None => self.clock.unix_time(),
         }
     }
 
@@ -156,9 +156,9 @@ impl PeerClocks {
     /// forward.
     fn lock(&self) -> (MutexGuard<'_, ClockReadings>, ClockReading) {
         let mut readings = self.readings.lock();
-        let (unix, received_at) = (self.clock.unix(), self.clock.monotonic());
-        let own = ClockReading { unix, received_at, is_valid: true, is_reachable: true };
-        if readings.own.replace(own).is_some_and(|previous| own.is_ahead_of(previous)) {
+        let (unix_time, received_at) = (self.clock.unix_time(), self.clock.monotonic());
+        let own = ClockReading { unix_time, received_at, is_valid: true, is_reachable: true };
+        if readings.own_reading.replace(own).is_some_and(|previous| own.is_ahead_of(previous)) {
             self.invalidate(&mut readings);
         }
         (readings, own)
@@ -166,30 +166,33 @@ impl PeerClocks {
 
     fn invalidate(&self, readings: &mut ClockReadings) {
         readings.peers.values_mut().for_each(|peer| peer.is_valid = false);
-        self.invalidated.notify_one();
+        self.reread_requested.notify_one();
     }
 }
 
 impl ClockReadings {
     /// Returns the peers with usable readings, and their clocks extrapolated to the time of `own`.
-    fn valid(&self, own: ClockReading) -> impl Iterator<Item = (NodeNumber, Duration)> {
+    fn peer_times(&self, own: ClockReading) -> impl Iterator<Item = (NodeNumber, Duration)> {
         let now = own.received_at;
         let is_usable = move |peer: &ClockReading| peer.is_valid && now <= peer.received_at + READING_AGE_MAX;
-        self.peers.iter().filter(move |(_, peer)| is_usable(peer)).map(move |(node, peer)| (*node, peer.at(now)))
+        self.peers
+            .iter()
+            .filter(move |(_, peer)| is_usable(peer))
+            .map(move |(node, peer)| (*node, peer.extrapolate(now)))
     }
 
     /// Returns all usable clock values, including `own`, in ascending order.
-    fn times(&self, own: ClockReading) -> Vec<Duration> {
-        let mut times: Vec<Duration> = self.valid(own).map(|(_, time)| time).chain([own.unix]).collect();
+    fn sorted_times(&self, own: ClockReading) -> Vec<Duration> {
+        let mut times: Vec<Duration> = self.peer_times(own).map(|(_, time)| time).chain([own.unix_time]).collect();
         times.sort_unstable();
         times
     }
 
     fn needs_reread(&self, own: ClockReading) -> bool {
-        let is_conclusive = match self.times(own)[..] {
+        let is_conclusive = match self.sorted_times(own)[..] {
             [_] => false,
             // If two clocks agree, a third cannot matter: the median of three lies between any two of them.
-            [earlier, later] => later - earlier <= TOLERANCE,
+            [earlier, later] => later - earlier <= SKEW_TOLERANCE,
             _ => true,
         };
         !is_conclusive && self.peers.values().any(|peer| !peer.is_valid && peer.is_reachable)
@@ -197,35 +200,35 @@ impl ClockReadings {
 }
 
 impl ClockReading {
-    fn at(self, monotonic: Duration) -> Duration {
-        self.unix + monotonic.saturating_sub(self.received_at)
+    fn extrapolate(self, monotonic: Duration) -> Duration {
+        self.unix_time + monotonic.saturating_sub(self.received_at)
     }
 
     fn is_ahead_of(self, earlier: Self) -> bool {
-        self.unix > earlier.at(self.received_at) + TOLERANCE
+        self.unix_time > earlier.extrapolate(self.received_at) + SKEW_TOLERANCE
     }
 }
 
 /// Returns this node's wall clock as reported to peers. Never returns 0, which denotes an older build.
 pub(crate) fn unix_ms(clock: &Clock) -> u64 {
-    u64::try_from(clock.unix().as_millis()).unwrap_or(u64::MAX).max(1)
+    u64::try_from(clock.unix_time().as_millis()).unwrap_or(u64::MAX).max(1)
 }
 
 /// Returns the upper median of the ascending `times`, capped at the latest credible one.
-fn estimate(last_known: Duration, times: &[Duration]) -> Option<Duration> {
+fn estimate_time(last_known: Duration, times: &[Duration]) -> Option<Duration> {
     // Clocks that were reset to 1970 are certainly wrong, even if they are the majority.
     let plausible = &times[times.partition_point(|time| *time < EARLIEST_VALID_TIME)..];
-    let latest = latest_credible(last_known, times.to_vec())?;
+    let latest = latest_plausible_time(last_known, times.to_vec())?;
     Some(plausible.get(plausible.len() / 2).map_or(latest, |median| latest.min(*median)))
 }
 
 /// Returns the latest clock that is not too far ahead of the next-latest one. Clocks far behind the last known time are
 /// wrong, and are ignored.
-fn latest_credible(last_known: Duration, mut clocks: Vec<Duration>) -> Option<Duration> {
-    clocks.retain(|clock| *clock + AHEAD_MAX >= last_known);
+fn latest_plausible_time(last_known: Duration, mut clocks: Vec<Duration>) -> Option<Duration> {
+    clocks.retain(|clock| *clock + SKEW_MAX >= last_known);
     clocks.sort_unstable();
     while let Some(latest) = clocks.pop() {
-        let bound = clocks.last().map_or(last_known + AHEAD_WITHOUT_PEERS_MAX, |next| *next + AHEAD_MAX);
+        let bound = clocks.last().map_or(last_known + JUMP_WITHOUT_PEERS_MAX, |next| *next + SKEW_MAX);
         if latest <= bound {
             return Some(latest);
         }
@@ -242,30 +245,30 @@ mod tests {
     use super::*;
     use crate::types::clock::TimeSource;
 
-    const YEAR: u32 = 365;
+    const DAYS_PER_YEAR: u32 = 365;
 
     /// Day 0 is the Unix epoch. Other days are counted from `EARLIEST_VALID_TIME`.
-    fn time(day: u32) -> Duration {
+    fn day_to_time(day: u32) -> Duration {
         if day == 0 { Duration::ZERO } else { EARLIEST_VALID_TIME + DAY * day }
     }
 
-    fn day(time: Duration) -> u32 {
+    fn time_to_day(time: Duration) -> u32 {
         u32::try_from((time - EARLIEST_VALID_TIME).as_secs() / DAY.as_secs()).unwrap()
     }
 
     /// Estimates the day from clocks that show `days`, given that the latest token is from day 1000.
     fn estimated_day(days: &[u32]) -> Option<u32> {
-        let mut times: Vec<Duration> = days.iter().copied().map(time).collect();
+        let mut times: Vec<Duration> = days.iter().copied().map(day_to_time).collect();
         times.sort_unstable();
-        estimate(time(1_000), &times).map(day)
+        estimate_time(day_to_time(1_000), &times).map(time_to_day)
     }
 
     #[test]
     fn single_clock_years_ahead_is_ignored() {
-        let wrong = 1_000 + 124 * YEAR;
+        let wrong = 1_000 + 124 * DAYS_PER_YEAR;
         assert_eq!(estimated_day(&[wrong, 1_005]), Some(1_005));
         assert_eq!(estimated_day(&[1_005, wrong, 1_004]), Some(1_005));
-        assert_eq!(estimated_day(&[1_005, wrong, 1_000 + 5 * YEAR]), Some(1_005));
+        assert_eq!(estimated_day(&[1_005, wrong, 1_000 + 5 * DAYS_PER_YEAR]), Some(1_005));
         assert_eq!(estimated_day(&[wrong]), None, "a single node");
         assert_eq!(estimated_day(&[wrong, 0]), None, "the other clock was reset");
     }
@@ -279,8 +282,11 @@ mod tests {
 
     #[test]
     fn clocks_are_credible_after_years_of_downtime() {
-        assert_eq!(estimated_day(&[1_000 + 3 * YEAR]), Some(1_000 + 3 * YEAR));
-        assert_eq!(estimated_day(&[1_000 + 12 * YEAR, 1_000 + 12 * YEAR]), Some(1_000 + 12 * YEAR));
+        assert_eq!(estimated_day(&[1_000 + 3 * DAYS_PER_YEAR]), Some(1_000 + 3 * DAYS_PER_YEAR));
+        assert_eq!(
+            estimated_day(&[1_000 + 12 * DAYS_PER_YEAR, 1_000 + 12 * DAYS_PER_YEAR]),
+            Some(1_000 + 12 * DAYS_PER_YEAR)
+        );
     }
 
     #[test]
@@ -301,7 +307,7 @@ mod tests {
             self.0.lock().0
         }
 
-        fn unix(&self) -> Duration {
+        fn unix_time(&self) -> Duration {
             self.0.lock().1
         }
     }
@@ -309,15 +315,15 @@ mod tests {
     /// Node 1, whose clock shows day 1000.
     struct ClockFixture {
         time: Arc<ManualTime>,
-        peers: PeerClocks,
+        clocks: PeerClocks,
     }
 
     impl ClockFixture {
         /// Records two readings each from nodes 2 and 3, whose clocks show `days`.
         fn new(days: [u32; 2]) -> Self {
-            let time = Arc::new(ManualTime(Mutex::new((Duration::ZERO, time(1_000)))));
+            let time = Arc::new(ManualTime(Mutex::new((Duration::ZERO, day_to_time(1_000)))));
             let clock = Clock::new(Arc::clone(&time) as Arc<dyn TimeSource>);
-            let fixture = Self { time, peers: PeerClocks::new(clock) };
+            let fixture = Self { time, clocks: PeerClocks::new(clock) };
             [2, 3, 2, 3]
                 .into_iter()
                 .zip(days.into_iter().cycle())
@@ -326,26 +332,26 @@ mod tests {
         }
 
         fn record_reading(&self, id: RaftId, day: u32) {
-            self.peers.record(id, u64::try_from(time(day).as_millis()).unwrap());
+            self.clocks.record(id, u64::try_from(day_to_time(day).as_millis()).unwrap());
         }
 
         /// Returns `None` if `wait_for_readings` would block.
         fn estimated_day(&self) -> Option<u32> {
-            self.peers.wait_for_readings().now_or_never()?;
-            self.peers.estimate_now(time(1_000)).map(day)
+            self.clocks.wait_for_readings().now_or_never()?;
+            self.clocks.estimate_now(day_to_time(1_000)).map(time_to_day)
         }
     }
 
     #[tokio::test]
     async fn last_reading_of_a_dead_node_counts_until_it_expires() {
         let fixture = ClockFixture::new([1_025, 1_000]);
-        fixture.peers.mark_unreachable(|node| node == 3);
+        fixture.clocks.mark_unreachable(|node| node == 3);
         assert_eq!(fixture.estimated_day(), Some(1_000));
-        assert!(!fixture.peers.readings.lock().is_reported);
-        *fixture.time.0.lock() = (DAY, time(1_001));
+        assert!(!fixture.clocks.readings.lock().is_skew_logged);
+        *fixture.time.0.lock() = (DAY, day_to_time(1_001));
         fixture.record_reading(RaftId(2), 1_026);
         assert_eq!(fixture.estimated_day(), Some(1_026));
-        assert!(fixture.peers.readings.lock().is_reported);
+        assert!(fixture.clocks.readings.lock().is_skew_logged);
     }
 
     #[tokio::test]
@@ -353,11 +359,11 @@ mod tests {
         let uncorrected = ClockFixture::new([1_000, 1_000]);
         uncorrected.record_reading(RaftId(2), 1_002);
         assert_eq!(uncorrected.estimated_day(), None, "node 3 may still respond");
-        uncorrected.peers.mark_unreachable(|node| node == 3);
+        uncorrected.clocks.mark_unreachable(|node| node == 3);
         assert_eq!(uncorrected.estimated_day(), Some(1_002));
 
         let corrected = ClockFixture::new([1_000, 1_000]);
-        corrected.time.0.lock().1 = time(1_002);
+        corrected.time.0.lock().1 = day_to_time(1_002);
         assert_eq!(corrected.estimated_day(), None);
         corrected.record_reading(RaftId(2), 1_002);
         assert_eq!(corrected.estimated_day(), Some(1_002), "two agreeing clocks are enough");

@@ -18,7 +18,7 @@ pub trait TimeSource: Send + Sync + 'static {
     /// Returns the time since an arbitrary, fixed origin. It never decreases, and excludes time spent suspended.
     fn monotonic(&self) -> Duration;
     /// Returns the time since the Unix epoch. It seeds fencing tokens, but is never used for lease decisions.
-    fn unix(&self) -> Duration;
+    fn unix_time(&self) -> Duration;
 }
 
 /// A source of monotonic and wall-clock time. Cheap to clone.
@@ -54,8 +54,8 @@ impl Clock {
 
     /// Returns the time since the Unix epoch.
     #[must_use]
-    pub fn unix(&self) -> Duration {
-        self.0.unix()
+    pub fn unix_time(&self) -> Duration {
+        self.0.unix_time()
     }
 }
 
@@ -83,15 +83,15 @@ struct SystemTimeSource;
 
 impl TimeSource for SystemTimeSource {
     fn monotonic(&self) -> Duration {
-        read(rustix::time::ClockId::Monotonic)
+        read_clock(rustix::time::ClockId::Monotonic)
     }
 
-    fn unix(&self) -> Duration {
-        read(rustix::time::ClockId::Realtime)
+    fn unix_time(&self) -> Duration {
+        read_clock(rustix::time::ClockId::Realtime)
     }
 }
 
-fn read(clock: rustix::time::ClockId) -> Duration {
+fn read_clock(clock: rustix::time::ClockId) -> Duration {
     let now = rustix::time::clock_gettime(clock);
     Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0))
 }

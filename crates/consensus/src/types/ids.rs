@@ -68,7 +68,7 @@ impl From<u64> for RaftId {
 }
 
 /// Formats node numbers as "2, 3".
-pub(crate) fn format_numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeNumber>) -> String {
+pub(crate) fn format_node_numbers<'a>(nodes: impl IntoIterator<Item = &'a NodeNumber>) -> String {
     nodes.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 

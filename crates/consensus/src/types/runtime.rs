@@ -21,7 +21,7 @@ use openraft_rt_tokio::TokioRuntime;
 use tokio::task::JoinHandle;
 
 use crate::types::term;
-use crate::types::timing::{RaftInstant, Timing};
+use crate::types::timing::{AdaptiveTiming, RaftInstant};
 
 /// Spawns a task. All server tasks are spawned through this function.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
@@ -81,27 +81,30 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match term::clock().zip(Timing::with_current(Arc::clone)) {
+        match term::current_clock().zip(AdaptiveTiming::with_current(Arc::clone)) {
             Some((clock, timing)) => TokioRuntime::spawn(term::with_clock(clock, timing.scope(future))),
             None => TokioRuntime::spawn(future),
         }
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        TokioRuntime::sleep(Timing::with_current(|timing| timing.scaled(duration)).unwrap_or(duration))
+        TokioRuntime::sleep(AdaptiveTiming::with_current(|timing| timing.scale_timeout(duration)).unwrap_or(duration))
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        tokio::time::sleep_until(deadline.deadline())
+        tokio::time::sleep_until(deadline.to_real_deadline())
     }
 
     /// openraft's tasks use this only for calls to peers: votes, heartbeats and leadership transfers.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(Timing::with_current(|timing| timing.call_timeout(duration)).unwrap_or(duration), future)
+        TokioRuntime::timeout(
+            AdaptiveTiming::with_current(|timing| timing.call_timeout(duration)).unwrap_or(duration),
+            future,
+        )
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
-        tokio::time::timeout_at(deadline.deadline(), future)
+        tokio::time::timeout_at(deadline.to_real_deadline(), future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

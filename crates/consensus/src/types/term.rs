@@ -14,7 +14,7 @@ use openraft::vote::RaftTerm;
 use serde::{Deserialize, Serialize};
 
 /// Number of bits that count elections. At lower format levels, a term uses only these bits.
-const COUNT_BITS: u32 = 20;
+const ELECTION_COUNT_BITS: u32 = 20;
 
 /// Given the time of the last known election, returns the current Unix time, or `None` if the term should not include
 /// the time.
@@ -30,13 +30,13 @@ pub(crate) struct Term(pub(crate) u64);
 
 impl Term {
     pub(crate) fn election_count(self) -> u64 {
-        self.0 & ((1 << COUNT_BITS) - 1)
+        self.0 & ((1 << ELECTION_COUNT_BITS) - 1)
     }
 
     /// Returns the term for an election at the Unix time `now`.
     fn next_at(self, now: Option<Duration>) -> Self {
         let now = now.and_then(|now| u64::try_from(now.as_millis()).ok());
-        let now = now.and_then(|ms| ms.checked_mul(1 << COUNT_BITS)).unwrap_or(0);
+        let now = now.and_then(|ms| ms.checked_mul(1 << ELECTION_COUNT_BITS)).unwrap_or(0);
         let next = Self(self.0 + 1);
         Self(next.0.max(now | next.election_count()))
     }
@@ -58,7 +58,7 @@ impl fmt::Display for Term {
 
 impl RaftTerm for Term {
     fn next(&self) -> Self {
-        let last = Duration::from_millis(self.0 >> COUNT_BITS);
+        let last = Duration::from_millis(self.0 >> ELECTION_COUNT_BITS);
         self.next_at(TERM_CLOCK.try_with(|clock| clock(last)).ok().flatten())
     }
 
@@ -73,7 +73,7 @@ pub(crate) fn with_clock<F: Future>(clock: TermClock, task: F) -> impl Future<Ou
 }
 
 /// Returns the term clock of the current task.
-pub(crate) fn clock() -> Option<TermClock> {
+pub(crate) fn current_clock() -> Option<TermClock> {
     TERM_CLOCK.try_with(Arc::clone).ok()
 }
 
@@ -91,7 +91,7 @@ mod tests {
             assert!(next > term && next.election_count() == elections, "{term:?} {next:?}");
             term = next;
         }
-        assert_eq!(term.0 >> COUNT_BITS, 1_800_000_000_000);
+        assert_eq!(term.0 >> ELECTION_COUNT_BITS, 1_800_000_000_000);
     }
 
     #[test]
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn term_increases_when_election_count_overflows() {
-        let last = Term(Term(0).next_at(Some(NOW)).0 | ((1 << COUNT_BITS) - 1));
+        let last = Term(Term(0).next_at(Some(NOW)).0 | ((1 << ELECTION_COUNT_BITS) - 1));
         assert!(last.next_at(Some(NOW)) > last && last.next_at(None) > last);
     }
 }

@@ -29,12 +29,12 @@ const ROUND_TRIPS_PER_ELECTION_MIN: u32 = 2;
 const ROUND_TRIPS_PER_ELECTION_MAX: u32 = 4;
 
 tokio::task_local! {
-    static CURRENT: Arc<Timing>;
+    static CURRENT: Arc<AdaptiveTiming>;
 }
 
 /// The current timeouts of one node.
 #[derive(Debug)]
-pub(crate) struct Timing(Mutex<TimingState>);
+pub(crate) struct AdaptiveTiming(Mutex<TimingState>);
 
 #[derive(Debug)]
 struct TimingState {
@@ -49,21 +49,21 @@ struct TimingState {
 }
 
 impl TimingState {
-    fn at(&self, real: Instant) -> RaftInstant {
-        let elapsed = real.saturating_duration_since(self.anchor.real);
+    fn to_raft_instant(&self, real_time: Instant) -> RaftInstant {
+        let elapsed = real_time.saturating_duration_since(self.anchor.real_time);
         let elapsed = if self.slowdown > 1.0 { elapsed.div_f64(self.slowdown) } else { elapsed };
-        RaftInstant { raft: self.anchor.raft + elapsed, real }
+        RaftInstant { scaled_time: self.anchor.scaled_time + elapsed, real_time }
     }
 }
 
-impl Default for Timing {
+impl Default for AdaptiveTiming {
     fn default() -> Self {
-        let anchor = RaftInstant::unscaled();
+        let anchor = RaftInstant::now_unscaled();
         Self(Mutex::new(TimingState { round_trip: Duration::ZERO, is_measuring: false, slowdown: 1.0, anchor }))
     }
 }
 
-impl Timing {
+impl AdaptiveTiming {
     /// Creates the timing for a process that does not probe its peers. Its calls allow for the longest round trip.
     pub(crate) fn unmeasured() -> Self {
         let timing = Self::default();
@@ -72,12 +72,18 @@ impl Timing {
     }
 
     /// Adapts all timeouts to the longest round trip. The configured election timeouts are minimums.
-    pub(crate) fn set(&self, round_trip: Duration, is_measuring: bool, election_min: Duration, election_max: Duration) {
+    pub(crate) fn update(
+        &self,
+        round_trip: Duration,
+        is_measuring: bool,
+        election_min: Duration,
+        election_max: Duration,
+    ) {
         let round_trip = round_trip.min(ROUND_TRIP_MAX);
         let for_min = (round_trip * ROUND_TRIPS_PER_ELECTION_MIN).div_duration_f64(election_min);
         let for_max = (round_trip * ROUND_TRIPS_PER_ELECTION_MAX).div_duration_f64(election_max);
         let mut state = self.0.lock();
-        let anchor = state.at(histogram::now());
+        let anchor = state.to_raft_instant(histogram::now());
         *state = TimingState { round_trip, is_measuring, slowdown: for_min.max(for_max).max(1.0), anchor };
     }
 
@@ -93,7 +99,7 @@ impl Timing {
     }
 
     /// Returns the real duration of a configured heartbeat interval or election timeout.
-    pub(crate) fn scaled(&self, configured: Duration) -> Duration {
+    pub(crate) fn scale_timeout(&self, configured: Duration) -> Duration {
         let slowdown = self.0.lock().slowdown;
         Duration::try_from_secs_f64(configured.as_secs_f64() * slowdown).unwrap_or(Duration::MAX)
     }
@@ -118,7 +124,7 @@ impl Timing {
     }
 }
 
-/// Like [`Timing::call_timeout`], but for a given round trip.
+/// Like [`AdaptiveTiming::call_timeout`], but for a given round trip.
 pub(crate) const fn call_timeout(base: Duration, round_trip: Duration) -> Duration {
     base.saturating_add(round_trip.saturating_mul(ROUND_TRIPS_PER_CALL))
 }
@@ -126,43 +132,44 @@ pub(crate) const fn call_timeout(base: Duration, round_trip: Duration) -> Durati
 /// A reading of openraft's clock. Outside of openraft's tasks, use only `elapsed`.
 #[derive(Debug, Clone, Copy)]
 pub struct RaftInstant {
-    raft: Instant,
+    scaled_time: Instant,
     /// The real time at which the clock was read. Arithmetic leaves it unchanged.
-    real: Instant,
+    real_time: Instant,
 }
 
 impl RaftInstant {
-    fn unscaled() -> Self {
-        let real = histogram::now();
-        Self { raft: real, real }
+    fn now_unscaled() -> Self {
+        let real_time = histogram::now();
+        Self { scaled_time: real_time, real_time }
     }
 
     /// Returns the real time at which openraft's clock will reach this instant, at its current rate.
-    pub(crate) fn deadline(self) -> Instant {
-        let deadline = |timing: &Arc<Timing>| {
+    pub(crate) fn to_real_deadline(self) -> Instant {
+        let deadline = |timing: &Arc<AdaptiveTiming>| {
             let state = timing.0.lock();
-            let ahead = self.raft.saturating_duration_since(state.anchor.raft);
-            state.anchor.real + if state.slowdown > 1.0 { ahead.mul_f64(state.slowdown) } else { ahead }
+            let ahead = self.scaled_time.saturating_duration_since(state.anchor.scaled_time);
+            state.anchor.real_time + if state.slowdown > 1.0 { ahead.mul_f64(state.slowdown) } else { ahead }
         };
-        Timing::with_current(deadline).unwrap_or(self.raft)
+        AdaptiveTiming::with_current(deadline).unwrap_or(self.scaled_time)
     }
 }
 
 impl openraft::Instant for RaftInstant {
     fn now() -> Self {
-        Timing::with_current(|timing| timing.0.lock().at(histogram::now())).unwrap_or_else(Self::unscaled)
+        AdaptiveTiming::with_current(|timing| timing.0.lock().to_raft_instant(histogram::now()))
+            .unwrap_or_else(Self::now_unscaled)
     }
 
     /// Returns the real time since the clock was read, and works in any task. openraft itself uses this only in its
     /// metrics.
     fn elapsed(&self) -> Duration {
-        histogram::now().saturating_duration_since(self.real)
+        histogram::now().saturating_duration_since(self.real_time)
     }
 }
 
 impl PartialEq for RaftInstant {
     fn eq(&self, other: &Self) -> bool {
-        self.raft == other.raft
+        self.scaled_time == other.scaled_time
     }
 }
 
@@ -176,7 +183,7 @@ impl PartialOrd for RaftInstant {
 
 impl Ord for RaftInstant {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.raft.cmp(&other.raft)
+        self.scaled_time.cmp(&other.scaled_time)
     }
 }
 
@@ -184,13 +191,13 @@ impl Add<Duration> for RaftInstant {
     type Output = Self;
 
     fn add(self, duration: Duration) -> Self {
-        Self { raft: self.raft + duration, ..self }
+        Self { scaled_time: self.scaled_time + duration, ..self }
     }
 }
 
 impl AddAssign<Duration> for RaftInstant {
     fn add_assign(&mut self, duration: Duration) {
-        self.raft += duration;
+        self.scaled_time += duration;
     }
 }
 
@@ -198,13 +205,13 @@ impl Sub<Duration> for RaftInstant {
     type Output = Self;
 
     fn sub(self, duration: Duration) -> Self {
-        Self { raft: self.raft - duration, ..self }
+        Self { scaled_time: self.scaled_time - duration, ..self }
     }
 }
 
 impl SubAssign<Duration> for RaftInstant {
     fn sub_assign(&mut self, duration: Duration) {
-        self.raft -= duration;
+        self.scaled_time -= duration;
     }
 }
 
@@ -212,7 +219,7 @@ impl Sub for RaftInstant {
     type Output = Duration;
 
     fn sub(self, earlier: Self) -> Duration {
-        self.raft.saturating_duration_since(earlier.raft)
+        self.scaled_time.saturating_duration_since(earlier.scaled_time)
     }
 }
 
@@ -226,41 +233,41 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn set(timing: &Timing, round_trip_ms: u64) {
-        timing.set(ms(round_trip_ms), false, ms(200), ms(400));
+    fn set_round_trip(timing: &AdaptiveTiming, round_trip_ms: u64) {
+        timing.update(ms(round_trip_ms), false, ms(200), ms(400));
     }
 
     #[test]
     fn election_timeout_scales_with_round_trip_up_to_cap() {
-        let timing = Timing::default();
+        let timing = AdaptiveTiming::default();
         for (round_trip_ms, election_max_ms) in [(0, 400), (100, 400), (300, 1_200), (500, 2_000), (9_000, 2_000)] {
-            set(&timing, round_trip_ms);
-            assert_eq!(timing.scaled(ms(400)), ms(election_max_ms), "{round_trip_ms} ms");
+            set_round_trip(&timing, round_trip_ms);
+            assert_eq!(timing.scale_timeout(ms(400)), ms(election_max_ms), "{round_trip_ms} ms");
         }
-        timing.set(ms(300), false, ms(900), ms(1_800));
-        assert_eq!(timing.scaled(ms(1_800)), ms(1_800));
+        timing.update(ms(300), false, ms(900), ms(1_800));
+        assert_eq!(timing.scale_timeout(ms(1_800)), ms(1_800));
     }
 
     #[test]
     fn call_timeout_assumes_the_cap_until_every_peer_is_probed() {
-        let timing = Timing::default();
-        timing.set(ms(1), true, ms(200), ms(400));
+        let timing = AdaptiveTiming::default();
+        timing.update(ms(1), true, ms(200), ms(400));
         assert_eq!(timing.call_timeout(ms(500)), ms(2_500));
-        set(&timing, 1);
+        set_round_trip(&timing, 1);
         assert_eq!(timing.call_timeout(ms(500)), ms(504));
     }
 
     #[tokio::test(start_paused = true)]
     async fn raft_clock_changes_its_rate_without_a_jump() {
-        let timing = Arc::new(Timing::default());
+        let timing = Arc::new(AdaptiveTiming::default());
         let test = async {
             let start = RaftInstant::now();
             tokio::time::sleep(ms(100)).await;
-            set(&timing, 400);
+            set_round_trip(&timing, 400);
             assert_eq!(RaftInstant::now() - start, ms(100));
-            tokio::time::sleep_until((start + ms(200)).deadline()).await;
+            tokio::time::sleep_until((start + ms(200)).to_real_deadline()).await;
             assert_eq!((RaftInstant::now() - start, start.elapsed()), (ms(200), ms(500)));
-            set(&timing, 0);
+            set_round_trip(&timing, 0);
             tokio::time::sleep(ms(100)).await;
             assert_eq!((RaftInstant::now() - start, start.elapsed()), (ms(300), ms(600)));
         };

@@ -19,7 +19,7 @@ async fn immediate_rebootstrap_does_not_reuse_tokens() {
     let mut last = FencingToken(0);
     for _ in 0..6 {
         for name in ["a", "b", "c"] {
-            let token = cluster.grant(1, name).await;
+            let token = cluster.acquire(1, name).await;
             assert!(token > last, "{token} after {last}");
             last = token;
         }
@@ -30,18 +30,18 @@ async fn immediate_rebootstrap_does_not_reuse_tokens() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bootstrap_waits_while_clock_is_before_build_time() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    let before = cluster.grant(1, "a").await;
+    let before = cluster.acquire(1, "a").await;
     cluster.skew_clock(1, i64::MIN);
     wipe_and_restart(&mut cluster).await;
-    match cluster.running[&1].readiness() {
+    match cluster.nodes[&1].readiness() {
         Readiness::NotReady(reason) => assert!(reason.contains("clock") && reason.contains("days behind"), "{reason}"),
         other => panic!("bootstrapped in 1970: {other:?}"),
     }
-    assert!(cluster.running[&1].state().cluster().is_none());
+    assert!(cluster.nodes[&1].state().cluster().is_none());
     cluster.skew_clock(1, 0);
     let after = tokio::time::timeout(TIMEOUT, async {
-        cluster.leader().await;
-        cluster.grant(1, "a").await
+        cluster.wait_for_leader().await;
+        cluster.acquire(1, "a").await
     });
     assert!(after.await.expect("should bootstrap") > before);
 }
@@ -50,12 +50,12 @@ async fn bootstrap_waits_while_clock_is_before_build_time() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bootstrap_ignores_one_wrong_clock_of_three() {
     for (wrong, skew_s) in [(1, -SKEW_S), (1, SKEW_S), (1, i64::MIN), (3, -SKEW_S)] {
-        let mut cluster = Cluster::unstarted(3).await;
+        let mut cluster = Cluster::new_stopped(3).await;
         cluster.skew_clock(wrong, skew_s);
         for id in 1..=3 {
             cluster.restart(id).await;
         }
         cluster.wait_until_ready(2).await;
-        cluster.grant_at_real_time(2, &format!("node {wrong} is off by {skew_s} s")).await;
+        cluster.acquire_and_check_clock(2, &format!("node {wrong} is off by {skew_s} s")).await;
     }
 }

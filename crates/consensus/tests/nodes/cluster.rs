@@ -45,8 +45,8 @@ impl TimeSource for SkewedClock {
         self.base.monotonic()
     }
 
-    fn unix(&self) -> Duration {
-        let (unix, skew_s) = (self.base.unix(), self.skew_s.load(Ordering::Relaxed));
+    fn unix_time(&self) -> Duration {
+        let (unix, skew_s) = (self.base.unix_time(), self.skew_s.load(Ordering::Relaxed));
         let skew = Duration::from_secs(skew_s.unsigned_abs());
         if skew_s < 0 { unix.saturating_sub(skew) } else { unix + skew }
     }
@@ -56,15 +56,15 @@ impl TimeSource for SkewedClock {
 pub(crate) struct Cluster {
     pub(crate) temp_dirs: BTreeMap<u64, TempDir>,
     pub(crate) peers: BTreeMap<u64, String>,
-    pub(crate) running: BTreeMap<u64, Node>,
+    pub(crate) nodes: BTreeMap<u64, Node>,
     /// Overrides of the highest supported format level, by node.
     pub(crate) level_max: BTreeMap<u64, u32>,
     pub(crate) tuning: Tuning,
     /// Whether nodes started from now on may join as new members.
     pub(crate) allow_join: bool,
     /// Restore options, by node.
-    pub(crate) restore: BTreeMap<u64, RestoreOptions>,
-    skews_s: BTreeMap<u64, Arc<AtomicI64>>,
+    pub(crate) restore_options: BTreeMap<u64, RestoreOptions>,
+    clock_skews_s: BTreeMap<u64, Arc<AtomicI64>>,
     disks: SlowDisks,
     next_request: u64,
 }
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     /// Creates a cluster of stopped nodes with assigned ports and empty data directories.
-    pub(crate) async fn unstarted(size: u64) -> Self {
+    pub(crate) async fn new_stopped(size: u64) -> Self {
         let mut cluster = Self::start(size, Tuning::default()).await;
         for id in 1..=size {
             cluster.stop(id).await;
@@ -133,16 +133,16 @@ impl Cluster {
     ) -> Self {
         let temp_dirs = peers.keys().map(|id| (*id, TempDir::new().unwrap())).collect();
         let level_max = level_max.iter().copied().collect();
-        let (running, restore, skews_s) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (nodes, restore_options, clock_skews_s) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let mut cluster = Self {
             temp_dirs,
             peers,
-            running,
+            nodes,
             level_max,
             tuning,
             allow_join: false,
-            restore,
-            skews_s,
+            restore_options,
+            clock_skews_s,
             disks,
             next_request: 1,
         };
@@ -154,15 +154,15 @@ impl Cluster {
 
     /// Sets a node's wall clock this many seconds ahead of the real time, whether or not the node is running.
     pub(crate) fn skew_clock(&mut self, id: u64, skew_s: i64) {
-        self.skews_s.entry(id).or_default().store(skew_s, Ordering::Relaxed);
+        self.clock_skews_s.entry(id).or_default().store(skew_s, Ordering::Relaxed);
     }
 
     /// Waits until every node has a reading of all other clocks. A probe sent before a peer has started is not repeated
     /// for a second, and with only two readings the later clock is used.
     pub(crate) async fn wait_for_clock_samples(&self) {
-        for node in self.running.values() {
+        for node in self.nodes.values() {
             let probed = async {
-                while node.metrics().await.measurements.round_trips.len() + 1 < self.running.len() {
+                while node.metrics().await.link_stats.round_trips.len() + 1 < self.nodes.len() {
                     tokio::time::sleep(Duration::from_millis(10)).await;
                 }
             };
@@ -174,13 +174,13 @@ impl Cluster {
     }
 
     /// Acquires a lock, and asserts that its token and the term follow the real time and not a skewed clock.
-    pub(crate) async fn grant_at_real_time(&mut self, via: u64, name: &str) -> FencingToken {
-        let token = self.grant(via, name).await;
-        let now_s = Clock::system().unix().as_secs();
+    pub(crate) async fn acquire_and_check_clock(&mut self, via: u64, name: &str) -> FencingToken {
+        let token = self.acquire(via, name).await;
+        let now_s = Clock::system().unix_time().as_secs();
         let is_now = |unix_s: u64| unix_s.abs_diff(now_s) < SKEW_S.unsigned_abs() / 2;
         assert!(is_now(token.0 >> 20), "{name}: token time is {}, now is {now_s}", token.0 >> 20);
         // The term of a cluster's first leader contains no timestamp.
-        let term_s = (self.running[&via].state().applied().unwrap().leader.term >> 20) / 1_000;
+        let term_s = (self.nodes[&via].state().last_applied().unwrap().leader.term >> 20) / 1_000;
         assert!(term_s == 0 || is_now(term_s), "{name}: term time is {term_s}, now is {now_s}");
         token
     }
@@ -188,7 +188,7 @@ impl Cluster {
     pub(crate) async fn transfer_leader(&self, to: u64) {
         let deadline = deadline_after(TIMEOUT);
         // On a busy machine, another node may win the election.
-        while let Err(error) = self.running[&to].transfer_leader(Some(to), deadline).await {
+        while let Err(error) = self.nodes[&to].transfer_leader(Some(to), deadline).await {
             assert!(deadline_after(Duration::ZERO) < deadline, "node {to} is not leader: {error}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     /// Starts a node that is not yet a member.
-    pub(crate) async fn add(&mut self, id: u64) {
+    pub(crate) async fn add_node(&mut self, id: u64) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         self.peers.insert(id, listener.local_addr().unwrap().to_string());
         self.temp_dirs.insert(id, TempDir::new().unwrap());
@@ -208,7 +208,7 @@ impl Cluster {
 
     /// A real node unlocks its data directory when its process exits. Here that happens when its last task is dropped,
     /// which can be a moment after its shutdown.
-    async fn wait_until_unlocked(&self, id: u64) {
+    async fn wait_for_dir_unlock(&self, id: u64) {
         let unlocked = async {
             while std::fs::File::open(self.data_dir(id).join("lock")).is_ok_and(|file| file.try_lock().is_err()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -218,10 +218,11 @@ impl Cluster {
     }
 
     pub(crate) async fn launch(&mut self, id: u64, listener: TcpListener) -> Result<(), StartError> {
-        if !self.running.contains_key(&id) {
-            self.wait_until_unlocked(id).await;
+        if !self.nodes.contains_key(&id) {
+            self.wait_for_dir_unlock(id).await;
         }
-        let clock = SkewedClock { base: Clock::system(), skew_s: Arc::clone(self.skews_s.entry(id).or_default()) };
+        let clock =
+            SkewedClock { base: Clock::system(), skew_s: Arc::clone(self.clock_skews_s.entry(id).or_default()) };
         let options = NodeOptions {
             node_id: id,
             data_dir: self.data_dir(id),
@@ -230,7 +231,7 @@ impl Cluster {
             peers: self.peers.clone(),
             bootstrap: true,
             join: self.allow_join,
-            restore: self.restore.get(&id).cloned(),
+            restore: self.restore_options.get(&id).cloned(),
             level_max: self.level_max.get(&id).copied().unwrap_or(LEVEL_MAX),
             leader_priority: 0,
             tuning: self.tuning.clone(),
@@ -239,7 +240,7 @@ impl Cluster {
             dialer: Dialer::tcp(),
         };
         let node = Node::start(options, listener, Arc::new(NoopObserver)).await?;
-        self.running.insert(id, node);
+        self.nodes.insert(id, node);
         Ok(())
     }
 
@@ -264,7 +265,7 @@ impl Cluster {
 
     /// Stops all nodes, restarts them on new ports, and waits until they are ready.
     pub(crate) async fn restart_all_at_new_addresses(&mut self) {
-        let ids: Vec<u64> = self.running.keys().copied().collect();
+        let ids: Vec<u64> = self.nodes.keys().copied().collect();
         let mut listeners = Vec::new();
         for id in &ids {
             self.stop(*id).await;
@@ -283,23 +284,23 @@ impl Cluster {
     }
 
     pub(crate) async fn stop(&mut self, id: u64) {
-        let node = self.running.remove(&id).unwrap();
+        let node = self.nodes.remove(&id).unwrap();
         node.shutdown().await;
-        assert_eq!(node.stopped().await, StopReason::Shutdown);
+        assert_eq!(node.wait_for_stop().await, StopReason::Shutdown);
     }
 
     /// Waits for a node to stop by itself, shuts it down, and returns the stop reason.
     pub(crate) async fn wait_for_stop(&mut self, id: u64) -> StopReason {
-        let node = self.running.remove(&id).unwrap();
-        let reason = tokio::time::timeout(TIMEOUT, node.stopped()).await;
+        let node = self.nodes.remove(&id).unwrap();
+        let reason = tokio::time::timeout(TIMEOUT, node.wait_for_stop()).await;
         let reason = reason.unwrap_or_else(|_| panic!("node {id} did not stop: {:?}", node.readiness()));
         node.shutdown().await;
         reason
     }
 
-    pub(crate) async fn leader(&self) -> u64 {
-        let node = self.running.values().next().unwrap();
-        let mut leader_watch = node.leader();
+    pub(crate) async fn wait_for_leader(&self) -> u64 {
+        let node = self.nodes.values().next().unwrap();
+        let mut leader_watch = node.watch_leader();
         let leader = tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_some)).await;
         leader.expect("no leader in time").unwrap().unwrap()
     }
@@ -315,7 +316,7 @@ impl Cluster {
             locks: vec![LockRequest { name: name.into(), mode: Mode::Exclusive }],
             owner: "test".into(),
             metadata: String::new(),
-            lease: LeaseRequest::Own { ttl_ms: 600_000 },
+            lease: LeaseRequest::Dedicated { ttl_ms: 600_000 },
             wait: Wait::Try,
             actor: None,
             lock_delay_ms: 0,
@@ -324,17 +325,17 @@ impl Cluster {
     }
 
     pub(crate) async fn submit(&self, via: u64, operation: Operation) -> Result<Outcome, SubmitError> {
-        self.running[&via].submit(operation, deadline_after(TIMEOUT)).await
+        self.nodes[&via].submit(operation, deadline_after(TIMEOUT)).await
     }
 
     /// Acquires a lock through the given node. Retries while the first leader has not yet bootstrapped the cluster.
-    pub(crate) async fn grant(&mut self, via: u64, name: &str) -> FencingToken {
+    pub(crate) async fn acquire(&mut self, via: u64, name: &str) -> FencingToken {
         loop {
             let operation = self.acquire_operation(name);
             match self.submit(via, operation).await.unwrap() {
                 Outcome::Granted(granted) => return granted.grants[0].token,
                 // The only way to detect the bootstrap is to send another request.
-                Outcome::Refused(Rejection::NotFounded) => tokio::time::sleep(Duration::from_millis(5)).await,
+                Outcome::Rejected(Rejection::NotBootstrapped) => tokio::time::sleep(Duration::from_millis(5)).await,
                 other => panic!("{name} was not granted: {other:?}"),
             }
         }
@@ -342,11 +343,11 @@ impl Cluster {
 
     pub(crate) async fn wait_until_ready(&self, id: u64) {
         let ready = async {
-            while self.running[&id].readiness() != Readiness::Ready {
+            while self.nodes[&id].readiness() != Readiness::Ready {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let describe = || format!("node {id}: {:?}", self.running[&id].readiness());
+        let describe = || format!("node {id}: {:?}", self.nodes[&id].readiness());
         tokio::time::timeout(TIMEOUT, ready).await.unwrap_or_else(|_| panic!("{}", describe()));
     }
 
@@ -354,16 +355,16 @@ impl Cluster {
     pub(crate) async fn wait_for_unready_reason(&self, id: u64, expected: &str) {
         let reported = async {
             let has_reason = |readiness| match readiness {
-                Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+                Readiness::NotReady(reason) | Readiness::NoNewGrants(reason) | Readiness::Unavailable(reason) => {
                     reason.contains(expected)
                 }
                 Readiness::Ready => false,
             };
-            while !has_reason(self.running[&id].readiness()) {
+            while !has_reason(self.nodes[&id].readiness()) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let last = || format!("node {id}: {:?}", self.running[&id].readiness());
+        let last = || format!("node {id}: {:?}", self.nodes[&id].readiness());
         tokio::time::timeout(TIMEOUT, reported).await.unwrap_or_else(|_| panic!("{}", last()));
     }
 
@@ -374,10 +375,10 @@ impl Cluster {
 
     /// Waits until all running nodes have reached the highest index that any of them has applied.
     pub(crate) async fn wait_for_catch_up(&self) {
-        let highest = self.running.values().map(applied_index).max().unwrap();
+        let highest = self.nodes.values().map(applied_index).max().unwrap();
         let all = async {
-            for node in self.running.values() {
-                node.applied().wait_for(|index| *index >= highest).await.expect("the node stopped");
+            for node in self.nodes.values() {
+                node.watch_applied().wait_for(|index| *index >= highest).await.expect("the node stopped");
             }
         };
         tokio::time::timeout(Duration::from_secs(30), all).await.expect("all nodes catch up within 30 s");
@@ -396,10 +397,10 @@ pub(crate) fn open_session() -> Operation {
 }
 
 pub(crate) fn applied_index(node: &Node) -> u64 {
-    node.state().applied().map_or(0, |entry| entry.index)
+    node.state().last_applied().map_or(0, |entry| entry.index)
 }
 
 pub(crate) fn is_held_with_token(node: &Node, name: &str, token: FencingToken) -> bool {
-    let lock = node.state().lock("default", name);
+    let lock = node.state().get_lock("default", name);
     lock.is_some_and(|lock| lock.holders.iter().any(|holder| holder.token == token))
 }

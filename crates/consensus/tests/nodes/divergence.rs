@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 /// Changes the owner of a lock in a stopped node's checkpoint, and updates the state hash to match.
 fn corrupt_checkpoint(checkpoint: &Path) {
     let checkpoint = Checkpoint::open(checkpoint).unwrap();
-    let mut rows = checkpoint.load().unwrap().unwrap().rows();
+    let mut rows = checkpoint.load().unwrap().unwrap().to_rows();
     let owner = b"test";
     let find_owner = |value: &[u8]| value.windows(owner.len()).position(|part| part == owner);
     let (at, row) = rows.iter_mut().find_map(|(_, value)| Some((find_owner(value)?, value))).unwrap();
@@ -71,7 +71,7 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_secs(8);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn diverged_node_stops_and_cannot_restart() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let token = cluster.grant(1, "held").await;
+    let token = cluster.acquire(1, "held").await;
     cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
     corrupt_state(&cluster, 3);
@@ -83,10 +83,10 @@ async fn diverged_node_stops_and_cannot_restart() {
     assert_restart_fails(&mut cluster, 3).await;
 
     // The other nodes keep serving and still agree with each other.
-    let next = cluster.grant(2, "others go on").await;
+    let next = cluster.acquire(2, "others go on").await;
     cluster.wait_for_catch_up().await;
     for id in [1, 2] {
-        let node = &cluster.running[&id];
+        let node = &cluster.nodes[&id];
         assert!(is_held_with_token(node, "held", token) && is_held_with_token(node, "others go on", next));
         let before = node.divergence_stats().comparison_count;
         let again = async {
@@ -105,7 +105,7 @@ async fn diverged_node_stops_and_cannot_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn diverged_leader_stops() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "held").await;
+    cluster.acquire(1, "held").await;
     cluster.wait_for_catch_up().await;
     stop_all_and_corrupt(&mut cluster, 1).await;
     // Give the other nodes long election timeouts, so that node 1 becomes the leader.
@@ -116,32 +116,32 @@ async fn diverged_leader_stops() {
     cluster.restart(3).await;
     cluster.tuning = quick;
     cluster.restart(1).await;
-    assert_eq!(cluster.leader().await, 1);
+    assert_eq!(cluster.wait_for_leader().await, 1);
     wait_for_divergence(&mut cluster, 1).await;
     assert_restart_fails(&mut cluster, 1).await;
-    cluster.grant(2, "under another leader").await;
+    cluster.acquire(2, "under another leader").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_diverged_nodes_stop_serving_without_tiebreaker() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "held").await;
+    cluster.acquire(1, "held").await;
     cluster.wait_for_catch_up().await;
     stop_all_and_corrupt(&mut cluster, 1).await;
     cluster.restart(1).await;
     cluster.restart(2).await;
-    let (one, other) = (cluster.running[&1].clone(), cluster.running[&2].clone());
+    let (one, other) = (cluster.nodes[&1].clone(), cluster.nodes[&2].clone());
     let (first, second) = tokio::time::timeout(TIMEOUT, async {
         tokio::select! {
-            _ = one.stopped() => (1, 2),
-            _ = other.stopped() => (2, 1),
+            _ = one.wait_for_stop() => (1, 2),
+            _ = other.wait_for_stop() => (2, 1),
         }
     })
     .await
     .expect("one node should stop");
     // The second node usually detects the divergence too. If the first one stops before being queried, the second keeps
     // running, but the cluster is unavailable until a third node breaks the tie.
-    let second_stopped = tokio::time::timeout(COMPARISON_TIMEOUT, cluster.running[&second].stopped()).await.is_ok();
+    let second_stopped = tokio::time::timeout(COMPARISON_TIMEOUT, cluster.nodes[&second].wait_for_stop()).await.is_ok();
     drop((one, other));
     let stopped = if second_stopped { vec![first, second] } else { vec![first] };
     for id in stopped {
@@ -150,7 +150,7 @@ async fn two_diverged_nodes_stop_serving_without_tiebreaker() {
         assert_restart_fails(&mut cluster, id).await;
     }
     if !second_stopped {
-        let mut leader = cluster.running[&second].leader();
+        let mut leader = cluster.nodes[&second].watch_leader();
         let alone = tokio::time::timeout(TIMEOUT, leader.wait_for(Option::is_none)).await;
         assert!(alone.is_ok(), "a node without a majority has no leader");
     }
@@ -179,12 +179,12 @@ async fn run_workload(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>
 
 /// Waits until every running node has made `more` further comparisons, and asserts that none differed. Returns the
 /// total number of comparisons.
-async fn wait_for_comparisons(cluster: &Cluster, more: u64) -> u64 {
+async fn wait_for_comparisons(cluster: &Cluster, extra_count: u64) -> u64 {
     let mut total = 0;
-    for (id, node) in &cluster.running {
+    for (id, node) in &cluster.nodes {
         let from = node.divergence_stats().comparison_count;
         let enough = async {
-            while node.divergence_stats().comparison_count < from + more {
+            while node.divergence_stats().comparison_count < from + extra_count {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -203,10 +203,10 @@ async fn restarts_and_snapshots_under_load_cause_no_divergence() {
     let mut cluster = Cluster::start(3, tuning).await;
     let mut total = 0;
     for turn in 0..2 {
-        let leader = cluster.leader().await;
+        let leader = cluster.wait_for_leader().await;
         let stop = Arc::new(AtomicBool::new(false));
         let mut loads: BTreeMap<u64, Vec<JoinHandle<()>>> = BTreeMap::new();
-        for (id, node) in cluster.running.clone() {
+        for (id, node) in cluster.nodes.clone() {
             for worker in 0..4 {
                 let name = format!("lock-{worker}");
                 let acquire: Vec<Operation> = (0..20_000).map(|_| cluster.acquire_operation(&name)).collect();

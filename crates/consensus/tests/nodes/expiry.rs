@@ -8,17 +8,17 @@ use leasehold_state_machine::{EXPIRIES_PER_ENTRY_MAX, LeaseRequest, Operation, O
 use crate::cluster::{Cluster, TIMEOUT};
 
 /// Enough leases that expiring them takes several entries, whether or not those carry commands.
-const LEASES: usize = 4 * EXPIRIES_PER_ENTRY_MAX;
+const LEASE_COUNT: usize = 4 * EXPIRIES_PER_ENTRY_MAX;
 const TTL_MS: u64 = 1_000;
 
-fn count_held(cluster: &Cluster, names: &[String]) -> usize {
-    let state = cluster.running[&1].state();
-    let is_held = |name: &&String| state.lock("default", name).is_some_and(|lock| !lock.holders.is_empty());
+fn count_held_locks(cluster: &Cluster, names: &[String]) -> usize {
+    let state = cluster.nodes[&1].state();
+    let is_held = |name: &&String| state.get_lock("default", name).is_some_and(|lock| !lock.holders.is_empty());
     names.iter().filter(is_held).count()
 }
 
 async fn acquire_many(cluster: &mut Cluster, prefix: &str) -> Vec<String> {
-    let names: Vec<String> = (0..LEASES).map(|number| format!("{prefix}-{number}")).collect();
+    let names: Vec<String> = (0..LEASE_COUNT).map(|number| format!("{prefix}-{number}")).collect();
     let acquires: Vec<Operation> = names
         .iter()
         .map(|name| {
@@ -26,7 +26,7 @@ async fn acquire_many(cluster: &mut Cluster, prefix: &str) -> Vec<String> {
                 unreachable!("not an acquire")
             };
             acquire.lowest_unanswered = 1;
-            acquire.lease = LeaseRequest::Own { ttl_ms: TTL_MS };
+            acquire.lease = LeaseRequest::Dedicated { ttl_ms: TTL_MS };
             Operation::Acquire(acquire)
         })
         .collect();
@@ -41,13 +41,13 @@ async fn acquire_many(cluster: &mut Cluster, prefix: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mass_expiry_completes_when_busy_and_when_idle() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.leader().await;
-    cluster.grant(1, "founded").await;
+    cluster.wait_for_leader().await;
+    cluster.acquire(1, "founded").await;
 
     let names = acquire_many(&mut cluster, "beside").await;
     let mut calls = 0;
     let busy = async {
-        while count_held(&cluster, &names) > 0 {
+        while count_held_locks(&cluster, &names) > 0 {
             let ticks = (0..16).map(|_| cluster.submit(1, Operation::Tick));
             assert!(join_all(ticks).await.iter().all(|done| matches!(done, Ok(Outcome::Done))));
             calls += 1;
@@ -58,9 +58,9 @@ async fn mass_expiry_completes_when_busy_and_when_idle() {
 
     let names = acquire_many(&mut cluster, "idle").await;
     let idle = async {
-        while count_held(&cluster, &names) > 0 {
+        while count_held_locks(&cluster, &names) > 0 {
             // Reads do not write log entries.
-            cluster.running[&1].read_barrier(deadline_after(TIMEOUT)).await.unwrap();
+            cluster.nodes[&1].read_barrier(deadline_after(TIMEOUT)).await.unwrap();
         }
     };
     tokio::time::timeout(TIMEOUT, idle).await.expect("leases should expire when idle");

@@ -20,7 +20,7 @@ async fn bootstrap_single_node(cluster: &mut Cluster, id: u64) {
 /// The operator omits the peer flags on the first start and adds them later, so the nodes appear to be one cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
-    let mut cluster = Cluster::unstarted(3).await;
+    let mut cluster = Cluster::new_stopped(3).await;
     for id in 1..=3 {
         bootstrap_single_node(&mut cluster, id).await;
     }
@@ -29,7 +29,7 @@ async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
     }
     for id in 1..=3 {
         cluster.wait_for_unready_reason(id, "belong to other clusters, so this node grants no new locks").await;
-        let problem = cluster.running[&id].status().await.problem.unwrap_or_default();
+        let problem = cluster.nodes[&id].status().await.problem.unwrap_or_default();
         assert!(
             problem.contains("keep that node's data directory") && problem.contains("empty directories"),
             "{problem}"
@@ -41,7 +41,7 @@ async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
         drop(cluster.replace_data_dir(id));
     }
     cluster.wait_until_ready(1).await;
-    let token = cluster.grant(1, "held").await;
+    let token = cluster.acquire(1, "held").await;
     // Two nodes join a single-node cluster, and each sees that the other is new.
     cluster.allow_join = true;
     for id in [2, 3] {
@@ -49,20 +49,20 @@ async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
     }
     for id in [2, 3] {
         cluster.wait_until_ready(id).await;
-        assert!(is_held_with_token(&cluster.running[&id], "held", token));
+        assert!(is_held_with_token(&cluster.nodes[&id], "held", token));
     }
-    assert_eq!(cluster.running[&1].status().await.failures_tolerated, Some(1));
+    assert_eq!(cluster.nodes[&1].status().await.failures_tolerated, Some(1));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_node_does_not_stop_healthy_cluster() {
-    let mut cluster = Cluster::unstarted(3).await;
+    let mut cluster = Cluster::new_stopped(3).await;
     bootstrap_single_node(&mut cluster, 3).await;
     let foreign_dir = cluster.replace_data_dir(3);
     for id in 1..=3 {
         cluster.restart(id).await;
     }
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
     drop(cluster.temp_dirs.insert(3, foreign_dir));
@@ -70,12 +70,12 @@ async fn foreign_node_does_not_stop_healthy_cluster() {
     cluster.wait_for_unready_reason(3, "belong to other clusters").await;
     for id in [1, 2] {
         let advised = async {
-            while !cluster.running[&id].status().await.advice.is_some_and(|advice| advice.contains("node 3 at")) {
+            while !cluster.nodes[&id].status().await.advice.is_some_and(|advice| advice.contains("node 3 at")) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
         tokio::time::timeout(TIMEOUT, advised).await.expect("should name the foreign node");
-        assert_eq!(cluster.running[&id].readiness(), Readiness::Ready, "node {id}");
+        assert_eq!(cluster.nodes[&id].readiness(), Readiness::Ready, "node {id}");
     }
-    cluster.grant(2, "they go on").await;
+    cluster.acquire(2, "they go on").await;
 }

@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_dir_of_another_node_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.leader().await;
+    cluster.wait_for_leader().await;
     cluster.stop(1).await;
     let dir = cluster.temp_dirs.remove(&1).unwrap();
     cluster.temp_dirs.insert(2, dir);

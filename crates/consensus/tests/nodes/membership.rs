@@ -11,14 +11,14 @@ use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
 /// Returns the number and Raft id of each node, as reported by node `via`.
 async fn member_ids(cluster: &Cluster, via: u64) -> Vec<(u64, u64)> {
-    let status = cluster.running[&via].status().await;
+    let status = cluster.nodes[&via].status().await;
     status.nodes.iter().map(|node| (node.id, node.raft_id.0)).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_node_rejoins_with_new_raft_id() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let token = cluster.grant(2, "held").await;
+    let token = cluster.acquire(2, "held").await;
     cluster.wait_for_catch_up().await;
     let mut ids = BTreeSet::from([3]);
     for _ in 0..2 {
@@ -26,19 +26,19 @@ async fn wiped_node_rejoins_with_new_raft_id() {
         drop(cluster.replace_data_dir(3));
         cluster.restart(3).await;
         cluster.wait_until_ready(3).await;
-        assert!(is_held_with_token(&cluster.running[&3], "held", token));
+        assert!(is_held_with_token(&cluster.nodes[&3], "held", token));
         let nodes = member_ids(&cluster, 1).await;
         assert_eq!(nodes.iter().map(|(id, _)| *id).collect::<Vec<_>>(), [1, 2, 3]);
         assert!(ids.insert(nodes[2].1), "{nodes:?}: Raft ids must be unique");
     }
     // The rejoined node is a voter: without it, there would be no majority.
     cluster.stop(2).await;
-    cluster.grant(3, "through the new folder").await;
+    cluster.acquire(3, "through the new folder").await;
     // The node keeps its Raft id across a restart.
     cluster.stop(3).await;
     cluster.restart(3).await;
     cluster.wait_until_ready(3).await;
-    cluster.grant(1, "after its restart").await;
+    cluster.acquire(1, "after its restart").await;
     assert!(ids.contains(&member_ids(&cluster, 3).await[2].1));
 }
 
@@ -46,7 +46,7 @@ async fn wiped_node_rejoins_with_new_raft_id() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn joining_node_rejects_requests_immediately() {
     let mut cluster = Cluster::start(3, Tuning { leader_wait_max: 2 * TIMEOUT, ..Tuning::default() }).await;
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     cluster.stop(1).await;
     cluster.stop(3).await;
     drop(cluster.replace_data_dir(3));
@@ -59,13 +59,13 @@ async fn joining_node_rejects_requests_immediately() {
         matches!(&rejected, SubmitError::NotReady { reason } if reason.contains("belong to cluster")),
         "{rejected:?}"
     );
-    assert!(matches!(cluster.running[&3].readiness(), Readiness::Closed(_)));
+    assert!(matches!(cluster.nodes[&3].readiness(), Readiness::Unavailable(_)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_survives_rolling_wipe_of_all_nodes() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let token = cluster.grant(1, "held").await;
+    let token = cluster.acquire(1, "held").await;
     for id in 1..=3 {
         cluster.wait_for_catch_up().await;
         cluster.stop(id).await;
@@ -73,15 +73,15 @@ async fn cluster_survives_rolling_wipe_of_all_nodes() {
         cluster.restart(id).await;
         cluster.wait_until_ready(id).await;
     }
-    cluster.grant(2, "they go on").await;
-    assert!(is_held_with_token(&cluster.running[&1], "held", token));
+    cluster.acquire(2, "they go on").await;
+    assert!(is_held_with_token(&cluster.nodes[&1], "held", token));
     assert!(member_ids(&cluster, 2).await.iter().all(|(id, member)| id != member));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_data_dir_is_rejected() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     cluster.wait_for_catch_up().await;
     // The first round replaces the directory of an initial member, and the second replaces one that joined later.
     for round in ["first", "second"] {
@@ -101,7 +101,7 @@ async fn replaced_data_dir_is_rejected() {
             }
             other => panic!("{other:?}"),
         }
-        cluster.grant(2, round).await;
+        cluster.acquire(2, round).await;
         cluster.temp_dirs.insert(3, new);
         cluster.restart(3).await;
         cluster.wait_until_ready(3).await;
@@ -111,9 +111,9 @@ async fn replaced_data_dir_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn duplicate_node_number_does_not_replace_live_member() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     cluster.wait_for_catch_up().await;
-    let first = cluster.running.remove(&3).unwrap();
+    let first = cluster.nodes.remove(&3).unwrap();
     let dir = cluster.replace_data_dir(3);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster.peers.insert(3, listener.local_addr().unwrap().to_string());
@@ -129,7 +129,7 @@ async fn duplicate_node_number_does_not_replace_live_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outdated_build_cannot_join() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
     drop(cluster.replace_data_dir(3));
@@ -155,23 +155,23 @@ async fn move_node(cluster: &mut Cluster, id: u64) -> TcpListener {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_survives_simultaneous_address_change() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let token = cluster.grant(1, "held").await;
+    let token = cluster.acquire(1, "held").await;
     cluster.wait_for_catch_up().await;
     cluster.restart_all_at_new_addresses().await;
-    cluster.grant(3, "they go on").await;
-    assert!(is_held_with_token(&cluster.running[&2], "held", token));
+    cluster.acquire(3, "they go on").await;
+    assert!(is_held_with_token(&cluster.nodes[&2], "held", token));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peers_discover_new_address_of_moved_node() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     for id in 1..=3 {
         cluster.wait_for_catch_up().await;
         let listener = move_node(&mut cluster, id).await;
         cluster.launch(id, listener).await.unwrap();
         cluster.wait_until_ready(id).await;
-        cluster.grant(id, &format!("through node {id}")).await;
+        cluster.acquire(id, &format!("through node {id}")).await;
     }
     // The new addresses also work for a node that rejoins with an empty data directory.
     cluster.stop(2).await;
@@ -180,15 +180,15 @@ async fn peers_discover_new_address_of_moved_node() {
     cluster.wait_until_ready(2).await;
     // Node 1 searches for the new member in the background, starting with the old address in its configuration.
     let is_found = async || {
-        let status = cluster.running[&1].status().await;
+        let status = cluster.nodes[&1].status().await;
         status.nodes.iter().map(|node| &node.peer_address).eq(cluster.peers.values())
     };
     let found = async { while !is_found().await {} };
     tokio::time::timeout(TIMEOUT, found).await.expect("the status has the new addresses");
 }
 
-async fn remove(cluster: &Cluster, via: u64, node: u64) -> Result<(), RemoveError> {
-    cluster.running[&via].remove(node, deadline_after(TIMEOUT)).await
+async fn remove_node(cluster: &Cluster, via: u64, node: u64) -> Result<(), RemoveError> {
+    cluster.nodes[&via].remove(node, deadline_after(TIMEOUT)).await
 }
 
 /// Asserts that the node stops and reports that it was removed.
@@ -203,8 +203,8 @@ async fn assert_stops_as_removed(cluster: &mut Cluster, id: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    let token = cluster.grant(1, "held").await;
-    cluster.add(2).await;
+    let token = cluster.acquire(1, "held").await;
+    cluster.add_node(2).await;
     cluster.wait_for_unready_reason(2, "start this node with --join").await;
     cluster.stop(2).await;
     cluster.allow_join = true;
@@ -215,24 +215,24 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
     cluster.restart(1).await;
     cluster.wait_until_ready(2).await;
     for id in 3..=5 {
-        cluster.add(id).await;
+        cluster.add_node(id).await;
         cluster.wait_until_ready(id).await;
-        cluster.grant(id, &format!("through node {id}")).await;
+        cluster.acquire(id, &format!("through node {id}")).await;
     }
-    let status = cluster.running[&4].status().await;
+    let status = cluster.nodes[&4].status().await;
     assert_eq!((status.nodes.len(), status.failures_tolerated, status.advice), (5, Some(2), None));
     // The leader transfers leadership before it is removed.
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let other = (1..=5).find(|id| *id != leader).unwrap();
-    remove(&cluster, leader, leader).await.unwrap();
+    remove_node(&cluster, leader, leader).await.unwrap();
     assert_stops_as_removed(&mut cluster, leader).await;
-    remove(&cluster, other, other).await.unwrap();
+    remove_node(&cluster, other, other).await.unwrap();
     assert_stops_as_removed(&mut cluster, other).await;
-    let left: Vec<u64> = cluster.running.keys().copied().collect();
+    let left: Vec<u64> = cluster.nodes.keys().copied().collect();
     assert_eq!(member_ids(&cluster, left[0]).await.into_iter().map(|(id, _)| id).collect::<Vec<_>>(), left);
-    cluster.grant(left[2], "three are left").await;
-    assert!(is_held_with_token(&cluster.running[&left[2]], "held", token));
-    let unknown = remove(&cluster, left[1], 9).await.unwrap_err().to_string();
+    cluster.acquire(left[2], "three are left").await;
+    assert!(is_held_with_token(&cluster.nodes[&left[2]], "held", token));
+    let unknown = remove_node(&cluster, left[1], 9).await.unwrap_err().to_string();
     assert!(unknown.contains("has no node 9"), "{unknown}");
 }
 
@@ -241,13 +241,13 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_unknown_node_fails_even_after_retry() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     cluster.wait_for_catch_up().await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let [survivor, other] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else { panic!() };
     cluster.stop(other).await;
     cluster.stop(leader).await;
-    let node = cluster.running[&survivor].clone();
+    let node = cluster.nodes[&survivor].clone();
     let (removed, ()) = tokio::join!(node.remove(9, deadline_after(TIMEOUT)), cluster.restart(other));
     let unknown = removed.unwrap_err().to_string();
     assert!(unknown.contains("has no node 9"), "{unknown}");
@@ -256,15 +256,15 @@ async fn removing_unknown_node_fails_even_after_retry() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_that_would_lose_quorum_is_rejected() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "founded").await;
+    cluster.acquire(1, "founded").await;
     cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
     for node in [1, 2] {
-        let rejected = remove(&cluster, 1, node).await.unwrap_err().to_string();
+        let rejected = remove_node(&cluster, 1, node).await.unwrap_err().to_string();
         assert!(rejected.contains("no majority") && rejected.contains("unreachable: 3"), "{rejected}");
     }
-    remove(&cluster, 2, 3).await.unwrap();
-    cluster.grant(1, "two are left").await;
-    let advice = cluster.running[&1].status().await.advice.unwrap();
+    remove_node(&cluster, 2, 3).await.unwrap();
+    cluster.acquire(1, "two are left").await;
+    let advice = cluster.nodes[&1].status().await.advice.unwrap();
     assert!(advice.contains("an odd number"), "{advice}");
 }

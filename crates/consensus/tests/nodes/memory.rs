@@ -9,11 +9,11 @@ use crate::cluster::{Cluster, TIMEOUT};
 
 /// Waits until all running nodes report `expected` as the voter that is out of memory. The nodes in `full` report
 /// themselves as out of memory.
-async fn wait_until_all_report(cluster: &Cluster, full: &BTreeSet<u64>, expected: Option<u64>) {
+async fn wait_for_memory_status(cluster: &Cluster, full: &BTreeSet<u64>, expected: Option<u64>) {
     let all = async {
         loop {
             let reported: Vec<_> =
-                cluster.running.iter().map(|(id, node)| node.sync_memory_status(full.contains(id))).collect();
+                cluster.nodes.iter().map(|(id, node)| node.sync_memory_status(full.contains(id))).collect();
             if reported.iter().all(|reported| *reported == expected) {
                 break;
             }
@@ -26,16 +26,16 @@ async fn wait_until_all_report(cluster: &Cluster, full: &BTreeSet<u64>, expected
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_voter_is_reported_until_it_recovers_or_stops() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
     let none = BTreeSet::new();
-    wait_until_all_report(&cluster, &none, None).await;
+    wait_for_memory_status(&cluster, &none, None).await;
     for full in [follower, leader] {
-        wait_until_all_report(&cluster, &BTreeSet::from([full]), Some(full)).await;
-        wait_until_all_report(&cluster, &none, None).await;
+        wait_for_memory_status(&cluster, &BTreeSet::from([full]), Some(full)).await;
+        wait_for_memory_status(&cluster, &none, None).await;
     }
-    wait_until_all_report(&cluster, &BTreeSet::from([follower]), Some(follower)).await;
+    wait_for_memory_status(&cluster, &BTreeSet::from([follower]), Some(follower)).await;
     // A stopped node is no longer reported, because its memory use after a restart is unknown.
     cluster.stop(follower).await;
-    wait_until_all_report(&cluster, &none, None).await;
+    wait_for_memory_status(&cluster, &none, None).await;
 }

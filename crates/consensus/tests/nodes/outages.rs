@@ -10,19 +10,19 @@ use tokio::sync::watch;
 use crate::cluster::{Cluster, TIMEOUT, applied_index};
 use crate::slow_disk::SlowDisks;
 
-const OUTAGE: Duration = Duration::from_secs(4);
+const OUTAGE_DURATION: Duration = Duration::from_secs(4);
 /// The most that a surviving leader's clock may advance during an outage.
 const TTL_LOSS_MAX: Duration = Duration::from_millis(500);
 
 fn remaining_ttl(node: &Node, name: &str) -> Duration {
-    let lock = node.state().lock("default", name).expect("should be held");
+    let lock = node.state().get_lock("default", name).expect("should be held");
     Duration::from_millis(lock.holders[0].left_ms)
 }
 
 /// Commits an entry through the current leader, and returns that leader.
 async fn commit_tick(cluster: &Cluster) -> u64 {
     loop {
-        let leader = cluster.leader().await;
+        let leader = cluster.wait_for_leader().await;
         if let Ok(Outcome::Done) = cluster.submit(leader, Operation::Tick).await {
             return leader;
         }
@@ -35,12 +35,12 @@ async fn commit_tick(cluster: &Cluster) -> u64 {
 async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let partition = watch::Sender::new(false);
     let mut cluster = Cluster::start_with_slow_links(3, Tuning::default(), Duration::ZERO, partition.subscribe()).await;
-    let leader = cluster.leader().await;
-    cluster.grant(leader, "held").await;
+    let leader = cluster.wait_for_leader().await;
+    cluster.acquire(leader, "held").await;
     let clock = Clock::system();
     let started_at = clock.monotonic();
     let leader = commit_tick(&cluster).await;
-    let node = cluster.running[&leader].clone();
+    let node = cluster.nodes[&leader].clone();
     let before = remaining_ttl(&node, "held");
 
     partition.send_replace(true);
@@ -49,25 +49,25 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let partitioned_at = clock.monotonic();
     let mut silent_since = partitioned_at;
     // The outage must take real time, because the test measures how much of it counts against the lease.
-    while clock.monotonic() < partitioned_at + OUTAGE {
+    while clock.monotonic() < partitioned_at + OUTAGE_DURATION {
         tokio::time::sleep(Duration::from_millis(5)).await;
         let index = applied_index(&node);
         if index != last {
             (silent_since, last) = (clock.monotonic(), index);
         }
     }
-    assert!(silent_since < partitioned_at + OUTAGE / 2, "it applied entries without a quorum");
+    assert!(silent_since < partitioned_at + OUTAGE_DURATION / 2, "it applied entries without a quorum");
     let healed_at = clock.monotonic();
     partition.send_replace(false);
 
     let leader = commit_tick(&cluster).await;
-    let lost = before - remaining_ttl(&cluster.running[&leader], "held");
+    let lost = before - remaining_ttl(&cluster.nodes[&leader], "held");
     let served = (silent_since - started_at) + (clock.monotonic() - healed_at);
     assert!(lost <= served + TTL_LOSS_MAX, "the lease lost {lost:?} in {served:?} of uptime");
 }
 
 /// Longer than a leader keeps its leadership without responses from its followers.
-const PAUSE: Duration = Duration::from_secs(5);
+const STALL_DURATION: Duration = Duration::from_secs(5);
 
 /// The network is healthy, so electing another leader would not help.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,11 +79,11 @@ async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
     };
     let disks = SlowDisks::default();
     let mut cluster = Cluster::start_with_slow_disks(3, tuning, &disks).await;
-    let leader = cluster.leader().await;
-    cluster.grant(leader, "before").await;
-    let node = cluster.running[&leader].clone();
+    let leader = cluster.wait_for_leader().await;
+    cluster.acquire(leader, "before").await;
+    let node = cluster.nodes[&leader].clone();
     let term = node.status().await.term;
-    let mut leader_watch = node.leader();
+    let mut leader_watch = node.watch_leader();
     leader_watch.mark_unchanged();
 
     disks.pause((1..=3).filter(|id| *id != leader));
@@ -94,7 +94,7 @@ async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
     });
     let clock = Clock::system();
     let paused = clock.monotonic();
-    while clock.monotonic() < paused + PAUSE {
+    while clock.monotonic() < paused + STALL_DURATION {
         node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();
         assert!(!stored.is_finished(), "committed without a quorum");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -104,5 +104,5 @@ async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
     let outcome = stored.await.unwrap();
     assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
     assert!(!leader_watch.has_changed().unwrap(), "the leader changed");
-    assert_eq!((cluster.leader().await, node.status().await.term), (leader, term));
+    assert_eq!((cluster.wait_for_leader().await, node.status().await.term), (leader, term));
 }

@@ -17,18 +17,18 @@ use crate::cluster::{Cluster, applied_index};
 /// A client of a node's peer port that poses as a peer.
 struct FakePeer {
     client: PeerClient<Channel>,
-    node: IdentifyResponse,
+    target_identity: IdentifyResponse,
 }
 
 impl FakePeer {
     async fn dial(cluster: &Cluster, id: u64) -> Self {
         let mut client = PeerClient::connect(format!("http://{}", cluster.peers[&id])).await.unwrap();
-        let node = client.identify(IdentifyRequest {}).await.unwrap().into_inner();
-        Self { client, node }
+        let target_identity = client.identify(IdentifyRequest {}).await.unwrap().into_inner();
+        Self { client, target_identity }
     }
 
     /// Sends a read index request from node 1 with the incarnation `from` to node 1 with the incarnation `to`.
-    async fn read_index_as(&mut self, from: u64, to: u64, cluster: &str) -> Result<(), Status> {
+    async fn send_read_index(&mut self, from: u64, to: u64, cluster: &str) -> Result<(), Status> {
         let mut request = Request::new(ReadIndexRequest {});
         let metadata = request.metadata_mut();
         metadata.insert("leasehold-from", format!("1-{from:016x}").parse().unwrap());
@@ -52,7 +52,7 @@ impl FakePeer {
     ) -> Result<Streaming<AppendResponse>, Status> {
         let mut request = Request::new(heartbeats);
         let metadata = request.metadata_mut();
-        for (header, node) in [("leasehold-from", from), ("leasehold-to", &self.node)] {
+        for (header, node) in [("leasehold-from", from), ("leasehold-to", &self.target_identity)] {
             metadata.insert(header, format!("{}-{:016x}", node.node_id, node.incarnation).parse().unwrap());
         }
         metadata.insert("leasehold-cluster", from.cluster_id.as_ref().unwrap().parse().unwrap());
@@ -70,36 +70,36 @@ fn assert_rejected(result: Result<(), Status>, reason: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_to_wrong_incarnation_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.leader().await;
+    cluster.wait_for_leader().await;
     let mut peer = FakePeer::dial(&cluster, 1).await;
-    let (own, id) = (peer.node.incarnation, peer.node.cluster_id.clone().unwrap());
-    peer.read_index_as(own, own, &id).await.unwrap();
-    assert_rejected(peer.read_index_as(own, own ^ 1, &id).await, "wiped or swapped");
+    let (own, id) = (peer.target_identity.incarnation, peer.target_identity.cluster_id.clone().unwrap());
+    peer.send_read_index(own, own, &id).await.unwrap();
+    assert_rejected(peer.send_read_index(own, own ^ 1, &id).await, "wiped or swapped");
 }
 
 /// A data directory other than the one in the membership lacks that member's vote and acknowledged entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.leader().await;
+    cluster.wait_for_leader().await;
     let mut peer = FakePeer::dial(&cluster, 1).await;
-    let (own, id) = (peer.node.incarnation, peer.node.cluster_id.clone().unwrap());
-    assert_rejected(peer.read_index_as(own ^ 1, own, &id).await, "is registered with data directory");
-    assert_rejected(peer.read_index_as(own, own, "0123456789abcdef").await, "belongs to cluster");
+    let (own, id) = (peer.target_identity.incarnation, peer.target_identity.cluster_id.clone().unwrap());
+    assert_rejected(peer.send_read_index(own ^ 1, own, &id).await, "is registered with data directory");
+    assert_rejected(peer.send_read_index(own, own, "0123456789abcdef").await, "belongs to cluster");
 }
 
 /// After a data directory has been rolled back, a former leader can announce a commit that the new leader's log lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_leader_ignores_commit_index_of_former_leader() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(2, "before").await;
-    let former = FakePeer::dial(&cluster, 2).await.node;
+    cluster.acquire(2, "before").await;
+    let former = FakePeer::dial(&cluster, 2).await.target_identity;
     cluster.stop(2).await;
     // The message must arrive between an election and its first commit.
     for round in 0..3 {
         cluster.wait_until_ready(1).await;
-        cluster.grant(1, &format!("round {round}")).await;
-        let lost = LogId { index: 1_000, ..FakePeer::dial(&cluster, 1).await.node.last.unwrap() };
+        cluster.acquire(1, &format!("round {round}")).await;
+        let lost = LogId { index: 1_000, ..FakePeer::dial(&cluster, 1).await.target_identity.last.unwrap() };
         let vote = Vote { leader: Some(LeaderId { term: 0, node: 2 }), committed: true };
         let heartbeat =
             AppendRequest { vote: Some(vote), leader_commit: Some(lost), alone: true, ..Default::default() };
@@ -112,8 +112,8 @@ async fn new_leader_ignores_commit_index_of_former_leader() {
         }
     }
     cluster.wait_until_ready(1).await;
-    cluster.grant(1, "after").await;
-    assert!(cluster.running.values().all(|node| applied_index(node) < 1_000));
+    cluster.acquire(1, "after").await;
+    assert!(cluster.nodes.values().all(|node| applied_index(node) < 1_000));
 }
 
 /// The test poses as node 2 with a rolled-back data directory. The real node 2 represents that node after the repair.
@@ -121,9 +121,9 @@ async fn new_leader_ignores_commit_index_of_former_leader() {
 async fn node_can_lead_after_log_conflict_is_repaired() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     for needs_vote_of_3 in [false, true] {
-        cluster.grant(2, &format!("before {needs_vote_of_3}")).await;
+        cluster.acquire(2, &format!("before {needs_vote_of_3}")).await;
         cluster.wait_for_catch_up().await;
-        let reverted = FakePeer::dial(&cluster, 2).await.node;
+        let reverted = FakePeer::dial(&cluster, 2).await.target_identity;
         cluster.stop(2).await;
         let leader = Some(LeaderId { term: u64::MAX / 2, node: 2 });
         let vote = Some(Vote { leader, committed: true });
@@ -140,7 +140,7 @@ async fn node_can_lead_after_log_conflict_is_repaired() {
             cluster.stop(1).await;
         }
         cluster.transfer_leader(2).await;
-        cluster.grant(3, &format!("after {needs_vote_of_3}")).await;
+        cluster.acquire(3, &format!("after {needs_vote_of_3}")).await;
         cluster.wait_for_catch_up().await;
     }
 }

@@ -18,15 +18,15 @@ const CONCURRENT_GRANTS: usize = 20;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_read_waits_until_acknowledged_writes_are_applied() {
     let mut cluster = Cluster::start(3, Tuning { leader_wait_max: TIMEOUT, ..Tuning::default() }).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
     cluster.stop(follower).await;
     // Give the follower its own runtime, so that its blocked applier does not stall the other nodes.
     let follower_runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
     block_in_place(|| follower_runtime.block_on(cluster.restart(follower)));
-    cluster.grant(follower, "before").await;
+    cluster.acquire(follower, "before").await;
 
-    let node = cluster.running[&follower].clone();
+    let node = cluster.nodes[&follower].clone();
     let (release, released) = mpsc::channel::<()>();
     let (locked_tx, locked_rx) = oneshot::channel();
     let blocker = std::thread::spawn({
@@ -39,11 +39,11 @@ async fn follower_read_waits_until_acknowledged_writes_are_applied() {
         }
     });
     locked_rx.await.unwrap();
-    let token = cluster.grant(leader, "acknowledged").await;
+    let token = cluster.acquire(leader, "acknowledged").await;
     let reader = node.clone();
     let read = tokio::spawn(async move { reader.read_barrier(deadline_after(TIMEOUT)).await });
     for number in 0..CONCURRENT_GRANTS {
-        cluster.grant(leader, &format!("meanwhile-{number}")).await;
+        cluster.acquire(leader, &format!("meanwhile-{number}")).await;
     }
     let early = read.is_finished();
     drop(release);

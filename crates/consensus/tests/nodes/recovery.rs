@@ -15,20 +15,20 @@ use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 async fn follower_catches_up_from_snapshot_after_log_purge() {
     let tuning = Tuning { snapshot_entries: 60, keep_entries: 10, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let (offline, via) = if leader == 1 { (2, 3) } else { (1, if leader == 2 { 3 } else { 2 }) };
-    let early = cluster.grant(via, "early").await;
+    let early = cluster.acquire(via, "early").await;
     cluster.stop(offline).await;
     let mut tokens = Vec::new();
     // Write well over one purge batch beyond a snapshot, so that the entries that the follower missed are purged.
     for index in 0..700 {
         let name = format!("lock-{index:03}");
-        tokens.push((name.clone(), cluster.grant(leader, &name).await));
+        tokens.push((name.clone(), cluster.acquire(leader, &name).await));
     }
     cluster.restart(offline).await;
-    let late = cluster.grant(offline, "late").await;
+    let late = cluster.acquire(offline, "late").await;
     cluster.wait_for_catch_up().await;
-    let node = &cluster.running[&offline];
+    let node = &cluster.nodes[&offline];
     assert!(is_held_with_token(node, "early", early) && is_held_with_token(node, "late", late));
     assert!(tokens.iter().all(|(name, token)| is_held_with_token(node, name, *token)));
     // The missed entries are not in the follower's log, which shows that it caught up from a snapshot.
@@ -42,8 +42,8 @@ async fn follower_catches_up_from_snapshot_after_log_purge() {
     assert!(first["index"].as_u64().unwrap() > 100, "its log begins at {}", first["index"]);
     // The follower still has all the locks after a restart.
     cluster.restart(offline).await;
-    cluster.grant(offline, "last").await;
-    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&offline], name, *token)));
+    cluster.acquire(offline, "last").await;
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.nodes[&offline], name, *token)));
 }
 
 /// Otherwise the leader would keep resending the corrupt snapshot. The follower would have to wait for the next one,
@@ -52,23 +52,23 @@ async fn follower_catches_up_from_snapshot_after_log_purge() {
 async fn leader_rewrites_corrupt_snapshot() {
     let tuning = Tuning { snapshot_entries: 300, keep_entries: 10, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let offline = if leader == 1 { 2 } else { 1 };
     cluster.stop(offline).await;
     // The last snapshot is at about entry 600, and the log before it is purged.
     for index in 0..700 {
-        cluster.grant(leader, &format!("lock-{index:03}")).await;
+        cluster.acquire(leader, &format!("lock-{index:03}")).await;
     }
     let dir = cluster.data_dir(leader).join("snapshots");
-    let newest = SnapshotFile::newest(&dir).unwrap().expect("no snapshot");
+    let newest = SnapshotFile::open_newest(&dir).unwrap().expect("no snapshot");
     let mut bytes = std::fs::read(&newest.path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0xff;
     std::fs::write(&newest.path, bytes).unwrap();
     cluster.restart(offline).await;
-    cluster.grant(offline, "late").await;
+    cluster.acquire(offline, "late").await;
     cluster.wait_for_catch_up().await;
-    let rewritten = SnapshotFile::newest(&dir).unwrap().expect("no new snapshot");
+    let rewritten = SnapshotFile::open_newest(&dir).unwrap().expect("no new snapshot");
     assert!(rewritten.header.last_entry > newest.header.last_entry, "{rewritten:?}");
 }
 
@@ -77,26 +77,26 @@ async fn leader_rewrites_corrupt_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_resends_lost_entries_to_rolled_back_follower() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let (offline, third) = if leader == 1 { (2, 3) } else { (1, 5 - leader) };
-    cluster.grant(offline, "early").await;
+    cluster.acquire(offline, "early").await;
     cluster.stop(offline).await;
     let older = cluster.temp_dirs[&offline].path().join("older");
     copy_dir(&cluster.data_dir(offline), &older);
     cluster.restart(offline).await;
     for index in 0..30 {
-        cluster.grant(offline, &format!("lock-{index}")).await;
+        cluster.acquire(offline, &format!("lock-{index}")).await;
     }
     cluster.stop(offline).await;
     std::fs::remove_dir_all(cluster.data_dir(offline)).unwrap();
     std::fs::rename(&older, cluster.data_dir(offline)).unwrap();
     cluster.restart(offline).await;
     cluster.stop(third).await;
-    let late = cluster.grant(leader, "late").await;
+    let late = cluster.acquire(leader, "late").await;
     cluster.wait_for_catch_up().await;
     assert!(
-        is_held_with_token(&cluster.running[&offline], "late", late)
-            && is_held_with_token(&cluster.running[&leader], "late", late)
+        is_held_with_token(&cluster.nodes[&offline], "late", late)
+            && is_held_with_token(&cluster.nodes[&leader], "late", late)
     );
 }
 
@@ -104,13 +104,13 @@ async fn leader_resends_lost_entries_to_rolled_back_follower() {
 async fn requests_fail_without_quorum_and_succeed_once_it_returns() {
     let tuning = Tuning { leader_wait_max: Duration::from_millis(300), ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
-    let token = cluster.grant(1, "held").await;
+    let token = cluster.acquire(1, "held").await;
     cluster.stop(2).await;
     cluster.stop(3).await;
-    let mut leader_watch = cluster.running[&1].leader();
+    let mut leader_watch = cluster.nodes[&1].watch_leader();
     leader_watch.wait_for(Option::is_none).await.unwrap();
     let operation = cluster.acquire_operation("other");
-    let node = cluster.running[&1].clone();
+    let node = cluster.nodes[&1].clone();
     let rejected = node.submit(operation, deadline_after(Duration::from_secs(5))).await;
     assert!(matches!(rejected, Err(SubmitError::NoLeader { .. } | SubmitError::OutcomeUnknown)), "{rejected:?}");
     let read = node.read_barrier(deadline_after(Duration::from_secs(5))).await;
@@ -143,23 +143,23 @@ async fn requests_fail_without_quorum_and_succeed_once_it_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreadable_checkpoint_is_rebuilt() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.leader().await;
-    let token = cluster.grant(1, "held").await;
+    cluster.wait_for_leader().await;
+    let token = cluster.acquire(1, "held").await;
     cluster.stop(1).await;
     let checkpoint = cluster.temp_dirs[&1].path().join("data/checkpoint");
     for file in ["db", "conf"] {
         std::fs::write(checkpoint.join(file), vec![0x5A; 4096]).unwrap();
     }
     cluster.restart(1).await;
-    cluster.grant(1, "next").await;
-    assert!(is_held_with_token(&cluster.running[&1], "held", token));
+    cluster.acquire(1, "next").await;
+    assert!(is_held_with_token(&cluster.nodes[&1], "held", token));
 }
 
 /// Stops a node and removes the last entries from its log, but not from its checkpoint. Returns the locks granted in
 /// those entries.
 async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingToken)> {
     for index in 0..40 {
-        cluster.grant(id, &format!("lock-{index}")).await;
+        cluster.acquire(id, &format!("lock-{index}")).await;
     }
     let data = cluster.data_dir(id);
     let (log, log_backup) = (data.join("log"), data.with_extension("aside"));
@@ -173,7 +173,7 @@ async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingTo
     let mut tokens = Vec::new();
     for index in 0..5 {
         let name = format!("late-{index}");
-        tokens.push((name.clone(), cluster.grant(id, &name).await));
+        tokens.push((name.clone(), cluster.acquire(id, &name).await));
     }
     cluster.stop(id).await;
     std::fs::remove_dir_all(&log).unwrap();
@@ -186,40 +186,40 @@ async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingTo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_with_state_ahead_of_log_receives_missing_entries() {
     let mut cluster = Cluster::start(3, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
     let tokens = drop_log_tail(&mut cluster, follower).await;
     cluster.restart(follower).await;
-    let next = cluster.grant(follower, "next").await;
+    let next = cluster.acquire(follower, "next").await;
     cluster.wait_for_catch_up().await;
-    let node = &cluster.running[&follower];
+    let node = &cluster.nodes[&follower];
     assert!(
         is_held_with_token(node, "next", next)
             && tokens.iter().all(|(name, token)| is_held_with_token(node, name, *token))
     );
     // The follower's log is complete again, so it can form a majority with one other node.
     cluster.stop(leader).await;
-    cluster.grant(follower, "last").await;
+    cluster.acquire(follower, "last").await;
     cluster.wait_for_catch_up().await;
-    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&follower], name, *token)));
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.nodes[&follower], name, *token)));
 }
 
 /// In a single-node cluster, no peer can resend the entries after the log has been rolled back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_with_state_ahead_of_log_starts_and_writes_snapshot() {
     let mut cluster = Cluster::start(1, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
-    cluster.leader().await;
+    cluster.wait_for_leader().await;
     let data = cluster.data_dir(1);
     let tokens = drop_log_tail(&mut cluster, 1).await;
     cluster.restart(1).await;
-    cluster.grant(1, "next").await;
-    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&1], name, *token)));
+    cluster.acquire(1, "next").await;
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.nodes[&1], name, *token)));
     // The log now starts after these entries, so they must be in a snapshot and not only in the checkpoint.
     cluster.stop(1).await;
     std::fs::remove_dir_all(data.join("checkpoint")).unwrap();
     cluster.restart(1).await;
-    cluster.grant(1, "last").await;
-    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.running[&1], name, *token)));
+    cluster.acquire(1, "last").await;
+    assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.nodes[&1], name, *token)));
 }
 
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
@@ -248,10 +248,10 @@ async fn idle_high_latency_cluster_keeps_its_leader() {
     let cluster = Cluster::start_with_latency(3, tuning.clone(), tuning.heartbeat * 3 / 10).await;
     let stable = async {
         loop {
-            let before = cluster.running[&1].status().await;
+            let before = cluster.nodes[&1].status().await;
             // No election may start during this sleep.
             tokio::time::sleep(2 * STABLE_PERIOD).await;
-            let after = cluster.running[&1].status().await;
+            let after = cluster.nodes[&1].status().await;
             if before.leader.is_some() && (before.leader, before.term) == (after.leader, after.term) {
                 break;
             }
@@ -263,7 +263,7 @@ async fn idle_high_latency_cluster_keeps_its_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_node_receives_heartbeats_in_idle_cluster() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.leader().await;
+    cluster.wait_for_leader().await;
     cluster.stop(3).await;
     // Accept connections at the node's address and close them immediately.
     let dialed = async {
@@ -274,7 +274,7 @@ async fn restarted_node_receives_heartbeats_in_idle_cluster() {
     };
     tokio::time::timeout(TIMEOUT, dialed).await.expect("the leader should keep dialing");
     cluster.restart(3).await;
-    let mut leader_watch = cluster.running[&3].leader();
+    let mut leader_watch = cluster.nodes[&3].watch_leader();
     let steady = async {
         loop {
             leader_watch.wait_for(Option::is_some).await.unwrap();

@@ -20,7 +20,7 @@ async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
     // The first leader serves reads shortly before it has bootstrapped the cluster.
     let bootstrapped = async {
         loop {
-            if let Some(saved) = cluster.running[&via].backup(deadline).await.unwrap() {
+            if let Some(saved) = cluster.nodes[&via].backup(deadline).await.unwrap() {
                 break saved;
             }
             tokio::task::yield_now().await;
@@ -36,7 +36,7 @@ async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_restores_and_others_join() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let before = cluster.grant(1, "a").await;
+    let before = cluster.acquire(1, "a").await;
     let changes = vec![LimitChange { limit: Limit::LeasesMax, value: Some(55) }];
     let change = ChangeLimits { namespace: Some("billing".into()), changes };
     cluster.submit(2, Operation::ChangeLimits(change)).await.unwrap();
@@ -47,7 +47,7 @@ async fn one_node_restores_and_others_join() {
         cluster.replace_data_dir(id);
     }
     for id in [2, 3] {
-        cluster.restore.insert(id, restore_options(&backup, Some(GRACE_PERIOD)));
+        cluster.restore_options.insert(id, restore_options(&backup, Some(GRACE_PERIOD)));
     }
     cluster.restart(1).await;
     cluster.restart(2).await;
@@ -55,15 +55,15 @@ async fn one_node_restores_and_others_join() {
     cluster.restart(3).await;
     for id in 1..=3 {
         cluster.wait_until_ready(id).await;
-        let state = cluster.running[&id].state();
+        let state = cluster.nodes[&id].state();
         assert_eq!(
             (state.replaced_clusters(), state.limits("billing").leases_max),
-            (&backup.lost_clusters()[..], 55),
+            (&backup.clusters_to_replace()[..], 55),
             "node {id}"
         );
         assert!(state.now().0 > 300, "the grace period elapsed");
     }
-    assert!(cluster.grant(1, "a").await > before);
+    assert!(cluster.acquire(1, "a").await > before);
     // A service manager restarts the node with the same command line.
     cluster.stop(2).await;
     cluster.restart(2).await;
@@ -73,17 +73,17 @@ async fn one_node_restores_and_others_join() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_are_rejected_during_grace_period() {
-    let mut cluster = Cluster::unstarted(1).await;
-    cluster.restore.insert(1, RestoreOptions { backup: None, grace_period: None });
+    let mut cluster = Cluster::new_stopped(1).await;
+    cluster.restore_options.insert(1, RestoreOptions { backup: None, grace_period: None });
     cluster.restart(1).await;
     cluster.wait_for_unready_reason(1, "starts granting locks in 25 h").await;
-    let problem = cluster.running[&1].status().await.problem.unwrap_or_default();
+    let problem = cluster.nodes[&1].status().await.problem.unwrap_or_default();
     assert!(problem.contains("starts granting locks in 25 h"), "{problem}");
     let acquire = cluster.acquire_operation("a");
     for rejected in [acquire, open_session()] {
         let rejected = cluster.submit(1, rejected).await;
         assert!(
-            matches!(rejected, Ok(Outcome::Refused(Rejection::Quiet { left_ms })) if left_ms > 86_400_000),
+            matches!(rejected, Ok(Outcome::Rejected(Rejection::GracePeriod { left_ms })) if left_ms > 86_400_000),
             "{rejected:?}"
         );
     }
@@ -98,33 +98,33 @@ async fn restart_with_shorter_grace_period_resumes_grants() {
         cluster.stop(id).await;
         cluster.replace_data_dir(id);
     }
-    cluster.restore.insert(1, restore_options(&backup, None));
+    cluster.restore_options.insert(1, restore_options(&backup, None));
     for id in 1..=3 {
         cluster.restart(id).await;
     }
     cluster.wait_for_unready_reason(1, "restart one node with --holders-stopped").await;
     cluster.wait_for_unready_reason(2, "starts granting locks in 25 h").await;
     cluster.stop(2).await;
-    cluster.restore.insert(2, RestoreOptions { backup: None, grace_period: Some(Duration::ZERO) });
+    cluster.restore_options.insert(2, RestoreOptions { backup: None, grace_period: Some(Duration::ZERO) });
     cluster.restart(2).await;
     for id in 1..=3 {
         cluster.wait_until_ready(id).await;
     }
-    cluster.grant(3, "a").await;
+    cluster.acquire(3, "a").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
     let mut old = Cluster::start(3, Tuning::default()).await;
-    old.grant(1, "a").await;
+    old.acquire(1, "a").await;
     let backup = take_backup(&old, 1).await;
-    let mut new = Cluster::unstarted(1).await;
-    new.restore.insert(1, restore_options(&backup, Some(Duration::ZERO)));
+    let mut new = Cluster::new_stopped(1).await;
+    new.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
     old.stop(3).await;
     new.restart(1).await;
     new.wait_for_unready_reason(1, "no leader is known").await;
     let problem = async {
-        while !new.running[&1].status().await.problem.is_some_and(|reason| reason.contains("nothing to restore")) {
+        while !new.nodes[&1].status().await.problem.is_some_and(|reason| reason.contains("nothing to restore")) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -156,7 +156,7 @@ async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_cluster_is_fenced_at_its_latest_addresses() {
     let mut old = Cluster::start(3, Tuning::default()).await;
-    old.grant(1, "a").await;
+    old.acquire(1, "a").await;
     old.wait_for_catch_up().await;
     old.restart_all_at_new_addresses().await;
     let (dir, moved) = (old.data_dir(1), old.peers[&3].clone());
@@ -172,9 +172,9 @@ async fn replaced_cluster_is_fenced_at_its_latest_addresses() {
         old.stop(id).await;
     }
     let backup = backup_from_data_dir(&dir).unwrap();
-    assert!(backup.members[&3] != moved && backup.lost_clusters()[0].addresses.contains(&moved), "{backup:?}");
-    let mut new = Cluster::unstarted(1).await;
-    new.restore.insert(1, restore_options(&backup, Some(Duration::ZERO)));
+    assert!(backup.members[&3] != moved && backup.clusters_to_replace()[0].addresses.contains(&moved), "{backup:?}");
+    let mut new = Cluster::new_stopped(1).await;
+    new.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
     new.restart(1).await;
     new.wait_until_ready(1).await;
     for id in [2, 3] {
@@ -196,14 +196,14 @@ fn contains_text(bytes: &[u8], text: &str) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_cluster_stops_on_contact_with_successor() {
     let mut old = Cluster::start(3, Tuning::default()).await;
-    old.grant(1, "a").await;
+    old.acquire(1, "a").await;
     old.wait_for_catch_up().await;
     let backup = take_backup(&old, 1).await;
     for id in 1..=3 {
         old.stop(id).await;
     }
-    let mut new = Cluster::unstarted(1).await;
-    new.restore.insert(1, restore_options(&backup, Some(Duration::ZERO)));
+    let mut new = Cluster::new_stopped(1).await;
+    new.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
     new.restart(1).await;
     new.wait_until_ready(1).await;
     old.peers.insert(1, new.peers[&1].clone());
@@ -225,18 +225,18 @@ async fn replaced_cluster_stops_on_contact_with_successor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_into_used_data_dir_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.grant(1, "a").await;
+    cluster.acquire(1, "a").await;
     let own = take_backup(&cluster, 1).await;
     cluster.stop(1).await;
     let foreign = Backup { cluster: leasehold_state_machine::ClusterId(9), ..own.clone() };
     for backup in [own, foreign] {
-        cluster.restore.insert(1, restore_options(&backup, None));
+        cluster.restore_options.insert(1, restore_options(&backup, None));
         match cluster.try_restart(1).await {
             Err(StartError::Identity(reason)) => assert!(reason.contains("Restore into a new directory"), "{reason}"),
             other => panic!("{other:?}"),
         }
     }
-    cluster.restore.clear();
+    cluster.restore_options.clear();
     cluster.restart(1).await;
     cluster.wait_until_ready(1).await;
 }
@@ -244,11 +244,11 @@ async fn restore_into_used_data_dir_is_rejected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_waits_while_clock_is_before_backup_time() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    let before = cluster.grant(1, "a").await;
+    let before = cluster.acquire(1, "a").await;
     let backup = take_backup(&cluster, 1).await;
     cluster.stop(1).await;
     cluster.replace_data_dir(1);
-    cluster.restore.insert(1, restore_options(&backup, Some(Duration::ZERO)));
+    cluster.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
     cluster.skew_clock(1, -3_600);
     cluster.restart(1).await;
     cluster.wait_for_unready_reason(1, "behind the backup's timestamp").await;
@@ -256,27 +256,27 @@ async fn restore_waits_while_clock_is_before_backup_time() {
     cluster.skew_clock(1, 0);
     cluster.restart(1).await;
     cluster.wait_until_ready(1).await;
-    assert!(cluster.grant(1, "a").await > before);
+    assert!(cluster.acquire(1, "a").await > before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offline_backup_matches_online_backup_at_every_level() {
     for level in 1..=LEVEL_MAX {
         let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, level)]).await;
-        cluster.grant(1, "a").await;
+        cluster.acquire(1, "a").await;
         let live = take_backup(&cluster, 1).await;
         cluster.stop(1).await;
         let stopped = backup_from_data_dir(&cluster.data_dir(1)).unwrap();
-        assert_eq!((stopped.level, Backup { time: live.time, ..stopped }), (level, live.clone()));
+        assert_eq!((stopped.level, Backup { created_at_s: live.created_at_s, ..stopped }), (level, live.clone()));
         cluster.level_max.clear();
         cluster.replace_data_dir(1);
-        cluster.restore.insert(1, restore_options(&live, Some(Duration::ZERO)));
+        cluster.restore_options.insert(1, restore_options(&live, Some(Duration::ZERO)));
         cluster.restart(1).await;
         cluster.wait_until_ready(1).await;
     }
     let empty_dir = tempfile::tempdir().unwrap();
     assert!(
-        matches!(backup_from_data_dir(empty_dir.path()), Err(DumpError::Directory(why)) if why.contains("it has no log"))
+        matches!(backup_from_data_dir(empty_dir.path()), Err(DumpError::BadDataDir(why)) if why.contains("it has no log"))
     );
     assert_eq!(std::fs::read_dir(empty_dir.path()).unwrap().count(), 0, "no files were created");
 }
@@ -286,25 +286,25 @@ async fn offline_backup_matches_online_backup_at_every_level() {
 async fn backup_and_restore_ignore_one_wrong_clock_of_three() {
     for (skew_s, waits_for) in [(SKEW_S, "have joined"), (-SKEW_S, "behind the backup's timestamp")] {
         let mut cluster = Cluster::start(3, Tuning::default()).await;
-        cluster.grant(1, "a").await;
+        cluster.acquire(1, "a").await;
         cluster.skew_clock(1, skew_s);
         let backup = take_backup(&cluster, 1).await;
         cluster.skew_clock(1, 0);
-        assert!(backup.time.abs_diff(backup.next_number >> 20) < SKEW_S.unsigned_abs() / 2, "{backup:?}");
-        cluster.transfer_leader(cluster.leader().await % 3 + 1).await;
-        let after_backup = cluster.grant(1, "b").await;
+        assert!(backup.created_at_s.abs_diff(backup.next_number >> 20) < SKEW_S.unsigned_abs() / 2, "{backup:?}");
+        cluster.transfer_leader(cluster.wait_for_leader().await % 3 + 1).await;
+        let after_backup = cluster.acquire(1, "b").await;
         for id in 1..=3 {
             cluster.stop(id).await;
             cluster.replace_data_dir(id);
         }
         cluster.skew_clock(1, skew_s);
-        cluster.restore.insert(1, restore_options(&backup, Some(Duration::ZERO)));
+        cluster.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
         cluster.restart(1).await;
         cluster.wait_for_unready_reason(1, waits_for).await;
         for id in [2, 3] {
             cluster.restart(id).await;
         }
         cluster.wait_until_ready(1).await;
-        assert!(cluster.grant_at_real_time(1, "a").await > after_backup);
+        assert!(cluster.acquire_and_check_clock(1, "a").await > after_backup);
     }
 }

@@ -26,11 +26,11 @@ async fn tokens_around_rollback(level: u32) -> (FencingToken, FencingToken) {
     cluster.stop(1).await;
     save_data_dir(&cluster, 1);
     cluster.restart(1).await;
-    let last = cluster.grant(1, "a").await;
+    let last = cluster.acquire(1, "a").await;
     cluster.stop(1).await;
     roll_back_data_dir(&cluster, 1);
     cluster.restart(1).await;
-    (last, cluster.grant(1, "a").await)
+    (last, cluster.acquire(1, "a").await)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,13 +50,13 @@ async fn leader_does_not_advance_counters_below_required_level() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(3, "before").await;
+    cluster.acquire(3, "before").await;
     cluster.stop(3).await;
     save_data_dir(&cluster, 3);
     cluster.restart(3).await;
     cluster.wait_until_ready(3).await;
     cluster.stop(1).await;
-    let lost = cluster.grant(2, "payroll").await;
+    let lost = cluster.acquire(2, "payroll").await;
     cluster.stop(3).await;
     cluster.stop(2).await;
     roll_back_data_dir(&cluster, 3);
@@ -65,13 +65,13 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     for id in [3, 1] {
         cluster.restart(id).await;
     }
-    let second = cluster.grant(1, "payroll").await;
+    let second = cluster.acquire(1, "payroll").await;
     assert!(second > lost, "{second} after {lost}");
     cluster.restart(2).await;
     assert!(matches!(cluster.wait_for_stop(2).await, StopReason::LogConflict(why) if why.contains("rejoin")));
     cluster.restart(2).await;
     cluster.wait_until_ready(2).await;
-    assert!(cluster.grant(2, "next").await > second);
+    assert!(cluster.acquire(2, "next").await > second);
     assert!(cluster.data_dir(2).join("set-aside-1").join("log").is_dir());
     cluster.wait_for_catch_up().await;
 }
@@ -82,7 +82,7 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
 async fn node_whose_log_conflicts_with_all_peers_stops() {
     let levels = [1, 2, 3].map(|id| (id, LEVEL_RAISE_COUNTERS - 1));
     let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &levels).await;
-    cluster.grant(3, "before").await;
+    cluster.acquire(3, "before").await;
     cluster.wait_for_catch_up().await;
     cluster.stop(1).await;
     cluster.stop(3).await;
@@ -92,7 +92,7 @@ async fn node_whose_log_conflicts_with_all_peers_stops() {
         cluster.restart(2).await;
         cluster.restart(3).await;
         cluster.wait_until_ready(2).await;
-        cluster.grant(2, &format!("lost {round}")).await;
+        cluster.acquire(2, &format!("lost {round}")).await;
         cluster.stop(3).await;
     }
     cluster.stop(2).await;
@@ -101,42 +101,42 @@ async fn node_whose_log_conflicts_with_all_peers_stops() {
         cluster.restart(id).await;
     }
     cluster.wait_until_ready(1).await;
-    cluster.grant(1, "kept").await;
+    cluster.acquire(1, "kept").await;
     cluster.wait_for_catch_up().await;
     cluster.restart(2).await;
     let reason = cluster.wait_for_stop(2).await;
     assert!(matches!(reason, StopReason::LogConflict(_) | StopReason::Diverged(_)), "{reason:?}");
-    cluster.grant(1, "next").await;
+    cluster.acquire(1, "next").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_follower_catches_up_from_leader() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let follower = cluster.leader().await % 3 + 1;
-    cluster.grant(follower, "before").await;
+    let follower = cluster.wait_for_leader().await % 3 + 1;
+    cluster.acquire(follower, "before").await;
     cluster.stop(follower).await;
     save_data_dir(&cluster, follower);
     cluster.restart(follower).await;
-    let last = cluster.grant(follower, "a").await;
+    let last = cluster.acquire(follower, "a").await;
     cluster.stop(follower).await;
     roll_back_data_dir(&cluster, follower);
     cluster.restart(follower).await;
     cluster.wait_until_ready(follower).await;
     cluster.wait_for_catch_up().await;
-    assert!(crate::cluster::is_held_with_token(&cluster.running[&follower], "a", last));
+    assert!(crate::cluster::is_held_with_token(&cluster.nodes[&follower], "a", last));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_clock_jump_does_not_affect_tokens_or_terms() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    cluster.grant(1, "first").await;
+    cluster.acquire(1, "first").await;
     cluster.wait_for_clock_samples().await;
     for (role, leader) in [("follower", 2), ("candidate", 1), ("leader", 1), ("former leader", 3)] {
         cluster.skew_clock(1, SKEW_S);
         cluster.transfer_leader(leader).await;
-        cluster.grant_at_real_time(leader, role).await;
+        cluster.acquire_and_check_clock(leader, role).await;
         cluster.skew_clock(1, 0);
-        cluster.grant_at_real_time(leader, &format!("corrected {role}")).await;
+        cluster.acquire_and_check_clock(leader, &format!("corrected {role}")).await;
     }
 }
 
@@ -145,33 +145,33 @@ async fn leader_waits_for_distant_peer_clocks_after_clock_jump() {
     let second = Duration::from_secs(1);
     let tuning = Tuning { heartbeat: second / 2, election_min: second, election_max: second * 2, ..Tuning::default() };
     let mut cluster = Cluster::start_with_latency(3, tuning, Duration::from_millis(150)).await;
-    let leader = cluster.leader().await;
-    cluster.grant(leader, "before").await;
+    let leader = cluster.wait_for_leader().await;
+    cluster.acquire(leader, "before").await;
     cluster.wait_for_clock_samples().await;
     cluster.skew_clock(leader, SKEW_S);
-    cluster.grant_at_real_time(leader, "after").await;
+    cluster.acquire_and_check_clock(leader, "after").await;
 }
 
 /// During the failover, the last reading of the stopped leader serves as the third clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_and_restart_ignore_one_clock_that_is_ahead() {
-    let mut cluster = Cluster::unstarted(3).await;
+    let mut cluster = Cluster::new_stopped(3).await;
     cluster.skew_clock(3, SKEW_S);
     for id in 1..=3 {
         cluster.restart(id).await;
     }
     cluster.wait_until_ready(1).await;
     cluster.transfer_leader(1).await;
-    cluster.grant_at_real_time(1, "first").await;
+    cluster.acquire_and_check_clock(1, "first").await;
     cluster.wait_for_catch_up().await;
     cluster.wait_for_clock_samples().await;
     cluster.stop(1).await;
-    cluster.grant_at_real_time(2, "failover").await;
+    cluster.acquire_and_check_clock(2, "failover").await;
     for id in [2, 3] {
         cluster.stop(id).await;
     }
     for id in 1..=3 {
         cluster.restart(id).await;
     }
-    cluster.grant_at_real_time(3, "restart").await;
+    cluster.acquire_and_check_clock(3, "restart").await;
 }

@@ -22,81 +22,81 @@ impl SlowDisks {
     }
 
     pub(crate) fn storage_for(&self, node: u64) -> Storage {
-        Storage::new(Arc::new(SlowDisk { node, paused: self.0.subscribe(), files: Storage::files() }))
+        Storage::new(Arc::new(SlowDisk { node, paused_nodes: self.0.subscribe(), inner: Storage::on_disk() }))
     }
 }
 
 struct SlowDisk {
     node: u64,
-    paused: watch::Receiver<BTreeSet<u64>>,
-    files: Storage,
+    paused_nodes: watch::Receiver<BTreeSet<u64>>,
+    inner: Storage,
 }
 
 impl Backend for SlowDisk {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
-        let log = Arc::new(Mutex::new(self.files.backend().open_log(dir)?));
-        Ok(Box::new(SlowLog { node: self.node, paused: self.paused.clone(), log }))
+        let log = Arc::new(Mutex::new(self.inner.backend().open_log(dir)?));
+        Ok(Box::new(SlowLog { node: self.node, paused_nodes: self.paused_nodes.clone(), log }))
     }
 
     fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
-        self.files.backend().open_marker(path)
+        self.inner.backend().open_marker(path)
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError> {
-        self.files.backend().open_checkpoint(dir)
+        self.inner.backend().open_checkpoint(dir)
     }
 
     fn discard_checkpoint(&self, dir: &Path) -> io::Result<()> {
-        self.files.backend().discard_checkpoint(dir)
+        self.inner.backend().discard_checkpoint(dir)
     }
 }
 
 struct SlowLog {
     node: u64,
-    paused: watch::Receiver<BTreeSet<u64>>,
+    paused_nodes: watch::Receiver<BTreeSet<u64>>,
     log: Arc<Mutex<Box<dyn Wal>>>,
 }
 
 impl SlowLog {
-    fn log<T>(&self, action: impl FnOnce(&mut dyn Wal) -> T) -> T {
+    fn with_wal<T>(&self, action: impl FnOnce(&mut dyn Wal) -> T) -> T {
         action(&mut **self.log.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Wal for SlowLog {
     fn state(&self) -> WalState {
-        self.log(|log| log.state())
+        self.with_wal(|log| log.state())
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<(StoredLogId, StoredPayload)>> {
-        self.log(|log| log.read(from, to, bytes_max))
+        self.with_wal(|log| log.read(from, to, bytes_max))
     }
 
     fn append(&mut self, entries: &mut dyn Iterator<Item = (StoredLogId, StoredPayload)>) -> io::Result<()> {
-        self.log(|log| log.append(entries))
+        self.with_wal(|log| log.append(entries))
     }
 
     fn truncate(&mut self, from: u64) -> io::Result<()> {
-        self.log(|log| log.truncate(from))
+        self.with_wal(|log| log.truncate(from))
     }
 
     fn purge(&mut self, through: StoredLogId) -> io::Result<()> {
-        self.log(|log| log.purge(through))
+        self.with_wal(|log| log.purge(through))
     }
 
     fn save_vote(&mut self, vote: StoredVote) -> io::Result<()> {
-        self.log(|log| log.save_vote(vote))
+        self.with_wal(|log| log.save_vote(vote))
     }
 
     fn commit(&mut self, through: StoredLogId) -> io::Result<()> {
-        self.log(|log| log.commit(through))
+        self.with_wal(|log| log.commit(through))
     }
 
     fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
-        if !self.paused.borrow().contains(&self.node) {
-            return self.log(|log| log.sync(done));
+        if !self.paused_nodes.borrow().contains(&self.node) {
+            return self.with_wal(|log| log.sync(done));
         }
-        let (node, mut paused, log) = (self.node, self.paused.clone(), Arc::clone(&self.log));
+        let (node, mut paused, log) = (self.node, self.paused_nodes.clone(), Arc::clone(&self.log));
         tokio::spawn(async move {
             // The disk also resumes when the test ends and drops the sender.
             drop(paused.wait_for(|paused| !paused.contains(&node)).await);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
-use leasehold_consensus::{Submissions, SubmitError, SubmitOutcome, Tuning, debug};
+use leasehold_consensus::{SubmitError, SubmitOutcome, SubmitPipeline, Tuning, debug};
 use leasehold_state_machine::{
     CALL_MS_MAX, CancelAcquire, CancelOutcome, LOG_TIME_STEP_MS_MAX, Operation, Outcome, RequestId,
 };
@@ -26,7 +26,7 @@ fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancel_is_logged_without_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.leader().await;
+    cluster.wait_for_leader().await;
     let cancel = CancelAcquire { request: RequestId { client: 7, counter: 5 }, attempt: 1, unless_renewed: false };
     let outcome = cluster.submit(1, Operation::CancelAcquire(cancel)).await.unwrap();
     assert_eq!(outcome, Outcome::Cancelled(CancelOutcome::NotFound));
@@ -39,9 +39,9 @@ async fn cancel_is_logged_without_deadline() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_is_logged_with_client_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
-    cluster.leader().await;
-    cluster.grant(1, "a").await;
-    let now = cluster.running[&1].state().now().0;
+    cluster.wait_for_leader().await;
+    cluster.acquire(1, "a").await;
+    let now = cluster.nodes[&1].state().now().0;
     cluster.stop(1).await;
     let acquires = logged_commands(&cluster, "Acquire");
     assert_eq!(acquires.len(), 1);
@@ -55,7 +55,7 @@ async fn acquire_is_logged_with_client_deadline() {
 
 /// Waits for all pending submissions, and returns their results by name.
 async fn collect_results(
-    submissions: &mut Submissions<String>,
+    submissions: &mut SubmitPipeline<String>,
 ) -> BTreeMap<String, Result<SubmitOutcome, SubmitError>> {
     let mut results = BTreeMap::new();
     let mut completed = Vec::new();
@@ -74,11 +74,11 @@ async fn collect_results(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batched_submissions_complete_across_leader_change() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let leader = cluster.leader().await;
-    cluster.grant(leader, "first").await;
+    let leader = cluster.wait_for_leader().await;
+    cluster.acquire(leader, "first").await;
     let follower = (1..=3).find(|id| *id != leader).unwrap();
-    let node = cluster.running[&follower].clone();
-    let mut submissions = node.submissions();
+    let node = cluster.nodes[&follower].clone();
+    let mut submissions = node.new_pipeline();
     let mut results = BTreeMap::new();
     for round in 0..2 {
         for lock in 0..100 {
@@ -105,13 +105,13 @@ async fn batched_submissions_complete_across_leader_change() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batched_submission_times_out_without_quorum() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let leader = cluster.leader().await;
-    cluster.grant(leader, "first").await;
+    let leader = cluster.wait_for_leader().await;
+    cluster.acquire(leader, "first").await;
     for follower in (1..=3).filter(|id| *id != leader) {
         cluster.stop(follower).await;
     }
-    let node = cluster.running[&leader].clone();
-    let mut submissions = node.submissions();
+    let node = cluster.nodes[&leader].clone();
+    let mut submissions = node.new_pipeline();
     let operation = cluster.acquire_operation("second");
     submissions.submit("second".to_owned(), None, operation, deadline_after(Duration::from_millis(300)));
     let results = collect_results(&mut submissions).await;
@@ -125,14 +125,14 @@ async fn batched_submission_times_out_without_quorum() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_reports_no_leader_when_leader_loses_quorum() {
     let mut cluster = Cluster::start(5, Tuning::default()).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.wait_for_leader().await;
     let follower = if leader == 1 { 2 } else { 1 };
-    cluster.grant(follower, "first").await;
+    cluster.acquire(follower, "first").await;
     let others: Vec<u64> = (1..=5).filter(|id| ![leader, follower].contains(id)).collect();
     for id in &others {
         cluster.stop(*id).await;
     }
-    let mut leader_watch = cluster.running[&follower].leader();
+    let mut leader_watch = cluster.nodes[&follower].watch_leader();
     tokio::time::timeout(TIMEOUT, leader_watch.wait_for(Option::is_none))
         .await
         .expect("leader loss not reported")
@@ -149,5 +149,5 @@ async fn follower_reports_no_leader_when_leader_loses_quorum() {
     };
     tokio::time::timeout(2 * TIMEOUT, no_leader_reported).await.expect("clients should get a no-leader error");
     cluster.restart(others[0]).await;
-    cluster.grant(follower, "third").await;
+    cluster.acquire(follower, "third").await;
 }

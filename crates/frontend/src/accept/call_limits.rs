@@ -10,7 +10,7 @@ use leasehold_platform::net::TlsStatus;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Request;
 
-use super::gate::OpenCallCounter;
+use super::request_throttle::OpenCallCounter;
 use super::slots::ConnectionSlot;
 use crate::error::CallError;
 
@@ -21,9 +21,9 @@ const STREAMS_MAX: usize = 1_024;
 /// Maximum number of status calls per connection that wait for a node's address to change. Each client has one open.
 const STATUS_WAITS_MAX: usize = STREAMS_MAX;
 /// Capacity that remains for short calls when all the limits on long-lived calls are reached.
-const SHORT_CALLS_MIN: usize = 1_024;
+const RESERVED_SHORT_CALLS: usize = 1_024;
 /// Maximum number of open calls of all kinds per connection.
-pub(crate) const CALLS_MAX: u32 = (WAITS_MAX + STREAMS_MAX + STATUS_WAITS_MAX + SHORT_CALLS_MIN) as u32;
+pub(crate) const CALLS_MAX: u32 = (WAITS_MAX + STREAMS_MAX + STATUS_WAITS_MAX + RESERVED_SHORT_CALLS) as u32;
 /// Maximum size of a gRPC request. Responses may be larger.
 pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
@@ -34,7 +34,7 @@ pub(crate) struct ConnectionInfo {
     pub(super) tls_status: TlsStatus,
     pub(super) slot: Arc<ConnectionSlot>,
     pub(super) open_calls: OpenCallCounter,
-    permits: Arc<CallSemaphores>,
+    semaphores: Arc<CallSemaphores>,
 }
 
 #[derive(Debug)]
@@ -51,8 +51,8 @@ impl ConnectionInfo {
     pub(crate) fn new(address: Option<SocketAddr>, tls_status: TlsStatus, slot: Arc<ConnectionSlot>) -> Self {
         let semaphore = |max| Arc::new(Semaphore::new(max));
         let [waits, streams, status_waits] = [WAITS_MAX, STREAMS_MAX, STATUS_WAITS_MAX].map(semaphore);
-        let permits = Arc::new(CallSemaphores { waits, streams, status_waits });
-        Self { address, tls_status, slot, open_calls: OpenCallCounter::default(), permits }
+        let semaphores = Arc::new(CallSemaphores { waits, streams, status_waits });
+        Self { address, tls_status, slot, open_calls: OpenCallCounter::default(), semaphores }
     }
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn connection_slot<T>(request: &Request<T>) -> Option<Arc<ConnectionS
 }
 
 /// Returns whether the client has proven that it has the cluster secret.
-pub(crate) fn has_proven_secret<T>(request: &Request<T>) -> bool {
+pub(crate) fn has_cluster_secret<T>(request: &Request<T>) -> bool {
     request.extensions().get::<ConnectionInfo>().is_some_and(|connection| connection.tls_status.has_cluster_secret())
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn acquire_stream_permit<T>(request: &Request<T>) -> Result<CallPermi
 /// respond immediately.
 pub(crate) fn try_acquire_status_wait_permit<T>(request: &Request<T>) -> Option<CallPermit> {
     let Some(connection) = request.extensions().get::<ConnectionInfo>() else { return Some(None) };
-    Arc::clone(&connection.permits.status_waits).try_acquire_owned().ok().map(Some)
+    Arc::clone(&connection.semaphores.status_waits).try_acquire_owned().ok().map(Some)
 }
 
 fn acquire_permit<T>(
@@ -96,5 +96,5 @@ fn acquire_permit<T>(
     limit_error: CallError,
 ) -> Result<CallPermit, CallError> {
     let Some(connection) = request.extensions().get::<ConnectionInfo>() else { return Ok(None) };
-    Arc::clone(semaphore_of(&connection.permits)).try_acquire_owned().map(Some).map_err(|_| limit_error)
+    Arc::clone(semaphore_of(&connection.semaphores)).try_acquire_owned().map(Some).map_err(|_| limit_error)
 }

@@ -19,10 +19,10 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 use super::call_limits::ConnectionInfo;
-use super::gate::OpenCallCounter;
 use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
 use super::read_throttle::ReadThrottle;
 use super::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
+use super::request_throttle::OpenCallCounter;
 use super::slots::{ConnectionSlot, ConnectionSlots};
 use super::streaming::StreamingFlag;
 use crate::calls::CallHandler;
@@ -41,9 +41,9 @@ const DISCARD_BUFFER_BYTES: usize = 8 * 1024;
 pub(crate) struct Acceptor {
     listener: Listener,
     slots: Arc<ConnectionSlots>,
-    calls: Arc<CallHandler>,
+    handler: Arc<CallHandler>,
     abort: CancellationToken,
-    rejections: RejectionLog,
+    rejection_log: RejectionLog,
     close_permits: Arc<Semaphore>,
     gauge: ConnectionGauge,
 }
@@ -76,9 +76,9 @@ pub(crate) struct Connection {
     stream: net::Connection,
     idle_max: Duration,
     idle_timer: Option<Pin<Box<Sleep>>>,
-    has_read_since_idle_check: bool,
+    has_recent_read: bool,
     /// Whether any read from the client has completed.
-    has_read: bool,
+    has_received_data: bool,
     streaming: StreamingFlag,
     abort: Pin<Box<WaitForCancellationFutureOwned>>,
     slot: Arc<ConnectionSlot>,
@@ -91,17 +91,17 @@ pub(crate) struct Connection {
 impl Acceptor {
     /// Creates an acceptor that allows at most `connections_max` open connections. Canceling `abort` closes all of
     /// them.
-    pub(crate) fn new(api: Api, listener: Listener, calls: Arc<CallHandler>, abort: CancellationToken) -> Self {
-        let listener = match &calls.options().security {
+    pub(crate) fn new(api: Api, listener: Listener, handler: Arc<CallHandler>, abort: CancellationToken) -> Self {
+        let listener = match &handler.options().security {
             Some(security) => listener.with_tls(security.port(api.protocol(), api.name())),
             None => listener,
         };
         Self {
             listener,
-            slots: ConnectionSlots::new(calls.options().connections_max),
-            calls,
+            slots: ConnectionSlots::new(handler.options().connections_max),
+            handler,
             abort,
-            rejections: RejectionLog::default(),
+            rejection_log: RejectionLog::default(),
             close_permits: Arc::new(Semaphore::new(GRACEFUL_CLOSES_MAX)),
             gauge: ConnectionGauge::for_api(api),
         }
@@ -114,14 +114,15 @@ impl Acceptor {
             tokio::task::yield_now().await;
             match self.listener.accept().await {
                 Ok((stream, address)) => {
-                    let (max, idle_max) = (self.calls.options().connections_max, self.calls.options().idle_max);
+                    let (max, idle_max) = (self.handler.options().connections_max, self.handler.options().idle_timeout);
                     let is_low_on_descriptors = is_near_fd_limit();
                     let Some(slot) = self.slots.allocate(is_low_on_descriptors, &self.abort) else {
                         if is_low_on_descriptors {
-                            self.rejections.record(&LOW_DESCRIPTORS_MESSAGE);
+                            self.rejection_log.record(&LOW_DESCRIPTORS_MESSAGE);
                             continue;
                         }
-                        self.rejections.record(&format_args!("this port has reached its limit of {max} connections"));
+                        self.rejection_log
+                            .record(&format_args!("this port has reached its limit of {max} connections"));
                         runtime::spawn(close_gracefully(stream, Arc::clone(&self.close_permits)));
                         continue;
                     };
@@ -129,12 +130,12 @@ impl Acceptor {
                         stream,
                         idle_max,
                         idle_timer: None,
-                        has_read_since_idle_check: false,
-                        has_read: false,
+                        has_recent_read: false,
+                        has_received_data: false,
                         streaming: StreamingFlag::default(),
-                        abort: Box::pin(slot.close.clone().cancelled_owned()),
+                        abort: Box::pin(slot.close_token.clone().cancelled_owned()),
                         slot,
-                        read_throttle: ReadThrottle::new(Arc::clone(&self.calls)),
+                        read_throttle: ReadThrottle::new(Arc::clone(&self.handler)),
                         header_deadline: HeaderDeadline::new(HEADER_TIMEOUT.min(idle_max)),
                         is_shut_down: false,
                         _gauge_guard: self.gauge.track(),
@@ -142,7 +143,7 @@ impl Acceptor {
                     return (connection, address);
                 }
                 Err(error) => {
-                    self.rejections.record(&error);
+                    self.rejection_log.record(&error);
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
@@ -186,7 +187,7 @@ impl Connection {
     /// and a server that writes first does not read in the meantime, so the idle check must also run here.
     fn poll_after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
-            Poll::Pending if !self.has_read => self.poll_idle(cx).map_ok(|()| 0),
+            Poll::Pending if !self.has_received_data => self.poll_idle(cx).map_ok(|()| 0),
             Poll::Pending => self.abort.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into())),
             written => written,
         }
@@ -204,7 +205,7 @@ impl Connection {
         loop {
             let idle = self.idle_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(idle_max)));
             ready!(idle.as_mut().poll(cx));
-            if !std::mem::take(&mut self.has_read_since_idle_check) && !self.streaming.is_active() {
+            if !std::mem::take(&mut self.has_recent_read) && !self.streaming.is_active() {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
             idle.as_mut().reset(deadline_after(idle_max));
@@ -218,7 +219,7 @@ impl AsyncRead for Connection {
         match self.poll_read_throttled(cx, buf) {
             Poll::Ready(result) => {
                 self.header_deadline.record_read(&buf.filled()[before..]);
-                (self.has_read_since_idle_check, self.has_read) = (true, true);
+                (self.has_recent_read, self.has_received_data) = (true, true);
                 Poll::Ready(result)
             }
             Poll::Pending => self.poll_idle(cx),

@@ -18,8 +18,8 @@ const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The progress of a connection's requests, as recorded by the HTTP server.
 #[derive(Debug, Default)]
 pub(crate) struct RequestTracker {
-    started: AtomicU64,
-    completed: AtomicU64,
+    request_count: AtomicU64,
+    response_count: AtomicU64,
     last_was_rejected: AtomicBool,
     is_stopping: AtomicBool,
 }
@@ -36,12 +36,12 @@ pub(super) struct HeaderDeadline {
 impl RequestTracker {
     /// Records that the headers of a request have been received.
     pub(crate) fn record_request(&self) {
-        self.started.fetch_add(1, Ordering::Relaxed);
+        self.request_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records that a response is ready. If `is_rejected` is set, the request body may still be unread.
     pub(crate) fn record_response(&self, is_rejected: bool) {
-        self.completed.fetch_add(1, Ordering::Relaxed);
+        self.response_count.fetch_add(1, Ordering::Relaxed);
         self.last_was_rejected.store(is_rejected, Ordering::Relaxed);
     }
 
@@ -65,7 +65,7 @@ impl HeaderDeadline {
         self.remaining_preface =
             self.remaining_preface.and_then(|rest| rest.strip_prefix(&bytes[..bytes.len().min(rest.len())]));
         let is_between_requests =
-            self.tracker.started.load(Ordering::Relaxed) == self.tracker.completed.load(Ordering::Relaxed);
+            self.tracker.request_count.load(Ordering::Relaxed) == self.tracker.response_count.load(Ordering::Relaxed);
         if is_between_requests && !bytes.is_empty() {
             self.start();
         }
@@ -86,12 +86,12 @@ impl HeaderDeadline {
     fn start(&mut self) {
         if !self.is_http2() && !self.is_running() {
             self.timer =
-                Some((self.tracker.started.load(Ordering::Relaxed), Box::pin(tokio::time::sleep(self.timeout))));
+                Some((self.tracker.request_count.load(Ordering::Relaxed), Box::pin(tokio::time::sleep(self.timeout))));
         }
     }
 
     fn is_running(&self) -> bool {
-        let is_current = |(started, _): &(u64, _)| *started == self.tracker.started.load(Ordering::Relaxed);
+        let is_current = |(started, _): &(u64, _)| *started == self.tracker.request_count.load(Ordering::Relaxed);
         !self.is_http2() && self.timer.as_ref().is_some_and(is_current)
     }
 

@@ -3,9 +3,9 @@
 
 pub(crate) mod call_limits;
 pub(crate) mod connections;
-pub(crate) mod gate;
 pub(crate) mod header_deadline;
 pub(crate) mod read_throttle;
 pub(crate) mod rejections;
+pub(crate) mod request_throttle;
 pub(crate) mod slots;
 pub(crate) mod streaming;

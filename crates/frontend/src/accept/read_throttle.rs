@@ -25,15 +25,15 @@ pub(crate) const BYTES_PER_REQUEST: usize = 8 * 1024;
 const THROTTLED_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct ReadThrottle {
-    calls: Arc<CallHandler>,
-    credit: usize,
+    handler: Arc<CallHandler>,
+    credit_bytes: usize,
     refill: Option<BoxFuture<'static, ()>>,
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl ReadThrottle {
-    pub(super) fn new(calls: Arc<CallHandler>) -> Self {
-        Self { calls, credit: UNTHROTTLED_BYTES, refill: None, deadline: None }
+    pub(super) fn new(handler: Arc<CallHandler>) -> Self {
+        Self { handler, credit_bytes: UNTHROTTLED_BYTES, refill: None, deadline: None }
     }
 
     /// Returns the number of bytes that may be read now, or `None` if there is no limit.
@@ -42,28 +42,28 @@ impl ReadThrottle {
         cx: &mut Context<'_>,
         slot: &ConnectionSlot,
     ) -> Poll<io::Result<Option<usize>>> {
-        if self.credit == 0 {
-            slot.wake_on_change(cx.waker());
+        if self.credit_bytes == 0 {
+            slot.register_waker(cx.waker());
         }
         if slot.quota_class() != QuotaClass::Unauthenticated {
-            (self.credit, self.refill, self.deadline) = (UNTHROTTLED_BYTES, None, None);
+            (self.credit_bytes, self.refill, self.deadline) = (UNTHROTTLED_BYTES, None, None);
             return Poll::Ready(Ok(None));
         }
-        if self.credit == 0 && self.deadline.is_none() {
+        if self.credit_bytes == 0 && self.deadline.is_none() {
             self.deadline = Some(Box::pin(tokio::time::sleep(THROTTLED_TIME_MAX)));
         }
         if self.deadline.as_mut().is_some_and(|deadline| deadline.poll_unpin(cx).is_ready()) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
-        if self.credit == 0 {
-            let refill = self.refill.get_or_insert_with(|| self.calls.reserve_unauthenticated(1).wait().boxed());
+        if self.credit_bytes == 0 {
+            let refill = self.refill.get_or_insert_with(|| self.handler.reserve_unauthenticated(1).wait().boxed());
             ready!(refill.poll_unpin(cx));
-            (self.credit, self.refill) = (BYTES_PER_REQUEST, None);
+            (self.credit_bytes, self.refill) = (BYTES_PER_REQUEST, None);
         }
-        Poll::Ready(Ok(Some(self.credit)))
+        Poll::Ready(Ok(Some(self.credit_bytes)))
     }
 
     pub(super) fn spend(&mut self, bytes: usize) {
-        self.credit -= bytes;
+        self.credit_bytes -= bytes;
     }
 }

@@ -21,8 +21,8 @@ const EVICTIONS_PER_REJECTION: usize = 16;
 /// The open connections of one listener.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
-    max: usize,
-    shares: FairShares,
+    capacity: usize,
+    fair_shares: FairShares,
     table: Mutex<SlotTable>,
 }
 
@@ -30,8 +30,8 @@ pub(crate) struct ConnectionSlots {
 #[derive(Debug, Default)]
 struct SlotTable {
     last_id: u64,
-    protected: BTreeMap<u64, CancellationToken>,
-    evictable: BTreeMap<u64, CancellationToken>,
+    protected_slots: BTreeMap<u64, CancellationToken>,
+    evictable_slots: BTreeMap<u64, CancellationToken>,
 }
 
 /// The slot of one open connection, freed when dropped.
@@ -40,7 +40,7 @@ pub(crate) struct ConnectionSlot {
     slots: Arc<ConnectionSlots>,
     id: u64,
     /// Canceling this token closes the connection.
-    pub(crate) close: CancellationToken,
+    pub(crate) close_token: CancellationToken,
     state: Mutex<SlotState>,
     class_change_waker: AtomicWaker,
 }
@@ -49,13 +49,13 @@ pub(crate) struct ConnectionSlot {
 struct SlotState {
     quota_class: QuotaClass,
     /// `None` if the connection can be evicted.
-    share: Option<SharePermit>,
+    share_permit: Option<SharePermit>,
     unauthenticated_requests: usize,
 }
 
 impl ConnectionSlots {
-    pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, shares: FairShares::new("connections", max), table: Mutex::default() })
+    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self { capacity, fair_shares: FairShares::new("connections", capacity), table: Mutex::default() })
     }
 
     /// Allocates a slot for a new connection, evicting another one if necessary. Canceling `abort` closes the
@@ -71,19 +71,20 @@ impl ConnectionSlots {
         let mut table = self.table.lock();
         if is_low_on_descriptors {
             for _ in 0..EVICTIONS_PER_REJECTION {
-                table.evictable.pop_first()?.1.cancel();
+                table.evictable_slots.pop_first()?.1.cancel();
             }
             return None;
         }
-        if table.protected.len() + table.evictable.len() >= self.max {
-            table.evictable.pop_first()?.1.cancel();
+        if table.protected_slots.len() + table.evictable_slots.len() >= self.capacity {
+            table.evictable_slots.pop_first()?.1.cancel();
         }
         table.last_id += 1;
-        let (id, close) = (table.last_id, abort.child_token());
-        table.evictable.insert(id, close.clone());
-        let state = SlotState { quota_class: QuotaClass::Unauthenticated, share: None, unauthenticated_requests: 0 };
+        let (id, close_token) = (table.last_id, abort.child_token());
+        table.evictable_slots.insert(id, close_token.clone());
+        let state =
+            SlotState { quota_class: QuotaClass::Unauthenticated, share_permit: None, unauthenticated_requests: 0 };
         let (state, class_change_waker) = (Mutex::new(state), AtomicWaker::new());
-        Some(Arc::new(ConnectionSlot { slots: Arc::clone(self), id, close, state, class_change_waker }))
+        Some(Arc::new(ConnectionSlot { slots: Arc::clone(self), id, close_token, state, class_change_waker }))
     }
 }
 
@@ -96,19 +97,23 @@ impl ConnectionSlot {
     pub(crate) fn set_quota_class(&self, quota_class: QuotaClass) {
         let mut state = self.state.lock();
         let is_authenticated = quota_class != QuotaClass::Unauthenticated;
-        if state.quota_class == quota_class && state.share.is_some() == is_authenticated {
+        if state.quota_class == quota_class && state.share_permit.is_some() == is_authenticated {
             return;
         }
         state.quota_class = quota_class;
-        state.share = self.slots.shares.try_acquire(quota_class).ok().filter(|_| is_authenticated);
-        let SlotTable { protected, evictable, .. } = &mut *self.slots.table.lock();
-        let (from, to) = if state.share.is_some() { (evictable, protected) } else { (protected, evictable) };
+        state.share_permit = self.slots.fair_shares.try_acquire(quota_class).ok().filter(|_| is_authenticated);
+        let SlotTable { protected_slots, evictable_slots, .. } = &mut *self.slots.table.lock();
+        let (from, to) = if state.share_permit.is_some() {
+            (evictable_slots, protected_slots)
+        } else {
+            (protected_slots, evictable_slots)
+        };
         to.extend(from.remove_entry(&self.id));
         self.class_change_waker.wake();
     }
 
     /// Registers `waker` to be woken when the quota class changes.
-    pub(super) fn wake_on_change(&self, waker: &Waker) {
+    pub(super) fn register_waker(&self, waker: &Waker) {
         self.class_change_waker.register(waker);
     }
 
@@ -123,8 +128,8 @@ impl ConnectionSlot {
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut table = self.slots.table.lock();
-        table.protected.remove(&self.id);
-        table.evictable.remove(&self.id);
+        table.protected_slots.remove(&self.id);
+        table.evictable_slots.remove(&self.id);
     }
 }
 
@@ -138,7 +143,7 @@ mod tests {
         let open: Vec<_> = (0..50).filter_map(|_| slots.allocate(false, &abort)).collect();
         open[0].set_quota_class(QuotaClass::Unrestricted);
         assert!(slots.allocate(true, &abort).is_none());
-        assert_eq!(open.iter().filter(|slot| slot.close.is_cancelled()).count(), EVICTIONS_PER_REJECTION);
-        assert!(!open[0].close.is_cancelled());
+        assert_eq!(open.iter().filter(|slot| slot.close_token.is_cancelled()).count(), EVICTIONS_PER_REJECTION);
+        assert!(!open[0].close_token.is_cancelled());
     }
 }

@@ -70,7 +70,7 @@ impl AuditGuard {
     fn write_failure(&self, result: &str, why: &str, is_denied: bool) {
         if self.is_admin && !is_denied {
             self.write(result, Some(why), None);
-        } else if let Some(left_out) = admit_line() {
+        } else if let Some(left_out) = check_line_limit() {
             self.write(result, Some(why), left_out);
         }
     }
@@ -80,8 +80,8 @@ impl AuditGuard {
         let (api, peer, caller) =
             (self.client.api.name(), self.client.address.map(display), self.principal_name.as_deref());
         // The strings of a successful action have passed validation, so they need no truncation.
-        let truncate_if_failed = |text: &str| if why.is_some() { truncated(text) } else { text.to_owned() };
-        let why = why.map(truncated);
+        let truncate_if_failed = |text: &str| if why.is_some() { truncate_text(text) } else { text.to_owned() };
+        let why = why.map(truncate_text);
         match &self.action {
             AuditAction::ForceRelease(ForceRelease { namespace, name, token, reason }) => {
                 let (act, lock, token, reason) =
@@ -121,7 +121,7 @@ impl Drop for AuditGuard {
 }
 
 /// Truncates a string from a failed request to [`TEXT_BYTES_MAX`], and appends its original length.
-fn truncated(text: &str) -> String {
+fn truncate_text(text: &str) -> String {
     if text.len() <= TEXT_BYTES_MAX {
         return text.to_owned();
     }
@@ -136,57 +136,58 @@ fn access_change_fields(change: &ChangeAccess) -> (&'static str, Option<&str>, O
         ChangeAccess::Grant { name, role, namespaces, .. } => {
             ("access_grant", Some(name), Some(format!("{role} in {}", namespaces.join(" "))))
         }
-        ChangeAccess::Configured { name, namespaces, .. } => {
+        ChangeAccess::RegisterPassword { name, namespaces, .. } => {
             ("access_configured", Some(name), Some(format!("use in {}", namespaces.join(" "))))
         }
         ChangeAccess::Rotate { name, .. } => ("access_rotate", Some(name), None),
-        ChangeAccess::DropOld { name } => ("access_drop_old", Some(name), None),
+        ChangeAccess::FinishRotation { name } => ("access_drop_old", Some(name), None),
         ChangeAccess::Revoke { name } => ("access_revoke", Some(name), None),
-        ChangeAccess::Require { on: true } => ("access_require_on", None, None),
-        ChangeAccess::Require { on: false } => ("access_require_off", None, None),
+        ChangeAccess::RequireToken { enabled: true } => ("access_require_on", None, None),
+        ChangeAccess::RequireToken { enabled: false } => ("access_require_off", None, None),
     }
 }
 
 /// Logs and counts a call that was denied for lack of permission.
 pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallError) {
     crate::metrics::DENIED_CALLS.increment(caller.api);
-    let Some(left_out) = admit_line() else { return };
+    let Some(left_out) = check_line_limit() else { return };
     let (api, peer, result) = (caller.api.name(), caller.address.map(display), status::reason(why));
     let denial = if let CallError::Denied(denial) = why { Some(denial) } else { None };
     let caller = denial.and_then(|denial| denial.principal.as_deref());
     let namespace = denial.and_then(|denial| denial.namespace.as_deref());
-    let lock = denial.and_then(|denial| denial.lock.as_deref()).map(truncated);
+    let lock = denial.and_then(|denial| denial.lock.as_deref()).map(truncate_text);
     info!(target: AUDIT_TARGET, act = "refused", api, door = api, peer, caller, call, namespace, lock, result, why = %why, left_out);
 }
 
 /// Returns `None` if the rate limit suppresses this line. Otherwise returns the number of lines suppressed before it,
 /// if any.
-fn admit_line() -> Option<Option<u64>> {
+fn check_line_limit() -> Option<Option<u64>> {
     LINE_LIMITER.lock().admit(Clock::system().monotonic()).map(|left_out| (left_out > 0).then_some(left_out))
 }
 
-static LINE_LIMITER: Mutex<LineLimiter> = Mutex::new(LineLimiter { second: 0, written: 0, suppressed: 0 });
+static LINE_LIMITER: Mutex<LineLimiter> =
+    Mutex::new(LineLimiter { current_second: 0, lines_written: 0, lines_suppressed: 0 });
 
 /// Limits the number of lines about failed calls per second.
 #[derive(Debug)]
 struct LineLimiter {
-    second: u64,
-    written: u32,
-    suppressed: u64,
+    current_second: u64,
+    lines_written: u32,
+    lines_suppressed: u64,
 }
 
 impl LineLimiter {
     /// Returns the number of lines suppressed since the last admitted one, or `None` if this line is suppressed too.
     fn admit(&mut self, now: Duration) -> Option<u64> {
-        if now.as_secs() != self.second {
-            (self.second, self.written) = (now.as_secs(), 0);
+        if now.as_secs() != self.current_second {
+            (self.current_second, self.lines_written) = (now.as_secs(), 0);
         }
-        if self.written >= FAILURE_LINES_PER_SECOND {
-            self.suppressed += 1;
+        if self.lines_written >= FAILURE_LINES_PER_SECOND {
+            self.lines_suppressed += 1;
             return None;
         }
-        self.written += 1;
-        Some(std::mem::take(&mut self.suppressed))
+        self.lines_written += 1;
+        Some(std::mem::take(&mut self.lines_suppressed))
     }
 }
 
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn denial_lines_are_rate_limited_and_suppressed_count_is_reported() {
-        let mut limiter = LineLimiter { second: 0, written: 0, suppressed: 0 };
+        let mut limiter = LineLimiter { current_second: 0, lines_written: 0, lines_suppressed: 0 };
         let at = |seconds| Duration::from_secs(seconds);
         let written = (0..100).filter_map(|_| limiter.admit(at(7))).count();
         assert_eq!(written, FAILURE_LINES_PER_SECOND as usize);

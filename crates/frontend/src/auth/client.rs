@@ -48,20 +48,22 @@ impl ClientContext {
     /// Checks that the client currently has `required_role` in `namespace`.
     pub(crate) fn check_role(&self, state: &StateMachine, required_role: Role, namespace: &str) -> CallResult<()> {
         let checked = state.check_access(self.principal.as_ref(), required_role, namespace);
-        checked.map_err(|reason| state.denial(self.principal.as_ref(), reason, (Some(namespace), None)).into())
+        checked.map_err(|reason| state.lock_denial(self.principal.as_ref(), reason, (Some(namespace), None)).into())
     }
 
     /// Rejects a client whose token is unknown, or is missing although required.
     pub(crate) fn check_authenticated(&self, state: &StateMachine) -> CallResult<()> {
         match state.check_access(self.principal.as_ref(), Role::Read, "") {
-            Err(reason @ (DenialReason::Unnamed | DenialReason::Unknown)) => Err(self.denial_error(state, reason)),
+            Err(reason @ (DenialReason::TokenRequired | DenialReason::UnknownToken)) => {
+                Err(self.denial_error(state, reason))
+            }
             _ => Ok(()),
         }
     }
 
     /// Builds the error for a denied call that does not target a namespace.
     pub(crate) fn denial_error(&self, state: &StateMachine, reason: DenialReason) -> CallError {
-        state.denial(self.principal.as_ref(), reason, (None, None)).into()
+        state.lock_denial(self.principal.as_ref(), reason, (None, None)).into()
     }
 
     /// Writes an audit line if `error` is a permission denial.
@@ -100,7 +102,8 @@ pub(crate) fn principal_for_token(token: &[u8], state: &StateMachine) -> Option<
 /// Returns whether the cluster recognizes this principal.
 pub(crate) fn is_known_principal(principal: &Principal, state: &StateMachine) -> bool {
     // Below this level, `check_access` does not check tokens.
-    state.level() >= LEVEL_ACCESS && state.check_access(Some(principal), Role::Read, "") != Err(DenialReason::Unknown)
+    state.level() >= LEVEL_ACCESS
+        && state.check_access(Some(principal), Role::Read, "") != Err(DenialReason::UnknownToken)
 }
 
 /// Returns whether `token` has the prefix of a Leasehold token.

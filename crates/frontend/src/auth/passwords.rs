@@ -52,7 +52,7 @@ impl PasswordPrincipal {
     /// `parts` must contain all credentials that the client presents, and everything that they give access to.
     fn new(label: &str, parts: &[&str], namespaces: Vec<String>) -> Self {
         let hash = TokenHash::from_token(parts.join("\0").as_bytes());
-        let suffix = hash.name_suffix();
+        let suffix = hash.password_name_suffix();
         let mut name = label.to_owned();
         while name.len() + suffix.len() > ACCESS_NAME_BYTES_MAX {
             name.pop();
@@ -95,7 +95,9 @@ impl PasswordRegistry {
             if options.security.is_some() { PasswordPrincipal::all_from_options(options) } else { Vec::new() };
         let (sender, status) = watch::channel(if passwords.is_empty() { Unregistered } else { Unknown });
         if !passwords.is_empty() {
-            runtime::spawn(async move { stop.run_until_cancelled(register(&node, &passwords, &sender)).await });
+            runtime::spawn(
+                async move { stop.run_until_cancelled(register_passwords(&node, &passwords, &sender)).await },
+            );
         }
         Self(status)
     }
@@ -119,7 +121,7 @@ impl PasswordRegistry {
 }
 
 /// Registers the passwords as soon as the format level allows it.
-async fn register(node: &Node, passwords: &[PasswordPrincipal], status: &watch::Sender<RegistrationStatus>) {
+async fn register_passwords(node: &Node, passwords: &[PasswordPrincipal], status: &watch::Sender<RegistrationStatus>) {
     loop {
         if node.read_barrier(deadline_after(SUBMIT_TIMEOUT)).await.is_ok() && node.state().cluster().is_some() {
             if node.state().level() < LEVEL_ACCESS {
@@ -142,10 +144,11 @@ async fn register_missing(node: &Node, passwords: &[PasswordPrincipal]) -> Optio
         passwords.iter().filter(|password| !is_registered(&password.name)).collect()
     };
     for PasswordPrincipal { name, hash, namespaces } in missing {
-        let change = ChangeAccess::Configured { name: name.clone(), token: *hash, namespaces: namespaces.clone() };
-        let (secret, operation) = (Some(Principal::Secret), Operation::ChangeAccess(change));
+        let change =
+            ChangeAccess::RegisterPassword { name: name.clone(), token: *hash, namespaces: namespaces.clone() };
+        let (secret, operation) = (Some(Principal::ClusterSecret), Operation::ChangeAccess(change));
         match node.submit_as(secret, operation, deadline_after(SUBMIT_TIMEOUT)).await.ok()?.into_certain().ok()? {
-            Outcome::Refused(refusal) => {
+            Outcome::Rejected(refusal) => {
                 warn!(name, %refusal, "cannot register a configured password as a principal: clients that use the \
                      password will have no principal name");
                 return Some(false);

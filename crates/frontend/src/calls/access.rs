@@ -38,7 +38,7 @@ impl CallHandler {
         let next = entries.last().filter(|_| more).map(|entry: &v1::AccessEntry| pages::encode_token(&entry.name));
         let anonymous = after.is_none().then(|| v1::UnnamedUse {
             node_id: self.node.id(),
-            calls: anonymous_calls(),
+            calls: anonymous_call_counts(),
             counted_ms: u64::try_from((Clock::system().monotonic() - self.started_at).as_millis()).unwrap_or(u64::MAX),
             leases: state.anonymous_lease_count() as u64,
         });
@@ -70,7 +70,7 @@ impl CallHandler {
             let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await?;
             match submitted.into_certain()? {
                 Outcome::AccessChanged => Ok(()),
-                Outcome::Refused(rejection) => Err(self.classify_rejection(rejection, &change, time).await),
+                Outcome::Rejected(rejection) => Err(self.classify_rejection(rejection, &change, time).await),
                 _ => Err(CallError::UnexpectedOutcome { command: "ChangeAccess" }),
             }
         };
@@ -90,21 +90,20 @@ impl CallHandler {
         let exists = principal_name_of(change)
             .is_some_and(|name| self.node.state().access_entries().any(|entry| entry.name == name));
         match (field.as_str(), change) {
-            ("name", ChangeAccess::Rotate { .. } | ChangeAccess::DropOld { .. } | ChangeAccess::Revoke { .. })
-                if !exists =>
-            {
-                CallError::UnknownPrincipal(format!("{problem}; nothing was done"))
-            }
+            (
+                "name",
+                ChangeAccess::Rotate { .. } | ChangeAccess::FinishRotation { .. } | ChangeAccess::Revoke { .. },
+            ) if !exists => CallError::UnknownPrincipal(format!("{problem}; nothing was done")),
             ("token", _) => CallError::PrincipalConflict(problem),
             ("name", _) if exists => CallError::PrincipalConflict(problem),
-            _ => CallError::Invalid { field, problem },
+            _ => CallError::InvalidField { field, problem },
         }
     }
 
     /// Rejects a change that would require tokens while a peer port accepts plaintext, because that port allows writing
     /// to the log without a token.
     async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> CallResult<()> {
-        let ChangeAccess::Require { on: true } = change else { return Ok(()) };
+        let ChangeAccess::RequireToken { enabled: true } = change else { return Ok(()) };
         self.read_barrier(time).await?;
         let level = self.node.state().level();
         if level < LEVEL_ACCESS {
@@ -125,7 +124,7 @@ fn encryption_suffix(encryption: &str) -> &'static str {
     }
 }
 
-fn anonymous_calls() -> Vec<v1::UnnamedCalls> {
+fn anonymous_call_counts() -> Vec<v1::UnnamedCalls> {
     let calls = metrics::ANONYMOUS_CALLS.counts().filter(|(_, calls)| *calls > 0);
     calls.map(|(api, calls)| v1::UnnamedCalls { door: api.to_owned(), calls }).collect()
 }
@@ -133,11 +132,11 @@ fn anonymous_calls() -> Vec<v1::UnnamedCalls> {
 fn principal_name_of(change: &ChangeAccess) -> Option<&str> {
     match change {
         ChangeAccess::Grant { name, .. }
-        | ChangeAccess::Configured { name, .. }
+        | ChangeAccess::RegisterPassword { name, .. }
         | ChangeAccess::Rotate { name, .. }
-        | ChangeAccess::DropOld { name }
+        | ChangeAccess::FinishRotation { name }
         | ChangeAccess::Revoke { name } => Some(name),
-        ChangeAccess::Require { .. } => None,
+        ChangeAccess::RequireToken { .. } => None,
     }
 }
 
@@ -157,9 +156,9 @@ fn parse_change(change: Change) -> CallResult<ChangeAccess> {
         Change::Rotate(v1::RotateAccess { name, token_sha256 }) => {
             ChangeAccess::Rotate { name, token: token_hash(&token_sha256)? }
         }
-        Change::DropOld(v1::DropOldAccess { name }) => ChangeAccess::DropOld { name },
+        Change::DropOld(v1::DropOldAccess { name }) => ChangeAccess::FinishRotation { name },
         Change::Revoke(v1::RevokeAccess { name }) => ChangeAccess::Revoke { name },
-        Change::Require(v1::RequireAccess { on, dry_run: _ }) => ChangeAccess::Require { on },
+        Change::Require(v1::RequireAccess { on: enabled, dry_run: _ }) => ChangeAccess::RequireToken { enabled },
     })
 }
 

@@ -70,16 +70,16 @@ pub(crate) struct ValidatedAcquire {
     pub(crate) acquire: Acquire,
     pub(crate) guard: CancelGuard,
     /// Whether this is a try-lock that the local state would deny. If so, it may not need a log entry.
-    may_be_busy: bool,
+    appears_held: bool,
     /// Whether the client lacks permission according to the local state. If so, the guard stays disarmed until the
     /// client is authorized, because a cancel would let an unauthorized client write to the log.
-    may_be_unauthorized: bool,
+    appears_unauthorized: bool,
 }
 
 impl ValidatedAcquire {
     /// Returns whether the response follows directly from the outcome of one command, with no further steps.
     pub(crate) fn is_single_command(&self) -> bool {
-        self.acquire.wait == WaitMode::Try && !self.may_be_busy && !self.may_be_unauthorized
+        self.acquire.wait == WaitMode::Try && !self.appears_held && !self.appears_unauthorized
     }
 }
 
@@ -90,9 +90,9 @@ pub(crate) fn acquire_call_label(message: &v1::AcquireRequest) -> &'static str {
 }
 
 /// Indicates whether the command or the wait of a waiting acquire completed first.
-enum AcquireProgress {
+enum AcquireEvent {
     Outcome(Result<Outcome, SubmitError>),
-    WaitEnd(WaitEnd),
+    WaitEnded(WaitEnd),
 }
 
 impl CallHandler {
@@ -115,22 +115,22 @@ impl CallHandler {
                 (generated.id(), generated.lowest_unanswered(), Some(generated))
             }
         };
-        let (acquire, may_be_busy, may_be_unauthorized, level) = {
+        let (acquire, appears_held, appears_unauthorized, level) = {
             let state = self.node.state();
             let limits = state.limits(&namespace);
-            let acquire = validate::acquire(message, namespace, request, lowest_unanswered, &limits)?;
-            let may_be_busy = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
-            let may_be_unauthorized = client.check_role(&state, Role::Use, &acquire.namespace).is_err();
-            (acquire, may_be_busy, may_be_unauthorized, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
+            let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered, &limits)?;
+            let appears_held = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
+            let appears_unauthorized = client.check_role(&state, Role::Use, &acquire.namespace).is_err();
+            (acquire, appears_held, appears_unauthorized, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
         };
         if !matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             // A conversion does not add a grant, so it is exempt from these checks.
             self.check_can_grant(request, acquire.attempt)?;
         }
         failpoint!("acquire::submit::before", pass);
-        let mut guard = self.cancel_queue.guard(request, acquire.attempt, level, generated);
-        guard.set_armed(!may_be_unauthorized && !survives_aborted_call(&acquire, &guard));
-        Ok(ValidatedAcquire { acquire, guard, may_be_busy, may_be_unauthorized })
+        let mut guard = self.cancel_queue.new_guard(request, acquire.attempt, level, generated);
+        guard.set_armed(!appears_unauthorized && !survives_aborted_call(&acquire, &guard));
+        Ok(ValidatedAcquire { acquire, guard, appears_held, appears_unauthorized })
     }
 
     /// Acquires locks. Dropping the future or its result cancels the acquire, as described for
@@ -152,8 +152,8 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<GuardedResponse> {
-        let ValidatedAcquire { acquire, mut guard, may_be_busy, may_be_unauthorized } = validated;
-        if may_be_unauthorized {
+        let ValidatedAcquire { acquire, mut guard, appears_held, appears_unauthorized } = validated;
+        if appears_unauthorized {
             let lock = acquire.locks.first().map(|lock| &*lock.name);
             let authorized = Box::pin(self.authorize(&client, Role::Use, &acquire.namespace, time)).await;
             authorized.map_err(|error| error.with_lock(lock))?;
@@ -162,11 +162,14 @@ impl CallHandler {
         if let WaitMode::For { .. } = acquire.wait {
             return Box::pin(self.acquire_with_wait(acquire, time, client, guard)).await;
         }
-        if may_be_busy && Box::pin(self.is_busy_after_own_writes(&acquire, time)).await {
+        if appears_held && Box::pin(self.is_still_held(&acquire, time)).await {
             match Box::pin(self.precheck_try_lock(&acquire, time, &client)).await {
                 Ok(None) => {}
                 Ok(Some(held)) => {
-                    return Ok(unguarded_response(self.redact_acquire_response(&client, convert::held(held)), guard));
+                    return Ok(unguarded_response(
+                        self.redact_acquire_response(&client, convert::held_response(held)),
+                        guard,
+                    ));
                 }
                 Err(error) => return Err(unguarded_error(error, guard)),
             }
@@ -178,7 +181,7 @@ impl CallHandler {
 
     /// Returns whether the locks are still held after this node has applied its own writes. The client may have just
     /// released them through this node.
-    pub(super) async fn is_busy_after_own_writes(&self, acquire: &Acquire, time: CallTiming) -> bool {
+    pub(super) async fn is_still_held(&self, acquire: &Acquire, time: CallTiming) -> bool {
         self.wait_for_own_writes(time).await;
         self.node.state().precheck_try_lock(acquire, LogTime(0)).is_some()
     }
@@ -205,8 +208,9 @@ impl CallHandler {
         mut guard: CancelGuard,
     ) -> CallResult<GuardedResponse> {
         // Register before submitting, because this node may apply the grant before the outcome arrives.
-        let share = self.quotas.waits.try_acquire(self.quota_class(client.principal));
-        let registered = share.and_then(|share| Ok((share, self.waits.register(acquire.request, acquire.attempt)?)));
+        let share = self.quotas.wait_shares.try_acquire(self.quota_class(client.principal));
+        let registered =
+            share.and_then(|share| Ok((share, self.wait_registry.register(acquire.request, acquire.attempt)?)));
         let (_share, mut wait) = match registered {
             Ok(registered) => registered,
             Err(error) => return Err(unguarded_error(error, guard)),
@@ -218,32 +222,32 @@ impl CallHandler {
             let submit = guard.submit(&self.node, client.principal, acquire, time.deadline());
             tokio::select! {
                 biased;
-                outcome = submit => AcquireProgress::Outcome(outcome),
-                end = wait.wait_for_end() => AcquireProgress::WaitEnd(end),
+                outcome = submit => AcquireEvent::Outcome(outcome),
+                end = wait.wait_for_end() => AcquireEvent::WaitEnded(end),
             }
         };
         let end = match progress {
-            AcquireProgress::Outcome(Ok(Outcome::Queued(_))) => {
+            AcquireEvent::Outcome(Ok(Outcome::Queued(_))) => {
                 match timeout_at(time.wait_deadline(), wait.wait_for_end()).await {
                     Ok(end) => end,
                     Err(_) if time.has_client_deadline() && outlives_call => {
-                        return Err(CallError::ClientDeadlineStillQueued);
+                        return Err(CallError::DeadlineStillQueued);
                     }
                     // Dropping the guard cancels the wait.
-                    Err(_) if time.has_client_deadline() => return Err(CallError::ClientDeadline),
+                    Err(_) if time.has_client_deadline() => return Err(CallError::DeadlineDequeued),
                     Err(_) => return Err(disarm_if_retryable(guard, CallError::WaitTooLong)),
                 }
             }
             // The command was resent after a leader failure, and the wait ended in the meantime.
-            AcquireProgress::Outcome(Ok(Outcome::Ended(ended))) => waits::wait_end_from_outcome(ended),
-            AcquireProgress::Outcome(outcome) => return self.response_for_outcome(outcome, guard, &client),
+            AcquireEvent::Outcome(Ok(Outcome::Ended(ended))) => waits::wait_end_from_outcome(ended),
+            AcquireEvent::Outcome(outcome) => return self.response_for_outcome(outcome, guard, &client),
             // The grant may stem from a copy of this request sent through another node. That node may abandon the grant
             // unless this copy is in the log too, so wait for the outcome of this copy.
-            AcquireProgress::WaitEnd(end @ WaitEnd::Granted(_)) => match guard.wait_for_outcome().await {
+            AcquireEvent::WaitEnded(end @ WaitEnd::Granted(_)) => match guard.wait_for_outcome().await {
                 None | Some(Ok(Outcome::Queued(_) | Outcome::Granted(_))) => end,
                 Some(outcome) => return self.response_for_outcome(outcome, guard, &client),
             },
-            AcquireProgress::WaitEnd(end) => end,
+            AcquireEvent::WaitEnded(end) => end,
         };
         if end == WaitEnd::Stopping && guard.has_generated_id() {
             // The client will retry on another node under a different request id, so this node has to cancel the wait.
@@ -263,11 +267,13 @@ impl CallHandler {
         guard.record_outcome(&outcome);
         let redact = |response| self.redact_acquire_response(client, response);
         match outcome {
-            Ok(Outcome::Granted(granted)) => Ok(guarded_response(convert::granted(granted), guard)),
-            Ok(Outcome::Held(held)) => Ok(unguarded_response(redact(convert::held(held)), guard)),
-            Ok(Outcome::Ended(ended)) => Ok(unguarded_response(convert::ended(ended), guard)),
-            Ok(Outcome::Deadlock(deadlock)) => Ok(unguarded_response(redact(convert::deadlock(deadlock)), guard)),
-            Ok(Outcome::Refused(rejection)) => Err(unguarded_error(rejection.into(), guard)),
+            Ok(Outcome::Granted(granted)) => Ok(guarded_response(convert::granted_response(granted), guard)),
+            Ok(Outcome::Held(held)) => Ok(unguarded_response(redact(convert::held_response(held)), guard)),
+            Ok(Outcome::Ended(ended)) => Ok(unguarded_response(convert::ended_response(ended), guard)),
+            Ok(Outcome::Deadlock(deadlock)) => {
+                Ok(unguarded_response(redact(convert::deadlock_response(deadlock)), guard))
+            }
+            Ok(Outcome::Rejected(rejection)) => Err(unguarded_error(rejection.into(), guard)),
             // A queued try-lock, or the outcome of a different command. Dropping the guard undoes any effect.
             Ok(_) => Err(CallError::UnexpectedOutcome { command: "Acquire" }),
             Err(error @ SubmitError::OutcomeUnknown) => Err(disarm_if_retryable(guard, error.into())),
@@ -285,24 +291,24 @@ impl CallHandler {
         match end {
             WaitEnd::Granted(granted) => {
                 guard.record_grant();
-                Ok(guarded_response(convert::granted(granted), guard))
+                Ok(guarded_response(convert::granted_response(granted), guard))
             }
-            WaitEnd::Expired => Ok(unguarded_response(convert::wait_ended(self.queue_length(queue)), guard)),
-            WaitEnd::Ended(ended) if ended.reason == LossReason::Cancelled => {
+            WaitEnd::TimedOut => Ok(unguarded_response(convert::wait_ended_response(self.queue_length(queue)), guard)),
+            WaitEnd::RequestEnded(ended) if ended.reason == LossReason::Cancelled => {
                 // The wait may have been canceled because its principal was revoked.
                 if let Err(revoked) = client.check_authenticated(&self.node.state()) {
                     return Err(unguarded_error(revoked, guard));
                 }
                 if guard.has_generated_id() {
                     // The leader considered this node down and canceled its waits (see `orphans`).
-                    return Err(unguarded_error(CallError::WaitDropped, guard));
+                    return Err(unguarded_error(CallError::LeaderLostDequeued, guard));
                 }
-                Ok(unguarded_response(convert::ended(ended), guard))
+                Ok(unguarded_response(convert::ended_response(ended), guard))
             }
-            WaitEnd::Ended(ended) => Ok(unguarded_response(convert::ended(ended), guard)),
-            WaitEnd::Superseded { by } => Err(unguarded_error(CallError::Superseded { by }, guard)),
-            WaitEnd::NoLeader if guard.has_generated_id() => Err(CallError::WaitDropped),
-            WaitEnd::NoLeader => Err(disarm_if_retryable(guard, CallError::WaitLeaderLost)),
+            WaitEnd::RequestEnded(ended) => Ok(unguarded_response(convert::ended_response(ended), guard)),
+            WaitEnd::Superseded { by_attempt } => Err(unguarded_error(CallError::Superseded { by_attempt }, guard)),
+            WaitEnd::NoLeader if guard.has_generated_id() => Err(CallError::LeaderLostDequeued),
+            WaitEnd::NoLeader => Err(disarm_if_retryable(guard, CallError::LeaderLostStillQueued)),
             // The client retries on another node with the same request id.
             WaitEnd::Stopping => Err(unguarded_error(CallError::Stopping, guard)),
         }
@@ -330,7 +336,7 @@ impl CallHandler {
         }
         let cancel = Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false });
         match self.node.submit_as(client.principal, cancel, time.deadline()).await?.into_certain()? {
-            Outcome::Cancelled(cancelled) => Ok(convert::cancelled(cancelled)),
+            Outcome::Cancelled(cancelled) => Ok(convert::cancel_response(cancelled)),
             other => Err(CallError::from_outcome(other, "CancelAcquire")),
         }
     }
@@ -359,7 +365,7 @@ fn survives_aborted_call(acquire: &Acquire, guard: &CancelGuard) -> bool {
 /// call.
 fn uses_existing_lease(acquire: &Acquire) -> bool {
     match acquire.lease {
-        LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => false,
+        LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => false,
         LeaseRequest::Session { .. } | LeaseRequest::Convert { .. } => true,
     }
 }

@@ -8,11 +8,11 @@ use crate::auth::{ClientContext, is_known_principal};
 use crate::error::CallResult;
 
 /// The namespace to check for cluster-wide permissions. Only the pattern `*` matches it.
-pub(super) const WHOLE_CLUSTER: &str = "*";
+pub(super) const ALL_NAMESPACES: &str = "*";
 
 impl CallHandler {
     /// Requires the cluster secret, if one is configured.
-    pub(super) fn check_operator(&self, client: &ClientContext) -> CallResult<()> {
+    pub(super) fn check_secret_if_set(&self, client: &ClientContext) -> CallResult<()> {
         if self.options.security.is_some() { self.check_secret(client) } else { Ok(()) }
     }
 
@@ -43,7 +43,7 @@ impl CallHandler {
         let state = self.node.state();
         let name = client.principal.as_ref().map(|principal| state.principal_name(principal).to_owned());
         let is_admin = client.principal.is_some_and(|principal| match principal {
-            Principal::Secret => true,
+            Principal::ClusterSecret => true,
             Principal::Token(hash) => state.access_entry(&hash).is_some_and(|entry| entry.role == Role::Admin),
         });
         AuditGuard::new(client, name, is_admin, action)
@@ -52,8 +52,8 @@ impl CallHandler {
     /// Rejects a client that has not authenticated with the cluster secret.
     pub(super) fn check_secret(&self, client: &ClientContext) -> CallResult<()> {
         match client.principal {
-            Some(Principal::Secret) => Ok(()),
-            _ => Err(client.denial_error(&self.node.state(), DenialReason::SecretNeeded)),
+            Some(Principal::ClusterSecret) => Ok(()),
+            _ => Err(client.denial_error(&self.node.state(), DenialReason::SecretRequired)),
         }
     }
 }

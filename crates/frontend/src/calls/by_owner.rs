@@ -15,19 +15,19 @@ use leasehold_state_machine::{
 };
 
 use super::lease::renewal_results;
-use super::read::elapsed_ms;
-use super::release::{ReleaseTargets, resolve_release};
+use super::read::clock_lag_ms;
+use super::release::{ReleaseTargets, resolve_ambiguous_release};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
 use crate::validate;
 
 /// Maximum number of attempts with a read barrier before a call gives up on a lock that keeps changing hands.
-pub(super) const COMPARE_ATTEMPTS_MAX: usize = 16;
+pub(super) const CAS_ATTEMPTS_MAX: usize = 16;
 
 /// The result of a command that is conditional on its tokens being current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CompareOutcome {
+pub(crate) enum CasOutcome {
     /// The command was applied to all tokens.
     Applied,
     /// The command had no effect because a token is no longer current. Read again and retry.
@@ -41,7 +41,7 @@ pub(crate) enum NewTtl {
     Fixed(u64),
     /// Depends on the remaining time. Repeating the renewal could undo a concurrent one, and computing the TTL again
     /// could add to it twice.
-    Derived(u64),
+    FromRemaining(u64),
 }
 
 /// The result of an unlock by owner.
@@ -68,7 +68,7 @@ impl CallHandler {
         clock: Option<LogTime>,
     ) -> Vec<HolderSummary> {
         let state = self.node.state();
-        let elapsed = elapsed_ms(&state, clock);
+        let elapsed = clock_lag_ms(&state, clock);
         names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(elapsed)).collect()
     }
 
@@ -100,7 +100,7 @@ impl CallHandler {
         locks: Vec<HeldLock>,
         time: CallTiming,
         client: ClientContext,
-    ) -> CallResult<CompareOutcome> {
+    ) -> CallResult<CasOutcome> {
         self.check_health()?;
         let all_or_nothing = locks.len() > 1;
         let targets = ReleaseTargets::new(&locks, &self.node.state());
@@ -110,10 +110,10 @@ impl CallHandler {
         if matches!(submitted, SubmitOutcome::Ambiguous(_)) {
             submitted = Box::pin(self.fill_loss_reasons(&targets, Ok(submitted), time)).await?;
         }
-        match resolve_release(submitted)? {
+        match resolve_ambiguous_release(submitted)? {
             Outcome::Released(released) => {
                 let done = released.iter().all(|result| result.released);
-                Ok(if done { CompareOutcome::Applied } else { CompareOutcome::Conflict })
+                Ok(if done { CasOutcome::Applied } else { CasOutcome::Conflict })
             }
             other => Err(CallError::from_outcome(other, "Release")),
         }
@@ -127,26 +127,31 @@ impl CallHandler {
         ttl: NewTtl,
         time: CallTiming,
         client: ClientContext,
-    ) -> CallResult<CompareOutcome> {
+    ) -> CallResult<CasOutcome> {
         self.check_health()?;
-        let (NewTtl::Fixed(ttl_ms) | NewTtl::Derived(ttl_ms)) = ttl;
-        let renewal =
-            |held: &&ExclusiveHolder| RenewLease { lease: held.lease, ttl_ms: Some(ttl_ms), exact: Some(held.token) };
+        let (NewTtl::Fixed(ttl_ms) | NewTtl::FromRemaining(ttl_ms)) = ttl;
+        let renewal = |held: &&ExclusiveHolder| RenewLease {
+            lease: held.lease,
+            ttl_ms: Some(ttl_ms),
+            exact_for_token: Some(held.token),
+        };
         let renew = || Renew { leases: holders.iter().map(renewal).collect(), all_or_nothing: holders.len() > 1 };
         let expected_renewal_counts = holders.iter().map(|held| held.renewal_count).collect();
-        let renewed =
-            match (self.renew_conditionally(client, renew(), expected_renewal_counts, time.deadline()).await?, ttl) {
-                // Never return `Conflict` here: the Redis API would rerun its script although the first result may have
-                // been applied.
-                (SubmitOutcome::Ambiguous(_), NewTtl::Fixed(_)) => {
-                    let renewed = Box::pin(self.retry_renewal(&renew(), time, client)).await?;
-                    if renewed.iter().any(|result| matches!(result, RenewOutcome::Gone { .. })) {
-                        return Err(SubmitError::OutcomeUnknown.into());
-                    }
-                    renewed
+        let renewed = match (
+            self.submit_conditional_renew(client, renew(), expected_renewal_counts, time.deadline()).await?,
+            ttl,
+        ) {
+            // Never return `Conflict` here: the Redis API would rerun its script although the first result may have
+            // been applied.
+            (SubmitOutcome::Ambiguous(_), NewTtl::Fixed(_)) => {
+                let renewed = Box::pin(self.retry_renewal(&renew(), time, client)).await?;
+                if renewed.iter().any(|result| matches!(result, RenewOutcome::Gone { .. })) {
+                    return Err(SubmitError::OutcomeUnknown.into());
                 }
-                (submitted, _) => renewal_results(submitted.into_certain()?, holders.len())?,
-            };
+                renewed
+            }
+            (submitted, _) => renewal_results(submitted.into_certain()?, holders.len())?,
+        };
         if let Some(index) = renewed.iter().position(|result| *result == RenewOutcome::Denied) {
             return Err(self.not_owner_error(&client, holders[index].lease));
         }
@@ -157,7 +162,7 @@ impl CallHandler {
                     // rest of its old TTL.
                     let min_ttl = match ttl {
                         NewTtl::Fixed(_) => NewTtl::Fixed(*min_ms),
-                        NewTtl::Derived(_) => NewTtl::Derived(*min_ms),
+                        NewTtl::FromRemaining(_) => NewTtl::FromRemaining(*min_ms),
                     };
                     return Box::pin(self.renew_if_current(holders, min_ttl, time, client)).await;
                 }
@@ -166,7 +171,7 @@ impl CallHandler {
             }
         }
         let done = renewed.iter().all(|result| matches!(result, RenewOutcome::Alive { .. }));
-        Ok(if done { CompareOutcome::Applied } else { CompareOutcome::Conflict })
+        Ok(if done { CasOutcome::Applied } else { CasOutcome::Conflict })
     }
 
     /// Releases a lock if `owner` is its only holder.
@@ -191,7 +196,7 @@ impl CallHandler {
         if self.node.has_unapplied_writes() && !self.holder_summaries(namespace, &names, None).iter().any(is_owner) {
             Box::pin(self.wait_for_own_writes(time)).await;
         }
-        for attempt in 0..=COMPARE_ATTEMPTS_MAX {
+        for attempt in 0..=CAS_ATTEMPTS_MAX {
             if attempt > 0 {
                 self.read_barrier(time).await?;
             }
@@ -202,8 +207,8 @@ impl CallHandler {
                     tokio::task::yield_now().await;
                     let held = vec![HeldLock { name: name.to_owned(), token: holder.token }];
                     match self.release_if_current(namespace, held, time, client).await? {
-                        CompareOutcome::Applied => return Ok(UnlockOutcome::Released),
-                        CompareOutcome::Conflict => continue,
+                        CasOutcome::Applied => return Ok(UnlockOutcome::Released),
+                        CasOutcome::Conflict => continue,
                     }
                 }
                 Some(HolderSummary::Exclusive(_) | HolderSummary::NonExclusive { .. }) => UnlockOutcome::HeldByOther,
@@ -216,6 +221,6 @@ impl CallHandler {
                 return Ok(outcome);
             }
         }
-        Err(CallError::TooManyConflicts { attempts: COMPARE_ATTEMPTS_MAX })
+        Err(CallError::TooManyConflicts { attempts: CAS_ATTEMPTS_MAX })
     }
 }

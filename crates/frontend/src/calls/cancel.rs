@@ -35,7 +35,7 @@ use super::generated_ids::GeneratedId;
 use super::submit::{Submit, SubmitResult};
 
 /// Maximum number of queued cancels. Further ones are dropped, and their waits or leases are left to expire.
-const QUEUED_MAX: usize = 65_536;
+const QUEUED_CANCELS_MAX: usize = 65_536;
 /// Maximum number of concurrent cancels.
 const IN_FLIGHT_MAX: usize = 1_024;
 /// Maximum time that a cancel may delay shutdown.
@@ -68,25 +68,25 @@ struct CancelJob {
     level: u32,
     /// Keeps the id outstanding until the cancel completes. Below the low-water mark, the cancel would be rejected
     /// (M19).
-    generated: Option<GeneratedId>,
+    generated_id: Option<GeneratedId>,
     /// The state of this node's copy of a request with a client-supplied id.
-    send_state: SendState,
+    acquire_state: AcquireState,
 }
 
 #[derive(Debug)]
-enum SendState {
+enum AcquireState {
     /// As far as this node can determine, there is nothing to cancel.
     NoEffect,
     /// The acquire was submitted but has no outcome yet.
-    Pending(Submission),
+    Pending(PendingAcquire),
     /// This copy of the request was queued or granted.
-    Effective,
+    TookEffect,
 }
 
 /// The pending outcome of a submitted acquire.
-struct Submission(Pin<Box<dyn Future<Output = SubmitResult> + Send>>);
+struct PendingAcquire(Pin<Box<dyn Future<Output = SubmitResult> + Send>>);
 
-impl fmt::Debug for Submission {
+impl fmt::Debug for PendingAcquire {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Submission")
     }
@@ -99,7 +99,7 @@ impl CancelJob {
             Ok(Outcome::Granted(_)) => self.can_release_grants(),
             _ => false,
         };
-        self.send_state = if has_effect { SendState::Effective } else { SendState::NoEffect };
+        self.acquire_state = if has_effect { AcquireState::TookEffect } else { AcquireState::NoEffect };
     }
 
     /// Returns whether the state machine can verify that no other copy of the request reported the grant to the client.
@@ -111,8 +111,8 @@ impl CancelJob {
     /// Returns the command that cancels the acquire, or `None` if there is nothing to cancel.
     fn cancel_operation(&self) -> Option<Operation> {
         let Self { request, attempt, .. } = *self;
-        let needs_cancel = self.generated.is_some() || matches!(self.send_state, SendState::Effective);
-        needs_cancel.then_some(if self.generated.is_none() && self.level >= LEVEL_RESEND_TRACKING {
+        let needs_cancel = self.generated_id.is_some() || matches!(self.acquire_state, AcquireState::TookEffect);
+        needs_cancel.then_some(if self.generated_id.is_none() && self.level >= LEVEL_RESEND_TRACKING {
             Operation::AbandonAcquire(AbandonAcquire { request, attempt })
         } else {
             // A client that got no response may have since found its lock by owner and renewed it.
@@ -124,22 +124,22 @@ impl CancelJob {
 impl CancelQueue {
     /// Starts the background task that submits cancels.
     pub(crate) fn start<S: Submit>(node: S, timeouts: Timeouts, stop: CancellationToken) -> Self {
-        let (sender, jobs) = mpsc::channel(QUEUED_MAX);
-        runtime::spawn(run(node, timeouts, jobs, stop));
+        let (sender, jobs) = mpsc::channel(QUEUED_CANCELS_MAX);
+        runtime::spawn(run_cancel_queue(node, timeouts, jobs, stop));
         Self(sender)
     }
 
     /// Creates a guard for an acquire. `level` is the cluster's format level. Before bootstrap there is none, and the
     /// caller passes the highest level. If that turns out to be too high, nothing is canceled.
-    pub(crate) fn guard(
+    pub(crate) fn new_guard(
         &self,
         request: RequestId,
         attempt: Attempt,
         level: u32,
-        generated: Option<GeneratedId>,
+        generated_id: Option<GeneratedId>,
     ) -> CancelGuard {
-        let job = CancelJob { request, attempt, level, generated, send_state: SendState::NoEffect };
-        CancelGuard { queue: self.clone(), job: Some(job), armed: true }
+        let job = CancelJob { request, attempt, level, generated_id, acquire_state: AcquireState::NoEffect };
+        CancelGuard { queue: self.clone(), job: Some(job), is_armed: true }
     }
 }
 
@@ -150,17 +150,17 @@ pub(crate) struct CancelGuard {
     queue: CancelQueue,
     /// `Some` until the guard is consumed or dropped.
     job: Option<CancelJob>,
-    armed: bool,
+    is_armed: bool,
 }
 
 impl CancelGuard {
     pub(crate) fn disarm(mut self) {
-        self.armed = false;
+        self.is_armed = false;
     }
 
     /// Sets whether dropping the guard cancels the acquire.
     pub(crate) fn set_armed(&mut self, armed: bool) {
-        self.armed = armed;
+        self.is_armed = armed;
     }
 
     /// Submits the acquire and waits for its outcome. If the call is aborted first, the background task continues the
@@ -172,13 +172,13 @@ impl CancelGuard {
         acquire: Operation,
         deadline: Instant,
     ) -> SubmitResult {
-        let armed = self.armed;
-        let Some(job) = self.job.as_mut().filter(|job| armed && job.generated.is_none()) else {
+        let armed = self.is_armed;
+        let Some(job) = self.job.as_mut().filter(|job| armed && job.generated_id.is_none()) else {
             return node.submit(principal, acquire, deadline).await;
         };
         let node = node.clone();
-        let submission = Submission(Box::pin(async move { node.submit(principal, acquire, deadline).await }));
-        job.send_state = SendState::Pending(submission);
+        let submission = PendingAcquire(Box::pin(async move { node.submit(principal, acquire, deadline).await }));
+        job.acquire_state = AcquireState::Pending(submission);
         self.wait_for_outcome().await.expect("it was just submitted")
     }
 
@@ -186,7 +186,7 @@ impl CancelGuard {
     /// submission is pending.
     pub(crate) async fn wait_for_outcome(&mut self) -> Option<SubmitResult> {
         let job = self.job.as_mut()?;
-        let SendState::Pending(Submission(result)) = &mut job.send_state else { return None };
+        let AcquireState::Pending(PendingAcquire(result)) = &mut job.acquire_state else { return None };
         let result = result.await;
         job.record_outcome(&result);
         Some(result)
@@ -195,7 +195,7 @@ impl CancelGuard {
     /// Records that the wait ended with a grant.
     pub(crate) fn record_grant(&mut self) {
         if let Some(job) = self.job.as_mut().filter(|job| !job.can_release_grants()) {
-            job.send_state = SendState::NoEffect;
+            job.acquire_state = AcquireState::NoEffect;
         }
     }
 
@@ -206,44 +206,49 @@ impl CancelGuard {
 
     /// Cancels the acquire immediately. Used during shutdown, because the background task ends with the node.
     pub(crate) async fn cancel_now<S: Submit>(mut self, node: &S) {
-        self.armed = false;
+        self.is_armed = false;
         let Some(job) = self.job.take() else { return };
         let timeouts = Timeouts { attempt: SHUTDOWN_TIMEOUT, total: SHUTDOWN_TIMEOUT };
         // Use a separate task, because the client may drop this call at any time.
-        let task = runtime::spawn(tokio::time::timeout(SHUTDOWN_TIMEOUT, cancel(node.clone(), job, timeouts)));
+        let task = runtime::spawn(tokio::time::timeout(SHUTDOWN_TIMEOUT, run_cancel_job(node.clone(), job, timeouts)));
         let _result = task.await;
     }
 
     /// Returns whether the node generated the request id, in which case the client cannot retry the request.
     pub(crate) fn has_generated_id(&self) -> bool {
-        self.job.as_ref().is_some_and(|job| job.generated.is_some())
+        self.job.as_ref().is_some_and(|job| job.generated_id.is_some())
     }
 }
 
 impl Drop for CancelGuard {
     fn drop(&mut self) {
-        let Some(job) = self.job.take().filter(|_| self.armed) else { return };
-        if job.generated.is_none() && matches!(job.send_state, SendState::NoEffect) {
+        let Some(job) = self.job.take().filter(|_| self.is_armed) else { return };
+        if job.generated_id.is_none() && matches!(job.acquire_state, AcquireState::NoEffect) {
             return;
         }
         match self.queue.0.try_send(job) {
             // A closed queue means that the node is shutting down, and its clients will retry on another node.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             Err(mpsc::error::TrySendError::Full(job)) => {
-                warn!(request = %job.request, limit = QUEUED_MAX, "cancellation queue is full: dropped a cancellation");
+                warn!(request = %job.request, limit = QUEUED_CANCELS_MAX, "cancellation queue is full: dropped a cancellation");
             }
         }
     }
 }
 
-async fn run<S: Submit>(node: S, timeouts: Timeouts, mut jobs: mpsc::Receiver<CancelJob>, stop: CancellationToken) {
+async fn run_cancel_queue<S: Submit>(
+    node: S,
+    timeouts: Timeouts,
+    mut jobs: mpsc::Receiver<CancelJob>,
+    stop: CancellationToken,
+) {
     let mut in_flight = FuturesUnordered::new();
     let mut is_open = true;
     while is_open || !in_flight.is_empty() {
         tokio::select! {
             () = stop.cancelled() => return,
             job = jobs.recv(), if is_open && in_flight.len() < IN_FLIGHT_MAX => match job {
-                Some(job) => in_flight.push(cancel(node.clone(), job, timeouts)),
+                Some(job) => in_flight.push(run_cancel_job(node.clone(), job, timeouts)),
                 None => is_open = false,
             },
             Some(()) = in_flight.next() => {}
@@ -251,13 +256,13 @@ async fn run<S: Submit>(node: S, timeouts: Timeouts, mut jobs: mpsc::Receiver<Ca
     }
 }
 
-async fn cancel<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeouts) {
-    if let SendState::Pending(Submission(result)) = &mut job.send_state {
+async fn run_cancel_job<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeouts) {
+    if let AcquireState::Pending(PendingAcquire(result)) = &mut job.acquire_state {
         let result = result.await;
         job.record_outcome(&result);
     }
     let Some(operation) = job.cancel_operation() else { return };
-    let final_deadline = job.generated.is_none().then(|| deadline_after(timeouts.total));
+    let final_deadline = job.generated_id.is_none().then(|| deadline_after(timeouts.total));
     let mut backoff = INITIAL_BACKOFF;
     loop {
         let deadline = deadline_after(timeouts.attempt);

@@ -12,9 +12,9 @@ use super::*;
 /// for an acquire, and completes once `outcome` is set.
 #[derive(Clone)]
 struct FlakyNode {
-    failures: Arc<Mutex<u32>>,
+    failures_left: Arc<Mutex<u32>>,
     outcome: watch::Receiver<Option<Outcome>>,
-    sent: mpsc::UnboundedSender<Operation>,
+    operations: mpsc::UnboundedSender<Operation>,
 }
 
 impl Submit for FlakyNode {
@@ -28,8 +28,8 @@ impl Submit for FlakyNode {
             let mut outcome = self.outcome.clone();
             return Ok(outcome.wait_for(Option::is_some).await.unwrap().clone().unwrap());
         }
-        self.sent.send(operation).unwrap();
-        let mut failures = self.failures.lock();
+        self.operations.send(operation).unwrap();
+        let mut failures = self.failures_left.lock();
         if *failures > 0 {
             *failures -= 1;
             return Err(SubmitError::OutcomeUnknown);
@@ -41,12 +41,12 @@ impl Submit for FlakyNode {
 struct CancelFixture {
     node: FlakyNode,
     outcome: watch::Sender<Option<Outcome>>,
-    cancels: CancelQueue,
-    sent: mpsc::UnboundedReceiver<Operation>,
+    queue: CancelQueue,
+    operations: mpsc::UnboundedReceiver<Operation>,
 }
 
 /// Returns the next submitted operation, or `None` if there will be no more.
-async fn next_sent(sent: &mut mpsc::UnboundedReceiver<Operation>) -> Option<Operation> {
+async fn next_operation(sent: &mut mpsc::UnboundedReceiver<Operation>) -> Option<Operation> {
     tokio::time::timeout(Duration::from_secs(20), sent.recv()).await.expect("no cancel or close in time")
 }
 
@@ -58,42 +58,42 @@ fn fixture(failures: u32) -> CancelFixture {
 }
 
 fn fixture_with_timeout(total: Duration, failures: u32) -> CancelFixture {
-    let (sender, sent) = mpsc::unbounded_channel();
+    let (sender, operations) = mpsc::unbounded_channel();
     let (outcome, outcome_rx) = watch::channel(None);
-    let node = FlakyNode { failures: Arc::new(Mutex::new(failures)), outcome: outcome_rx, sent: sender };
+    let node = FlakyNode { failures_left: Arc::new(Mutex::new(failures)), outcome: outcome_rx, operations: sender };
     let timeouts = Timeouts { attempt: Duration::from_secs(1), total };
-    let cancels = CancelQueue::start(node.clone(), timeouts, CancellationToken::new());
-    CancelFixture { node, outcome, cancels, sent }
+    let queue = CancelQueue::start(node.clone(), timeouts, CancellationToken::new());
+    CancelFixture { node, outcome, queue, operations }
 }
 
 impl CancelFixture {
     /// Aborts a call after `outcome`, and returns all operations that are submitted as a result.
     async fn abort_after_outcome(mut self, attempt: Attempt, level: u32, outcome: Outcome) -> Vec<Operation> {
-        let mut guard = self.cancels.guard(REQUEST, attempt, level, None);
+        let mut guard = self.queue.new_guard(REQUEST, attempt, level, None);
         guard.record_outcome(&Ok(outcome));
         drop(guard);
-        self.drain_sent().await
+        self.drain_operations().await
     }
 
-    async fn drain_sent(&mut self) -> Vec<Operation> {
+    async fn drain_operations(&mut self) -> Vec<Operation> {
         let (sender, _) = mpsc::unbounded_channel();
-        self.node.sent = sender;
+        self.node.operations = sender;
         let (closed, _) = mpsc::channel(1);
-        self.cancels = CancelQueue(closed);
+        self.queue = CancelQueue(closed);
         let mut all = Vec::new();
-        while let Some(operation) = next_sent(&mut self.sent).await {
+        while let Some(operation) = next_operation(&mut self.operations).await {
             all.push(operation);
         }
         all
     }
 }
 
-fn granted() -> Outcome {
+fn granted_outcome() -> Outcome {
     let granted = GrantOutcome { lease: LeaseId(1), grants: Arc::new([]), left_ms: 1, confirm: false, forced: 0 };
     Outcome::Granted(granted)
 }
 
-fn queued() -> Outcome {
+fn queued_outcome() -> Outcome {
     Outcome::Queued(QueueOutcome { ahead: 0, deadline: LogTime(1) })
 }
 
@@ -108,10 +108,13 @@ fn cancel_operation(attempt: Attempt) -> Operation {
 #[tokio::test]
 async fn abandon_is_retried_until_it_succeeds() {
     assert_eq!(
-        fixture(2).abort_after_outcome(3, LEVEL_RESEND_TRACKING, granted()).await,
+        fixture(2).abort_after_outcome(3, LEVEL_RESEND_TRACKING, granted_outcome()).await,
         vec![abandon_operation(3); 3]
     );
-    assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, queued()).await, [abandon_operation(1)]);
+    assert_eq!(
+        fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, queued_outcome()).await,
+        [abandon_operation(1)]
+    );
     assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, Outcome::Done).await, [], "nothing to cancel");
 }
 
@@ -119,49 +122,53 @@ async fn abandon_is_retried_until_it_succeeds() {
 /// that another node reported to the client must stay valid.
 #[tokio::test]
 async fn without_resend_tracking_wait_is_canceled_but_grant_is_kept() {
-    assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_WITHOUT_RESEND_TRACKING, granted()).await, []);
-    assert_eq!(fixture(0).abort_after_outcome(2, LEVEL_WITHOUT_RESEND_TRACKING, queued()).await, [cancel_operation(2)]);
+    assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_WITHOUT_RESEND_TRACKING, granted_outcome()).await, []);
+    assert_eq!(
+        fixture(0).abort_after_outcome(2, LEVEL_WITHOUT_RESEND_TRACKING, queued_outcome()).await,
+        [cancel_operation(2)]
+    );
     let mut bench = fixture(0);
-    let mut guard = bench.cancels.guard(REQUEST, 1, LEVEL_WITHOUT_RESEND_TRACKING, None);
-    guard.record_outcome(&Ok(queued()));
+    let mut guard = bench.queue.new_guard(REQUEST, 1, LEVEL_WITHOUT_RESEND_TRACKING, None);
+    guard.record_outcome(&Ok(queued_outcome()));
     guard.record_grant();
     drop(guard);
-    assert_eq!(bench.drain_sent().await, [], "the wait is over");
+    assert_eq!(bench.drain_operations().await, [], "the wait is over");
 }
 
 #[tokio::test]
 async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
     let mut bench = fixture(0);
-    let mut guard = bench.cancels.guard(REQUEST, 2, LEVEL_RESEND_TRACKING, None);
+    let mut guard = bench.queue.new_guard(REQUEST, 2, LEVEL_RESEND_TRACKING, None);
     let deadline = deadline_after(Duration::from_secs(20));
     assert!(guard.submit(&bench.node, None, Operation::Tick, deadline).now_or_never().is_none());
     drop(guard);
-    assert!(bench.sent.recv().now_or_never().is_none());
-    bench.outcome.send_replace(Some(granted()));
-    assert_eq!(next_sent(&mut bench.sent).await, Some(abandon_operation(2)));
+    assert!(bench.operations.recv().now_or_never().is_none());
+    bench.outcome.send_replace(Some(granted_outcome()));
+    assert_eq!(next_operation(&mut bench.operations).await, Some(abandon_operation(2)));
 
-    let mut guard = bench.cancels.guard(REQUEST, 3, LEVEL_RESEND_TRACKING, None);
+    let mut guard = bench.queue.new_guard(REQUEST, 3, LEVEL_RESEND_TRACKING, None);
     guard.submit(&bench.node, None, Operation::Tick, deadline).await.unwrap();
     guard.disarm();
-    assert_eq!(bench.drain_sent().await, [], "the response was delivered");
+    assert_eq!(bench.drain_operations().await, [], "the response was delivered");
 }
 
 /// The total timeout is zero, so it has expired by the time the first attempt fails.
 #[tokio::test]
 async fn cancel_timeout_applies_to_client_ids_but_not_generated_ids() {
-    let sent = fixture_with_timeout(Duration::ZERO, 1).abort_after_outcome(1, LEVEL_RESEND_TRACKING, granted()).await;
+    let sent =
+        fixture_with_timeout(Duration::ZERO, 1).abort_after_outcome(1, LEVEL_RESEND_TRACKING, granted_outcome()).await;
     assert_eq!(sent.len(), 1, "its client can cancel it");
 
     let mut fixture = fixture_with_timeout(Duration::ZERO, 3);
     let requests = RequestIdGenerator::new(1, 1);
     let generated = requests.generate();
     let counter = generated.id().counter;
-    drop(fixture.cancels.guard(generated.id(), 1, LEVEL_RESEND_TRACKING, Some(generated)));
+    drop(fixture.queue.new_guard(generated.id(), 1, LEVEL_RESEND_TRACKING, Some(generated)));
     for _ in 0..3 {
-        assert!(next_sent(&mut fixture.sent).await.is_some());
+        assert!(next_operation(&mut fixture.operations).await.is_some());
         assert_eq!(requests.generate().lowest_unanswered(), counter, "the low-water mark is held");
     }
-    assert_eq!(fixture.drain_sent().await.len(), 1, "the attempt that succeeds");
+    assert_eq!(fixture.drain_operations().await.len(), 1, "the attempt that succeeds");
     let next = requests.generate();
     assert_eq!(next.lowest_unanswered(), next.id().counter, "the id is released");
 }

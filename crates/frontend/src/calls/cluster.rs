@@ -8,7 +8,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{Rejection, Role};
 use rand::Rng;
 
-use super::authorization::WHOLE_CLUSTER;
+use super::authorization::ALL_NAMESPACES;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
@@ -50,7 +50,7 @@ impl CallHandler {
         v1::StatusResponse {
             cluster_id: cluster.map(|id| id.to_string()).unwrap_or_default(),
             node_id: self.node.id(),
-            leader: *self.node.leader().borrow(),
+            leader: *self.node.watch_leader().borrow(),
             level,
             nodes: known_addresses.into_iter().take(ECHOED_ADDRESSES_MAX).map(echo).collect(),
             trouble: if is_ready { String::new() } else { "this node is not ready".to_owned() },
@@ -64,7 +64,7 @@ impl CallHandler {
     pub(crate) async fn wait_for_address_change(&self, request: &v1::StatusRequest) {
         let wait = Duration::from_millis(request.wait_ms.into()).min(ADDRESS_CHANGE_WAIT_MAX);
         let is_new = |address: &String| !request.known_addresses.contains(address);
-        let mut address_changes = self.node.address_changes();
+        let mut address_changes = self.node.watch_addresses();
         let changed = async {
             // Many clients wait here, so query the members only if this node has seen a new address.
             while !(self.node.client_addresses().iter().any(is_new)
@@ -90,7 +90,7 @@ impl CallHandler {
         let level = (message.level != 0).then_some(message.level);
         let audit = self.begin_audit(client, AuditAction::RaiseLevel(level));
         let raised = async {
-            self.check_operator(&client)?;
+            self.check_secret_if_set(&client)?;
             self.check_health()?;
             Ok(convert::raise_level_response(self.node.raise_level(level, time.deadline()).await?))
         };
@@ -106,18 +106,18 @@ impl CallHandler {
         let node = (message.node != 0).then_some(message.node);
         let audit = self.begin_audit(client, AuditAction::TransferLeader(node));
         let transferred = async {
-            self.check_operator(&client)?;
+            self.check_secret_if_set(&client)?;
             Ok(self.node.transfer_leader(node, time.deadline()).await?)
         };
         let transferred = audit.finish(transferred.await, |_| "done")?;
-        Ok(v1::TransferLeaderResponse { leader: transferred.leader, leader_before: transferred.previous })
+        Ok(v1::TransferLeaderResponse { leader: transferred.leader, leader_before: transferred.previous_leader })
     }
 
     /// Returns a backup of the cluster. It includes all principals, so it requires the `admin` role in all namespaces.
     pub(crate) async fn backup(&self, time: CallTiming, client: ClientContext) -> CallResult<v1::BackupResponse> {
-        self.authorize(&client, Role::Admin, WHOLE_CLUSTER, time).await?;
-        let backup = self.node.backup(time.deadline()).await?.ok_or(Rejection::NotFounded)?;
-        client.check_role(&self.node.state(), Role::Admin, WHOLE_CLUSTER)?;
+        self.authorize(&client, Role::Admin, ALL_NAMESPACES, time).await?;
+        let backup = self.node.backup(time.deadline()).await?.ok_or(Rejection::NotBootstrapped)?;
+        client.check_role(&self.node.state(), Role::Admin, ALL_NAMESPACES)?;
         Ok(v1::BackupResponse { text: backup.to_text() })
     }
 
@@ -129,10 +129,10 @@ impl CallHandler {
     ) -> CallResult<v1::RemoveNodeResponse> {
         let audit = self.begin_audit(client, AuditAction::RemoveNode(message.node));
         let removed = async {
-            self.check_operator(&client)?;
+            self.check_secret_if_set(&client)?;
             match self.node.remove(message.node, time.deadline()).await {
                 Ok(()) => Ok(v1::RemoveNodeResponse {}),
-                Err(RemoveError::Rejected(reason)) => Err(CallError::NodeNotRemoved(reason)),
+                Err(RemoveError::Rejected(reason)) => Err(CallError::RemoveNode(reason)),
                 Err(RemoveError::OutcomeUnknown) => Err(SubmitError::OutcomeUnknown.into()),
                 Err(RemoveError::NoLeader { retry_after }) => {
                     Err(ReadError::NoLeader { retry_after, reason: None }.into())

@@ -4,7 +4,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{ContendedLock, LISTED_MAX, Role, StateMachine};
 
 use super::pages::{self, Page};
-use super::read::{LOCKS_PER_CHUNK, applied_index, elapsed_ms};
+use super::read::{LOCKS_PER_CHUNK, applied_index, clock_lag_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::CallResult;
@@ -23,8 +23,8 @@ impl CallHandler {
         let size = validate::page_size(message.page_size)?;
         let after = decode_page_token(&message.page_token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
-        let scope = ListScope { client, only_namespace: (!message.all_namespaces).then_some(&namespace) };
-        let found = self.longest_contended(scope, &message.prefix, after.as_ref(), size + 1).await?;
+        let scope = ListScope { client, namespace_filter: (!message.all_namespaces).then_some(&namespace) };
+        let found = self.scan_contended_locks(scope, &message.prefix, after.as_ref(), size + 1).await?;
         let mut page = Page::new(size);
         let mut remaining = found.as_slice();
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
@@ -33,12 +33,13 @@ impl CallHandler {
                 let state = self.node.state();
                 scope.authorize(&state)?;
                 let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
-                let views = readable.filter_map(|lock| state.lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
-                (views.collect::<Vec<_>>(), elapsed_ms(&state, clock), applied_index(&state))
+                let views =
+                    readable.filter_map(|lock| state.get_lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
+                (views.collect::<Vec<_>>(), clock_lag_ms(&state, clock), applied_index(&state))
             };
             // The last waiter may have left since the scan.
             let contended = views.into_iter().filter(|view| view.waiter_count > 0);
-            page.fill(contended.map(|view| convert::lock(view.advanced_by(elapsed), revision)), !rest.is_empty());
+            page.fill(contended.map(|view| convert::lock_info(view.advanced_by(elapsed), revision)), !rest.is_empty());
             remaining = rest;
             tokio::task::consume_budget().await;
         }
@@ -53,7 +54,7 @@ impl CallHandler {
     }
 
     /// Returns up to `limit` contended locks that follow `after`, longest wait first.
-    async fn longest_contended(
+    async fn scan_contended_locks(
         &self,
         scope: ListScope<'_>,
         prefix: &str,
@@ -74,7 +75,7 @@ impl CallHandler {
             longest.extend(found);
             if longest.len() >= 2 * limit {
                 dedup_and_truncate(&mut longest, limit);
-                waiter_max = longest.get(limit - 1).map_or(waiter_max, |last| last.oldest_waiter);
+                waiter_max = longest.get(limit - 1).map_or(waiter_max, |last| last.oldest_waiter_id);
             }
             tokio::task::consume_budget().await;
         }
@@ -88,19 +89,19 @@ impl CallHandler {
 struct ListScope<'a> {
     client: ClientContext,
     /// `None` covers all namespaces that the client may read.
-    only_namespace: Option<&'a str>,
+    namespace_filter: Option<&'a str>,
 }
 
 impl ListScope<'_> {
     fn authorize(&self, state: &StateMachine) -> CallResult<()> {
-        match self.only_namespace {
+        match self.namespace_filter {
             Some(namespace) => self.client.check_role(state, Role::Read, namespace),
             None => self.client.check_authenticated(state),
         }
     }
 
     fn includes(&self, state: &StateMachine, namespace: &str) -> bool {
-        self.only_namespace
+        self.namespace_filter
             .map_or_else(|| self.client.check_role(state, Role::Read, namespace).is_ok(), |only| only == namespace)
     }
 }
@@ -111,7 +112,7 @@ fn dedup_and_truncate(found: &mut Vec<ContendedLock>, limit: usize) {
     // waiter, which has the higher number.
     found.sort_unstable_by(|one, other| {
         let by_name = (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name));
-        by_name.then(other.oldest_waiter.cmp(&one.oldest_waiter))
+        by_name.then(other.oldest_waiter_id.cmp(&one.oldest_waiter_id))
     });
     found.dedup_by(|next, kept| next.name == kept.name && next.namespace == kept.namespace);
     found.sort_unstable();
@@ -123,7 +124,7 @@ const PAGE_TOKEN_PREFIX: &str = "w";
 
 /// Returns the token for the page that follows `last`.
 fn encode_page_token(last: &ContendedLock) -> String {
-    format!("{PAGE_TOKEN_PREFIX}{}", pages::encode_token(&format!("{} {}", last.oldest_waiter, last.name)))
+    format!("{PAGE_TOKEN_PREFIX}{}", pages::encode_token(&format!("{} {}", last.oldest_waiter_id, last.name)))
 }
 
 /// Returns the last lock of the previous page, or `None` if the token is empty.
@@ -133,8 +134,8 @@ fn decode_page_token(token: &str) -> CallResult<Option<ContendedLock>> {
     }
     let last = pages::decode_token(token.strip_prefix(PAGE_TOKEN_PREFIX).ok_or_else(pages::invalid_token_error)?)?;
     let last = last.as_deref().and_then(|last| last.split_once(' ')).ok_or_else(pages::invalid_token_error)?;
-    let oldest_waiter = last.0.parse().map_err(|_| pages::invalid_token_error())?;
-    Ok(Some(ContendedLock { oldest_waiter, name: last.1.to_owned(), namespace: "".into() }))
+    let oldest_waiter_id = last.0.parse().map_err(|_| pages::invalid_token_error())?;
+    Ok(Some(ContendedLock { oldest_waiter_id, name: last.1.to_owned(), namespace: "".into() }))
 }
 
 #[cfg(test)]
@@ -142,27 +143,33 @@ mod tests {
     use super::*;
     use crate::error::CallError;
 
-    fn lock(oldest_waiter: u64, name: &str) -> ContendedLock {
-        ContendedLock { oldest_waiter, name: name.into(), namespace: "".into() }
+    fn contended_lock(oldest_waiter_id: u64, name: &str) -> ContendedLock {
+        ContendedLock { oldest_waiter_id, name: name.into(), namespace: "".into() }
     }
 
     #[test]
     fn page_token_round_trips_and_invalid_ones_are_rejected() {
-        for last in [lock(7, "a b"), lock(u64::MAX, "ä"), lock(0, "")] {
+        for last in [contended_lock(7, "a b"), contended_lock(u64::MAX, "ä"), contended_lock(0, "")] {
             assert_eq!(decode_page_token(&encode_page_token(&last)).unwrap(), Some(last));
         }
         assert_eq!(decode_page_token("").unwrap(), None);
         for invalid in ["w", "x", "w1", &pages::encode_token("a"), &format!("w{}", pages::encode_token("a b"))] {
-            let is_rejected =
-                matches!(decode_page_token(invalid), Err(CallError::Invalid { field, .. }) if field == "page_token");
+            let is_rejected = matches!(decode_page_token(invalid), Err(CallError::InvalidField { field, .. }) if field == "page_token");
             assert!(is_rejected, "{invalid}");
         }
     }
 
     #[test]
     fn duplicate_locks_keep_their_latest_waiter() {
-        let mut found = vec![lock(5, "b"), lock(1, "a"), lock(3, "c"), lock(5, "a"), lock(9, "d"), lock(3, "c")];
+        let mut found = vec![
+            contended_lock(5, "b"),
+            contended_lock(1, "a"),
+            contended_lock(3, "c"),
+            contended_lock(5, "a"),
+            contended_lock(9, "d"),
+            contended_lock(3, "c"),
+        ];
         dedup_and_truncate(&mut found, 3);
-        assert_eq!(found, [lock(3, "c"), lock(5, "a"), lock(5, "b")]);
+        assert_eq!(found, [contended_lock(3, "c"), contended_lock(5, "a"), contended_lock(5, "b")]);
     }
 }

@@ -13,13 +13,13 @@ use crate::validate::id_ranges;
 #[derive(Debug)]
 pub(crate) struct RequestIdGenerator {
     client_id: u64,
-    counters: Mutex<Counters>,
+    counters: Mutex<CounterState>,
 }
 
 #[derive(Debug, Default)]
-struct Counters {
-    last: u64,
-    outstanding: BTreeSet<u64>,
+struct CounterState {
+    last_issued: u64,
+    in_flight: BTreeSet<u64>,
 }
 
 /// A generated request id. It is outstanding until dropped, which happens after the response or the cancel.
@@ -42,10 +42,10 @@ impl RequestIdGenerator {
 
     pub(crate) fn generate(self: &Arc<Self>) -> GeneratedId {
         let mut counters = self.counters.lock();
-        counters.last += 1;
-        let counter = counters.last;
-        counters.outstanding.insert(counter);
-        let lowest_unanswered = counters.outstanding.first().copied().unwrap_or(counter);
+        counters.last_issued += 1;
+        let counter = counters.last_issued;
+        counters.in_flight.insert(counter);
+        let lowest_unanswered = counters.in_flight.first().copied().unwrap_or(counter);
         GeneratedId { generator: Arc::clone(self), counter, lowest_unanswered }
     }
 }
@@ -63,7 +63,7 @@ impl GeneratedId {
 
 impl Drop for GeneratedId {
     fn drop(&mut self) {
-        let removed = self.generator.counters.lock().outstanding.remove(&self.counter);
+        let removed = self.generator.counters.lock().in_flight.remove(&self.counter);
         debug_assert!(removed, "an id is dropped once");
     }
 }

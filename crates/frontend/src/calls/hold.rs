@@ -36,11 +36,11 @@ pub(crate) struct ValidatedHold {
     /// How long the response may wait for a grant or a loss.
     poll_timeout: Duration,
     /// Whether this is a try-lock on a lock that is held according to the local state.
-    may_be_busy: bool,
+    appears_held: bool,
 }
 
 /// The parts of a hold request that are needed to build its response.
-pub(crate) struct PendingHold {
+pub(crate) struct HoldContext {
     namespace: String,
     names: Vec<String>,
     /// How long a waiting request keeps its queue position.
@@ -51,12 +51,12 @@ impl ValidatedHold {
     /// Returns whether [`Self::into_command`] and [`CallHandler::hold_state`] can be used instead of
     /// [`CallHandler::run_hold`].
     pub(crate) fn is_single_command(&self) -> bool {
-        self.poll_timeout.is_zero() && !self.may_be_busy
+        self.poll_timeout.is_zero() && !self.appears_held
     }
 
-    pub(crate) fn into_command(self) -> (Operation, PendingHold) {
+    pub(crate) fn into_command(self) -> (Operation, HoldContext) {
         let acquire = &self.hold.acquire;
-        let pending = PendingHold {
+        let pending = HoldContext {
             namespace: acquire.namespace.clone(),
             names: acquire.locks.iter().map(|lock| lock.name.clone()).collect(),
             queue_ttl_ms: if let Wait::For { wait_ms } = acquire.wait { wait_ms } else { 0 },
@@ -65,7 +65,7 @@ impl ValidatedHold {
     }
 }
 
-impl PendingHold {
+impl HoldContext {
     fn waiting_state(&self, ahead: u32) -> State {
         State::Waiting(v1::HoldWaiting { ttl_ms: minus_drift(self.queue_ttl_ms), ahead })
     }
@@ -88,8 +88,8 @@ impl CallHandler {
         let wait = Duration::from_millis(message.wait_ms.unwrap_or(0));
         let namespace = validate::namespace(message.namespace.clone())?;
         let state = self.node.state();
-        let hold = validate::hold(message, &namespace, client.address, &state.limits(&namespace))?;
-        let may_be_busy = hold.token.is_none()
+        let hold = validate::hold_request(message, &namespace, client.address, &state.limits(&namespace))?;
+        let appears_held = hold.token.is_none()
             && hold.acquire.wait == Wait::Try
             && state.precheck_try_lock(&hold.acquire, LogTime(0)).is_some();
         drop(state);
@@ -98,7 +98,7 @@ impl CallHandler {
         }
         let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("always a hold request") };
         let poll_timeout = wait.min(Duration::from_millis(ttl_ms / 3)).min(POLL_TIMEOUT_MAX);
-        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, may_be_busy })
+        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, appears_held })
     }
 
     pub(crate) async fn run_hold(
@@ -108,7 +108,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
-        if validated.may_be_busy
+        if validated.appears_held
             && let Some(denied) = Box::pin(self.deny_if_busy(&validated.hold, time, &client)).await?
         {
             return Ok(denied);
@@ -123,11 +123,11 @@ impl CallHandler {
 
     /// Denies a try-lock without a log entry if "held" is its only possible outcome (M23).
     async fn deny_if_busy(&self, hold: &Hold, time: CallTiming, client: &ClientContext) -> CallResult<Option<State>> {
-        if !self.is_busy_after_own_writes(&hold.acquire, time).await {
+        if !self.is_still_held(&hold.acquire, time).await {
             return Ok(None);
         }
         let held = self.precheck_try_lock(&hold.acquire, time, client).await?;
-        Ok(held.map(|held| self.denied_state(client, convert::held(held))))
+        Ok(held.map(|held| self.denied_state(client, convert::held_response(held))))
     }
 
     /// Submits a hold, and then waits for its grant or its loss.
@@ -140,18 +140,20 @@ impl CallHandler {
         } else {
             Some((self.hold_subscribers.subscribe(SubscriptionKey::Request(request))?, hold.clone()))
         };
-        let _share =
-            waiting.as_ref().map(|_| self.quotas.waits.try_acquire(self.quota_class(client.principal))).transpose()?;
+        let _share = waiting
+            .as_ref()
+            .map(|_| self.quotas.wait_shares.try_acquire(self.quota_class(client.principal)))
+            .transpose()?;
         let poll_deadline = time.started_at() + poll_timeout;
         let (operation, pending) = validated.into_command();
-        let PendingHold { namespace, names, queue_ttl_ms } = &pending;
+        let HoldContext { namespace, names, queue_ttl_ms } = &pending;
         match (self.node.submit_as(client.principal, operation, time.deadline()).await, waiting) {
             (Ok(SubmitOutcome::Certain(Outcome::Granted(granted))), None) => {
                 let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
                 // The subscription covers later updates, and the state covers earlier ones.
-                let view = self.node.state().request(request);
-                if let RequestView::Ended { ended, .. } = view {
-                    return Ok(self.lost_state_with_note(ended, namespace, names));
+                let view = self.node.state().request_status(request);
+                if let RequestView::Ended { outcome, .. } = view {
+                    return Ok(self.lost_state_with_note(outcome, namespace, names));
                 }
                 let held = held_state(&granted, names, granted.left_ms);
                 // The renewal is committed. If the call cannot wait (`waits_max` or shutdown), respond immediately.
@@ -174,7 +176,7 @@ impl CallHandler {
                     Ok(HoldUpdate::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
                     // Waiters ahead of this one may have left in the meantime.
                     _ => pending.waiting_state(
-                        self.node.state().waiters_ahead_of(request).unwrap_or(u32::MAX).min(queued.ahead),
+                        self.node.state().count_waiters_ahead(request).unwrap_or(u32::MAX).min(queued.ahead),
                     ),
                 })
             }
@@ -185,7 +187,7 @@ impl CallHandler {
     /// Converts the outcome of a hold command into the state to report.
     pub(crate) fn hold_state(
         &self,
-        pending: &PendingHold,
+        pending: &HoldContext,
         submitted: SubmitReply,
         client: &ClientContext,
     ) -> CallResult<State> {
@@ -193,12 +195,12 @@ impl CallHandler {
             Outcome::Granted(granted) => Ok(held_state(&granted, &pending.names, granted.left_ms)),
             Outcome::Queued(queued) => Ok(pending.waiting_state(queued.ahead)),
             Outcome::Ended(ended) => Ok(self.lost_state_with_note(ended, &pending.namespace, &pending.names)),
-            Outcome::Held(held) => Ok(self.denied_state(client, convert::held(held))),
-            Outcome::Deadlock(deadlock) => Ok(self.denied_state(client, convert::deadlock(deadlock))),
-            Outcome::Refused(Rejection::NotHeld { reason, .. }) => Ok(lost_state(reason, String::new())),
+            Outcome::Held(held) => Ok(self.denied_state(client, convert::held_response(held))),
+            Outcome::Deadlock(deadlock) => Ok(self.denied_state(client, convert::deadlock_response(deadlock))),
+            Outcome::Rejected(Rejection::NotHeld { reason, .. }) => Ok(lost_state(reason, String::new())),
             // This request was delayed, and a later one has superseded it.
-            Outcome::Refused(Rejection::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
-            Outcome::Refused(Rejection::BodyMismatch) => {
+            Outcome::Rejected(Rejection::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
+            Outcome::Rejected(Rejection::BodyMismatch) => {
                 let problem = "already in use by a hold with a different lock set, namespace, lock delay, actor or \
                      principal: use a new id";
                 Err(CallError::invalid("id", problem))
@@ -232,7 +234,7 @@ impl CallHandler {
         let note = ended.token.and_then(|first| {
             let tokens = first.0..first.0 + names.len() as u64;
             let state = self.node.state();
-            names.iter().find_map(|name| loss_note(&state, namespace, name, &tokens))
+            names.iter().find_map(|name| force_release_note(&state, namespace, name, &tokens))
         });
         lost_state(Some(ended.reason), note.unwrap_or_default())
     }
@@ -284,8 +286,13 @@ async fn wait_for_loss(mut subscription: HoldSubscription, deadline: Instant, he
     }
 }
 
-fn loss_note(state: &StateMachine, namespace: &str, name: &str, tokens: &std::ops::Range<u64>) -> Option<String> {
-    let loss = state.lock_truncated(namespace, name, 0)?.last_lost?;
+fn force_release_note(
+    state: &StateMachine,
+    namespace: &str,
+    name: &str,
+    tokens: &std::ops::Range<u64>,
+) -> Option<String> {
+    let loss = state.get_lock_truncated(namespace, name, 0)?.last_lost?;
     (tokens.contains(&loss.token.0) && !loss.note.is_empty()).then_some(loss.note)
 }
 

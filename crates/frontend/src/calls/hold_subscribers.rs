@@ -44,13 +44,13 @@ impl HoldSubscribers {
     /// Notifies subscribers of the events of an applied entry.
     pub(crate) fn on_applied(&self, events: &[Event]) {
         self.for_each_event(events, |table, event| match &event.kind {
-            EventKind::Granted { request, granted, .. } => {
-                table.notify(SubscriptionKey::Request(*request), || HoldUpdate::Granted(granted.clone(), event.at));
+            EventKind::Granted { request, grant, .. } => {
+                table.notify(SubscriptionKey::Request(*request), || HoldUpdate::Granted(grant.clone(), event.time));
             }
             EventKind::WaitEnded { request, reason, .. } => {
                 table.notify(SubscriptionKey::Request(*request), || HoldUpdate::WaitEnded(*reason));
             }
-            EventKind::Lost { lease, reason, note, .. } => {
+            EventKind::GrantEnded { lease, reason, note, .. } => {
                 let lost = || HoldUpdate::Lost { reason: *reason, note: note.clone() };
                 table.notify(SubscriptionKey::Lease(*lease), lost);
             }
@@ -76,12 +76,12 @@ mod tests {
     use super::*;
     use crate::error::CallError;
 
-    fn wait_ended(counter: u64) -> Event {
+    fn wait_ended_event(counter: u64) -> Event {
         let request = RequestId { client: 1, counter };
         let (names, owner, lease) = (Vec::new(), "o".into(), None);
         let reason = LossReason::Released;
         let kind = EventKind::WaitEnded { request, attempt: 1, reason, timed_out: false, names, owner, lease };
-        Event { revision: Revision { index: 1, ordinal: 0 }, at: LogTime(0), namespace: "n".into(), kind }
+        Event { revision: Revision { index: 1, ordinal: 0 }, time: LogTime(0), namespace: "n".into(), kind }
     }
 
     #[tokio::test]
@@ -90,7 +90,7 @@ mod tests {
         let request = |counter| SubscriptionKey::Request(RequestId { client: 1, counter });
         let mut calls = [request(1), request(1), request(2)].map(|key| subscribers.subscribe(key).unwrap());
         assert!(subscribers.subscribe(request(3)).is_err(), "the limit applies");
-        subscribers.on_applied(&[wait_ended(1)]);
+        subscribers.on_applied(&[wait_ended_event(1)]);
         assert_eq!(calls[0].wait_for_update().await, HoldUpdate::WaitEnded(LossReason::Released));
         assert_eq!(calls[1].wait_for_update().await, HoldUpdate::WaitEnded(LossReason::Released));
         assert_eq!(subscribers.table.lock().calls.len(), 1);

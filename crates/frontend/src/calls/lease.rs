@@ -8,7 +8,7 @@ use leasehold_state_machine::{
 };
 use tokio::time::Instant;
 
-use super::by_owner::COMPARE_ATTEMPTS_MAX;
+use super::by_owner::CAS_ATTEMPTS_MAX;
 use super::renewal_batcher::RenewResult;
 use super::submit::SubmitReply;
 use super::{CallHandler, CallTiming};
@@ -31,7 +31,7 @@ impl CallHandler {
         let all_or_nothing = message.all_or_nothing && !is_single;
         // Exact renewals are not batched. They need a higher format level, and their rejection must not affect other
         // clients.
-        let exact = leases.iter().any(|lease| lease.exact.is_some());
+        let exact = leases.iter().any(|lease| lease.exact_for_token.is_some());
         let count = leases.len();
         let renewed = if exact {
             self.renew_with_exact_ttl(&Renew { leases, all_or_nothing }, time, client).await
@@ -54,7 +54,7 @@ impl CallHandler {
                     result.alive = true;
                     result.ttl_ms = left_ms;
                 }
-                RenewOutcome::Untouched => {
+                RenewOutcome::Skipped => {
                     result.alive = true;
                     result.untouched = true;
                 }
@@ -91,7 +91,7 @@ impl CallHandler {
 
     /// Submits exact renewals that apply only if their leases still have the expected renewal counts. A delayed
     /// duplicate therefore has no effect, because the first copy or any later renewal has changed the count.
-    pub(super) async fn renew_conditionally(
+    pub(super) async fn submit_conditional_renew(
         &self,
         client: ClientContext,
         renew: Renew,
@@ -100,7 +100,7 @@ impl CallHandler {
     ) -> SubmitReply {
         let has_renewal_counts = self.node.state().level() >= LEVEL_RENEWAL_COUNTS;
         let operation = if has_renewal_counts {
-            Operation::RenewSeen(ConditionalRenew { renew, seen: expected_renewal_counts })
+            Operation::ConditionalRenew(ConditionalRenew { renew, renewal_counts: expected_renewal_counts })
         } else {
             Operation::Renew(renew)
         };
@@ -113,7 +113,7 @@ impl CallHandler {
             let state = self.node.state();
             renew.leases.iter().map(|renewal| state.renewal_count(renewal.lease)).collect()
         };
-        self.renew_conditionally(client, renew.clone(), expected_renewal_counts, time.deadline()).await
+        self.submit_conditional_renew(client, renew.clone(), expected_renewal_counts, time.deadline()).await
     }
 
     /// Renews leases when at least one renewal is exact. Retries if other calls renew the same leases concurrently.
@@ -135,7 +135,7 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> Result<Vec<RenewOutcome>, SubmitError> {
-        for _ in 0..COMPARE_ATTEMPTS_MAX {
+        for _ in 0..CAS_ATTEMPTS_MAX {
             if self.read_barrier(time).await.is_err() {
                 break;
             }
@@ -145,7 +145,7 @@ impl CallHandler {
             if needs_retry(renew, &renewed) {
                 continue;
             }
-            if renewed.iter().any(|lease| matches!(lease, RenewOutcome::Denied | RenewOutcome::Untouched)) {
+            if renewed.iter().any(|lease| matches!(lease, RenewOutcome::Denied | RenewOutcome::Skipped)) {
                 break;
             }
             return Ok(renewed);
@@ -154,7 +154,7 @@ impl CallHandler {
     }
 
     /// Returns whether a lease ended because it was closed.
-    async fn was_closed(&self, lease: LeaseId, time: CallTiming) -> CallResult<bool> {
+    async fn was_lease_closed(&self, lease: LeaseId, time: CallTiming) -> CallResult<bool> {
         // The lease may have been closed, so the error must not claim that the call had no effect.
         self.read_barrier(time).await.map_err(|_| SubmitError::OutcomeUnknown)?;
         Ok(self.node.state().lease_end_reason(lease) == Some(LossReason::LeaseClosed))
@@ -172,13 +172,13 @@ impl CallHandler {
         let close = Operation::CloseLease(CloseLease { lease });
         let outcome = match self.node.submit_as(client.principal, close, time.deadline()).await? {
             // An earlier attempt may have closed the lease. The number of grants that it ended is unknown.
-            SubmitOutcome::Ambiguous(Outcome::Closed(closed)) => {
-                Outcome::Closed(CloseLeaseOutcome { closed: self.was_closed(lease, time).await?, ..closed })
+            SubmitOutcome::Ambiguous(Outcome::LeaseClosed(closed)) => {
+                Outcome::LeaseClosed(CloseLeaseOutcome { closed: self.was_lease_closed(lease, time).await?, ..closed })
             }
             submitted => submitted.into_certain()?,
         };
         match outcome {
-            Outcome::Closed(CloseLeaseOutcome { closed, grants_ended }) => {
+            Outcome::LeaseClosed(CloseLeaseOutcome { closed, grants_ended }) => {
                 Ok(v1::CloseLeaseResponse { closed, grants_ended })
             }
             other => Err(CallError::from_outcome(other, "CloseLease")),
@@ -199,5 +199,5 @@ fn needs_retry(renew: &Renew, renewed: &[RenewOutcome]) -> bool {
     let is_failure = |result: &RenewOutcome| {
         matches!(result, RenewOutcome::Gone { .. } | RenewOutcome::TtlOutOfRange { .. } | RenewOutcome::Denied)
     };
-    renewed.contains(&RenewOutcome::Untouched) && !(renew.all_or_nothing && renewed.iter().any(is_failure))
+    renewed.contains(&RenewOutcome::Skipped) && !(renew.all_or_nothing && renewed.iter().any(is_failure))
 }

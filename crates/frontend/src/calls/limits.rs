@@ -5,7 +5,7 @@ use leasehold_state_machine::{
     ChangeLimits, Limit, LimitChange, LimitChangeOutcome, Limits, NamespaceUsage, Operation, Outcome,
 };
 
-use super::authorization::WHOLE_CLUSTER;
+use super::authorization::ALL_NAMESPACES;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
@@ -22,7 +22,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<v1::GetLimitsResponse> {
         let namespace = validate::namespace_or_all(message.namespace)?;
-        let scope = namespace.as_deref().unwrap_or(WHOLE_CLUSTER);
+        let scope = namespace.as_deref().unwrap_or(ALL_NAMESPACES);
         self.prepare_read(message.stale, time, &client, scope).await?;
         drop(self.authorized_state(&client, scope)?);
         Ok(v1::GetLimitsResponse { limits: self.limits_with_usage(namespace.as_deref()).await })
@@ -43,7 +43,7 @@ impl CallHandler {
         let changed = async {
             // The role of an authenticated client is checked when the command is applied.
             if namespace.is_none() && client.principal.is_none() {
-                self.check_operator(&client)?;
+                self.check_secret_if_set(&client)?;
             }
             let operation = Operation::ChangeLimits(change);
             match self.node.submit_as(client.principal, operation, time.deadline()).await?.into_certain()? {
@@ -61,8 +61,8 @@ impl CallHandler {
             let mut limit = std::mem::take(&mut limits[index]);
             // Use the value from the outcome. This node may not have applied the change yet, or may have applied a
             // later one.
-            (limit.value, limit.own) = (changed.now, namespace.is_some() && change.value.is_some());
-            Some(v1::LimitChanged { value_before: changed.before, limit: Some(limit) })
+            (limit.value, limit.own) = (changed.new_value, namespace.is_some() && change.value.is_some());
+            Some(v1::LimitChanged { value_before: changed.old_value, limit: Some(limit) })
         };
         Ok(v1::SetLimitsResponse { limits: changed.iter().zip(&changes).filter_map(to_message).collect() })
     }
@@ -87,7 +87,7 @@ impl CallHandler {
             None => {
                 let has_cluster_limit = |usage: &NamespaceUsage| usage.leases_max == effective.leases_max;
                 let fullest = limit_use::fullest_namespaces(&self.node, 1, has_cluster_limit).await.pop();
-                fullest.map_or((0, String::new()), |usage| (usage.leases, usage.namespace.to_string()))
+                fullest.map_or((0, String::new()), |usage| (usage.lease_count, usage.namespace.to_string()))
             }
         };
         if let Some(leases) = limits.iter_mut().find(|info| info.name == Limit::LeasesMax.name()) {

@@ -20,9 +20,9 @@ use crate::error::{CallError, CallResult};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Default limit, as a percentage of the machine's or container's memory. Checkpoints and snapshots need memory in
 /// addition to the state.
-const DEFAULT_PERCENT: u64 = 60;
+const DEFAULT_LIMIT_PERCENT: u64 = 60;
 /// Below this many locks and waits, the memory is used by something else, and rejecting locks would not help.
-const ROWS_MIN: usize = 10_000;
+const ROW_LIMIT_MIN: usize = 10_000;
 /// The name of the setting, for error messages.
 const SETTING_NAME: &str = "memory-mib";
 
@@ -32,7 +32,7 @@ pub(crate) struct MemoryLimit {
     bytes_max: u64,
     is_full: AtomicBool,
     /// The id of another node that is at its memory limit, or 0 if there is none.
-    full_node: AtomicU64,
+    out_of_memory_node: AtomicU64,
 }
 
 /// The number of locks and waits that fit in memory.
@@ -40,11 +40,11 @@ pub(crate) struct MemoryLimit {
 /// Memory usage does not drop when locks are released, because the process keeps the memory for reuse. The row count at
 /// which memory was full therefore serves as the limit from then on.
 #[derive(Debug, Default)]
-struct RowLimit(Option<FullWatermark>);
+struct RowLimit(Option<HighWatermark>);
 
 /// Memory usage and row count at the time when memory was full.
 #[derive(Debug, Clone, Copy)]
-struct FullWatermark {
+struct HighWatermark {
     used_bytes: u64,
     row_count: usize,
 }
@@ -55,19 +55,19 @@ impl RowLimit {
         if used_bytes < bytes_max / 10 * 9 {
             self.0 = None;
         } else if used_bytes > bytes_max
-            && row_count >= ROWS_MIN
+            && row_count >= ROW_LIMIT_MIN
             && self.0.is_none_or(|full| used_bytes > full.used_bytes + full.used_bytes / 50)
         {
-            self.0 = Some(FullWatermark { used_bytes, row_count });
+            self.0 = Some(HighWatermark { used_bytes, row_count });
         }
         self.0.is_some_and(|full| row_count >= full.row_count - full.row_count / 20)
     }
 }
 
 impl MemoryLimit {
-    /// Monitors memory usage until `stop` is canceled. `bytes_max` defaults to [`DEFAULT_PERCENT`] of the total memory.
+    /// Monitors memory usage until `stop` is canceled. `bytes_max` defaults to [`DEFAULT_LIMIT_PERCENT`] of the total memory.
     pub(crate) fn start(node: Node, bytes_max: Option<u64>, stop: CancellationToken) -> Arc<Self> {
-        let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_PERCENT);
+        let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_LIMIT_PERCENT);
         let limit = Arc::new(Self::new(bytes_max.unwrap_or_else(default)));
         if simulation::is_running() {
             // All simulated nodes share one process.
@@ -78,7 +78,7 @@ impl MemoryLimit {
             let mut row_limit = RowLimit::default();
             while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
                 let Some(used) = memory::used_bytes() else { return };
-                let count = node.state().sizes().grants_and_waits();
+                let count = node.state().table_sizes().grant_and_wait_count();
                 let is_full = row_limit.is_reached(used, shared.bytes_max, count);
                 if shared.is_full.swap(is_full, Ordering::Relaxed) != is_full {
                     let (used, max) = (used >> 20, shared.bytes_max >> 20);
@@ -94,18 +94,20 @@ impl MemoryLimit {
                         info!(used, max, count, "memory is available for new locks again");
                     }
                 }
-                shared.set_full_node(node.sync_memory_status(is_full).filter(|full| *full != node.id()).unwrap_or(0));
+                shared.set_out_of_memory_node(
+                    node.sync_memory_status(is_full).filter(|full| *full != node.id()).unwrap_or(0),
+                );
             }
         });
         limit
     }
 
     fn new(bytes_max: u64) -> Self {
-        Self { bytes_max, is_full: AtomicBool::new(false), full_node: AtomicU64::new(0) }
+        Self { bytes_max, is_full: AtomicBool::new(false), out_of_memory_node: AtomicU64::new(0) }
     }
 
-    fn set_full_node(&self, full: u64) {
-        let before = self.full_node.swap(full, Ordering::Relaxed);
+    fn set_out_of_memory_node(&self, full: u64) {
+        let before = self.out_of_memory_node.swap(full, Ordering::Relaxed);
         if full != 0 && full != before {
             warn!(
                 node = full,
@@ -122,7 +124,7 @@ impl MemoryLimit {
             let max = usize::try_from(self.bytes_max >> 20).unwrap_or(usize::MAX);
             return Err(CallError::LimitReached { limit: SETTING_NAME, max });
         }
-        match self.full_node.load(Ordering::Relaxed) {
+        match self.out_of_memory_node.load(Ordering::Relaxed) {
             0 => Ok(()),
             node => Err(CallError::NodeFull { limit: SETTING_NAME, node }),
         }
@@ -151,10 +153,10 @@ mod tests {
     fn new_locks_are_rejected_while_another_node_is_full() {
         let limit = MemoryLimit::new(u64::MAX);
         assert_eq!(limit.check(), Ok(()));
-        limit.set_full_node(3);
+        limit.set_out_of_memory_node(3);
         let error = limit.check().unwrap_err();
         assert!(error.to_string().contains("node 3") && error.to_string().contains("memory-mib"), "{error}");
-        limit.set_full_node(0);
+        limit.set_out_of_memory_node(0);
         assert_eq!(limit.check(), Ok(()));
     }
 }

@@ -55,12 +55,12 @@ use rand::Rng;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};
-pub(crate) use self::by_owner::{CompareOutcome, NewTtl, UnlockOutcome};
+pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome};
 pub(crate) use self::call_metrics::CallTimer;
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::{CancelQueue, Timeouts};
 use self::generated_ids::RequestIdGenerator;
-pub(crate) use self::hold::{PendingHold, end_hold_response};
+pub(crate) use self::hold::{HoldContext, end_hold_response};
 pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
 use self::memory::MemoryLimit;
 pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
@@ -73,17 +73,17 @@ pub(crate) use self::watch::AuthorizedWatch;
 use crate::auth::PasswordRegistry;
 use crate::error::CallResult;
 use crate::options::FrontendOptions;
-use crate::watch::EventHub;
+use crate::watch::EventBus;
 
 /// Handles all client calls on one node.
 pub(crate) struct CallHandler {
     node: Node,
     options: Arc<FrontendOptions>,
     health: NodeHealth,
-    waits: Arc<WaitRegistry>,
+    wait_registry: Arc<WaitRegistry>,
     hold_subscribers: Arc<HoldSubscribers>,
-    hub: Arc<EventHub>,
-    memory: Arc<MemoryLimit>,
+    event_bus: Arc<EventBus>,
+    memory_limit: Arc<MemoryLimit>,
     request_ids: Arc<RequestIdGenerator>,
     cancel_queue: CancelQueue,
     renewal_batcher: RenewalBatcher,
@@ -92,7 +92,7 @@ pub(crate) struct CallHandler {
     /// Monotonic time at which this node started counting calls.
     started_at: Duration,
     /// Approximate total size of the large responses that stream clients have not read yet.
-    pub(crate) unread_bytes: AtomicUsize,
+    pub(crate) unread_response_bytes: AtomicUsize,
 }
 
 impl CallHandler {
@@ -102,34 +102,34 @@ impl CallHandler {
         node: Node,
         options: Arc<FrontendOptions>,
         health: NodeHealth,
-        waits: Arc<WaitRegistry>,
+        wait_registry: Arc<WaitRegistry>,
         hold_subscribers: Arc<HoldSubscribers>,
-        hub: Arc<EventHub>,
+        event_bus: Arc<EventBus>,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        let timeouts = Timeouts { attempt: options.call_default, total: options.call_max };
+        let timeouts = Timeouts { attempt: options.default_timeout, total: options.call_max };
         let cancel_queue = CancelQueue::start(node.clone(), timeouts, stop.clone());
         let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
         let request_ids = RequestIdGenerator::new(node.id(), random::rng().random());
         orphans::spawn_cleanup(node.clone(), request_ids.client_id(), stop.clone());
         let passwords = PasswordRegistry::start(node.clone(), &options, stop.clone());
-        let memory = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
+        let memory_limit = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
         let quotas = Quotas::new(&options);
         Arc::new(Self {
             node,
             options,
             health,
-            waits,
+            wait_registry,
             hold_subscribers,
-            hub,
-            memory,
+            event_bus,
+            memory_limit,
             request_ids,
             cancel_queue,
             renewal_batcher,
             passwords,
             quotas,
             started_at: Clock::system().monotonic(),
-            unread_bytes: AtomicUsize::new(0),
+            unread_response_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -159,10 +159,10 @@ impl CallHandler {
     /// of a request that is already granted is allowed.
     fn check_can_grant(&self, request: RequestId, attempt: Attempt) -> CallResult<()> {
         match self.health.check_can_grant() {
-            Err(_) if matches!(self.node.state().request(request), RequestView::Granted { .. }) => {}
+            Err(_) if matches!(self.node.state().request_status(request), RequestView::Granted { .. }) => {}
             result => result?,
         }
         // A retry may only be fetching the result of an earlier attempt, so it skips the memory check.
-        if attempt <= 1 { self.memory.check() } else { Ok(()) }
+        if attempt <= 1 { self.memory_limit.check() } else { Ok(()) }
     }
 }

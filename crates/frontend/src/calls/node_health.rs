@@ -11,7 +11,7 @@ use crate::error::{CallError, CallResult};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of consecutive polls that must find the node lagging before it rejects calls. This tolerates the brief lag
 /// after a leader change.
-const LAGGING_POLLS_TO_REJECT: u32 = 5;
+const LAGGING_POLLS_THRESHOLD: u32 = 5;
 
 /// The node's health, as seen by calls and by the gRPC and HTTP health checks. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -30,7 +30,7 @@ struct HealthReport {
 enum RejectionCause {
     Lagging(String),
     /// The current holders are not known yet, so no response about a lock could be trusted.
-    Closed(String),
+    Unavailable(String),
     Stopping,
 }
 
@@ -53,7 +53,7 @@ impl HealthMonitor {
 
     /// Polls the node until `stop` is canceled. After that, all calls are rejected.
     pub(crate) async fn run(mut self, node: Node, stop: CancellationToken) {
-        let leader = node.leader();
+        let leader = node.watch_leader();
         loop {
             let has_leader = leader.borrow().is_some();
             self.record_readiness(node.readiness(), has_leader);
@@ -70,12 +70,12 @@ impl HealthMonitor {
     fn record_readiness(&mut self, readiness: Readiness, has_leader: bool) {
         let reason = match &readiness {
             Readiness::NotReady(reason) if has_leader => Some(reason.clone()),
-            Readiness::NotReady(_) | Readiness::Restricted(_) | Readiness::Closed(_) | Readiness::Ready => None,
+            Readiness::NotReady(_) | Readiness::NoNewGrants(_) | Readiness::Unavailable(_) | Readiness::Ready => None,
         };
         self.lagging_polls = if reason.is_some() { self.lagging_polls.saturating_add(1) } else { 0 };
         let rejection = match &readiness {
-            Readiness::Closed(reason) => Some(RejectionCause::Closed(reason.clone())),
-            _ => reason.filter(|_| self.lagging_polls >= LAGGING_POLLS_TO_REJECT).map(RejectionCause::Lagging),
+            Readiness::Unavailable(reason) => Some(RejectionCause::Unavailable(reason.clone())),
+            _ => reason.filter(|_| self.lagging_polls >= LAGGING_POLLS_THRESHOLD).map(RejectionCause::Lagging),
         };
         self.publish(HealthReport { readiness, rejection });
     }
@@ -94,7 +94,7 @@ impl NodeHealth {
     pub(crate) fn check(&self) -> CallResult<()> {
         match &self.0.borrow().rejection {
             None => Ok(()),
-            Some(RejectionCause::Lagging(reason) | RejectionCause::Closed(reason)) => {
+            Some(RejectionCause::Lagging(reason) | RejectionCause::Unavailable(reason)) => {
                 Err(CallError::NotReady { reason: reason.clone() })
             }
             Some(RejectionCause::Stopping) => Err(CallError::Stopping),
@@ -104,7 +104,7 @@ impl NodeHealth {
     /// Returns an error if the node must not grant locks, because its cluster may not be the authoritative one.
     pub(crate) fn check_can_grant(&self) -> CallResult<()> {
         match &self.0.borrow().readiness {
-            Readiness::Restricted(reason) => Err(CallError::NotReady { reason: reason.clone() }),
+            Readiness::NoNewGrants(reason) => Err(CallError::NotReady { reason: reason.clone() }),
             _ => Ok(()),
         }
     }
@@ -132,7 +132,7 @@ impl NodeHealth {
 mod tests {
     use super::*;
 
-    fn lagging() -> Readiness {
+    fn lagging_readiness() -> Readiness {
         Readiness::NotReady("apply is 900 entries behind".into())
     }
 
@@ -144,9 +144,9 @@ mod tests {
             monitor.record_readiness(Readiness::NotReady("no leader".into()), false);
         }
         assert_eq!(health.check(), Ok(()));
-        for _ in 0..LAGGING_POLLS_TO_REJECT {
+        for _ in 0..LAGGING_POLLS_THRESHOLD {
             assert_eq!(health.check(), Ok(()), "brief lag is tolerated");
-            monitor.record_readiness(lagging(), true);
+            monitor.record_readiness(lagging_readiness(), true);
         }
         assert!(matches!(health.check(), Err(CallError::NotReady { .. })));
         monitor.record_readiness(Readiness::Ready, true);
@@ -159,8 +159,8 @@ mod tests {
         let mut monitor = HealthMonitor::new();
         let health = monitor.health();
         let waiter = tokio::spawn(async move { health.wait_until_rejecting().await });
-        for _ in 0..LAGGING_POLLS_TO_REJECT {
-            monitor.record_readiness(lagging(), true);
+        for _ in 0..LAGGING_POLLS_THRESHOLD {
+            monitor.record_readiness(lagging_readiness(), true);
         }
         assert!(matches!(waiter.await.unwrap(), CallError::NotReady { reason } if reason.contains("behind")));
     }
@@ -168,8 +168,8 @@ mod tests {
     #[test]
     fn restricted_node_rejects_only_new_locks() {
         let mut monitor = HealthMonitor::new();
-        for _ in 0..=LAGGING_POLLS_TO_REJECT {
-            monitor.record_readiness(Readiness::Restricted("node 2 belongs to another cluster".into()), true);
+        for _ in 0..=LAGGING_POLLS_THRESHOLD {
+            monitor.record_readiness(Readiness::NoNewGrants("node 2 belongs to another cluster".into()), true);
         }
         let health = monitor.health();
         assert_eq!(health.check(), Ok(()), "renew and release still work");
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn calls_are_rejected_immediately_during_grace_period() {
         let mut monitor = HealthMonitor::new();
-        monitor.record_readiness(Readiness::Closed("it starts granting locks in 41 min".into()), true);
+        monitor.record_readiness(Readiness::Unavailable("it starts granting locks in 41 min".into()), true);
         let rejection = monitor.health().check().unwrap_err().to_string();
         assert!(rejection.contains("it starts granting locks in 41 min"), "{rejection}");
     }

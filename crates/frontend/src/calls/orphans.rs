@@ -25,10 +25,10 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Spawns a task that cancels orphaned waits until `stop` is canceled.
 pub(super) fn spawn_cleanup(node: Node, own_client_id: u64, stop: CancellationToken) {
-    runtime::spawn(async move { stop.run_until_cancelled(run(node, own_client_id)).await });
+    runtime::spawn(async move { stop.run_until_cancelled(run_cleanup(node, own_client_id)).await });
 }
 
-async fn run(node: Node, own_client_id: u64) {
+async fn run_cleanup(node: Node, own_client_id: u64) {
     let id = node.id();
     // The log may hold waits of an earlier process that are not applied yet.
     while node.read_barrier(deadline_after(CANCEL_TIMEOUT)).await.is_err() {
@@ -40,7 +40,7 @@ async fn run(node: Node, own_client_id: u64) {
     let mut polls_by_member = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if *node.leader().borrow() != Some(id) || node.state().sizes().waits == 0 {
+        if *node.watch_leader().borrow() != Some(id) || node.state().table_sizes().waits == 0 {
             polls_by_member.clear();
             continue;
         }

@@ -11,7 +11,7 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(super) struct Page<M> {
     items: Vec<M>,
-    size: usize,
+    items_max: usize,
     bytes: usize,
     /// Whether more items follow this page. `None` until the first chunk is added.
     has_more: Option<bool>,
@@ -19,15 +19,16 @@ pub(super) struct Page<M> {
 
 impl<M: Message> Page<M> {
     /// Creates a page that holds at most `size` items.
-    pub(super) fn new(size: usize) -> Self {
-        Self { items: Vec::new(), size, bytes: 0, has_more: None }
+    pub(super) fn new(items_max: usize) -> Self {
+        Self { items: Vec::new(), items_max, bytes: 0, has_more: None }
     }
 
     /// Returns how many items to fetch next, up to `chunk_max`. Returns `None` if the page is full or no items are
     /// left.
     pub(super) fn next_chunk_size(&self, chunk_max: usize) -> Option<usize> {
-        let is_full = self.items.len() >= self.size || self.bytes >= PAGE_BYTES_MAX || self.has_more == Some(false);
-        (!is_full).then(|| chunk_max.min(self.size - self.items.len()))
+        let is_full =
+            self.items.len() >= self.items_max || self.bytes >= PAGE_BYTES_MAX || self.has_more == Some(false);
+        (!is_full).then(|| chunk_max.min(self.items_max - self.items.len()))
     }
 
     /// Adds a chunk of items. `has_more` indicates whether further items follow the chunk.
@@ -98,7 +99,7 @@ mod tests {
     fn malformed_page_tokens_are_rejected() {
         for bad in ["x", "1zz", "2", "0061", "1ff", "161f1", "1+1", "1é1"] {
             let is_rejected =
-                matches!(decode_token(bad), Err(CallError::Invalid { field, .. }) if field == "page_token");
+                matches!(decode_token(bad), Err(CallError::InvalidField { field, .. }) if field == "page_token");
             assert!(is_rejected, "{bad}");
         }
     }

@@ -4,7 +4,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::FencingToken;
 
 use super::pages::{self, Page};
-use super::read::{LOCKS_PER_CHUNK, elapsed_ms};
+use super::read::{LOCKS_PER_CHUNK, clock_lag_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -34,7 +34,7 @@ impl CallHandler {
             {
                 let state = self.node.state();
                 let grants = chunk.iter().filter_map(|token| state.grant_view(*token));
-                let locks = grants.map(|grant| convert::principal_lock(grant, elapsed_ms(&state, clock)));
+                let locks = grants.map(|grant| convert::principal_lock(grant, clock_lag_ms(&state, clock)));
                 page.fill(locks, !rest.is_empty());
             }
             remaining = rest;

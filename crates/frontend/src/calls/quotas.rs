@@ -22,22 +22,22 @@ const STREAMS_PER_CONNECTION: usize = 2;
 
 #[derive(Debug)]
 pub(crate) struct Quotas {
-    pub(crate) streams: FairShares,
-    pub(crate) waits: FairShares,
-    pub(super) watches: FairShares,
-    pub(super) events: WatchThrottles,
-    unauthenticated: Arc<RateLimiter>,
+    pub(crate) stream_shares: FairShares,
+    pub(crate) wait_shares: FairShares,
+    pub(super) watch_shares: FairShares,
+    pub(super) watch_throttles: WatchThrottles,
+    unauthenticated_limiter: Arc<RateLimiter>,
 }
 
 impl Quotas {
     pub(super) fn new(options: &FrontendOptions) -> Self {
         let streams_max = options.connections_max.saturating_mul(STREAMS_PER_CONNECTION);
         Self {
-            streams: FairShares::new("principal_streams_max", streams_max),
-            waits: FairShares::new("principal_waits_max", options.waits_max),
-            watches: FairShares::new("principal_watches_max", options.watches_max),
-            events: WatchThrottles::new(options.watch_events_per_second),
-            unauthenticated: RateLimiter::new(UNAUTHENTICATED_BURST),
+            stream_shares: FairShares::new("principal_streams_max", streams_max),
+            wait_shares: FairShares::new("principal_waits_max", options.waits_max),
+            watch_shares: FairShares::new("principal_watches_max", options.watches_max),
+            watch_throttles: WatchThrottles::new(options.watch_events_per_second),
+            unauthenticated_limiter: RateLimiter::new(UNAUTHENTICATED_BURST),
         }
     }
 }
@@ -53,6 +53,6 @@ impl CallHandler {
     pub(crate) fn reserve_unauthenticated(&self, requests: usize) -> Reservation {
         let leases = self.node.state().anonymous_lease_count();
         let rate = UNAUTHENTICATED_PER_SECOND + UNAUTHENTICATED_RATE_PER_LEASE * leases;
-        self.quotas.unauthenticated.reserve(Duration::from_secs_f64(requests as f64 / rate as f64))
+        self.quotas.unauthenticated_limiter.reserve(Duration::from_secs_f64(requests as f64 / rate as f64))
     }
 }

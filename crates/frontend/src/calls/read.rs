@@ -26,11 +26,11 @@ impl CallHandler {
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let (view, elapsed, revision) = {
             let state = self.authorized_state(&client, &namespace)?;
-            let view = state.lock_truncated(&namespace, &message.name, LISTED_MAX);
-            (view, elapsed_ms(&state, clock), applied_index(&state))
+            let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
+            (view, clock_lag_ms(&state, clock), applied_index(&state))
         };
-        let view = view.unwrap_or_else(|| convert::free_lock(namespace, message.name));
-        let mut lock = [convert::lock(view.advanced_by(elapsed), revision)];
+        let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
+        let mut lock = [convert::lock_info(view.advanced_by(elapsed), revision)];
         self.redact_locks(&client, &mut lock);
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
     }
@@ -58,13 +58,13 @@ impl CallHandler {
             let (views, elapsed, revision) = {
                 let state = self.authorized_state(&client, &namespace)?;
                 // Fetch one extra lock to detect whether more follow.
-                let views = state.locks(&namespace, &message.prefix, after.as_deref(), chunk_size + 1);
-                (views, elapsed_ms(&state, clock), applied_index(&state))
+                let views = state.list_locks(&namespace, &message.prefix, after.as_deref(), chunk_size + 1);
+                (views, clock_lag_ms(&state, clock), applied_index(&state))
             };
             let more = views.len() > chunk_size;
             after = views.iter().take(chunk_size).next_back().map(|view| view.name.clone()).or(after);
             let views = views.into_iter().take(chunk_size);
-            page.fill(views.map(|view| convert::lock(view.advanced_by(elapsed), revision)), more);
+            page.fill(views.map(|view| convert::lock_info(view.advanced_by(elapsed), revision)), more);
             tokio::task::consume_budget().await;
         }
         let (mut locks, more) = page.into_parts();
@@ -82,10 +82,10 @@ impl CallHandler {
     ) -> CallResult<v1::CheckTokenResponse> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
-        let token = validate::token("token", message.token)?;
+        let token = validate::fencing_token("token", message.token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let state = self.authorized_state(&client, &namespace)?;
-        let view = state.check_token(&namespace, &message.name, token).advanced_by(elapsed_ms(&state, clock));
+        let view = state.check_token(&namespace, &message.name, token).advanced_by(clock_lag_ms(&state, clock));
         Ok(convert::check_token_response(view, applied_index(&state)))
     }
 
@@ -105,7 +105,7 @@ impl CallHandler {
         let clock = self.read_barrier(time).await?;
         // A cluster that is being restored would otherwise appear empty.
         if self.node.state().cluster().is_none() {
-            return Err(Rejection::NotFounded.into());
+            return Err(Rejection::NotBootstrapped.into());
         }
         Ok(clock)
     }
@@ -124,10 +124,10 @@ impl CallHandler {
 
 /// Returns how many milliseconds the leader's clock is ahead of the last applied entry. Views subtract this from
 /// remaining TTLs, so that clients never rely on time that has already passed.
-pub(super) fn elapsed_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
+pub(super) fn clock_lag_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
     clock.map_or(0, |clock| state.now().ms_until(clock))
 }
 
 pub(super) fn applied_index(state: &StateMachine) -> u64 {
-    state.applied().map_or(0, |entry| entry.index)
+    state.last_applied().map_or(0, |entry| entry.index)
 }

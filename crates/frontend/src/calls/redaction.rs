@@ -10,7 +10,7 @@ use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{DenialReason, HOLD_ACTOR_SCOPE, LeaseId, RenewOutcome, Role, StateMachine, TokenHash};
 
 use super::CallHandler;
-use super::authorization::WHOLE_CLUSTER;
+use super::authorization::ALL_NAMESPACES;
 use super::renewal_batcher::RenewResult;
 use crate::auth::ClientContext;
 
@@ -69,7 +69,7 @@ impl CallHandler {
     ) -> RenewResult {
         const GONE: RenewOutcome = RenewOutcome::Gone { reason: None };
         match renewed {
-            Err(error) if error.denial_reason() == Some(&DenialReason::Unnamed) => {
+            Err(error) if error.denial_reason() == Some(&DenialReason::TokenRequired) => {
                 client.audit_if_denied(&error, "renew");
                 Ok(vec![GONE; count])
             }
@@ -94,7 +94,7 @@ pub(super) fn redact_lease_ids<'a>(
         return;
     }
     for id in ids {
-        let may_see = |lease| state.may_see_lease(client.principal.as_ref(), lease);
+        let may_see = |lease| state.may_read_lease(client.principal.as_ref(), lease);
         if !id.parse().is_ok_and(may_see) {
             id.clear();
         }
@@ -116,11 +116,11 @@ fn redact_holder_or_waiter(state: &StateMachine, client: &ClientContext, lease: 
 /// step is in the same namespace as the previous step. Only the actor of a hold can lead into another namespace.
 fn redact_cycle(state: &StateMachine, client: &ClientContext, cycle: &mut [v1::DeadlockStep]) {
     let principal = client.principal.as_ref();
-    let can_read_all = state.check_access(principal, Role::Read, WHOLE_CLUSTER).is_ok();
+    let can_read_all = state.check_access(principal, Role::Read, ALL_NAMESPACES).is_ok();
     let mut is_readable = true;
     for (index, step) in cycle.iter_mut().enumerate() {
         if index > 0 && !can_read_all && step.session.parse().is_ok_and(|lease: LeaseId| lease == HOLD_ACTOR_SCOPE) {
-            is_readable = state.may_see_wait(principal, &step.actor, &step.name);
+            is_readable = state.may_read_wait(principal, &step.actor, &step.name);
         }
         if is_readable {
             redact_holder_or_waiter(state, client, &mut step.session, &mut step.actor);

@@ -21,9 +21,9 @@ pub(crate) struct CallRegistry<K, T> {
 pub(super) struct RegistryTable<K, T> {
     /// Keyed by the call's key and a unique id.
     pub(super) calls: BTreeMap<(K, u64), oneshot::Sender<T>>,
-    max: usize,
+    capacity: usize,
     last_id: u64,
-    closed: bool,
+    is_closed: bool,
 }
 
 /// A registration that lasts until the call is notified or this value is dropped.
@@ -36,8 +36,10 @@ pub(crate) struct RegisteredCall<K: Ord, T> {
 
 impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
     /// Creates a registry that holds at most `max` calls.
-    pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { table: Mutex::new(RegistryTable { calls: BTreeMap::new(), max, last_id: 0, closed: false }) })
+    pub(crate) fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self {
+            table: Mutex::new(RegistryTable { calls: BTreeMap::new(), capacity, last_id: 0, is_closed: false }),
+        })
     }
 
     /// Registers a call. `before_insert` runs under the lock, and may reject the call or remove others.
@@ -47,12 +49,12 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
         before_insert: impl FnOnce(&mut RegistryTable<K, T>) -> CallResult<()>,
     ) -> CallResult<RegisteredCall<K, T>> {
         let mut table = self.table.lock();
-        if table.closed {
+        if table.is_closed {
             return Err(CallError::Stopping);
         }
         before_insert(&mut table)?;
-        if table.calls.len() >= table.max {
-            return Err(CallError::LimitReached { limit: "waits_max", max: table.max });
+        if table.calls.len() >= table.capacity {
+            return Err(CallError::LimitReached { limit: "waits_max", max: table.capacity });
         }
         table.last_id += 1;
         let (key, (sender, receiver)) = ((key, table.last_id), oneshot::channel());
@@ -85,7 +87,7 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
 
     /// Notifies all calls, and rejects further registrations.
     pub(crate) fn close(&self, message: &T) {
-        self.table.lock().closed = true;
+        self.table.lock().is_closed = true;
         self.notify_all(message);
     }
 }

@@ -28,7 +28,7 @@ use crate::{convert, validate};
 pub(super) struct ReleaseTargets {
     tokens: ReleaseTokens,
     /// Index of the last entry that this node had applied before the command was sent.
-    applied_at_submit: u64,
+    index_at_submit: u64,
     /// Whether the state records every release since then.
     tracks_releases: bool,
 }
@@ -56,7 +56,7 @@ impl ReleaseTargets {
             locks => ReleaseTokens::Many(locks.iter().map(|lock| lock.token).collect()),
         };
         let tracks_releases = state.level() >= LEVEL_RELEASED_TOKENS;
-        Self { tokens, applied_at_submit: state.applied().map_or(0, |entry| entry.index), tracks_releases }
+        Self { tokens, index_at_submit: state.last_applied().map_or(0, |entry| entry.index), tracks_releases }
     }
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct PendingRelease {
 impl PendingRelease {
     /// Returns whether the outcome lacks the loss reason of a grant that has ended. If so, the response must be built
     /// with [`CallHandler::release_response_with_reasons`].
-    pub(crate) fn lacks_reason(submitted: &SubmitReply) -> bool {
+    pub(crate) fn lacks_loss_reason(submitted: &SubmitReply) -> bool {
         let Ok(SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome)) = submitted else { return false };
         match outcome {
             Outcome::Released(released) => released.iter().any(ended_without_reason),
@@ -85,9 +85,9 @@ impl PendingRelease {
     }
 
     pub(crate) fn into_response(self, submitted: SubmitReply) -> CallResult<v1::ReleaseResponse> {
-        match resolve_release(submitted?)? {
+        match resolve_ambiguous_release(submitted?)? {
             Outcome::Released(released) if released.len() == self.targets.tokens.as_slice().len() => {
-                Ok(convert::released(&released, self.has_lock_list))
+                Ok(convert::release_response(&released, self.has_lock_list))
             }
             other => Err(CallError::from_outcome(other, "Release")),
         }
@@ -95,7 +95,7 @@ impl PendingRelease {
 }
 
 /// Infers the effect of an earlier attempt of a release from the loss reasons of its grants.
-pub(super) fn resolve_release(submitted: SubmitOutcome) -> Result<Outcome, SubmitError> {
+pub(super) fn resolve_ambiguous_release(submitted: SubmitOutcome) -> Result<Outcome, SubmitError> {
     match submitted {
         SubmitOutcome::Ambiguous(Outcome::Released(mut locks)) => {
             // If any grant is still held, no attempt released anything.
@@ -125,7 +125,7 @@ impl CallHandler {
         self.check_health()?;
         let has_lock_list = !message.locks.is_empty();
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
-        let locks = validate::releases(&message)?;
+        let locks = validate::release_request(&message)?;
         let targets = ReleaseTargets::new(&locks, &self.node.state());
         // The flag has no effect on a single lock.
         let all_or_nothing = message.all_or_nothing && locks.len() > 1;
@@ -139,19 +139,19 @@ impl CallHandler {
         submitted: SubmitReply,
         time: CallTiming,
     ) -> SubmitReply {
-        if !PendingRelease::lacks_reason(&submitted) {
+        if !PendingRelease::lacks_loss_reason(&submitted) {
             return submitted;
         }
         let mut submitted = submitted?;
         // This node may lag behind the leader.
         let is_caught_up = self.read_barrier(time).await.is_ok();
-        let LossReasons { reasons, complete_after } = self.hub.loss_reasons(targets.tokens.as_slice()).await;
+        let LossReasons { reasons, complete_after } = self.event_bus.loss_reasons(targets.tokens.as_slice()).await;
         let outcome = match &mut submitted {
             SubmitOutcome::Certain(outcome) => outcome,
             // The state would have recorded a release by the earlier attempt.
             SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) if targets.tracks_releases => outcome,
             // The events cover everything since the first attempt.
-            SubmitOutcome::Ambiguous(outcome) if is_caught_up && complete_after.index <= targets.applied_at_submit => {
+            SubmitOutcome::Ambiguous(outcome) if is_caught_up && complete_after.index <= targets.index_at_submit => {
                 outcome
             }
             SubmitOutcome::Ambiguous(_) => return Err(SubmitError::OutcomeUnknown),
@@ -188,7 +188,7 @@ impl CallHandler {
         let (release, pending) = self.validate_release(message)?;
         let release = Operation::Release(release);
         let mut submitted = self.node.submit_as(client.principal, release, time.deadline()).await;
-        if PendingRelease::lacks_reason(&submitted) {
+        if PendingRelease::lacks_loss_reason(&submitted) {
             submitted = Box::pin(self.fill_loss_reasons(&pending.targets, submitted, time)).await;
         }
         pending.into_response(submitted)
@@ -204,7 +204,7 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace)?;
         let limits = self.limits(&namespace);
         validate::lock_name("name", &message.name)?;
-        let token = validate::token("token", message.token)?;
+        let token = validate::fencing_token("token", message.token)?;
         validate::reason(&message.reason, &limits)?;
         let targets = ReleaseTargets::new(&[HeldLock { name: message.name.clone(), token }], &self.node.state());
         let force = ForceRelease { namespace, name: message.name, token, reason: message.reason };
@@ -212,8 +212,8 @@ impl CallHandler {
         let ended = async {
             let force = Operation::ForceRelease(force);
             let submitted = self.node.submit_as(client.principal, force, time.deadline()).await;
-            match resolve_release(Box::pin(self.fill_loss_reasons(&targets, submitted, time)).await?)? {
-                Outcome::ForceReleased(released) => Ok(convert::force_released(released)),
+            match resolve_ambiguous_release(Box::pin(self.fill_loss_reasons(&targets, submitted, time)).await?)? {
+                Outcome::ForceReleased(released) => Ok(convert::force_release_response(released)),
                 other => Err(CallError::from_outcome(other, "ForceRelease")),
             }
         };

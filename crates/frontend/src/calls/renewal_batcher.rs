@@ -20,9 +20,9 @@ use super::submit::Submit;
 use crate::error::{CallError, CallResult};
 
 /// Maximum number of calls that wait for the next batch.
-const QUEUED_MAX: usize = 16_384;
+const QUEUED_JOBS_MAX: usize = 16_384;
 /// Maximum number of batches in flight. At one per [`BATCH_WAIT_MAX`], this covers a commit latency of one second.
-const IN_FLIGHT_MAX: usize = 20;
+const BATCHES_IN_FLIGHT_MAX: usize = 20;
 /// Maximum time that a batch in flight delays the next one. Its leader may have failed.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(50);
 
@@ -42,7 +42,7 @@ struct RenewalJob {
 
 impl RenewalBatcher {
     pub(crate) fn start<S: Submit>(node: S, stop: CancellationToken) -> Self {
-        let (sender, jobs) = mpsc::channel(QUEUED_MAX);
+        let (sender, jobs) = mpsc::channel(QUEUED_JOBS_MAX);
         runtime::spawn(run(node, jobs, stop));
         Self(sender)
     }
@@ -58,7 +58,7 @@ impl RenewalBatcher {
         let (reply, reply_rx) = oneshot::channel();
         let job = RenewalJob { principal, leases, deadline, reply };
         if self.0.try_send(job).is_err() {
-            let busy = CallError::Submit(SubmitError::Busy { pending: QUEUED_MAX });
+            let busy = CallError::Submit(SubmitError::Busy { pending: QUEUED_JOBS_MAX });
             return Err(if self.0.is_closed() { CallError::Stopping } else { busy });
         }
         match tokio::time::timeout_at(deadline, reply_rx).await {
@@ -74,19 +74,19 @@ async fn run<S: Submit>(node: S, mut jobs: mpsc::Receiver<RenewalJob>, stop: Can
     let mut in_flight = FuturesUnordered::new();
     let mut next_send_at = deadline_after(Duration::ZERO);
     loop {
-        let may_send = in_flight.len() < IN_FLIGHT_MAX;
+        let may_send = in_flight.len() < BATCHES_IN_FLIGHT_MAX;
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             Some(()) = in_flight.next() => {}
-            count = jobs.recv_many(&mut waiting, QUEUED_MAX), if waiting.len() < QUEUED_MAX => {
+            count = jobs.recv_many(&mut waiting, QUEUED_JOBS_MAX), if waiting.len() < QUEUED_JOBS_MAX => {
                 if count == 0 { return; }
             }
             () = tokio::time::sleep_until(next_send_at), if may_send && !waiting.is_empty() => {}
         }
         while !waiting.is_empty()
             && (in_flight.is_empty()
-                || in_flight.len() < IN_FLIGHT_MAX && deadline_after(Duration::ZERO) >= next_send_at)
+                || in_flight.len() < BATCHES_IN_FLIGHT_MAX && deadline_after(Duration::ZERO) >= next_send_at)
         {
             in_flight.push(send_batch(node.clone(), take_batch(&mut waiting)));
             next_send_at = deadline_after(BATCH_WAIT_MAX);
@@ -160,7 +160,7 @@ mod tests {
     #[derive(Clone)]
     struct EchoNode {
         gate: Arc<Semaphore>,
-        sizes: mpsc::UnboundedSender<usize>,
+        batch_sizes: mpsc::UnboundedSender<usize>,
     }
 
     impl Submit for EchoNode {
@@ -171,7 +171,7 @@ mod tests {
             _deadline: Instant,
         ) -> Result<Outcome, SubmitError> {
             let Operation::Renew(renew) = operation else { panic!("only renewals are sent") };
-            self.sizes.send(renew.leases.len()).unwrap();
+            self.batch_sizes.send(renew.leases.len()).unwrap();
             self.gate.acquire().await.unwrap().forget();
             let alive =
                 |lease: &RenewLease| RenewOutcome::Alive { left_ms: u64::try_from(lease.lease.0).unwrap(), forced: 0 };
@@ -179,23 +179,25 @@ mod tests {
         }
     }
 
-    fn start() -> (RenewalBatcher, Arc<Semaphore>, mpsc::UnboundedReceiver<usize>) {
-        let (sizes, sent) = mpsc::unbounded_channel();
+    fn start_batcher() -> (RenewalBatcher, Arc<Semaphore>, mpsc::UnboundedReceiver<usize>) {
+        let (batch_sizes, sent) = mpsc::unbounded_channel();
         let gate = Arc::new(Semaphore::new(0));
-        (RenewalBatcher::start(EchoNode { gate: Arc::clone(&gate), sizes }, CancellationToken::new()), gate, sent)
+        (RenewalBatcher::start(EchoNode { gate: Arc::clone(&gate), batch_sizes }, CancellationToken::new()), gate, sent)
     }
 
-    fn lease(number: u128) -> RenewLease {
-        RenewLease { lease: LeaseId(number), ttl_ms: None, exact: None }
+    fn lease_renewal(number: u128) -> RenewLease {
+        RenewLease { lease: LeaseId(number), ttl_ms: None, exact_for_token: None }
     }
 
     #[tokio::test]
     async fn renewals_queued_during_a_command_are_batched() {
-        let (batcher, gate, mut sent) = start();
+        let (batcher, gate, mut sent) = start_batcher();
         let deadline = deadline_after(Duration::from_secs(5));
         let call = |numbers: Vec<u128>| {
             let batcher = batcher.clone();
-            tokio::spawn(async move { batcher.renew(None, numbers.into_iter().map(lease).collect(), deadline).await })
+            tokio::spawn(async move {
+                batcher.renew(None, numbers.into_iter().map(lease_renewal).collect(), deadline).await
+            })
         };
         let first = call(vec![1]);
         assert_eq!(sent.recv().await, Some(1));
@@ -213,15 +215,15 @@ mod tests {
 
     #[tokio::test]
     async fn each_principal_gets_a_separate_command() {
-        let (batcher, gate, mut sent) = start();
+        let (batcher, gate, mut sent) = start_batcher();
         let deadline = deadline_after(Duration::from_secs(5));
         let call = |principal, number| {
             let batcher = batcher.clone();
-            tokio::spawn(async move { batcher.renew(principal, vec![lease(number)], deadline).await })
+            tokio::spawn(async move { batcher.renew(principal, vec![lease_renewal(number)], deadline).await })
         };
         let first = call(None, 1);
         assert_eq!(sent.recv().await, Some(1));
-        let others = [call(Some(Principal::Secret), 2), call(None, 3), call(Some(Principal::Secret), 4)];
+        let others = [call(Some(Principal::ClusterSecret), 2), call(None, 3), call(Some(Principal::ClusterSecret), 4)];
         for _ in 0..others.len() {
             tokio::task::yield_now().await;
         }
@@ -237,11 +239,11 @@ mod tests {
 
     #[tokio::test]
     async fn stuck_command_does_not_block_next_batch() {
-        let (batcher, _gate, mut sent) = start();
+        let (batcher, _gate, mut sent) = start_batcher();
         let deadline = deadline_after(Duration::from_secs(60));
         let call = |number| {
             let batcher = batcher.clone();
-            tokio::spawn(async move { batcher.renew(None, vec![lease(number)], deadline).await })
+            tokio::spawn(async move { batcher.renew(None, vec![lease_renewal(number)], deadline).await })
         };
         let _stuck = call(1);
         assert_eq!(sent.recv().await, Some(1));
@@ -251,8 +253,8 @@ mod tests {
 
     #[tokio::test]
     async fn timed_out_renewal_returns_unknown_outcome() {
-        let (batcher, _gate, _sent) = start();
-        let reply = batcher.renew(None, vec![lease(1)], deadline_after(Duration::from_millis(20))).await;
+        let (batcher, _gate, _sent) = start_batcher();
+        let reply = batcher.renew(None, vec![lease_renewal(1)], deadline_after(Duration::from_millis(20))).await;
         assert_eq!(reply, Err(CallError::Submit(SubmitError::OutcomeUnknown)));
     }
 
@@ -261,7 +263,7 @@ mod tests {
         let job = |count: usize| {
             let (reply, reply_rx) = oneshot::channel();
             let deadline = deadline_after(Duration::from_secs(1));
-            (RenewalJob { principal: None, leases: vec![lease(1); count], deadline, reply }, reply_rx)
+            (RenewalJob { principal: None, leases: vec![lease_renewal(1); count], deadline, reply }, reply_rx)
         };
         let (first, _a) = job(RENEWALS_MAX - 1);
         let (second, _b) = job(2);

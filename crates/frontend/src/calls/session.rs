@@ -5,7 +5,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{LeaseId, OpenSession, Operation, Outcome, Rejection, Role};
 
 use super::pages::{self, Page};
-use super::read::{applied_index, elapsed_ms};
+use super::read::{applied_index, clock_lag_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -14,7 +14,7 @@ use crate::{convert, validate};
 /// Number of sessions to read per acquisition of the state lock, which blocks apply. Each session includes its grants.
 const SESSIONS_PER_CHUNK: usize = 16;
 /// Length of a session id in hexadecimal digits.
-const ID_DIGITS: usize = 32;
+const SESSION_ID_DIGITS: usize = 32;
 
 impl CallHandler {
     /// Opens a session. Also succeeds if an earlier attempt has already opened it.
@@ -27,12 +27,12 @@ impl CallHandler {
         self.check_health()?;
         let namespace = validate::namespace(message.namespace.clone())?;
         let limits = self.limits(&namespace);
-        let open: OpenSession = validate::open_session(message, namespace, &limits)?;
+        let open: OpenSession = validate::open_session_request(message, namespace, &limits)?;
         let session = open.session;
         let open = Operation::OpenSession(open);
         match self.node.submit_as(client.principal, open, time.deadline()).await?.into_certain()? {
-            Outcome::Opened(opened) => Ok(v1::OpenSessionResponse { ttl_ms: opened.left_ms }),
-            Outcome::Refused(Rejection::BodyMismatch) => Err(CallError::SessionMismatch { session }),
+            Outcome::SessionOpened(opened) => Ok(v1::OpenSessionResponse { ttl_ms: opened.left_ms }),
+            Outcome::Rejected(Rejection::BodyMismatch) => Err(CallError::SessionMismatch { session }),
             other => Err(CallError::from_outcome(other, "OpenSession")),
         }
     }
@@ -50,7 +50,7 @@ impl CallHandler {
         let clock = if stale { None } else { self.read_barrier(time).await? };
         let (view, end_reason, revision) = {
             let state = self.node.state();
-            let view = state.session(id).map(|view| view.advanced_by(elapsed_ms(&state, clock)));
+            let view = state.get_session(id).map(|view| view.advanced_by(clock_lag_ms(&state, clock)));
             match &view {
                 Some(view) => client.check_role(&state, Role::Read, &view.namespace)?,
                 None => client.check_authenticated(&state)?,
@@ -58,7 +58,7 @@ impl CallHandler {
             (view, state.lease_end_reason(id), applied_index(&state))
         };
         let reason = convert::loss_reason(end_reason.filter(|_| view.is_none())).into();
-        Ok(v1::GetSessionResponse { session: view.map(convert::session), reason, revision })
+        Ok(v1::GetSessionResponse { session: view.map(convert::session_info), reason, revision })
     }
 
     /// Returns a page of the sessions in a namespace.
@@ -77,11 +77,14 @@ impl CallHandler {
             // Fetch one extra session to detect whether more follow.
             let (views, elapsed) = {
                 let state = self.authorized_state(&client, &namespace)?;
-                (state.sessions(&namespace, after, chunk_size + 1), elapsed_ms(&state, clock))
+                (state.list_sessions(&namespace, after, chunk_size + 1), clock_lag_ms(&state, clock))
             };
             let more = views.len() > chunk_size;
             after = views.iter().take(chunk_size).next_back().map(|view| view.session).or(after);
-            page.fill(views.into_iter().take(chunk_size).map(|view| convert::session(view.advanced_by(elapsed))), more);
+            page.fill(
+                views.into_iter().take(chunk_size).map(|view| convert::session_info(view.advanced_by(elapsed))),
+                more,
+            );
             tokio::task::consume_budget().await;
         }
         let (mut sessions, more) = page.into_parts();
@@ -98,8 +101,8 @@ impl CallHandler {
 /// first half. Ids are random, so that half is unique.
 fn decode_page_token(token: &str) -> CallResult<Option<LeaseId>> {
     let Some(mut id) = pages::decode_token(token)? else { return Ok(None) };
-    if id.len() == ID_DIGITS / 2 {
-        id.extend(std::iter::repeat_n('f', ID_DIGITS / 2));
+    if id.len() == SESSION_ID_DIGITS / 2 {
+        id.extend(std::iter::repeat_n('f', SESSION_ID_DIGITS / 2));
     }
     id.parse().map(Some).map_err(|_| pages::invalid_token_error())
 }

@@ -34,7 +34,7 @@ impl CallTiming {
             client_deadline: timeout
                 .filter(|timeout| *timeout < options.call_max)
                 .map(|timeout| now + timeout.saturating_sub(DEADLINE_MARGIN_MAX.min(timeout / 10))),
-            default_deadline: now + if exceeds_max { options.call_max } else { options.call_default },
+            default_deadline: now + if exceeds_max { options.call_max } else { options.default_timeout },
             max_deadline: now + options.call_max,
         }
     }
@@ -104,7 +104,7 @@ mod tests {
         let long = CallTiming::start(Some(Duration::from_secs(u64::from(u32::MAX))), &options);
         assert!(!long.has_client_deadline());
         assert!(long.wait_deadline() <= deadline_after(options.call_max));
-        assert!(long.deadline() > deadline_after(options.call_default), "a long timeout is not cut to the default");
+        assert!(long.deadline() > deadline_after(options.default_timeout), "a long timeout is not cut to the default");
         let short = CallTiming::start(Some(Duration::from_secs(1)), &options);
         assert!(short.deadline() < deadline_after(Duration::from_secs(1)));
     }

@@ -21,8 +21,8 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace)?;
         let limits = self.limits(&namespace);
         validate::lock_name("name", &message.name)?;
-        let token = validate::token("token", message.token)?;
-        validate::value(&message.value, &limits)?;
+        let token = validate::fencing_token("token", message.token)?;
+        validate::check_value(&message.value, &limits)?;
         let (name, version, value) = (message.name, message.version, message.value.into());
         let set = SetValue { namespace, name, token, version, value };
         let submitted = self.node.submit_as(client.principal, Operation::SetValue(set), time.deadline()).await?;
@@ -36,7 +36,7 @@ impl CallHandler {
             submitted => submitted.into_certain()?,
         };
         match outcome {
-            Outcome::ValueSet(set) => Ok(convert::value_set(set)),
+            Outcome::ValueSet(set) => Ok(convert::set_value_response(set)),
             other => Err(CallError::from_outcome(other, "SetValue")),
         }
     }

@@ -29,12 +29,12 @@ use crate::error::{CallError, CallResult};
 pub(crate) enum WaitEnd {
     Granted(GrantOutcome),
     /// The wait's deadline passed.
-    Expired,
+    TimedOut,
     /// The request was canceled, its session ended, or it was granted and the grant has since been lost.
-    Ended(EndedOutcome),
+    RequestEnded(EndedOutcome),
     /// A later attempt of the same request has replaced this one.
     Superseded {
-        by: Attempt,
+        by_attempt: Attempt,
     },
     /// The node has been without a leader for too long.
     NoLeader,
@@ -55,10 +55,10 @@ impl RegistryTable<(RequestId, Attempt), WaitEnd> {
 
     /// Handles an event for one attempt of a request. An attempt earlier than the registered one is ignored, and a
     /// later one supersedes it.
-    fn record_attempt(&mut self, request: RequestId, attempt: Attempt, end: impl FnOnce() -> Option<WaitEnd>) {
+    fn on_attempt_event(&mut self, request: RequestId, attempt: Attempt, end: impl FnOnce() -> Option<WaitEnd>) {
         let Some(registered_attempt) = self.attempt_of(request) else { return };
         if attempt > registered_attempt {
-            self.notify((request, registered_attempt), || WaitEnd::Superseded { by: attempt });
+            self.notify((request, registered_attempt), || WaitEnd::Superseded { by_attempt: attempt });
         } else if attempt == registered_attempt
             && let Some(end) = end()
         {
@@ -71,8 +71,8 @@ impl RegistryTable<(RequestId, Attempt), WaitEnd> {
 /// An expiry may be that of the wait or of its session. If the session expired, the next attempt reports that.
 pub(super) fn wait_end_from_outcome(ended: EndedOutcome) -> WaitEnd {
     match ended {
-        EndedOutcome { reason: LossReason::Expired, token: None } => WaitEnd::Expired,
-        other => WaitEnd::Ended(other),
+        EndedOutcome { reason: LossReason::Expired, token: None } => WaitEnd::TimedOut,
+        other => WaitEnd::RequestEnded(other),
     }
 }
 
@@ -82,8 +82,8 @@ impl WaitRegistry {
     pub(crate) fn register(self: &Arc<Self>, request: RequestId, attempt: Attempt) -> CallResult<RegisteredWait> {
         self.insert((request, attempt), |table| {
             match table.attempt_of(request) {
-                Some(by) if by > attempt => return Err(CallError::Superseded { by }),
-                Some(earlier) => table.notify((request, earlier), || WaitEnd::Superseded { by: attempt }),
+                Some(by_attempt) if by_attempt > attempt => return Err(CallError::Superseded { by_attempt }),
+                Some(earlier) => table.notify((request, earlier), || WaitEnd::Superseded { by_attempt: attempt }),
                 None => {}
             }
             Ok(())
@@ -93,16 +93,16 @@ impl WaitRegistry {
     /// Ends the waits that are affected by the events of an applied entry.
     pub(crate) fn on_applied(&self, events: &[Event]) {
         self.for_each_event(events, |table, event| match &event.kind {
-            EventKind::Granted { request, attempt, granted, owner: _ } => {
-                table.record_attempt(*request, *attempt, || Some(WaitEnd::Granted(granted.clone())));
+            EventKind::Granted { request, attempt, grant, owner: _ } => {
+                table.on_attempt_event(*request, *attempt, || Some(WaitEnd::Granted(grant.clone())));
             }
-            EventKind::Queued { request, attempt, .. } => table.record_attempt(*request, *attempt, || None),
+            EventKind::Queued { request, attempt, .. } => table.on_attempt_event(*request, *attempt, || None),
             EventKind::WaitEnded { request, attempt, reason, timed_out, .. } => {
                 let ended = EndedOutcome { reason: *reason, token: None };
-                let end = if *timed_out { WaitEnd::Expired } else { WaitEnd::Ended(ended) };
-                table.record_attempt(*request, *attempt, || Some(end));
+                let end = if *timed_out { WaitEnd::TimedOut } else { WaitEnd::RequestEnded(ended) };
+                table.on_attempt_event(*request, *attempt, || Some(end));
             }
-            EventKind::Lost { .. }
+            EventKind::GrantEnded { .. }
             | EventKind::Converted { .. }
             | EventKind::ValueSet { .. }
             | EventKind::SessionOpened { .. }
@@ -111,19 +111,19 @@ impl WaitRegistry {
     }
 
     /// Checks every registered call against the state, after a snapshot has skipped events.
-    pub(crate) fn reset(&self, state: &StateMachine) {
+    pub(crate) fn resync(&self, state: &StateMachine) {
         let mut table = self.table.lock();
         let requests: Vec<RequestId> = table.calls.keys().map(|((request, _), _)| *request).collect();
         for request in requests {
-            match state.request(request) {
+            match state.request_status(request) {
                 // Either the acquire is still in flight, or its call will time out.
                 RequestView::Unknown => {}
-                RequestView::Waiting { attempt } => table.record_attempt(request, attempt, || None),
-                RequestView::Granted { attempt, granted } => {
-                    table.record_attempt(request, attempt, || Some(WaitEnd::Granted(granted)));
+                RequestView::Waiting { attempt } => table.on_attempt_event(request, attempt, || None),
+                RequestView::Granted { attempt, grant } => {
+                    table.on_attempt_event(request, attempt, || Some(WaitEnd::Granted(grant)));
                 }
-                RequestView::Ended { attempt, ended: outcome } => {
-                    table.record_attempt(request, attempt, || Some(wait_end_from_outcome(outcome)))
+                RequestView::Ended { attempt, outcome } => {
+                    table.on_attempt_event(request, attempt, || Some(wait_end_from_outcome(outcome)))
                 }
             }
         }

@@ -7,22 +7,22 @@ use leasehold_state_machine::{
 
 use super::*;
 
-const REQUEST: RequestId = RequestId { client: 1, counter: 1 };
+const REQUEST_ID: RequestId = RequestId { client: 1, counter: 1 };
 
 fn event(kind: EventKind) -> Event {
-    Event { revision: Revision::default(), at: LogTime(1), namespace: "default".into(), kind }
+    Event { revision: Revision::default(), time: LogTime(1), namespace: "default".into(), kind }
 }
 
-fn granted() -> GrantOutcome {
+fn grant_outcome() -> GrantOutcome {
     GrantOutcome { lease: LeaseId(5), grants: [].into(), left_ms: 10, confirm: true, forced: 0 }
 }
 
 fn granted_event(attempt: Attempt) -> Event {
-    event(EventKind::Granted { request: REQUEST, attempt, granted: granted(), owner: "me".into() })
+    event(EventKind::Granted { request: REQUEST_ID, attempt, grant: grant_outcome(), owner: "me".into() })
 }
 
 fn queued_event(attempt: Attempt) -> Event {
-    event(EventKind::Queued { request: REQUEST, attempt, locks: vec![], owner: "me".into(), lease: None })
+    event(EventKind::Queued { request: REQUEST_ID, attempt, locks: vec![], owner: "me".into(), lease: None })
 }
 
 fn try_recv_end(wait: &mut RegisteredWait) -> Option<WaitEnd> {
@@ -32,41 +32,41 @@ fn try_recv_end(wait: &mut RegisteredWait) -> Option<WaitEnd> {
 #[test]
 fn grant_ends_only_wait_with_same_attempt() {
     let waits = WaitRegistry::new(10);
-    let mut wait = waits.register(REQUEST, 2).unwrap();
+    let mut wait = waits.register(REQUEST_ID, 2).unwrap();
     waits.on_applied(&[queued_event(1), granted_event(1), queued_event(2)]);
     assert_eq!(try_recv_end(&mut wait), None, "attempt 1's grant must not end attempt 2's wait");
     waits.on_applied(&[granted_event(2)]);
-    assert_eq!(try_recv_end(&mut wait), Some(WaitEnd::Granted(granted())));
+    assert_eq!(try_recv_end(&mut wait), Some(WaitEnd::Granted(grant_outcome())));
 }
 
 #[test]
 fn every_grant_in_an_entry_ends_its_wait() {
     let (waits, other) = (WaitRegistry::new(10), RequestId { client: 2, counter: 1 });
-    let mut both = [REQUEST, other].map(|request| waits.register(request, 1).unwrap());
-    let second = EventKind::Granted { request: other, attempt: 1, granted: granted(), owner: "me".into() };
+    let mut both = [REQUEST_ID, other].map(|request| waits.register(request, 1).unwrap());
+    let second = EventKind::Granted { request: other, attempt: 1, grant: grant_outcome(), owner: "me".into() };
     waits.on_applied(&[granted_event(1), event(second)]);
     for wait in &mut both {
-        assert_eq!(try_recv_end(wait), Some(WaitEnd::Granted(granted())));
+        assert_eq!(try_recv_end(wait), Some(WaitEnd::Granted(grant_outcome())));
     }
 }
 
 #[test]
 fn later_attempt_in_log_supersedes_wait() {
     let waits = WaitRegistry::new(10);
-    let mut wait = waits.register(REQUEST, 1).unwrap();
+    let mut wait = waits.register(REQUEST_ID, 1).unwrap();
     waits.on_applied(&[queued_event(1)]);
     assert_eq!(try_recv_end(&mut wait), None);
     waits.on_applied(&[queued_event(2)]);
-    assert_eq!(try_recv_end(&mut wait), Some(WaitEnd::Superseded { by: 2 }));
+    assert_eq!(try_recv_end(&mut wait), Some(WaitEnd::Superseded { by_attempt: 2 }));
 }
 
 #[test]
 fn register_supersedes_earlier_attempt_and_rejects_stale_one() {
     let waits = WaitRegistry::new(10);
-    let mut first = waits.register(REQUEST, 1).unwrap();
-    let second = waits.register(REQUEST, 2).unwrap();
-    assert_eq!(try_recv_end(&mut first), Some(WaitEnd::Superseded { by: 2 }));
-    assert_eq!(waits.register(REQUEST, 1).unwrap_err(), CallError::Superseded { by: 2 });
+    let mut first = waits.register(REQUEST_ID, 1).unwrap();
+    let second = waits.register(REQUEST_ID, 2).unwrap();
+    assert_eq!(try_recv_end(&mut first), Some(WaitEnd::Superseded { by_attempt: 2 }));
+    assert_eq!(waits.register(REQUEST_ID, 1).unwrap_err(), CallError::Superseded { by_attempt: 2 });
     drop(first);
     assert_eq!(waits.table.lock().calls.len(), 1, "the superseded call leaves its successor registered");
     drop(second);
@@ -75,17 +75,17 @@ fn register_supersedes_earlier_attempt_and_rejects_stale_one() {
 
 #[test]
 fn wait_end_reports_reason() {
-    let ended = |reason| WaitEnd::Ended(EndedOutcome { reason, token: None });
+    let ended = |reason| WaitEnd::RequestEnded(EndedOutcome { reason, token: None });
     for (reason, timed_out, expected) in [
-        (LossReason::Expired, true, WaitEnd::Expired),
+        (LossReason::Expired, true, WaitEnd::TimedOut),
         (LossReason::Expired, false, ended(LossReason::Expired)),
         (LossReason::Cancelled, false, ended(LossReason::Cancelled)),
         (LossReason::LeaseClosed, false, ended(LossReason::LeaseClosed)),
     ] {
         let waits = WaitRegistry::new(10);
-        let mut wait = waits.register(REQUEST, 1).unwrap();
+        let mut wait = waits.register(REQUEST_ID, 1).unwrap();
         let (names, owner, lease) = (vec![], "me".into(), None);
-        let kind = EventKind::WaitEnded { request: REQUEST, attempt: 1, reason, timed_out, names, owner, lease };
+        let kind = EventKind::WaitEnded { request: REQUEST_ID, attempt: 1, reason, timed_out, names, owner, lease };
         waits.on_applied(&[event(kind)]);
         assert_eq!(try_recv_end(&mut wait), Some(expected));
     }
@@ -94,7 +94,7 @@ fn wait_end_reports_reason() {
 #[test]
 fn waits_are_bounded() {
     let waits = WaitRegistry::new(1);
-    let _first = waits.register(REQUEST, 1).unwrap();
+    let _first = waits.register(REQUEST_ID, 1).unwrap();
     let error = waits.register(RequestId { client: 1, counter: 2 }, 1).unwrap_err();
     assert_eq!(error, CallError::LimitReached { limit: "waits_max", max: 1 });
 }
@@ -102,19 +102,19 @@ fn waits_are_bounded() {
 #[test]
 fn close_ends_waits_and_rejects_new_ones() {
     let waits = WaitRegistry::new(10);
-    let mut wait = waits.register(REQUEST, 1).unwrap();
+    let mut wait = waits.register(REQUEST_ID, 1).unwrap();
     waits.close(&WaitEnd::Stopping);
     assert_eq!(try_recv_end(&mut wait), Some(WaitEnd::Stopping));
-    assert_eq!(waits.register(REQUEST, 2).unwrap_err(), CallError::Stopping);
+    assert_eq!(waits.register(REQUEST_ID, 2).unwrap_err(), CallError::Stopping);
 }
 
 #[test]
 fn leader_loss_ends_waits_but_accepts_new_ones() {
     let waits = WaitRegistry::new(10);
-    let mut wait = waits.register(REQUEST, 1).unwrap();
+    let mut wait = waits.register(REQUEST_ID, 1).unwrap();
     waits.notify_all(&WaitEnd::NoLeader);
     assert_eq!(try_recv_end(&mut wait), Some(WaitEnd::NoLeader));
-    assert!(waits.register(REQUEST, 2).is_ok());
+    assert!(waits.register(REQUEST_ID, 2).is_ok());
 }
 
 /// Returns a state machine as if restored from a snapshot: `REQUEST` holds a lock, but no event was delivered for the
@@ -124,36 +124,36 @@ fn snapshot_with_grant() -> StateMachine {
     let bootstrap =
         BootstrapCluster { cluster: ClusterId(1), counter_start: 1, limits: Limits::default(), level: LEVEL_MAX };
     let acquire = Acquire {
-        request: REQUEST,
+        request: REQUEST_ID,
         attempt: 2,
         lowest_unanswered: 1,
         namespace: "default".into(),
         locks: vec![LockRequest { name: "a".into(), mode: Mode::Exclusive }],
         owner: "me".into(),
         metadata: String::new(),
-        lease: LeaseRequest::Own { ttl_ms: 10_000 },
+        lease: LeaseRequest::Dedicated { ttl_ms: 10_000 },
         wait: leasehold_state_machine::Wait::Try,
         actor: None,
         lock_delay_ms: 0,
         value: Default::default(),
     };
-    let commands = vec![command(Operation::Found(bootstrap)), command(Operation::Acquire(acquire))];
+    let commands = vec![command(Operation::Bootstrap(bootstrap)), command(Operation::Acquire(acquire))];
     let mut state = StateMachine::new();
     let leader = LeaderStamp { term: 1, node: 1 };
-    state.apply(EntryId { leader, index: 1 }, &Batch { at: LogTime(1), stamped_by: leader, commands });
+    state.apply(EntryId { leader, index: 1 }, &Batch { time: LogTime(1), stamped_by: leader, commands });
     state
 }
 
 #[test]
 fn grant_in_installed_snapshot_ends_wait() {
     let waits = WaitRegistry::new(10);
-    let mut wait = waits.register(REQUEST, 2).unwrap();
+    let mut wait = waits.register(REQUEST_ID, 2).unwrap();
     let mut other = waits.register(RequestId { client: 1, counter: 2 }, 1).unwrap();
-    waits.reset(&snapshot_with_grant());
+    waits.resync(&snapshot_with_grant());
     let Some(WaitEnd::Granted(granted)) = try_recv_end(&mut wait) else { panic!("the call did not get its grant") };
     assert_eq!(granted.grants[0].name, "a");
     assert_eq!(try_recv_end(&mut other), None, "a request missing from the snapshot is still in flight");
-    let mut earlier = waits.register(REQUEST, 1).unwrap();
-    waits.reset(&snapshot_with_grant());
-    assert_eq!(try_recv_end(&mut earlier), Some(WaitEnd::Superseded { by: 2 }));
+    let mut earlier = waits.register(REQUEST_ID, 1).unwrap();
+    waits.resync(&snapshot_with_grant());
+    assert_eq!(try_recv_end(&mut earlier), Some(WaitEnd::Superseded { by_attempt: 2 }));
 }

@@ -15,7 +15,7 @@ use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
 use crate::quota::SharePermit;
 use crate::validate;
-use crate::watch::{EventHub, WatchFilter, WatchTarget, WatchThrottle, Watcher};
+use crate::watch::{EventBus, WatchFilter, WatchTarget, WatchThrottle, Watcher};
 
 /// A watch whose client is reauthorized whenever permissions change.
 pub(crate) struct AuthorizedWatch {
@@ -25,11 +25,11 @@ pub(crate) struct AuthorizedWatch {
     scope: WatchScope,
     /// Changes whenever any principal's permissions change.
     access_version: Receiver<u64>,
-    hub: Arc<EventHub>,
+    event_bus: Arc<EventBus>,
     throttle: WatchThrottle,
     /// Set by the throttle to delay the next message.
     paused_until: Option<Instant>,
-    _share: SharePermit,
+    _permit: SharePermit,
 }
 
 /// Determines which permission a watch requires.
@@ -42,7 +42,7 @@ enum WatchScope {
 impl WatchScope {
     fn from_filter(filter: &WatchFilter, state: &StateMachine) -> Self {
         let WatchTarget::Session(session) = filter.target else { return Self::Namespace(filter.namespace.clone()) };
-        state.session(session).map_or(Self::Session, |session| Self::Namespace(session.namespace))
+        state.get_session(session).map_or(Self::Session, |session| Self::Namespace(session.namespace))
     }
 
     fn authorize(&self, client: &ClientContext, state: &StateMachine) -> CallResult<()> {
@@ -62,10 +62,10 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<AuthorizedWatch> {
         self.check_health()?;
-        let (filter, after) = validate::watch(message)?;
+        let (filter, after) = validate::watch_request(message)?;
         // Subscribe to both before determining the start revision, so that nothing is missed in between.
-        let access_version = self.hub.access_version();
-        let mut watcher = Watcher::register(&self.hub, filter.clone(), self.options.watch_progress)?;
+        let access_version = self.event_bus.access_version();
+        let mut watcher = Watcher::register(&self.event_bus, filter.clone(), self.options.progress_interval)?;
         let after = match after {
             Some(after) => {
                 self.wait_until_applied(after, time).await?;
@@ -85,22 +85,36 @@ impl CallHandler {
             scope.authorize(&client, &state)?;
         }
         let quota_class = self.quota_class(client.principal);
-        let (_share, throttle) =
-            (self.quotas.watches.try_acquire(quota_class)?, self.quotas.events.throttle_for(quota_class));
-        watcher.begin_after(after).await?;
-        let (node, hub) = (self.node.clone(), Arc::clone(&self.hub));
-        Ok(AuthorizedWatch { watcher, node, client, scope, access_version, hub, throttle, paused_until: None, _share })
+        let (_permit, throttle) =
+            (self.quotas.watch_shares.try_acquire(quota_class)?, self.quotas.watch_throttles.throttle_for(quota_class));
+        watcher.resume_after(after).await?;
+        let (node, event_bus) = (self.node.clone(), Arc::clone(&self.event_bus));
+        Ok(AuthorizedWatch {
+            watcher,
+            node,
+            client,
+            scope,
+            access_version,
+            event_bus,
+            throttle,
+            paused_until: None,
+            _permit,
+        })
     }
 
     /// Waits until this node has applied a revision that the client may have received from another node. Rejects a
     /// revision beyond the end of the log: it comes from a different log, and would refer to a different entry in this
     /// one.
     async fn wait_until_applied(&self, after: Revision, time: CallTiming) -> CallResult<()> {
-        if *self.node.applied().borrow() < after.index {
+        if *self.node.watch_applied().borrow() < after.index {
             self.read_barrier(time).await?;
         }
-        let applied = *self.node.applied().borrow();
-        if applied < after.index { Err(CallError::RevisionAhead { revision: after, applied }) } else { Ok(()) }
+        let applied_index = *self.node.watch_applied().borrow();
+        if applied_index < after.index {
+            Err(CallError::FutureRevision { revision: after, applied_index })
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -112,7 +126,7 @@ impl AuthorizedWatch {
             tokio::task::yield_now().await;
             tokio::select! {
                 biased;
-                () = self.hub.closed() => return Err(CallError::Stopping),
+                () = self.event_bus.closed() => return Err(CallError::Stopping),
                 () = tokio::time::sleep_until(until) => self.paused_until = None,
             }
         }

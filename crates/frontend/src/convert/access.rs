@@ -17,6 +17,6 @@ pub(crate) fn access_entry(entry: &AccessEntry, now: LogTime) -> v1::AccessEntry
         namespaces: entry.namespaces.clone(),
         tokens: saturating_u32(entry.tokens.len()),
         configured: entry.configured,
-        age_ms: entry.since.ms_until(now),
+        age_ms: entry.created_at.ms_until(now),
     }
 }

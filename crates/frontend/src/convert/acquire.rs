@@ -10,12 +10,12 @@ use leasehold_state_machine::{
 use super::lock::holder;
 use super::{grant, loss_reason, wire_mode};
 
-fn response(result: AcquireResult) -> v1::AcquireResponse {
+fn acquire_response(result: AcquireResult) -> v1::AcquireResponse {
     v1::AcquireResponse { result: Some(result) }
 }
 
-pub(crate) fn granted(granted: GrantOutcome) -> v1::AcquireResponse {
-    response(AcquireResult::Granted(v1::Granted {
+pub(crate) fn granted_response(granted: GrantOutcome) -> v1::AcquireResponse {
+    acquire_response(AcquireResult::Granted(v1::Granted {
         lease: granted.lease.to_string(),
         grants: grants(&granted.grants),
         // A client measures the TTL from when it sent the request. If `confirm` is set, that was before the wait, so no
@@ -30,35 +30,35 @@ pub(crate) fn grants(grants: &[GrantedLock]) -> Vec<v1::Grant> {
     grants.iter().map(|lock| grant(lock.name.clone(), lock.mode, lock.token)).collect()
 }
 
-pub(crate) fn held(held: HeldOutcome) -> v1::AcquireResponse {
-    let HeldOutcome { name, holders, waiters, by_self, delay_left_ms } = held;
+pub(crate) fn held_response(held: HeldOutcome) -> v1::AcquireResponse {
+    let HeldOutcome { name, holders, waiter_count, by_self, delay_left_ms } = held;
     let holders = holders.into_iter().map(holder).collect();
-    response(AcquireResult::Held(v1::Held { name, holders, waiters, by_self, delay_left_ms }))
+    acquire_response(AcquireResult::Held(v1::Held { name, holders, waiters: waiter_count, by_self, delay_left_ms }))
 }
 
-pub(crate) fn ended(ended: EndedOutcome) -> v1::AcquireResponse {
+pub(crate) fn ended_response(ended: EndedOutcome) -> v1::AcquireResponse {
     let token = ended.token.map_or(0, |token| token.0);
-    response(AcquireResult::Ended(v1::Ended { reason: loss_reason(Some(ended.reason)).into(), token }))
+    acquire_response(AcquireResult::Ended(v1::Ended { reason: loss_reason(Some(ended.reason)).into(), token }))
 }
 
-pub(crate) fn wait_ended(waiters: u32) -> v1::AcquireResponse {
-    response(AcquireResult::WaitEnded(v1::WaitEnded { waiters }))
+pub(crate) fn wait_ended_response(waiters: u32) -> v1::AcquireResponse {
+    acquire_response(AcquireResult::WaitEnded(v1::WaitEnded { waiters }))
 }
 
-pub(crate) fn deadlock(deadlock: Deadlock) -> v1::AcquireResponse {
+pub(crate) fn deadlock_response(deadlock: Deadlock) -> v1::AcquireResponse {
     let step = |step: DeadlockStep| {
         let DeadlockStep { lease, actor, owner, name } = step;
         v1::DeadlockStep { session: lease.to_string(), actor, owner, name }
     };
     let Deadlock { cycle, more } = deadlock;
-    response(AcquireResult::Deadlock(v1::Deadlock { cycle: cycle.into_iter().map(step).collect(), more }))
+    acquire_response(AcquireResult::Deadlock(v1::Deadlock { cycle: cycle.into_iter().map(step).collect(), more }))
 }
 
-pub(crate) fn cancelled(cancelled: CancelOutcome) -> v1::CancelAcquireResponse {
+pub(crate) fn cancel_response(cancelled: CancelOutcome) -> v1::CancelAcquireResponse {
     let mut response = v1::CancelAcquireResponse::default();
     match cancelled {
         CancelOutcome::LeftQueue => response.left_queue = true,
-        CancelOutcome::UndidGrant => response.undid_grant = true,
+        CancelOutcome::GrantReleased => response.undid_grant = true,
         CancelOutcome::Kept { token, mode } => {
             response.kept_token = token.0;
             response.kept_mode = wire_mode(mode).mode;
@@ -69,7 +69,7 @@ pub(crate) fn cancelled(cancelled: CancelOutcome) -> v1::CancelAcquireResponse {
 }
 
 /// Builds a release response. Per-lock results are included only if the request had a list of locks.
-pub(crate) fn released(locks: &[ReleaseOutcome], has_lock_list: bool) -> v1::ReleaseResponse {
+pub(crate) fn release_response(locks: &[ReleaseOutcome], has_lock_list: bool) -> v1::ReleaseResponse {
     let first_ended = locks.iter().find(|lock| !lock.released && !lock.still_held);
     let to_message = |lock: &ReleaseOutcome| v1::ReleasedLock {
         released: lock.released,
@@ -83,11 +83,11 @@ pub(crate) fn released(locks: &[ReleaseOutcome], has_lock_list: bool) -> v1::Rel
     }
 }
 
-pub(crate) fn force_released(released: ReleaseOutcome) -> v1::ForceReleaseResponse {
+pub(crate) fn force_release_response(released: ReleaseOutcome) -> v1::ForceReleaseResponse {
     v1::ForceReleaseResponse { released: released.released, reason: loss_reason(released.reason).into() }
 }
 
-pub(crate) fn value_set(set: SetValueOutcome) -> v1::SetValueResponse {
+pub(crate) fn set_value_response(set: SetValueOutcome) -> v1::SetValueResponse {
     match set {
         SetValueOutcome::Set { version } => v1::SetValueResponse { set: true, version, ..Default::default() },
         SetValueOutcome::Conflict { version } => v1::SetValueResponse { version, ..Default::default() },
@@ -108,10 +108,10 @@ mod tests {
     fn multi_lock_release_reports_reason_of_first_ended_grant() {
         let result = |released, reason, still_held| ReleaseOutcome { released, reason, still_held };
         let results = [result(false, None, true), result(false, Some(LossReason::Forced), false)];
-        let response = released(&results, true);
+        let response = release_response(&results, true);
         assert_eq!((response.released, response.reason()), (false, v1::LossReason::Forced));
         assert!(response.locks[0].still_held && !response.locks[1].still_held);
-        let response = released(&[result(true, None, false)], false);
+        let response = release_response(&[result(true, None, false)], false);
         assert!(response.released && response.locks.is_empty());
     }
 

@@ -30,9 +30,9 @@ fn node_status(node: NodeState, highest_applied: u64) -> v1::NodeStatus {
         Role::Candidate => v1::Role::Candidate,
         Role::Learner => v1::Role::Learner,
     };
-    let agreement = node.agreement.unwrap_or_default();
+    let agreement = node.hash_agreement.unwrap_or_default();
     let round_trips = node
-        .measurements
+        .link_stats
         .round_trips
         .iter()
         .map(|(node, time)| v1::RoundTrip { node: *node, micros: u64::try_from(time.as_micros()).unwrap_or(u64::MAX) });
@@ -52,11 +52,11 @@ fn node_status(node: NodeState, highest_applied: u64) -> v1::NodeStatus {
         encryption: node.encryption,
         secrets: node.secrets,
         round_trips: round_trips.collect(),
-        clock_skew_ms: node.measurements.clock_skew_ms,
+        clock_skew_ms: node.link_stats.clock_skew_ms,
         leader_priority: node.leader_priority,
     }
 }
 
 pub(crate) fn raise_level_response(raised: LevelChange) -> v1::RaiseLevelResponse {
-    v1::RaiseLevelResponse { level: raised.level, level_before: raised.previous }
+    v1::RaiseLevelResponse { level: raised.level, level_before: raised.previous_level }
 }

@@ -11,7 +11,7 @@ use super::{WireMode, loss_reason, revision, wire_mode};
 pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> bool, out: &mut Vec<WatchEvent>) {
     let base = |kind: EventType, name: &str, owner: &str| WatchEvent {
         revision: Some(revision(event.revision)),
-        at_ms: event.at.0,
+        at_ms: event.time.0,
         namespace: event.namespace.to_string(),
         r#type: kind.into(),
         name: name.to_owned(),
@@ -21,8 +21,8 @@ pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> boo
     };
     let wire_reason = |reason: &LossReason| loss_reason(Some(*reason)).into();
     match &event.kind {
-        EventKind::Granted { granted, owner, .. } => {
-            for lock in granted.grants.iter().filter(|lock| name_filter(&lock.name)) {
+        EventKind::Granted { grant, owner, .. } => {
+            for lock in grant.grants.iter().filter(|lock| name_filter(&lock.name)) {
                 let base = with_mode(base(EventType::Granted, &lock.name, owner), lock.mode);
                 out.push(WatchEvent { token: lock.token.0, ..base });
             }
@@ -36,13 +36,13 @@ pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> boo
                 out.push(WatchEvent { reason: wire_reason(reason), ..base(EventType::WaitEnded, name, owner) });
             }
         }
-        EventKind::Lost { name, token, mode, owner, reason, note, .. } if name_filter(name) => {
-            let base = with_mode(base(loss_type(*reason), name, owner), *mode);
+        EventKind::GrantEnded { name, token, mode, owner, reason, note, .. } if name_filter(name) => {
+            let base = with_mode(base(loss_event_type(*reason), name, owner), *mode);
             out.push(WatchEvent { token: token.0, reason: wire_reason(reason), note: note.clone(), ..base });
         }
-        EventKind::Converted { name, replaced, token, mode, owner, .. } if name_filter(name) => {
+        EventKind::Converted { name, old_token, token, mode, owner, .. } if name_filter(name) => {
             let base = with_mode(base(EventType::Converted, name, owner), *mode);
-            out.push(WatchEvent { token: token.0, replaced: replaced.0, ..base });
+            out.push(WatchEvent { token: token.0, replaced: old_token.0, ..base });
         }
         EventKind::ValueSet { name, token, version, value, .. } if name_filter(name) => {
             let base = base(EventType::ValueSet, name, "");
@@ -52,11 +52,11 @@ pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> boo
         EventKind::SessionEnded { owner, reason, .. } => {
             out.push(WatchEvent { reason: wire_reason(reason), ..base(EventType::SessionLost, "", owner) });
         }
-        EventKind::Lost { .. } | EventKind::Converted { .. } | EventKind::ValueSet { .. } => {}
+        EventKind::GrantEnded { .. } | EventKind::Converted { .. } | EventKind::ValueSet { .. } => {}
     }
 }
 
-fn loss_type(reason: LossReason) -> EventType {
+fn loss_event_type(reason: LossReason) -> EventType {
     match reason {
         LossReason::Released => EventType::Released,
         LossReason::Expired => EventType::Expired,

@@ -5,7 +5,7 @@ use leasehold_state_machine::{ClusterUsage, Limit, LimitRange, LimitUnit};
 
 /// Converts a per-namespace limit. The caller fills in the usage.
 pub(crate) fn namespace_limit(limit: Limit, value: u64, default_value: u64, is_overridden: bool) -> v1::LimitInfo {
-    let LimitRange { lowest, highest, .. } = limit.range();
+    let LimitRange { min, max, .. } = limit.range();
     let unit = match limit.unit() {
         LimitUnit::Count => v1::LimitUnit::Count,
         LimitUnit::Millis => v1::LimitUnit::Milliseconds,
@@ -15,8 +15,8 @@ pub(crate) fn namespace_limit(limit: Limit, value: u64, default_value: u64, is_o
         name: limit.name().to_owned(),
         value,
         unit: unit.into(),
-        lowest,
-        highest,
+        lowest: min,
+        highest: max,
         default_value,
         own: is_overridden,
         used: None,

@@ -11,7 +11,7 @@ use super::{WireMode, loss, loss_reason, saturating_u32, wire_mode};
 const LIST_BYTES_MAX: usize = 512 * 1024;
 
 /// Converts `views` until their encoded size reaches `LIST_BYTES_MAX`.
-fn convert_truncated<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> Vec<M> {
+fn convert_within_limit<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> Vec<M> {
     let mut bytes = 0;
     let fits = |message: &M| {
         let before = bytes;
@@ -22,7 +22,7 @@ fn convert_truncated<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) -> 
 }
 
 /// Returns the view of a lock that has no holders, waiters or recorded loss.
-pub(crate) fn free_lock(namespace: String, name: String) -> LockView {
+pub(crate) fn free_lock_view(namespace: String, name: String) -> LockView {
     LockView {
         namespace,
         name,
@@ -35,13 +35,13 @@ pub(crate) fn free_lock(namespace: String, name: String) -> LockView {
     }
 }
 
-pub(crate) fn lock(view: LockView, revision: u64) -> v1::LockInfo {
+pub(crate) fn lock_info(view: LockView, revision: u64) -> v1::LockInfo {
     v1::LockInfo {
         namespace: view.namespace,
         name: view.name,
         holder_count: saturating_u32(view.holder_count),
-        holders: convert_truncated(view.holders, holder),
-        waiters: convert_truncated(view.waiters, waiter),
+        holders: convert_within_limit(view.holders, holder),
+        waiters: convert_within_limit(view.waiters, waiter),
         waiter_count: saturating_u32(view.waiter_count),
         last_lost: loss_reason(view.last_lost.as_ref().map(|lost| lost.reason)).into(),
         last_lost_token: view.last_lost.as_ref().map_or(0, |lost| lost.token.0),
@@ -136,7 +136,7 @@ mod tests {
             delay_left_ms: 0,
             last_lost: None,
         };
-        let lock = lock(view, 9);
+        let lock = lock_info(view, 9);
         assert!(lock.encoded_len() < LIST_BYTES_MAX + 16 * 1024, "{}", lock.encoded_len());
         assert_eq!((lock.holder_count, lock.holders[0].token), (5_000, 1));
     }

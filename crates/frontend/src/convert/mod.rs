@@ -14,14 +14,15 @@ use leasehold_state_machine::{FencingToken, LossReason, LossView, Mode, Revision
 
 pub(crate) use self::access::access_entry;
 pub(crate) use self::acquire::{
-    cancelled, deadlock, ended, force_released, granted, grants, held, released, value_set, wait_ended,
+    cancel_response, deadlock_response, ended_response, force_release_response, granted_response, grants,
+    held_response, release_response, set_value_response, wait_ended_response,
 };
 pub(crate) use self::cluster::{cluster_status, raise_level_response};
 pub(crate) use self::event::push_watch_events;
 pub(crate) use self::history::history_entry;
 pub(crate) use self::limits::{cluster_limit, namespace_limit};
-pub(crate) use self::lock::{check_token_response, free_lock, lock, principal_lock};
-pub(crate) use self::session::session;
+pub(crate) use self::lock::{check_token_response, free_lock_view, lock_info, principal_lock};
+pub(crate) use self::session::session_info;
 
 /// The wire representation of a mode. `permits` and `limit` are set only for [`Mode::Permits`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use leasehold_state_machine::SessionView;
 
 use super::{grant, saturating_u32};
 
-pub(crate) fn session(view: SessionView) -> v1::SessionInfo {
+pub(crate) fn session_info(view: SessionView) -> v1::SessionInfo {
     v1::SessionInfo {
         session: view.session.to_string(),
         namespace: view.namespace,
@@ -16,7 +16,7 @@ pub(crate) fn session(view: SessionView) -> v1::SessionInfo {
         open_ms: view.open_ms,
         grant_count: saturating_u32(view.grant_count),
         grants: view.grants.into_iter().map(|lock| grant(lock.name, lock.mode, lock.token)).collect(),
-        wait_count: saturating_u32(view.waits),
+        wait_count: saturating_u32(view.wait_count),
         forced: view.forced,
     }
 }

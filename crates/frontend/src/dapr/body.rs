@@ -13,7 +13,7 @@ use super::error::DaprError;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct TryLock {
+struct TryLockJson {
     /// Ignored, because the store name is taken from the URL path.
     #[serde(alias = "store_name")]
     _store_name: Option<String>,
@@ -22,12 +22,12 @@ struct TryLock {
     #[serde(alias = "lock_owner")]
     lock_owner: Option<String>,
     #[serde(alias = "expiry_in_seconds")]
-    expiry_in_seconds: Int32,
+    expiry_in_seconds: LenientInt32,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Unlock {
+struct UnlockJson {
     #[serde(alias = "store_name")]
     _store_name: Option<String>,
     #[serde(alias = "resource_id")]
@@ -38,10 +38,10 @@ struct Unlock {
 
 /// A protobuf `int32`, given as a number, a quoted number or null.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-struct Int32(i32);
+struct LenientInt32(i32);
 
 pub(super) fn parse_try_lock(store_name: String, body: &[u8]) -> Result<dapr::TryLockRequest, DaprError> {
-    let TryLock { resource_id, lock_owner, expiry_in_seconds, .. } = parse_object(body)?;
+    let TryLockJson { resource_id, lock_owner, expiry_in_seconds, .. } = parse_object(body)?;
     Ok(dapr::TryLockRequest {
         store_name,
         resource_id: resource_id.unwrap_or_default(),
@@ -51,7 +51,7 @@ pub(super) fn parse_try_lock(store_name: String, body: &[u8]) -> Result<dapr::Tr
 }
 
 pub(super) fn parse_unlock(store_name: String, body: &[u8]) -> Result<dapr::UnlockRequest, DaprError> {
-    let Unlock { resource_id, lock_owner, .. } = parse_object(body)?;
+    let UnlockJson { resource_id, lock_owner, .. } = parse_object(body)?;
     let (resource_id, lock_owner) = (resource_id.unwrap_or_default(), lock_owner.unwrap_or_default());
     Ok(dapr::UnlockRequest { store_name, resource_id, lock_owner })
 }
@@ -62,12 +62,12 @@ fn parse_object<'de, T: Default + Deserialize<'de>>(body: &'de [u8]) -> Result<T
         None if body.is_empty() => return Ok(T::default()),
         Some(b'{') => {}
         // The derived `Deserialize` would also accept an array of positional fields.
-        _ => return Err(DaprError::Malformed("expected a JSON object".into())),
+        _ => return Err(DaprError::MalformedRequest("expected a JSON object".into())),
     }
-    serde_json::from_slice(body).map_err(|error| DaprError::Malformed(error.to_string()))
+    serde_json::from_slice(body).map_err(|error| DaprError::MalformedRequest(error.to_string()))
 }
 
-impl<'de> Deserialize<'de> for Int32 {
+impl<'de> Deserialize<'de> for LenientInt32 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(Int32Visitor)
     }
@@ -76,30 +76,30 @@ impl<'de> Deserialize<'de> for Int32 {
 struct Int32Visitor;
 
 impl Visitor<'_> for Int32Visitor {
-    type Value = Int32;
+    type Value = LenientInt32;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a 32-bit integer")
     }
 
-    fn visit_i64<E: de::Error>(self, value: i64) -> Result<Int32, E> {
-        i32::try_from(value).map(Int32).map_err(|_| E::invalid_value(de::Unexpected::Signed(value), &self))
+    fn visit_i64<E: de::Error>(self, value: i64) -> Result<LenientInt32, E> {
+        i32::try_from(value).map(LenientInt32).map_err(|_| E::invalid_value(de::Unexpected::Signed(value), &self))
     }
 
-    fn visit_u64<E: de::Error>(self, value: u64) -> Result<Int32, E> {
-        i32::try_from(value).map(Int32).map_err(|_| E::invalid_value(de::Unexpected::Unsigned(value), &self))
+    fn visit_u64<E: de::Error>(self, value: u64) -> Result<LenientInt32, E> {
+        i32::try_from(value).map(LenientInt32).map_err(|_| E::invalid_value(de::Unexpected::Unsigned(value), &self))
     }
 
     /// Accepts floats with an integer value, such as 1e1 and 15.0.
-    fn visit_f64<E: de::Error>(self, value: f64) -> Result<Int32, E> {
+    fn visit_f64<E: de::Error>(self, value: f64) -> Result<LenientInt32, E> {
         if value.fract() != 0.0 || value < f64::from(i32::MIN) || value > f64::from(i32::MAX) {
             return Err(E::invalid_value(de::Unexpected::Float(value), &self));
         }
         #[expect(clippy::cast_possible_truncation, reason = "checked above")]
-        Ok(Int32(value as i32))
+        Ok(LenientInt32(value as i32))
     }
 
-    fn visit_str<E: de::Error>(self, value: &str) -> Result<Int32, E> {
+    fn visit_str<E: de::Error>(self, value: &str) -> Result<LenientInt32, E> {
         let invalid = || E::invalid_value(de::Unexpected::Str(value), &self);
         // `serde_json` would skip surrounding whitespace, which is invalid here.
         if value.bytes().any(|byte| byte.is_ascii_whitespace()) {
@@ -113,8 +113,8 @@ impl Visitor<'_> for Int32Visitor {
         }
     }
 
-    fn visit_unit<E: de::Error>(self) -> Result<Int32, E> {
-        Ok(Int32::default())
+    fn visit_unit<E: de::Error>(self) -> Result<LenientInt32, E> {
+        Ok(LenientInt32::default())
     }
 }
 
@@ -172,7 +172,7 @@ mod tests {
             "{\"resourceId\":\"\u{1}\"}",
         ] {
             let error = parse_unlock("store".into(), invalid.as_bytes()).unwrap_err();
-            assert!(matches!(error, DaprError::Malformed(_)), "{invalid}: {error}");
+            assert!(matches!(error, DaprError::MalformedRequest(_)), "{invalid}: {error}");
         }
         assert!(parse_unlock("store".into(), b"{\"resourceId\":\"\xff\"}").is_err(), "not UTF-8");
     }

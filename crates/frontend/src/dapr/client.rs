@@ -25,7 +25,7 @@ pub(crate) struct DaprClient {
 impl DaprClient {
     /// Returns the app id from the source that `store` specifies, or else the store's default app id, if any.
     pub(super) fn app_id(&self, store: &DaprStore) -> Result<Option<String>, LockFailure> {
-        let from = store.app_id_from;
+        let from = store.app_id_source;
         let app = match from {
             AppIdSource::Token => self.token_app_id.clone(),
             AppIdSource::Listener => self.listener_app_id.as_deref().map(str::to_owned),
@@ -37,7 +37,7 @@ impl DaprClient {
 
     /// Validates and returns the app id header. An empty header is treated as absent.
     pub(super) fn validated_header_app_id(&self) -> Result<Option<String>, LockFailure> {
-        let invalid = |problem: String| LockFailure::InvalidAppId { from: AppIdSource::Header, problem };
+        let invalid = |problem: String| LockFailure::InvalidAppId { origin: AppIdSource::Header, problem };
         let Some(bytes) = self.header_app_id.as_ref().filter(|bytes| !bytes.is_empty()) else { return Ok(None) };
         let text = std::str::from_utf8(bytes).map_err(|error| invalid(format!("is not valid UTF-8: {error}")))?;
         check_name_part(text).map_err(invalid)?;

@@ -14,21 +14,21 @@ const DISPLAYED_CHARS_MAX: usize = 64;
 pub(crate) enum DaprError {
     /// Occurs only over HTTP.
     #[error("malformed request body: {0}")]
-    Malformed(String),
+    MalformedRequest(String),
     #[error("expiry_in_seconds must be at least 1 for store {store}")]
     ExpiryNotPositive { store: String },
     #[error("no lock store is configured on this node (set dapr.stores)")]
     NotConfigured,
     #[error("resource_id is empty for store {store}")]
-    ResourceEmpty { store: String },
+    EmptyResourceId { store: String },
     #[error("lock_owner is empty for store {store}")]
-    OwnerEmpty { store: String },
+    EmptyOwner { store: String },
     #[error("lock store {store} not found")]
     StoreNotFound { store: String },
     #[error("TryLock failed: {}", .0.message())]
-    TryLock(LockFailure),
+    TryLockFailed(LockFailure),
     #[error("Unlock failed: {}", .0.message())]
-    Unlock(LockFailure),
+    UnlockFailed(LockFailure),
 }
 
 /// The cause of a failed `TryLock` or `Unlock`.
@@ -37,9 +37,9 @@ pub(crate) enum LockFailure {
     /// The resource id contains [`SEPARATOR`].
     ContainsSeparator,
     /// The store requires an app id, and the call has none.
-    MissingAppId { from: AppIdSource },
+    MissingAppId { origin: AppIdSource },
     /// The app id cannot be used as part of a lock name.
-    InvalidAppId { from: AppIdSource, problem: String },
+    InvalidAppId { origin: AppIdSource, problem: String },
     /// A field exceeds a limit.
     InvalidField { field: &'static str, problem: String },
     /// The lock service returned an error.
@@ -60,8 +60,8 @@ impl LockFailure {
             Self::ContainsSeparator => {
                 format!("resource_id must not contain '{SEPARATOR}', which separates the parts of a lock name")
             }
-            Self::MissingAppId { from } => {
-                let hint = match from {
+            Self::MissingAppId { origin } => {
+                let hint = match origin {
                     AppIdSource::Header => "send the dapr-app-id header, or set a default in dapr.stores.app-id",
                     AppIdSource::Token => "set dapr.tokens.app-id for the token, or a default in dapr.stores.app-id",
                     AppIdSource::Listener => {
@@ -71,9 +71,9 @@ impl LockFailure {
                 };
                 format!("this call has no app-id, which the store needs to isolate applications: {hint}")
             }
-            Self::InvalidAppId { from, problem } => format!("the app-id from the {from} {problem}"),
+            Self::InvalidAppId { origin, problem } => format!("the app-id from the {origin} {problem}"),
             Self::InvalidField { field, problem } => format!("{field} {problem}"),
-            Self::Call(CallError::Invalid { field, problem }) => format!("{} {problem}", dapr_field_name(field)),
+            Self::Call(CallError::InvalidField { field, problem }) => format!("{} {problem}", dapr_field_name(field)),
             Self::Call(error) => status::message(error),
         }
     }
@@ -93,21 +93,21 @@ impl DaprError {
     /// Returns the `errorCode` of the JSON error body.
     pub(crate) fn error_code(&self) -> &'static str {
         match self {
-            Self::Malformed(_)
+            Self::MalformedRequest(_)
             | Self::ExpiryNotPositive { .. }
-            | Self::ResourceEmpty { .. }
-            | Self::OwnerEmpty { .. } => "ERR_MALFORMED_REQUEST",
+            | Self::EmptyResourceId { .. }
+            | Self::EmptyOwner { .. } => "ERR_MALFORMED_REQUEST",
             Self::NotConfigured => "ERR_LOCK_STORE_NOT_CONFIGURED",
             Self::StoreNotFound { .. } => "ERR_LOCK_STORE_NOT_FOUND",
-            Self::TryLock(_) => "ERR_TRY_LOCK",
-            Self::Unlock(_) => "ERR_UNLOCK",
+            Self::TryLockFailed(_) => "ERR_TRY_LOCK",
+            Self::UnlockFailed(_) => "ERR_UNLOCK",
         }
     }
 
     /// Returns the underlying lock service error, if any.
     pub(super) fn call_error(&self) -> Option<&CallError> {
         match self {
-            Self::TryLock(LockFailure::Call(error)) | Self::Unlock(LockFailure::Call(error)) => Some(error),
+            Self::TryLockFailed(LockFailure::Call(error)) | Self::UnlockFailed(LockFailure::Call(error)) => Some(error),
             _ => None,
         }
     }
@@ -123,13 +123,13 @@ impl DaprError {
 
     fn grpc_code(&self) -> Code {
         match self {
-            Self::Malformed(_)
+            Self::MalformedRequest(_)
             | Self::ExpiryNotPositive { .. }
-            | Self::ResourceEmpty { .. }
-            | Self::OwnerEmpty { .. }
+            | Self::EmptyResourceId { .. }
+            | Self::EmptyOwner { .. }
             | Self::StoreNotFound { .. } => Code::InvalidArgument,
             Self::NotConfigured => Code::FailedPrecondition,
-            Self::TryLock(_) | Self::Unlock(_) => {
+            Self::TryLockFailed(_) | Self::UnlockFailed(_) => {
                 let denied = self.call_error().filter(|error| error.denial_reason().is_some());
                 denied.map_or(Code::Internal, status::code)
             }
@@ -143,8 +143,10 @@ impl DaprError {
     /// Returns the result label for metrics.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Self::TryLock(LockFailure::Call(error)) | Self::Unlock(LockFailure::Call(error)) => status::reason(error),
-            Self::TryLock(_) | Self::Unlock(_) => "INVALID_FIELD",
+            Self::TryLockFailed(LockFailure::Call(error)) | Self::UnlockFailed(LockFailure::Call(error)) => {
+                status::reason(error)
+            }
+            Self::TryLockFailed(_) | Self::UnlockFailed(_) => "INVALID_FIELD",
             other => other.error_code(),
         }
     }

@@ -6,7 +6,7 @@ use crate::metrics::Api;
 use crate::options::{DaprStore, KeyPrefix, SEPARATOR};
 
 /// Parses a request body and checks that the message survives a round trip through protobuf JSON.
-pub(crate) fn run_bodies(data: &[u8]) -> bool {
+pub(crate) fn fuzz_bodies(data: &[u8]) -> bool {
     let unlock = body::parse_unlock("store".into(), data);
     if let Ok(message) = &unlock {
         let json = serde_json::json!({ "resourceId": message.resource_id, "lockOwner": message.lock_owner });
@@ -33,14 +33,14 @@ pub(crate) fn body_seeds() -> Vec<Vec<u8>> {
 
 /// Builds lock names from an app id header and a resource id, and checks that distinct pairs cannot map to the same
 /// name.
-pub(crate) fn lock_names(text: &str) -> bool {
+pub(crate) fn fuzz_lock_names(text: &str) -> bool {
     let (app, resource) = text.split_once('\n').unwrap_or(("", text));
     let api = Api::DaprHttp;
     let header_app_id = Some(app.as_bytes().to_vec());
     let identity = crate::auth::ClientContext { api, address: None, principal: None };
     let client = DaprClient { identity, token_app_id: None, listener_app_id: None, header_app_id };
     let mut is_valid = false;
-    for key_prefix in [KeyPrefix::AppId, KeyPrefix::Name, KeyPrefix::None, KeyPrefix::from(app.to_owned())] {
+    for key_prefix in [KeyPrefix::AppId, KeyPrefix::StoreName, KeyPrefix::None, KeyPrefix::from(app.to_owned())] {
         let store = DaprStore { key_prefix, ..DaprStore::with_dev_defaults("locks") };
         let Ok(app) = client.app_id(&store) else { continue };
         let Ok(name) = locks::lock_name(&store, app.as_deref(), resource) else { continue };

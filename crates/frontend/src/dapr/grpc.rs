@@ -35,15 +35,15 @@ impl DaprGrpcService {
         let bytes = |name| metadata.get(name).map(|value| value.as_encoded_bytes());
         let token = bytes(TOKEN_HEADER).or_else(|| bytes("authorization").and_then(bearer_token));
         let mut authenticated = self.locks.authenticate(token, time).await;
-        if call_limits::has_proven_secret(request) {
-            authenticated.get_or_insert_default().principal = Some(Principal::Secret);
+        if call_limits::has_cluster_secret(request) {
+            authenticated.get_or_insert_default().principal = Some(Principal::ClusterSecret);
         }
         let is_authenticated = authenticated.is_some();
-        let DaprIdentity { principal, app } = authenticated.unwrap_or_default();
+        let DaprIdentity { principal, app_id } = authenticated.unwrap_or_default();
         let address = call_limits::remote_address(request);
         let client = DaprClient {
             identity: auth::ClientContext { api: Api::DaprGrpc, address, principal },
-            token_app_id: app,
+            token_app_id: app_id,
             listener_app_id: self.listener_app_id.clone(),
             header_app_id: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),
         };
@@ -56,7 +56,7 @@ impl DaprGrpcService {
     }
 }
 
-fn fail<T>(tracked: TrackedCall, error: &DaprError) -> Result<Response<T>> {
+fn fail_call<T>(tracked: TrackedCall, error: &DaprError) -> Result<Response<T>> {
     tracked.fail(error);
     Err(error.to_grpc_status())
 }
@@ -90,10 +90,10 @@ impl Dapr for DaprGrpcService {
         let (tracked, time) = self.begin_call(&request, "try_lock").await?;
         match self.locks.try_lock(&tracked.client, request.into_inner(), time).await {
             Ok(outcome) => {
-                tracked.end(try_lock_result_label(outcome.success));
-                Ok(Response::new(dapr::TryLockResponse { success: outcome.deliver() }))
+                tracked.finish(try_lock_result_label(outcome.success));
+                Ok(Response::new(dapr::TryLockResponse { success: outcome.mark_delivered() }))
             }
-            Err(error) => fail(tracked, &error),
+            Err(error) => fail_call(tracked, &error),
         }
     }
 
@@ -101,17 +101,17 @@ impl Dapr for DaprGrpcService {
         let (tracked, time) = self.begin_call(&request, "unlock").await?;
         match self.locks.unlock(&tracked.client, request.into_inner(), time).await {
             Ok(unlocked) => {
-                tracked.end(unlock_result_label(unlocked));
+                tracked.finish(unlock_result_label(unlocked));
                 Ok(Response::new(dapr::UnlockResponse { status: unlock_status(unlocked).into() }))
             }
-            Err(error) => fail(tracked, &error),
+            Err(error) => fail_call(tracked, &error),
         }
     }
 
     async fn get_metadata(&self, request: Request<GetMetadataRequest>) -> Result<Response<GetMetadataResponse>> {
         let (tracked, _) = self.begin_call(&request, "get_metadata").await?;
         let metadata = self.locks.metadata(&tracked.client);
-        tracked.end("ok");
+        tracked.finish("ok");
         Ok(Response::new(metadata))
     }
 }

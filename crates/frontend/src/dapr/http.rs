@@ -51,18 +51,18 @@ struct ErrorBody {
 }
 
 #[derive(Debug, Serialize)]
-struct TryLockBody {
+struct TryLockResponse {
     success: bool,
 }
 
 #[derive(Debug, Serialize)]
-struct UnlockBody {
+struct UnlockResponse {
     status: i32,
 }
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct MetadataBody {
+struct MetadataResponse {
     id: String,
     runtime_version: String,
     components: Vec<Component>,
@@ -79,11 +79,11 @@ struct Component {
 
 /// Builds the routes for one listener. `listener_app_id` is the app id configured for that listener, if any.
 pub(crate) fn routes(locks: Arc<DaprLocks>, health: NodeHealth, listener_app_id: Option<Arc<str>>) -> Router {
-    let request_timeout = locks.calls.options().call_default + TIMEOUT_MARGIN;
+    let request_timeout = locks.calls.options().default_timeout + TIMEOUT_MARGIN;
     let routes = Router::new()
         .route("/v1.0-alpha1/lock/{store}", post(try_lock))
         .route("/v1.0-alpha1/unlock/{store}", post(unlock))
-        .route("/v1.0/metadata", get(metadata))
+        .route("/v1.0/metadata", get(get_metadata))
         .route("/v1.0/healthz", get(healthz).options(healthz))
         .route("/v1.0/healthz/outbound", get(healthz_outbound).options(healthz_outbound))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
@@ -123,12 +123,12 @@ impl ListenerState {
     async fn begin_call(&self, peer: Peer, headers: &HeaderMap, call: &'static str) -> Result<TrackedCall, AuthError> {
         let bytes = |name| headers.get(name).map(HeaderValue::as_bytes);
         let token = bytes(TOKEN_HEADER).or_else(|| bytes("authorization").and_then(bearer_token));
-        let authenticated = self.locks.authenticate(token, self.call_time()).await;
+        let authenticated = self.locks.authenticate(token, self.call_timing()).await;
         let is_authenticated = authenticated.is_some();
-        let DaprIdentity { principal, app } = authenticated.unwrap_or_default();
+        let DaprIdentity { principal, app_id } = authenticated.unwrap_or_default();
         let client = DaprClient {
             identity: auth::ClientContext { api: Api::DaprHttp, address: Some(peer.address), principal },
-            token_app_id: app,
+            token_app_id: app_id,
             listener_app_id: self.listener_app_id.clone(),
             header_app_id: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),
         };
@@ -140,7 +140,7 @@ impl ListenerState {
         Ok(tracked)
     }
 
-    fn call_time(&self) -> CallTiming {
+    fn call_timing(&self) -> CallTiming {
         CallTiming::start(None, self.locks.calls.options())
     }
 }
@@ -155,16 +155,16 @@ async fn try_lock(
     let tracked = state.begin_call(peer, &headers, "try_lock").await?;
     let attempt = async {
         let (store, body) = extract_store_and_body(store, body)?;
-        state.locks.try_lock(&tracked.client, body::parse_try_lock(store, &body)?, state.call_time()).await
+        state.locks.try_lock(&tracked.client, body::parse_try_lock(store, &body)?, state.call_timing()).await
     };
     match attempt.await {
         Ok(outcome) => {
-            tracked.end(try_lock_result_label(outcome.success));
-            Ok(respond_with_callback(&TryLockBody { success: outcome.success }, move || {
-                outcome.deliver();
+            tracked.finish(try_lock_result_label(outcome.success));
+            Ok(respond_with_callback(&TryLockResponse { success: outcome.success }, move || {
+                outcome.mark_delivered();
             }))
         }
-        Err(error) => Ok(fail(tracked, &error)),
+        Err(error) => Ok(fail_call(tracked, &error)),
     }
 }
 
@@ -178,32 +178,32 @@ async fn unlock(
     let tracked = state.begin_call(peer, &headers, "unlock").await?;
     let unlocked = async {
         let (store, body) = extract_store_and_body(store, body)?;
-        state.locks.unlock(&tracked.client, body::parse_unlock(store, &body)?, state.call_time()).await
+        state.locks.unlock(&tracked.client, body::parse_unlock(store, &body)?, state.call_timing()).await
     };
     match unlocked.await {
         Ok(unlocked) => {
-            tracked.end(unlock_result_label(unlocked));
-            Ok(Json(UnlockBody { status: unlock_status(unlocked).into() }).into_response())
+            tracked.finish(unlock_result_label(unlocked));
+            Ok(Json(UnlockResponse { status: unlock_status(unlocked).into() }).into_response())
         }
-        Err(error) => Ok(fail(tracked, &error)),
+        Err(error) => Ok(fail_call(tracked, &error)),
     }
 }
 
-async fn metadata(
+async fn get_metadata(
     State(state): State<ListenerState>,
     ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
-) -> Result<Json<MetadataBody>, AuthError> {
+) -> Result<Json<MetadataResponse>, AuthError> {
     let tracked = state.begin_call(peer, &headers, "get_metadata").await?;
     let metadata = state.locks.metadata(&tracked.client);
-    tracked.end("ok");
+    tracked.finish("ok");
     let component = |registered: leasehold_proto::dapr::RegisteredComponents| Component {
         name: registered.name,
         r#type: registered.r#type,
         version: registered.version,
         capabilities: registered.capabilities,
     };
-    Ok(Json(MetadataBody {
+    Ok(Json(MetadataResponse {
         id: metadata.id,
         runtime_version: metadata.runtime_version,
         components: metadata.registered_components.into_iter().map(component).collect(),
@@ -222,7 +222,7 @@ async fn healthz_outbound(State(state): State<ListenerState>) -> Response {
 fn health_response(health: &NodeHealth, code: &'static str) -> Response {
     match health.readiness() {
         Readiness::Ready => StatusCode::NO_CONTENT.into_response(),
-        Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+        Readiness::NotReady(reason) | Readiness::NoNewGrants(reason) | Readiness::Unavailable(reason) => {
             let error_body = ErrorBody { code, message: format!("this node is not ready: {reason}") };
             (StatusCode::INTERNAL_SERVER_ERROR, Json(error_body)).into_response()
         }
@@ -234,15 +234,17 @@ fn extract_store_and_body(
     store: Result<Path<String>, PathRejection>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<(String, Bytes), DaprError> {
-    let Path(store) = store.map_err(|rejection| DaprError::Malformed(rejection.body_text()))?;
+    let Path(store) = store.map_err(|rejection| DaprError::MalformedRequest(rejection.body_text()))?;
     let body = body.map_err(|rejection| match rejection.status() {
-        StatusCode::PAYLOAD_TOO_LARGE => DaprError::Malformed(format!("larger than the {BODY_BYTES_MAX}-byte limit")),
-        _ => DaprError::Malformed(rejection.body_text()),
+        StatusCode::PAYLOAD_TOO_LARGE => {
+            DaprError::MalformedRequest(format!("larger than the {BODY_BYTES_MAX}-byte limit"))
+        }
+        _ => DaprError::MalformedRequest(rejection.body_text()),
     })?;
     Ok((store, body))
 }
 
-fn fail(tracked: TrackedCall, error: &DaprError) -> Response {
+fn fail_call(tracked: TrackedCall, error: &DaprError) -> Response {
     tracked.fail(error);
     let error_body = ErrorBody { code: error.error_code(), message: error.to_string() };
     (error.http_status(), Json(error_body)).into_response()
@@ -250,7 +252,7 @@ fn fail(tracked: TrackedCall, error: &DaprError) -> Response {
 
 /// Builds a response that calls `on_sent` when the connection reads the body. If the body is never read, `on_sent` is
 /// dropped without being called.
-fn respond_with_callback(payload: &TryLockBody, on_sent: impl FnOnce() + Send + 'static) -> Response {
+fn respond_with_callback(payload: &TryLockResponse, on_sent: impl FnOnce() + Send + 'static) -> Response {
     // Serializing a single bool cannot fail.
     let json = Bytes::from(serde_json::to_vec(payload).unwrap_or_default());
     let headers =

@@ -34,21 +34,21 @@ pub(crate) struct DaprLocks {
 pub(super) struct DaprIdentity {
     pub(super) principal: Option<Principal>,
     /// The app id configured for the client's token.
-    pub(super) app: Option<String>,
+    pub(super) app_id: Option<String>,
 }
 
 /// The outcome of a `TryLock`. Dropping it before it is delivered releases the lock.
 pub(crate) struct TryLockOutcome {
     /// Whether the lock was acquired.
     pub(super) success: bool,
-    guard: Option<CancelGuard>,
+    cancel_guard: Option<CancelGuard>,
 }
 
 impl TryLockOutcome {
     /// Disarms the cancel guard and returns whether the lock was acquired. The lock is then held until it expires or is
     /// unlocked.
-    pub(crate) fn deliver(self) -> bool {
-        if let Some(guard) = self.guard {
+    pub(crate) fn mark_delivered(self) -> bool {
+        if let Some(guard) = self.cancel_guard {
             guard.disarm();
         }
         self.success
@@ -68,7 +68,7 @@ impl DaprLocks {
         if let Some(DaprToken { token, app_id }) = find_token(tokens, presented) {
             let password = PasswordPrincipal::from_dapr(app_id.as_deref(), token, &self.options);
             let principal = self.calls.passwords().principal(password.hash, time.deadline()).await;
-            return Some(DaprIdentity { principal, app: app_id.clone() });
+            return Some(DaprIdentity { principal, app_id: app_id.clone() });
         }
         let principal =
             if presented.is_empty() { None } else { principal_for_token(presented, &self.calls.node().state()) };
@@ -78,7 +78,7 @@ impl DaprLocks {
             Some(principal) => self.calls.principal_exists(principal, time).await,
             None => false,
         };
-        is_accepted.then_some(DaprIdentity { principal, app: None })
+        is_accepted.then_some(DaprIdentity { principal, app_id: None })
     }
 
     /// Acquires a lock if it is free.
@@ -93,8 +93,8 @@ impl DaprLocks {
         let expiry = u64::try_from(expiry_in_seconds).ok().filter(|seconds| *seconds > 0);
         let expiry = expiry.ok_or_else(|| DaprError::ExpiryNotPositive { store: quote_truncated(&store_name) })?;
         let store = self.validate_and_find_store(&store_name, &resource_id, &lock_owner)?;
-        let app = client.app_id(store).map_err(DaprError::TryLock)?;
-        let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::TryLock)?;
+        let app = client.app_id(store).map_err(DaprError::TryLockFailed)?;
+        let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::TryLockFailed)?;
         let message = v1::AcquireRequest {
             namespace: store.namespace.clone(),
             locks: vec![v1::LockRequest { name, ..Default::default() }],
@@ -103,12 +103,12 @@ impl DaprLocks {
             metadata: self.grant_metadata(client, store, app.as_deref()),
             ..Default::default()
         };
-        let to_dapr_error = |error| DaprError::TryLock(LockFailure::Call(error));
-        let (response, guard) =
+        let to_dapr_error = |error| DaprError::TryLockFailed(LockFailure::Call(error));
+        let (response, cancel_guard) =
             self.calls.acquire(message, time, client.identity).await.map_err(to_dapr_error)?.into_parts();
         match response.result {
-            Some(AcquireResult::Granted(_)) => Ok(TryLockOutcome { success: true, guard }),
-            Some(AcquireResult::Held(_)) => Ok(TryLockOutcome { success: false, guard }),
+            Some(AcquireResult::Granted(_)) => Ok(TryLockOutcome { success: true, cancel_guard }),
+            Some(AcquireResult::Held(_)) => Ok(TryLockOutcome { success: false, cancel_guard }),
             // The command was retried, and the grant from its first attempt has since ended.
             Some(AcquireResult::Ended(_)) => Err(to_dapr_error(SubmitError::OutcomeUnknown.into())),
             // The remaining results apply only to waits, and a try-lock never waits.
@@ -126,15 +126,15 @@ impl DaprLocks {
         client.identity.count_if_anonymous();
         let dapr::UnlockRequest { store_name, resource_id, lock_owner } = request;
         let store = self.validate_and_find_store(&store_name, &resource_id, &lock_owner)?;
-        let app = client.app_id(store).map_err(DaprError::Unlock)?;
-        let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::Unlock)?;
-        let (length, max) = (lock_owner.len(), validate::highest_limit_value(Limit::OwnerBytesMax));
+        let app = client.app_id(store).map_err(DaprError::UnlockFailed)?;
+        let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::UnlockFailed)?;
+        let (length, max) = (lock_owner.len(), validate::limit_upper_bound(Limit::OwnerBytesMax));
         if length > max as usize {
             let problem = format!("is {length} bytes long, but the limit is {max}");
-            return Err(DaprError::Unlock(LockFailure::InvalidField { field: "lock_owner", problem }));
+            return Err(DaprError::UnlockFailed(LockFailure::InvalidField { field: "lock_owner", problem }));
         }
         let unlocked = self.calls.unlock_by_owner(&store.namespace, &name, &lock_owner, time, client.identity).await;
-        unlocked.map_err(|error| DaprError::Unlock(LockFailure::Call(error)))
+        unlocked.map_err(|error| DaprError::UnlockFailed(LockFailure::Call(error)))
     }
 
     /// Returns the stores configured on this node and the client's effective app id.
@@ -161,10 +161,10 @@ impl DaprLocks {
             return Err(DaprError::NotConfigured);
         }
         if resource.is_empty() {
-            return Err(DaprError::ResourceEmpty { store: quote_truncated(name) });
+            return Err(DaprError::EmptyResourceId { store: quote_truncated(name) });
         }
         if owner.is_empty() {
-            return Err(DaprError::OwnerEmpty { store: quote_truncated(name) });
+            return Err(DaprError::EmptyOwner { store: quote_truncated(name) });
         }
         let store = self.options.stores.iter().find(|store| store.name == name);
         store.ok_or_else(|| DaprError::StoreNotFound { store: quote_truncated(name) })
@@ -194,9 +194,9 @@ pub(super) fn lock_name(store: &DaprStore, app: Option<&str>, resource: &str) ->
     }
     let lowered;
     let prefix = match &store.key_prefix {
-        KeyPrefix::AppId => app.ok_or(LockFailure::MissingAppId { from: store.app_id_from })?,
-        KeyPrefix::Name => &store.name,
-        KeyPrefix::Text(text) => {
+        KeyPrefix::AppId => app.ok_or(LockFailure::MissingAppId { origin: store.app_id_source })?,
+        KeyPrefix::StoreName => &store.name,
+        KeyPrefix::Literal(text) => {
             lowered = lowercase_per_char(text);
             &lowered
         }
@@ -215,8 +215,8 @@ mod tests {
         let mut store = DaprStore::with_dev_defaults("locks");
         let name = |store: &DaprStore, app| lock_name(store, app, "r1");
         assert_eq!(name(&store, Some("orders")), Ok("lock||orders||r1".into()));
-        assert_eq!(name(&store, None), Err(LockFailure::MissingAppId { from: AppIdSource::Header }));
-        store.key_prefix = KeyPrefix::Name;
+        assert_eq!(name(&store, None), Err(LockFailure::MissingAppId { origin: AppIdSource::Header }));
+        store.key_prefix = KeyPrefix::StoreName;
         assert_eq!(name(&store, None), Ok("lock||locks||r1".into()));
         store.key_prefix = KeyPrefix::None;
         assert_eq!(name(&store, None), Ok("lock||r1".into()));
@@ -250,7 +250,7 @@ mod tests {
         ] {
             assert_eq!(name(prefix), expected, "{prefix:?}");
         }
-        store.key_prefix = KeyPrefix::Text("Shared".into());
+        store.key_prefix = KeyPrefix::Literal("Shared".into());
         assert_eq!(lock_name(&store, None, "Job").unwrap(), "lock||shared||Job");
     }
 }

@@ -9,42 +9,42 @@ use crate::calls::CallTimer;
 
 /// A call in progress.
 pub(super) struct TrackedCall {
-    call: Option<CallTimer>,
+    timer: Option<CallTimer>,
     pub(super) client: DaprClient,
     name: &'static str,
 }
 
 impl TrackedCall {
     pub(super) fn begin(client: DaprClient, name: &'static str) -> Self {
-        Self { call: Some(CallTimer::start(client.identity.api, name)), client, name }
+        Self { timer: Some(CallTimer::start(client.identity.api, name)), client, name }
     }
 
-    pub(super) fn end(mut self, result: &'static str) {
-        self.log(result, None);
-        if let Some(call) = self.call.take() {
+    pub(super) fn finish(mut self, result: &'static str) {
+        self.log_result(result, None);
+        if let Some(call) = self.timer.take() {
             call.finish_with_label(result);
         }
     }
 
     /// Ends a call whose token is missing or unknown.
     pub(super) fn deny(self, has_token: bool) {
-        let reason = if has_token { DenialReason::Unknown } else { DenialReason::Unnamed };
+        let reason = if has_token { DenialReason::UnknownToken } else { DenialReason::TokenRequired };
         self.client.identity.audit_if_denied(&Rejection::Denied(reason).into(), self.name);
-        self.end("unauthenticated");
+        self.finish("unauthenticated");
     }
 
     pub(super) fn fail(mut self, error: &DaprError) {
         let result = error.reason();
-        self.log(result, Some(error));
+        self.log_result(result, Some(error));
         if let Some(error) = error.call_error() {
             self.client.identity.audit_if_denied(error, self.name);
         }
-        if let Some(call) = self.call.take() {
+        if let Some(call) = self.timer.take() {
             call.finish_with_label(result);
         }
     }
 
-    fn log(&self, result: &'static str, error: Option<&DaprError>) {
+    fn log_result(&self, result: &'static str, error: Option<&DaprError>) {
         let (door, peer) = (self.client.identity.api.name(), self.client.identity.address.map(tracing::field::display));
         debug!(door, call = self.name, peer, result, error = error.map(tracing::field::display), "call ended");
     }
@@ -54,8 +54,8 @@ impl Drop for TrackedCall {
     /// Logs a call that was abandoned because the client disconnected or the call timed out. [`CallTimer`] records the
     /// metric when it is dropped.
     fn drop(&mut self) {
-        if self.call.is_some() {
-            self.log("given_up", None);
+        if self.timer.is_some() {
+            self.log_result("given_up", None);
         }
     }
 }

@@ -15,7 +15,7 @@ pub(crate) type CallResult<T> = Result<T, CallError>;
 pub enum CallError {
     /// A request field is invalid. The call had no effect.
     #[error("{field}: {problem}")]
-    Invalid {
+    InvalidField {
         /// The field path as in the .proto file, for example `locks[0].name`.
         field: String,
         /// A description of the problem, including any limit that was exceeded.
@@ -40,22 +40,22 @@ pub enum CallError {
         reason: String,
     },
     /// A later attempt with the same request id replaced this one.
-    #[error("superseded by attempt {by} of the same request")]
+    #[error("superseded by attempt {by_attempt} of the same request")]
     Superseded {
         /// The number of the later attempt.
-        by: Attempt,
+        by_attempt: Attempt,
     },
     /// A wait ended because this node has been without a leader for too long. The request keeps its queue position
     /// until its deadline.
     #[error("lost contact with the leader while waiting; the request stays queued until its deadline")]
-    WaitLeaderLost,
-    /// Like `WaitLeaderLost`, but for a call without a request id. The client cannot resume the wait, so the request is
+    LeaderLostStillQueued,
+    /// Like `LeaderLostStillQueued`, but for a call without a request id. The client cannot resume the wait, so the request is
     /// removed from the queue.
     #[error(
         "lost contact with the leader while waiting; the request is being removed from the queue because it has no \
          request id"
     )]
-    WaitDropped,
+    LeaderLostDequeued,
     /// A watch ended because this node has been without a leader for too long. The other nodes may be making progress
     /// without it.
     #[error(
@@ -67,13 +67,13 @@ pub enum CallError {
     WaitTooLong,
     /// The client's deadline expired, and the wait is being canceled.
     #[error("the call's deadline expired while waiting; the request is being removed from the queue")]
-    ClientDeadline,
+    DeadlineDequeued,
     /// The client's deadline expired, but the request stays queued, because it uses a session or converts a grant.
     #[error(
         "the call's deadline expired; the request stays queued until its wait times out: retry with the same request \
          id, or cancel it"
     )]
-    ClientDeadlineStillQueued,
+    DeadlineStillQueued,
     /// The session is already open with a different namespace, TTL, owner, metadata or principal. The call had no
     /// effect.
     #[error(
@@ -97,14 +97,14 @@ pub enum CallError {
     },
     /// The revision is beyond the end of the log.
     #[error(
-        "the log ends at index {applied}, before revision {}: is the revision from another cluster, or from before a \
+        "the log ends at index {applied_index}, before revision {}: is the revision from another cluster, or from before a \
          restore? Read the current state and watch from there", format_revision(.revision)
     )]
-    RevisionAhead {
+    FutureRevision {
         /// The requested revision.
         revision: Revision,
         /// Index of the last entry that this node has applied.
-        applied: u64,
+        applied_index: u64,
     },
     /// The client of a watch did not read fast enough.
     #[error(
@@ -129,7 +129,7 @@ pub enum CallError {
     TransferLeader(#[from] TransferLeaderError),
     /// Removing a node from the cluster failed. The message explains how to proceed.
     #[error("{0}; nothing was done")]
-    NodeNotRemoved(String),
+    RemoveNode(String),
     /// The request refers to a principal that does not exist. The message states whether the call had any effect.
     #[error("{0}")]
     UnknownPrincipal(String),
@@ -233,7 +233,7 @@ impl From<Rejection> for CallError {
     /// Maps an invalid field to the same error regardless of whether the frontend or `apply` detected it.
     fn from(rejection: Rejection) -> Self {
         match rejection {
-            Rejection::Invalid { field, problem } => Self::Invalid { field, problem },
+            Rejection::Invalid { field, problem } => Self::InvalidField { field, problem },
             other => Self::Rejected(other),
         }
     }
@@ -241,12 +241,12 @@ impl From<Rejection> for CallError {
 
 impl CallError {
     pub(crate) fn invalid(field: impl Into<String>, problem: impl Into<String>) -> Self {
-        Self::Invalid { field: field.into(), problem: problem.into() }
+        Self::InvalidField { field: field.into(), problem: problem.into() }
     }
 
     /// Returns the error for an outcome that is not the success of `command`.
     pub(crate) fn from_outcome(outcome: Outcome, command: &'static str) -> Self {
-        if let Outcome::Refused(rejection) = outcome { rejection.into() } else { Self::UnexpectedOutcome { command } }
+        if let Outcome::Rejected(rejection) = outcome { rejection.into() } else { Self::UnexpectedOutcome { command } }
     }
 
     /// Adds the lock name to a denial, for the audit log.
@@ -277,28 +277,28 @@ impl CallError {
                 ReadError::NoLeader { retry_after, .. } => Some(*retry_after),
                 ReadError::NotReady { .. } | ReadError::Stopping => Some(DEFAULT_RETRY_DELAY),
             },
-            Self::Rejected(Rejection::NotFounded | Rejection::Quiet { .. })
-            | Self::RaiseLevel(RaiseLevelError::Rejected(Rejection::NotFounded))
+            Self::Rejected(Rejection::NotBootstrapped | Rejection::GracePeriod { .. })
+            | Self::RaiseLevel(RaiseLevelError::Rejected(Rejection::NotBootstrapped))
             | Self::NotReady { .. }
-            | Self::WaitLeaderLost
-            | Self::WaitDropped
+            | Self::LeaderLostStillQueued
+            | Self::LeaderLostDequeued
             | Self::WatchLeaderLost
             | Self::WaitTooLong
             | Self::TooManyConflicts { .. }
             | Self::Stopping => Some(DEFAULT_RETRY_DELAY),
             Self::Denied(_)
             | Self::Rejected(
-                Rejection::TooLate { .. }
+                Rejection::DeadlineExceeded { .. }
                 | Rejection::Invalid { .. }
                 | Rejection::LimitReached { .. }
                 | Rejection::WrongToken { .. }
                 | Rejection::BodyMismatch
-                | Rejection::AlreadyAnswered { .. }
+                | Rejection::BelowLowWaterMark { .. }
                 | Rejection::Superseded { .. }
                 | Rejection::NoSession { .. }
-                | Rejection::LimitConflict { .. }
+                | Rejection::PermitLimitConflict { .. }
                 | Rejection::NotHeld { .. }
-                | Rejection::Level { .. }
+                | Rejection::FormatLevel { .. }
                 | Rejection::Denied(_),
             )
             | Self::RaiseLevel(
@@ -308,20 +308,20 @@ impl CallError {
                 | RaiseLevelError::Rejected(_),
             )
             | Self::TransferLeader(_)
-            | Self::NodeNotRemoved(_)
+            | Self::RemoveNode(_)
             | Self::PlaintextPeers { .. }
             | Self::UnknownPrincipal(_)
             | Self::PrincipalConflict(_)
             | Self::AdminRequired
             | Self::SessionMismatch { .. }
             | Self::RevisionCompacted { .. }
-            | Self::RevisionAhead { .. }
+            | Self::FutureRevision { .. }
             | Self::WatchTooSlow { .. }
             | Self::WatchStopped
-            | Self::ClientDeadlineStillQueued
-            | Self::Invalid { .. }
+            | Self::DeadlineStillQueued
+            | Self::InvalidField { .. }
             | Self::Superseded { .. }
-            | Self::ClientDeadline
+            | Self::DeadlineDequeued
             | Self::LimitReached { .. }
             | Self::NodeFull { .. }
             | Self::ConnectionFull { .. }
@@ -335,7 +335,7 @@ impl CallError {
         match self {
             Self::Denied(denial) => Some(&denial.reason),
             Self::Rejected(Rejection::Denied(denied)) => Some(denied),
-            Self::AdminRequired => Some(&DenialReason::Unnamed),
+            Self::AdminRequired => Some(&DenialReason::TokenRequired),
             _ => None,
         }
     }

@@ -13,13 +13,13 @@ use super::CallError;
 use crate::convert;
 
 /// The `google.rpc.ErrorInfo.domain` of all errors.
-const DOMAIN: &str = "leasehold";
+const ERROR_DOMAIN: &str = "leasehold";
 
 /// Returns the gRPC code, the reason, and the name of the field or limit.
 fn status_parts(error: &CallError) -> (Code, &'static str, String) {
     let no_field = String::new;
     match error {
-        CallError::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
+        CallError::InvalidField { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
         CallError::Rejected(rejection) => rejection_parts(rejection),
         CallError::Denied(denial) => denial_parts(&denial.reason),
         CallError::Submit(error) => submit_error_parts(error),
@@ -33,7 +33,7 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
             RaiseLevelError::Downgrade { .. } => (Code::FailedPrecondition, "LEVEL_LOWER", "level".into()),
         },
         CallError::TransferLeader(error) => transfer_error_parts(error),
-        CallError::NodeNotRemoved(_) => (Code::FailedPrecondition, "NOT_REMOVED", no_field()),
+        CallError::RemoveNode(_) => (Code::FailedPrecondition, "NOT_REMOVED", no_field()),
         CallError::UnknownPrincipal(_) => (Code::NotFound, "NO_CALLER", "name".into()),
         CallError::PrincipalConflict(_) => (Code::FailedPrecondition, "CALLER_CONFLICT", no_field()),
         CallError::PlaintextPeers { .. } => (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT", no_field()),
@@ -41,15 +41,17 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
         CallError::Stopping => (Code::Unavailable, "STOPPING", no_field()),
         CallError::NotReady { .. } => (Code::Unavailable, "NOT_READY", no_field()),
         CallError::Superseded { .. } => (Code::Aborted, "SUPERSEDED", no_field()),
-        CallError::WaitLeaderLost | CallError::WaitDropped => (Code::Unavailable, "WAIT_ADRIFT", no_field()),
+        CallError::LeaderLostStillQueued | CallError::LeaderLostDequeued => {
+            (Code::Unavailable, "WAIT_ADRIFT", no_field())
+        }
         CallError::WatchLeaderLost => (Code::Unavailable, "WATCH_ADRIFT", no_field()),
         CallError::WaitTooLong => (Code::Unavailable, "WAIT_TOO_LONG", no_field()),
-        CallError::ClientDeadline | CallError::ClientDeadlineStillQueued => {
+        CallError::DeadlineDequeued | CallError::DeadlineStillQueued => {
             (Code::DeadlineExceeded, "CALLER_DEADLINE", no_field())
         }
         CallError::SessionMismatch { .. } => (Code::InvalidArgument, "BODY_MISMATCH", "session".into()),
         CallError::RevisionCompacted { .. } => (Code::OutOfRange, "REVISION_GONE", "after".into()),
-        CallError::RevisionAhead { .. } => (Code::OutOfRange, "REVISION_AHEAD", "after".into()),
+        CallError::FutureRevision { .. } => (Code::OutOfRange, "REVISION_AHEAD", "after".into()),
         CallError::WatchTooSlow { .. } => (Code::ResourceExhausted, "WATCH_TOO_SLOW", "watch_events_max".into()),
         CallError::WatchStopped => (Code::Cancelled, "WATCH_STOPPED", no_field()),
         CallError::LimitReached { limit, .. }
@@ -117,29 +119,29 @@ fn resume_revision(error: &CallError) -> Option<Revision> {
 fn rejection_parts(rejection: &Rejection) -> (Code, &'static str, String) {
     let no_field = String::new;
     match rejection {
-        Rejection::NotFounded => (Code::Unavailable, "NOT_FOUNDED", no_field()),
+        Rejection::NotBootstrapped => (Code::Unavailable, "NOT_FOUNDED", no_field()),
         // Same status as when the node detects the grace period before submitting the command.
-        Rejection::Quiet { .. } => (Code::Unavailable, "NOT_READY", no_field()),
-        Rejection::TooLate { .. } => (Code::DeadlineExceeded, "TOO_LATE", no_field()),
+        Rejection::GracePeriod { .. } => (Code::Unavailable, "NOT_READY", no_field()),
+        Rejection::DeadlineExceeded { .. } => (Code::DeadlineExceeded, "TOO_LATE", no_field()),
         Rejection::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
         Rejection::LimitReached { limit, .. } => (Code::ResourceExhausted, "LIMIT_REACHED", limit.clone()),
         Rejection::WrongToken { .. } => (Code::FailedPrecondition, "WRONG_TOKEN", "token".into()),
         Rejection::BodyMismatch => (Code::InvalidArgument, "BODY_MISMATCH", "request_id".into()),
-        Rejection::AlreadyAnswered { .. } => (Code::FailedPrecondition, "ALREADY_ANSWERED", "request_id".into()),
+        Rejection::BelowLowWaterMark { .. } => (Code::FailedPrecondition, "ALREADY_ANSWERED", "request_id".into()),
         Rejection::Superseded { .. } => (Code::Aborted, "SUPERSEDED", no_field()),
         Rejection::NoSession { .. } => (Code::NotFound, "NO_SESSION", "session".into()),
-        Rejection::LimitConflict { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", "limit".into()),
+        Rejection::PermitLimitConflict { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", "limit".into()),
         Rejection::NotHeld { .. } => (Code::FailedPrecondition, "NOT_HELD", "replaces".into()),
-        Rejection::Level { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", no_field()),
+        Rejection::FormatLevel { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", no_field()),
         Rejection::Denied(cause) => denial_parts(cause),
     }
 }
 
 fn denial_parts(cause: &DenialReason) -> (Code, &'static str, String) {
     let (code, reason) = match cause {
-        DenialReason::Unnamed => (Code::Unauthenticated, "TOKEN_NEEDED"),
-        DenialReason::Unknown => (Code::Unauthenticated, "TOKEN_UNKNOWN"),
-        DenialReason::Role { .. } | DenialReason::NotOwner | DenialReason::SecretNeeded => {
+        DenialReason::TokenRequired => (Code::Unauthenticated, "TOKEN_NEEDED"),
+        DenialReason::UnknownToken => (Code::Unauthenticated, "TOKEN_UNKNOWN"),
+        DenialReason::MissingRole { .. } | DenialReason::NotOwner | DenialReason::SecretRequired => {
             (Code::PermissionDenied, "ACCESS_DENIED")
         }
     };
@@ -149,7 +151,7 @@ fn denial_parts(cause: &DenialReason) -> (Code, &'static str, String) {
 /// Returns the error message, which is the same for all APIs.
 pub(crate) fn message(error: &CallError) -> String {
     match error {
-        CallError::Rejected(Rejection::TooLate { .. }) => format!("{error}; nothing was done"),
+        CallError::Rejected(Rejection::DeadlineExceeded { .. }) => format!("{error}; nothing was done"),
         other => other.to_string(),
     }
 }
@@ -181,7 +183,7 @@ pub(crate) fn to_status(error: &CallError) -> Status {
     for key in ["cause", "trouble"] {
         metadata.extend(no_leader_cause(error).map(|cause| (key.to_owned(), cause.to_owned())));
     }
-    details.set_error_info(reason, DOMAIN, metadata);
+    details.set_error_info(reason, ERROR_DOMAIN, metadata);
     if code == Code::InvalidArgument {
         details.add_bad_request_violation(field, message.clone());
     }
@@ -241,7 +243,7 @@ mod tests {
 
     #[test]
     fn too_late_reports_no_effect_and_is_not_retryable() {
-        let error = CallError::Rejected(Rejection::TooLate { not_after: LogTime(1), now: LogTime(2) });
+        let error = CallError::Rejected(Rejection::DeadlineExceeded { not_after: LogTime(1), now: LogTime(2) });
         let status = to_status(&error);
         assert_eq!(status.code(), Code::DeadlineExceeded);
         assert!(status.message().contains("nothing was done"), "{}", status.message());
@@ -263,11 +265,14 @@ mod tests {
         assert_eq!(code(Rejection::WrongToken { token: FencingToken(1), name: "a".into() }), Code::FailedPrecondition);
         assert_eq!(code(Rejection::LimitReached { limit: "leases_max".into(), max: 1 }), Code::ResourceExhausted);
         assert_eq!(code(Rejection::BodyMismatch), Code::InvalidArgument);
-        assert_eq!(code(Rejection::Superseded { attempt: 1, by: 2 }), Code::Aborted);
-        assert_eq!(code(Rejection::NotFounded), Code::Unavailable);
+        assert_eq!(code(Rejection::Superseded { attempt: 1, latest_attempt: 2 }), Code::Aborted);
+        assert_eq!(code(Rejection::NotBootstrapped), Code::Unavailable);
         assert_eq!(code(Rejection::NoSession { session: LeaseId(1), reason: None }), Code::NotFound);
-        assert_eq!(code(Rejection::LimitConflict { name: "a".into(), limit: 2, asked: 3 }), Code::FailedPrecondition);
-        assert_eq!(code(Rejection::Level { needed: 2, level: 1 }), Code::FailedPrecondition);
+        assert_eq!(
+            code(Rejection::PermitLimitConflict { name: "a".into(), limit: 2, requested: 3 }),
+            Code::FailedPrecondition
+        );
+        assert_eq!(code(Rejection::FormatLevel { required: 2, current: 1 }), Code::FailedPrecondition);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use leasehold_proto::v1::hold_service_server::HoldService;
 use tonic::{Request, Response, Status};
 
 use super::GrpcHandler;
-use super::unary::{begin, counted_handlers, finish};
+use super::unary::{begin_call, finish_call, instrumented_handlers};
 use crate::accept::call_limits;
 
 #[tonic::async_trait]
@@ -13,16 +13,17 @@ impl HoldService for GrpcHandler {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::HoldResponse>, Status> {
         let may_wait = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
         let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
-        let (call, time, client, message) = begin(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
+        let (call, time, client, message) =
+            begin_call(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
         // Held until the call completes or is canceled.
         let _permit = match permit {
             Ok(permit) => permit,
-            Err(error) => return finish(call, &client, Err(error)),
+            Err(error) => return finish_call(call, &client, Err(error)),
         };
-        finish(call, &client, self.calls.hold(message, time, client).await)
+        finish_call(call, &client, self.calls.hold(message, time, client).await)
     }
 
-    counted_handlers! {
+    instrumented_handlers! {
         end_hold(v1::EndHoldRequest) -> v1::EndHoldResponse;
     }
 }

@@ -8,9 +8,9 @@ use leasehold_proto::v1::lock_service_server::LockService;
 use leasehold_proto::{CLUSTER_HEADER, v1};
 use tonic::{Request, Response, Result, Streaming};
 
-use super::unary::{authenticate, begin, counted_handlers, finish};
+use super::unary::{authenticate, begin_call, finish_call, instrumented_handlers};
 use super::{GrpcHandler, connect};
-use crate::accept::{call_limits, gate};
+use crate::accept::{call_limits, request_throttle};
 use crate::calls;
 use crate::error::status;
 use crate::metrics::Api;
@@ -23,7 +23,7 @@ impl LockService for GrpcHandler {
     async fn connect(&self, request: Request<Streaming<v1::ConnectRequest>>) -> Result<Response<Self::ConnectStream>> {
         let permit = call_limits::acquire_stream_permit(&request).map_err(|error| status::to_status(&error))?;
         let client = authenticate(Api::Connect, &request, &self.calls);
-        let share = self.calls.quotas.streams.try_acquire(self.calls.quota_class(client.principal));
+        let share = self.calls.quotas.stream_shares.try_acquire(self.calls.quota_class(client.principal));
         let share = share.map_err(|error| status::to_status(&error))?;
         let (calls, slot) = (Arc::clone(&self.calls), call_limits::connection_slot(&request));
         // The admission gate saw only the call itself, so the operations of an unauthenticated stream are throttled
@@ -32,7 +32,8 @@ impl LockService for GrpcHandler {
             let _held = &share;
             let operations = message.as_ref().map_or(0, |message| message.operations.len().max(1));
             let quota_class = calls.quota_class(client.principal);
-            let reservation = slot.as_ref().and_then(|slot| gate::admit(&calls, slot, quota_class, operations));
+            let reservation =
+                slot.as_ref().and_then(|slot| request_throttle::admit_requests(&calls, slot, quota_class, operations));
             async move {
                 if let Some(reservation) = reservation {
                     reservation.wait().await;
@@ -53,22 +54,22 @@ impl LockService for GrpcHandler {
         let name = calls::acquire_call_label(request.get_ref());
         let permit =
             if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
-        let (call, time, client, message) = begin(&self.calls, name, request);
+        let (call, time, client, message) = begin_call(&self.calls, name, request);
         // Held until the call completes or is canceled.
         let _permit = match permit {
             Ok(permit) => permit,
-            Err(error) => return finish(call, &client, Err(error)),
+            Err(error) => return finish_call(call, &client, Err(error)),
         };
         match self.calls.acquire(message, time, client).await {
             Ok(acquired) => {
                 call.finish_with_label(acquired.result_label());
                 Ok(Response::new(acquired.into_response()))
             }
-            Err(error) => finish(call, &client, Err(error)),
+            Err(error) => finish_call(call, &client, Err(error)),
         }
     }
 
-    counted_handlers! {
+    instrumented_handlers! {
         cancel_acquire(v1::CancelAcquireRequest) -> v1::CancelAcquireResponse;
         release(v1::ReleaseRequest) -> v1::ReleaseResponse;
         renew(v1::RenewRequest) -> v1::RenewResponse;
@@ -86,12 +87,12 @@ impl LockService for GrpcHandler {
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>> {
         let permit = call_limits::acquire_wait_permit(&request);
-        let (call, time, client, message) = begin(&self.calls, "watch", request);
+        let (call, time, client, message) = begin_call(&self.calls, "watch", request);
         let permit = match permit {
             Ok(permit) => permit,
-            Err(error) => return finish(call, &client, Err(error)),
+            Err(error) => return finish_call(call, &client, Err(error)),
         };
-        let watcher = finish(call, &client, self.calls.watch(message, time, client).await)?.into_inner();
+        let watcher = finish_call(call, &client, self.calls.watch(message, time, client).await)?.into_inner();
         // The watch advances only as fast as the client reads, and ends at its first error.
         let messages = futures_util::stream::unfold(Some((watcher, permit)), |state| async {
             let (mut watcher, permit) = state?;

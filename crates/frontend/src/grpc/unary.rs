@@ -14,13 +14,13 @@ use crate::error::{CallError, status};
 use crate::metrics::Api;
 
 /// The future that a unary handler returns.
-pub(super) type Reply<'f, T> = BoxFuture<'f, Result<Response<T>>>;
+pub(super) type ResponseFuture<'f, T> = BoxFuture<'f, Result<Response<T>>>;
 
 /// Identifies the client of a gRPC call.
 pub(super) fn authenticate<T>(api: Api, request: &Request<T>, calls: &CallHandler) -> ClientContext {
     let authorization = request.metadata().get("authorization").map(|value| value.as_encoded_bytes());
     let principal = match authorization.and_then(bearer_token) {
-        _ if call_limits::has_proven_secret(request) => Some(Principal::Secret),
+        _ if call_limits::has_cluster_secret(request) => Some(Principal::ClusterSecret),
         Some(token) => principal_for_token(token, &calls.node().state()),
         None => None,
     };
@@ -28,7 +28,7 @@ pub(super) fn authenticate<T>(api: Api, request: &Request<T>, calls: &CallHandle
 }
 
 /// Authenticates the client and starts counting and timing the call.
-pub(super) fn begin<T>(
+pub(super) fn begin_call<T>(
     calls: &CallHandler,
     name: &'static str,
     request: Request<T>,
@@ -40,22 +40,26 @@ pub(super) fn begin<T>(
 }
 
 /// Records the result of a call and converts it to a gRPC response.
-pub(super) fn finish<T>(call: CallTimer, client: &ClientContext, result: Result<T, CallError>) -> Result<Response<T>> {
+pub(super) fn finish_call<T>(
+    call: CallTimer,
+    client: &ClientContext,
+    result: Result<T, CallError>,
+) -> Result<Response<T>> {
     call.finish(client, &result);
     result.map(Response::new).map_err(|error| status::to_status(&error))
 }
 
 /// Defines handlers that forward to the [`CallHandler`] method of the same name, and count the call under that name.
-macro_rules! counted_handlers {
+macro_rules! instrumented_handlers {
     ($($name:ident($request:ty) -> $response:ty;)+) => {$(
-        fn $name<'a, 'f>(&'a self, request: tonic::Request<$request>) -> $crate::grpc::unary::Reply<'f, $response>
+        fn $name<'a, 'f>(&'a self, request: tonic::Request<$request>) -> $crate::grpc::unary::ResponseFuture<'f, $response>
         where
             'a: 'f,
             Self: 'f,
         {
             Box::pin(async move {
-                let (call, time, caller, message) = $crate::grpc::unary::begin(&self.calls, stringify!($name), request);
-                $crate::grpc::unary::finish(call, &caller, self.calls.$name(message, time, caller).await)
+                let (call, time, caller, message) = $crate::grpc::unary::begin_call(&self.calls, stringify!($name), request);
+                $crate::grpc::unary::finish_call(call, &caller, self.calls.$name(message, time, caller).await)
             })
         }
     )+};
@@ -65,7 +69,7 @@ macro_rules! counted_handlers {
 /// `audit_denial_as`, the handler writes a denial to the audit log under that name.
 macro_rules! admin_handlers {
     ($($name:ident($request:ty) -> $response:ty = $method:ident $(, audit_denial_as $audited:literal)?;)+) => {$(
-        fn $name<'a, 'f>(&'a self, request: tonic::Request<$request>) -> $crate::grpc::unary::Reply<'f, $response>
+        fn $name<'a, 'f>(&'a self, request: tonic::Request<$request>) -> $crate::grpc::unary::ResponseFuture<'f, $response>
         where
             'a: 'f,
             Self: 'f,
@@ -81,4 +85,4 @@ macro_rules! admin_handlers {
     )+};
 }
 
-pub(super) use {admin_handlers, counted_handlers};
+pub(super) use {admin_handlers, instrumented_handlers};

@@ -19,14 +19,14 @@ use foldhash::quality::FixedState;
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-macro_rules! files {
+macro_rules! embed_assets {
     ($($name:literal)*) => { &[$(($name, include_str!(concat!("console/", $name)))),*] };
 }
 
 const INDEX_HTML: &str = include_str!("console/index.html");
 
 /// The files that the page loads, as pairs of name and content.
-const ASSETS: &[(&str, &str)] = files! {
+const ASSETS: &[(&str, &str)] = embed_assets! {
     "api.js" "app.js" "cell.js" "chain.js" "cluster.js" "dialog.js" "events.js" "history.js" "holder.js" "hooks.js"
     "icon.svg" "keys.js" "list.js" "lock.js" "poll.js" "preact.js" "root.js" "route.js" "search.js" "sessions.js"
     "steady.js" "style.css" "text.js" "words.js"

@@ -14,7 +14,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
 use leasehold_consensus::{Node, Readiness, build_id};
-use leasehold_platform::net::Security;
+use leasehold_platform::net::TlsPolicy;
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
@@ -29,7 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 #[derive(Debug, Serialize)]
-struct Version {
+struct VersionJson {
     name: &'static str,
     version: &'static str,
     build: &'static str,
@@ -40,7 +40,7 @@ struct Version {
 struct RouterState {
     health: NodeHealth,
     node: Node,
-    security: Option<Security>,
+    security: Option<TlsPolicy>,
     is_plaintext_exposed: bool,
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) 
         // `get` also handles HEAD. HAProxy's health check uses OPTIONS by default.
         .route("/livez", get(livez).options(livez))
         .route("/readyz", get(readyz).options(readyz))
-        .route("/version", get(version))
+        .route("/version", get(serve_version))
         .route("/metrics", get(serve_metrics))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT))
@@ -65,7 +65,7 @@ async fn livez() -> &'static str {
 async fn readyz(State(state): State<RouterState>) -> impl IntoResponse {
     match state.health.readiness() {
         Readiness::Ready => (StatusCode::OK, "ok\n".to_owned()),
-        Readiness::NotReady(reason) | Readiness::Restricted(reason) | Readiness::Closed(reason) => {
+        Readiness::NotReady(reason) | Readiness::NoNewGrants(reason) | Readiness::Unavailable(reason) => {
             let reason = state.node.explain_not_ready(reason).await;
             (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"))
         }
@@ -76,12 +76,12 @@ async fn serve_metrics(State(state): State<RouterState>) -> impl IntoResponse {
     let ready = state.health.readiness() == Readiness::Ready;
     let text = node_metrics::render(&state.node, ready).await
         + &limit_use::render(&state.node).await
-        + &node_metrics::render_encryption(state.security.as_ref(), state.is_plaintext_exposed)
-        + &node_metrics::render_access();
+        + &node_metrics::render_tls_metrics(state.security.as_ref(), state.is_plaintext_exposed)
+        + &node_metrics::render_access_metrics();
     ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }
 
-async fn version(State(state): State<RouterState>) -> Json<Version> {
+async fn serve_version(State(state): State<RouterState>) -> Json<VersionJson> {
     let node_id = state.node.id();
-    Json(Version { name: "leasehold", version: env!("CARGO_PKG_VERSION"), build: build_id::get(), node_id })
+    Json(VersionJson { name: "leasehold", version: env!("CARGO_PKG_VERSION"), build: build_id::get(), node_id })
 }

@@ -27,14 +27,14 @@ pub(crate) async fn fullest_namespaces(
 }
 
 fn keep_fullest(usage: &mut Vec<NamespaceUsage>, count: usize) {
-    let ratio = |usage: &NamespaceUsage| ratio(usage.leases, usage.leases_max);
+    let ratio = |usage: &NamespaceUsage| usage_ratio(usage.lease_count, usage.leases_max);
     usage.sort_unstable_by(|one, other| {
         ratio(other).total_cmp(&ratio(one)).then_with(|| one.namespace.cmp(&other.namespace))
     });
     usage.truncate(count);
 }
 
-fn ratio(used: u64, max: u64) -> f64 {
+fn usage_ratio(used: u64, max: u64) -> f64 {
     used as f64 / max.max(1) as f64
 }
 
@@ -43,10 +43,10 @@ pub(crate) async fn render(node: &Node) -> String {
     let cluster = node.state().cluster_usage();
     let mut text = format!("# HELP {METRIC_NAME} Utilization of a limit, from 0 to 1\n# TYPE {METRIC_NAME} gauge\n");
     for limit in cluster {
-        write_line(&mut text, "", limit.limit, ratio(limit.used, limit.max));
+        write_line(&mut text, "", limit.limit, usage_ratio(limit.used, limit.max));
     }
     for usage in fullest_namespaces(node, REPORTED_NAMESPACES_MAX, |_| true).await {
-        let utilization = ratio(usage.leases, usage.leases_max);
+        let utilization = usage_ratio(usage.lease_count, usage.leases_max);
         write_line(&mut text, &usage.namespace, Limit::LeasesMax.name(), utilization);
     }
     text
@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn only_fullest_namespaces_are_kept() {
-        let entry = |name: &str, leases, leases_max| NamespaceUsage { namespace: name.into(), leases, leases_max };
+        let entry =
+            |name: &str, lease_count, leases_max| NamespaceUsage { namespace: name.into(), lease_count, leases_max };
         let mut usage = vec![entry("a", 5, 100), entry("b", 1, 2), entry("c", 1, 2), entry("d", 99, 100)];
         keep_fullest(&mut usage, 3);
         assert_eq!(usage, [entry("d", 99, 100), entry("b", 1, 2), entry("c", 1, 2)]);

@@ -20,12 +20,12 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
-const CALLS: &str = "leasehold_calls_total";
+const CALLS_TOTAL: &str = "leasehold_calls_total";
 const CALL_SECONDS: &str = "leasehold_call_seconds";
-const CONNECTIONS: &str = "leasehold_connections";
+const OPEN_CONNECTIONS: &str = "leasehold_connections";
 const CONNECTIONS_REJECTED: &str = "leasehold_connections_refused_total";
-const REDIS_REJECTED: &str = "leasehold_redis_refused_total";
-const REDIS_UNCHECKED: &str = "leasehold_redis_unchecked_total";
+const REDIS_REJECTED_TOTAL: &str = "leasehold_redis_refused_total";
+const REDIS_UNCHECKED_TOTAL: &str = "leasehold_redis_unchecked_total";
 
 /// Upper bounds of the latency buckets, in seconds. They range from below the duration of a durable append to above
 /// that of an election.
@@ -109,7 +109,7 @@ impl ApiCounters {
 static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 
 /// Installs the global metrics recorder. Subsequent calls do nothing.
-pub(crate) fn install() {
+pub(crate) fn install_recorder() {
     RECORDER.get_or_init(|| {
         let builder = PrometheusBuilder::new();
         let builder = builder.set_buckets_for_metric(Matcher::Full(CALL_SECONDS.into()), &LATENCY_BUCKETS).ok()?;
@@ -117,19 +117,22 @@ pub(crate) fn install() {
         let handle = recorder.handle();
         // If another recorder is already installed, these metrics are missing from `/metrics`.
         metrics::set_global_recorder(recorder).ok()?;
-        describe_counter!(CALLS, "Completed calls, by API, call and result");
+        describe_counter!(CALLS_TOTAL, "Completed calls, by API, call and result");
         describe_histogram!(
             CALL_SECONDS,
             metrics::Unit::Seconds,
             "Time from a call's arrival to its response, by API and call"
         );
-        describe_gauge!(CONNECTIONS, "Open connections, by API");
+        describe_gauge!(OPEN_CONNECTIONS, "Open connections, by API");
         describe_counter!(
             CONNECTIONS_REJECTED,
             "Client connections rejected because of the connection limit or the open file limit"
         );
-        describe_counter!(REDIS_REJECTED, "Redis commands and scripts that were rejected and had no effect, by kind");
-        describe_counter!(REDIS_UNCHECKED, "Unsafe Redis operations that a policy setting allowed, by operation");
+        describe_counter!(
+            REDIS_REJECTED_TOTAL,
+            "Redis commands and scripts that were rejected and had no effect, by kind"
+        );
+        describe_counter!(REDIS_UNCHECKED_TOTAL, "Unsafe Redis operations that a policy setting allowed, by operation");
         // Initialize the counter to 0. Otherwise `increase()` in Prometheus would miss the first event.
         counter!(CONNECTIONS_REJECTED).increment(0);
         Some(handle)
@@ -178,7 +181,7 @@ impl CallMetrics {
 }
 
 fn calls_counter(api: Api, call: &'static str, result: &'static str) -> Counter {
-    counter!(CALLS, "door" => api.name(), "call" => call, "result" => result, "api" => api.name())
+    counter!(CALLS_TOTAL, "door" => api.name(), "call" => call, "result" => result, "api" => api.name())
 }
 
 /// Counts a completed call, and records its duration.
@@ -201,7 +204,7 @@ pub(crate) struct ConnectionGaugeGuard(Gauge);
 
 impl ConnectionGauge {
     pub(crate) fn for_api(api: Api) -> Self {
-        Self(gauge!(CONNECTIONS, "door" => api.name(), "api" => api.name()))
+        Self(gauge!(OPEN_CONNECTIONS, "door" => api.name(), "api" => api.name()))
     }
 
     pub(crate) fn track(&self) -> ConnectionGaugeGuard {
@@ -222,10 +225,10 @@ pub(crate) fn record_rejected_connection() {
 
 /// Counts a Redis command or script that was rejected and had no effect.
 pub(crate) fn record_redis_rejection(kind: &'static str) {
-    counter!(REDIS_REJECTED, "kind" => kind).increment(1);
+    counter!(REDIS_REJECTED_TOTAL, "kind" => kind).increment(1);
 }
 
 /// Counts an unsafe Redis operation that a policy setting allowed.
-pub(crate) fn record_redis_unchecked(operation: &'static str) {
-    counter!(REDIS_UNCHECKED, "what" => operation, "operation" => operation).increment(1);
+pub(crate) fn record_redis_unsafe_operation(operation: &'static str) {
+    counter!(REDIS_UNCHECKED_TOTAL, "what" => operation, "operation" => operation).increment(1);
 }

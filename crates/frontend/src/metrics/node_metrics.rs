@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_consensus::{HistogramSnapshot, Node, NodeMetrics, build_id};
 use leasehold_platform::memory;
-use leasehold_platform::net::Security;
+use leasehold_platform::net::TlsPolicy;
 use leasehold_state_machine::{ApplyStats, WAIT_BUCKETS_MS};
 
 use super::{ANONYMOUS_CALLS, DENIED_CALLS};
@@ -32,7 +32,7 @@ async fn longest_wait(node: &Node) -> Duration {
 }
 
 /// Renders the metrics that track a cluster's migration to TLS.
-pub(crate) fn render_encryption(security: Option<&Security>, is_exposed: bool) -> String {
+pub(crate) fn render_tls_metrics(security: Option<&TlsPolicy>, is_exposed: bool) -> String {
     let mut output = MetricsText::default();
     let help = "Plaintext connections to a node that has TLS enabled, by API";
     let counts = security.iter().flat_map(|security| security.plaintext_connections());
@@ -41,13 +41,18 @@ pub(crate) fn render_encryption(security: Option<&Security>, is_exposed: bool) -
     output.gauge("leasehold_plaintext_exposed", help, u8::from(is_exposed));
     output.gauge("leasehold_open_in_plaintext", "Legacy alias for leasehold_plaintext_exposed", u8::from(is_exposed));
     let expires_in = security.and_then(|security| security.tls.expires_in()).map(|expires_in| expires_in.as_secs());
-    output.metric("leasehold_certificate_expires_seconds", "gauge", "Time until the certificate expires", expires_in);
+    output.write_metric(
+        "leasehold_certificate_expires_seconds",
+        "gauge",
+        "Time until the certificate expires",
+        expires_in,
+    );
     output.0
 }
 
 /// Renders the counts of anonymous and denied calls, which show whether requiring tokens would lock out clients, or
 /// already does.
-pub(crate) fn render_access() -> String {
+pub(crate) fn render_access_metrics() -> String {
     let mut output = MetricsText::default();
     let (anonymous, help) = (ANONYMOUS_CALLS.counts().collect::<Vec<_>>(), "Calls without a token or password, by API");
     output.counter_by_api("leasehold_anonymous_calls_total", help, anonymous.clone());
@@ -73,9 +78,9 @@ impl MetricsText {
         let help = "1 if this node is the leader or in contact with one";
         self.gauge("leasehold_has_leader", help, u8::from(node.has_leader));
         self.gauge("leasehold_term", "Current Raft term; each election starts a new one", node.term);
-        self.gauge("leasehold_voters", "Voting members", node.voters);
+        self.gauge("leasehold_voters", "Voting members", node.voter_count);
         let help = "Additional voter failures that the cluster can tolerate; reported by the leader only";
-        self.metric("leasehold_failures_tolerated", "gauge", help, node.failures_tolerated);
+        self.write_metric("leasehold_failures_tolerated", "gauge", help, node.failures_tolerated);
         let help = "Always 1, labeled with this node's version and build id, and the cluster's format level";
         self.write_header("leasehold_build_info", "gauge", help);
         let (version, build) = (env!("CARGO_PKG_VERSION"), build_id::get());
@@ -92,7 +97,7 @@ impl MetricsText {
 
     fn write_log(&mut self, node: &NodeMetrics) {
         let help = "Log index of the last entry that this node has applied";
-        self.gauge("leasehold_applied_index", help, node.applied);
+        self.gauge("leasehold_applied_index", help, node.applied_index);
         let help = "Committed entries that this node has not applied yet";
         self.gauge("leasehold_apply_lag_entries", help, node.apply_lag);
         let help = "Time taken to write and sync log entries to disk";
@@ -114,16 +119,16 @@ impl MetricsText {
         let round_trip = "leasehold_peer_round_trip_seconds";
         let help = "Median round-trip time of the last five probes, for each reachable peer";
         self.write_header(round_trip, "gauge", help);
-        for (peer, time) in &node.measurements.round_trips {
+        for (peer, time) in &node.link_stats.round_trips {
             self.write_sample(round_trip, &format!("{{peer=\"{peer}\"}}"), time.as_secs_f64());
         }
         let help = "This node's wall clock minus the median of the voters' wall clocks";
-        let skew = node.measurements.clock_skew_ms.map(|ms| ms as f64 / 1e3);
-        self.metric("leasehold_clock_skew_seconds", "gauge", help, skew);
+        let skew = node.link_stats.clock_skew_ms.map(|ms| ms as f64 / 1e3);
+        self.write_metric("leasehold_clock_skew_seconds", "gauge", help, skew);
     }
 
     fn write_state(&mut self, node: &NodeMetrics) {
-        let sizes = &node.sizes;
+        let sizes = &node.table_sizes;
         self.gauge("leasehold_locks", "Locks with a holder or a waiter", sizes.locks);
         self.gauge("leasehold_grants", "Held locks, counted once per holder", sizes.grants);
         self.gauge("leasehold_leases", "Leases, including those of sessions", sizes.leases);
@@ -132,34 +137,34 @@ impl MetricsText {
         self.gauge("leasehold_waits", "Legacy alias for leasehold_waiters", sizes.waits);
         let ended = "leasehold_leases_ended_total";
         self.write_header(ended, "counter", "Leases that ended while this node was the leader, by reason");
-        for (reason, count) in node.stats.leases_ended() {
+        for (reason, count) in node.apply_stats.leases_ended() {
             self.write_sample(ended, &format!("{{reason=\"{reason}\"}}"), count);
         }
         let help = "Time that requests waited for locks, measured from log timestamps on the leader; excludes \
              immediate grants";
-        self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &wait_distribution(&node.stats))]);
+        self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &wait_distribution(&node.apply_stats))]);
     }
 
     fn write_resources(&mut self, node: &NodeMetrics) {
         let help = "Memory used by this node's process";
-        self.metric("leasehold_memory_bytes", "gauge", help, memory::used_bytes());
+        self.write_metric("leasehold_memory_bytes", "gauge", help, memory::used_bytes());
         let disk = node.disk.unwrap_or_default();
         let help = "Size of the log files, including those reserved for future entries";
-        self.metric("leasehold_log_bytes", "gauge", help, node.disk.map(|disk| disk.log_bytes));
+        self.write_metric("leasehold_log_bytes", "gauge", help, node.disk.map(|disk| disk.log_bytes));
         let help = "Size of the file system that contains the data directory";
-        self.metric("leasehold_disk_bytes", "gauge", help, disk.size_and_free.map(|(size, _)| size));
+        self.write_metric("leasehold_disk_bytes", "gauge", help, disk.total_and_free_bytes.map(|(size, _)| size));
         let help = "Space available to this node on the file system that contains the data directory";
-        self.metric("leasehold_disk_free_bytes", "gauge", help, disk.size_and_free.map(|(_, free)| free));
+        self.write_metric("leasehold_disk_free_bytes", "gauge", help, disk.total_and_free_bytes.map(|(_, free)| free));
         let help = "Age of this node's latest snapshot";
-        self.metric("leasehold_snapshot_age_seconds", "gauge", help, disk.snapshot_age.map(|age| age.as_secs()));
+        self.write_metric("leasehold_snapshot_age_seconds", "gauge", help, disk.snapshot_age.map(|age| age.as_secs()));
     }
 
     fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.metric(name, "gauge", help, Some(value));
+        self.write_metric(name, "gauge", help, Some(value));
     }
 
     fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.metric(name, "counter", help, Some(value));
+        self.write_metric(name, "counter", help, Some(value));
     }
 
     /// Writes a counter with one sample per API. The `door` label is a legacy alias for `api`.
@@ -171,7 +176,7 @@ impl MetricsText {
     }
 
     /// Writes a metric without labels. If `value` is `None`, only the header is written.
-    fn metric(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
+    fn write_metric(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
         self.write_header(name, kind, help);
         if let Some(value) = value {
             self.write_sample(name, "", value);

@@ -40,7 +40,7 @@ pub struct DaprStore {
     /// Determines how a resource id maps to a lock name.
     pub key_prefix: KeyPrefix,
     /// Determines how the calling application is identified.
-    pub app_id_from: AppIdSource,
+    pub app_id_source: AppIdSource,
     /// The app id if it is fixed. Otherwise, the fallback for calls that provide none.
     pub app_id: Option<String>,
 }
@@ -52,11 +52,11 @@ pub enum KeyPrefix {
     #[default]
     AppId,
     /// The store's name.
-    Name,
+    StoreName,
     /// No prefix, as in `lock||resource`.
     None,
     /// A fixed string, in lowercase.
-    Text(String),
+    Literal(String),
 }
 
 /// The source of a call's app id. The Dapr SDKs do not send one.
@@ -115,9 +115,9 @@ impl From<String> for KeyPrefix {
         let text = lowercase_per_char(&text);
         match text.as_str() {
             "appid" => Self::AppId,
-            "name" => Self::Name,
+            "name" => Self::StoreName,
             "none" => Self::None,
-            _ => Self::Text(text),
+            _ => Self::Literal(text),
         }
     }
 }
@@ -161,7 +161,7 @@ impl DaprStore {
             name: name.into(),
             namespace: "default".into(),
             key_prefix: KeyPrefix::AppId,
-            app_id_from: AppIdSource::Header,
+            app_id_source: AppIdSource::Header,
             app_id: Some("default".into()),
         }
     }
@@ -244,7 +244,7 @@ impl DaprOptions {
             let problem = format!("must be 1 to {NAMESPACE_BYTES_MAX} bytes long, without control characters");
             return reject("namespace", problem);
         }
-        if let KeyPrefix::Text(text) = &store.key_prefix {
+        if let KeyPrefix::Literal(text) = &store.key_prefix {
             if text.is_empty() {
                 // Sidecars disagree on an empty prefix: old versions treat it as "appid", and new ones put an empty
                 // part in the name.
@@ -256,7 +256,7 @@ impl DaprOptions {
         if store.app_id.is_some() || store.key_prefix != KeyPrefix::AppId {
             return Ok(());
         }
-        match store.app_id_from {
+        match store.app_id_source {
             AppIdSource::Header => Ok(()),
             AppIdSource::Token if self.tokens.iter().any(|token| token.app_id.is_some()) => Ok(()),
             AppIdSource::Listener if self.listeners.iter().any(|listener| listener.app_id.is_some()) => Ok(()),
@@ -282,37 +282,46 @@ mod tests {
         options.validate().unwrap_err().to_string()
     }
 
-    fn with_store(change: impl FnOnce(&mut DaprStore)) -> DaprOptions {
+    fn options_with_store(change: impl FnOnce(&mut DaprStore)) -> DaprOptions {
         let mut store = DaprStore::with_dev_defaults("lockstore");
         change(&mut store);
         DaprOptions { stores: vec![store], ..DaprOptions::default() }
     }
 
-    fn token(token: &str) -> DaprToken {
+    fn dapr_token(token: &str) -> DaprToken {
         DaprToken { token: token.into(), app_id: None }
     }
 
     #[test]
     fn validation_error_names_invalid_field() {
-        assert_eq!(with_store(|_| ()).validate(), Ok(()));
+        assert_eq!(options_with_store(|_| ()).validate(), Ok(()));
         let long = "x".repeat(NAME_PART_BYTES_MAX + 1);
-        assert!(validation_error(with_store(|store| store.name = String::new())).starts_with("dapr.stores[0].name: "));
-        assert!(validation_error(with_store(|store| store.name = "a|b".into())).starts_with("dapr.stores[0].name: "));
         assert!(
-            validation_error(with_store(|store| store.namespace = "\n".into()))
+            validation_error(options_with_store(|store| store.name = String::new()))
+                .starts_with("dapr.stores[0].name: ")
+        );
+        assert!(
+            validation_error(options_with_store(|store| store.name = "a|b".into()))
+                .starts_with("dapr.stores[0].name: ")
+        );
+        assert!(
+            validation_error(options_with_store(|store| store.namespace = "\n".into()))
                 .starts_with("dapr.stores[0].namespace: ")
         );
-        let prefix = validation_error(with_store(|store| store.key_prefix = KeyPrefix::Text(long.clone())));
+        let prefix = validation_error(options_with_store(|store| store.key_prefix = KeyPrefix::Literal(long.clone())));
         assert!(prefix.starts_with("dapr.stores[0].key-prefix: ") && prefix.contains("at most 128"), "{prefix}");
-        assert!(validation_error(with_store(|store| store.app_id = Some(long))).starts_with("dapr.stores[0].app-id: "));
+        assert!(
+            validation_error(options_with_store(|store| store.app_id = Some(long)))
+                .starts_with("dapr.stores[0].app-id: ")
+        );
         let duplicated = vec![DaprStore::with_dev_defaults("a"), DaprStore::with_dev_defaults("a")];
         let duplicated = DaprOptions { stores: duplicated, ..DaprOptions::default() };
         assert!(validation_error(duplicated).starts_with("dapr.stores[1].name: "));
-        for tokens in [vec![token("")], vec![token("a b")], vec![token(&"x".repeat(5_000))]] {
+        for tokens in [vec![dapr_token("")], vec![dapr_token("a b")], vec![dapr_token(&"x".repeat(5_000))]] {
             let tokens = DaprOptions { tokens, ..DaprOptions::default() };
             assert!(validation_error(tokens).starts_with("dapr.tokens[0].token: "));
         }
-        let duplicated = DaprOptions { tokens: vec![token("a"), token("a")], ..DaprOptions::default() };
+        let duplicated = DaprOptions { tokens: vec![dapr_token("a"), dapr_token("a")], ..DaprOptions::default() };
         assert!(validation_error(duplicated).starts_with("dapr.tokens[1].token: "));
         let without_address = DaprOptions { listeners: vec![DaprListener::default()], ..DaprOptions::default() };
         assert!(validation_error(without_address).starts_with("dapr.listeners[0]: "));
@@ -320,7 +329,7 @@ mod tests {
 
     #[test]
     fn store_without_any_app_id_is_rejected() {
-        let without = |from| with_store(|store| (store.app_id_from, store.app_id) = (from, None));
+        let without = |from| options_with_store(|store| (store.app_id_source, store.app_id) = (from, None));
         assert!(validation_error(without(AppIdSource::Fixed)).starts_with("dapr.stores[0].app-id: "));
         assert!(validation_error(without(AppIdSource::Token)).starts_with("dapr.stores[0].app-id-from: "));
         assert!(validation_error(without(AppIdSource::Listener)).starts_with("dapr.stores[0].app-id-from: "));
@@ -328,15 +337,15 @@ mod tests {
         let mut by_token = without(AppIdSource::Token);
         by_token.tokens = vec![DaprToken { token: "secret".into(), app_id: Some("orders".into()) }];
         assert_eq!(by_token.validate(), Ok(()));
-        let unscoped = with_store(|store| {
-            (store.app_id_from, store.app_id, store.key_prefix) = (AppIdSource::Token, None, KeyPrefix::None);
+        let unscoped = options_with_store(|store| {
+            (store.app_id_source, store.app_id, store.key_prefix) = (AppIdSource::Token, None, KeyPrefix::None);
         });
         assert_eq!(unscoped.validate(), Ok(()));
     }
 
     #[test]
     fn debug_output_omits_tokens() {
-        let options = DaprOptions { tokens: vec![token("hush")], ..DaprOptions::default() };
+        let options = DaprOptions { tokens: vec![dapr_token("hush")], ..DaprOptions::default() };
         assert!(!format!("{options:?}").contains("hush"));
     }
 }

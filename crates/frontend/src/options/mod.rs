@@ -5,7 +5,7 @@ mod redis;
 
 use std::time::Duration;
 
-use leasehold_platform::net::Security;
+use leasehold_platform::net::TlsPolicy;
 use leasehold_platform::settings::Secret;
 use leasehold_state_machine::CALL_MS_MAX;
 
@@ -14,18 +14,18 @@ pub(crate) use self::dapr::{SEPARATOR, check_name_part, lowercase_per_char};
 pub(crate) use self::redis::{DEFAULT_USER, PASSWORD_BYTES_MAX};
 pub use self::redis::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
 
-const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(10);
+const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Limits and settings of a frontend. Every queue, wait and connection is bounded, either here or by a constant next to
 /// its code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FrontendOptions {
     /// Timeout for calls without a deadline, excluding time spent waiting in a lock's queue.
-    pub call_default: Duration,
+    pub default_timeout: Duration,
     /// Maximum duration of any call, including time spent waiting in a lock's queue.
     pub call_max: Duration,
     /// Waits and watches fail with UNAVAILABLE once this node has been without a leader for this long.
-    pub leaderless_max: Duration,
+    pub no_leader_timeout: Duration,
     /// Maximum number of pending operations on one `Connect` stream, excluding waits. The stream is not read while it
     /// is at this limit.
     pub stream_operations_max: usize,
@@ -52,7 +52,7 @@ pub struct FrontendOptions {
     /// Rate limit for events delivered to all watches of one principal. The limit for the whole node is twice as high.
     pub watch_events_per_second: usize,
     /// A watch that has had no events for this long receives a progress message.
-    pub watch_progress: Duration,
+    pub progress_interval: Duration,
     /// Memory limit of this process, in bytes. Above it, new locks and waits are rejected. Defaults to a share of the
     /// machine's or container's memory.
     pub memory_max: Option<u64>,
@@ -61,16 +61,16 @@ pub struct FrontendOptions {
     pub connections_max: usize,
     /// A connection is closed after receiving nothing for this long. Live clients respond to pings, so they are not
     /// affected.
-    pub idle_max: Duration,
+    pub idle_timeout: Duration,
     /// How long a shutdown waits for calls and streams to end.
-    pub shutdown_max: Duration,
+    pub shutdown_timeout: Duration,
     /// Origins that may access the HTTP ports from a browser, for example `https://locks.example.org`. Other
     /// cross-origin requests are rejected.
     pub http_origins: Vec<String>,
     /// A password that authorizes force-releases over HTTP while the cluster does not require tokens.
     pub console_password: Option<Secret>,
     /// TLS settings for the ports. `None` disables encryption.
-    pub security: Option<Security>,
+    pub security: Option<TlsPolicy>,
     /// Whether other machines can connect without TLS although the settings do not explicitly allow it. Exported as a
     /// metric.
     pub is_plaintext_exposed: bool,
@@ -83,9 +83,9 @@ pub struct FrontendOptions {
 impl Default for FrontendOptions {
     fn default() -> Self {
         Self {
-            call_default: Duration::from_secs(5),
+            default_timeout: Duration::from_secs(5),
             call_max: Duration::from_millis(CALL_MS_MAX),
-            leaderless_max: Duration::from_secs(5),
+            no_leader_timeout: Duration::from_secs(5),
             stream_operations_max: 4_096,
             stream_unread_bytes_max: 16 << 20,
             unread_bytes_max: 256 << 20,
@@ -96,11 +96,11 @@ impl Default for FrontendOptions {
             watch_events_max: 131_072,
             watch_bytes_max: 64 << 20,
             watch_events_per_second: 250_000,
-            watch_progress: Duration::from_secs(5),
+            progress_interval: Duration::from_secs(5),
             memory_max: None,
             connections_max: 8_192,
-            idle_max: Duration::from_secs(60),
-            shutdown_max: Duration::from_secs(3),
+            idle_timeout: Duration::from_secs(60),
+            shutdown_timeout: Duration::from_secs(3),
             http_origins: Vec::new(),
             console_password: None,
             security: None,
@@ -129,11 +129,11 @@ impl FrontendOptions {
         if self.call_max.is_zero() || self.call_max > call_max {
             return reject("call-max", format!("{:?} is not between 1 ms and {call_max:?}", self.call_max));
         }
-        if self.call_default.is_zero() || self.call_default > self.call_max {
-            return reject("call-default", format!("{:?} is not between 1 ms and call-max", self.call_default));
+        if self.default_timeout.is_zero() || self.default_timeout > self.call_max {
+            return reject("call-default", format!("{:?} is not between 1 ms and call-max", self.default_timeout));
         }
-        if self.watch_progress < WATCH_PROGRESS_MIN {
-            let problem = format!("{:?} is below the minimum of {WATCH_PROGRESS_MIN:?}", self.watch_progress);
+        if self.progress_interval < PROGRESS_INTERVAL_MIN {
+            let problem = format!("{:?} is below the minimum of {PROGRESS_INTERVAL_MIN:?}", self.progress_interval);
             return reject("watch-progress", problem);
         }
         for (field, value) in [

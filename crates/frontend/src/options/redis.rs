@@ -18,7 +18,7 @@ pub(crate) const DEFAULT_USER: &str = "default";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisOptions {
     /// The `HOST:PORT` to which other nodes direct clients for this node. Defaults to the listen address.
-    pub advertise: Option<String>,
+    pub advertise_address: Option<String>,
     /// The namespace for clients without a password. If any passwords are configured, every client must authenticate.
     pub namespace: String,
     /// If empty, any client that can reach the port may use it.
@@ -31,9 +31,9 @@ pub struct RedisOptions {
     /// Maximum number of open connections. Further clients get an error and are disconnected.
     pub connections_max: usize,
     /// A connection is closed if a request is still incomplete this long after its first byte.
-    pub request_max: Duration,
+    pub request_timeout: Duration,
     /// A connection is closed if its client reads none of its pending replies for this long.
-    pub unread_max: Duration,
+    pub write_timeout: Duration,
     /// Maximum number of scripts cached by SHA-1. The least recently used ones are evicted first.
     pub scripts_max: usize,
     /// Maximum total size of the cached scripts.
@@ -81,14 +81,14 @@ pub enum DelWithoutOwnerCheck {
 impl Default for RedisOptions {
     fn default() -> Self {
         Self {
-            advertise: None,
+            advertise_address: None,
             namespace: "default".into(),
             passwords: Vec::new(),
             set_without_ttl: SetWithoutTtl::Reject,
             del_without_owner_check: DelWithoutOwnerCheck::Reject,
             connections_max: 10_000,
-            request_max: Duration::from_secs(30),
-            unread_max: Duration::from_secs(20),
+            request_timeout: Duration::from_secs(30),
+            write_timeout: Duration::from_secs(20),
             scripts_max: 1_024,
             scripts_bytes_max: 4 << 20,
         }
@@ -128,7 +128,7 @@ impl RedisOptions {
                 return invalid_option(field, format!("{value} is not between 1 and {max}"));
             }
         }
-        for (field, value) in [("redis.request-max", self.request_max), ("redis.unread-max", self.unread_max)] {
+        for (field, value) in [("redis.request-max", self.request_timeout), ("redis.unread-max", self.write_timeout)] {
             if value.is_zero() {
                 return invalid_option(field, "must be greater than zero".into());
             }
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(validation_error(|o| o.connections_max = 0).field, "redis.connections-max");
         assert_eq!(validation_error(|o| o.connections_max = usize::MAX).field, "redis.connections-max");
         assert_eq!(validation_error(|o| o.scripts_max = 0).field, "redis.scripts-max");
-        assert_eq!(validation_error(|o| o.request_max = Duration::ZERO).field, "redis.request-max");
+        assert_eq!(validation_error(|o| o.request_timeout = Duration::ZERO).field, "redis.request-max");
         let cap = validation_error(|o| o.set_without_ttl = SetWithoutTtl::Cap(Duration::ZERO));
         assert_eq!(cap.field, "redis.set-without-ttl-cap");
         assert_eq!(validation_error(|o| o.passwords.push(password(""))).field, "redis.passwords.password");

@@ -36,7 +36,7 @@ impl Account {
     /// otherwise the token's first namespace.
     fn from_token(entry: &AccessEntry, token: TokenHash, default_namespace: &str) -> Self {
         let first = || entry.namespaces.first().map_or(default_namespace, |pattern| pattern.trim_end_matches('*'));
-        let namespace = if entry.covers(default_namespace) { default_namespace } else { first() };
+        let namespace = if entry.covers_namespace(default_namespace) { default_namespace } else { first() };
         Self { user: entry.name.clone(), namespace: namespace.to_owned(), credential: Credential::Token(token) }
     }
 
@@ -153,8 +153,8 @@ mod tests {
     fn token_uses_default_namespace_if_covered_else_its_first() {
         let namespace = |patterns: &[&str]| {
             let namespaces = patterns.iter().map(|&pattern| pattern.to_owned()).collect();
-            let (tokens, configured, since) = (Vec::new(), false, LogTime(0));
-            let entry = AccessEntry { name: "a".into(), role: Role::Use, namespaces, tokens, configured, since };
+            let (tokens, configured, created_at) = (Vec::new(), false, LogTime(0));
+            let entry = AccessEntry { name: "a".into(), role: Role::Use, namespaces, tokens, configured, created_at };
             Account::from_token(&entry, TokenHash([0; 32]), "default").namespace
         };
         assert_eq!(namespace(&["*"]), "default");

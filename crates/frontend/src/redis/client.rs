@@ -58,7 +58,7 @@ pub(super) struct RedisClient {
 pub(super) struct CommandResponse {
     pub(super) reply: Reply,
     /// Releases any acquired locks if it is dropped before the reply is sent.
-    pub(super) guard: Option<CancelGuard>,
+    pub(super) cancel_guard: Option<CancelGuard>,
     /// Whether to close the connection after sending the reply.
     pub(super) closes_connection: bool,
     /// Whether the cluster executed the command, or `None` if the command did not involve the cluster.
@@ -67,7 +67,7 @@ pub(super) struct CommandResponse {
 
 impl From<Reply> for CommandResponse {
     fn from(reply: Reply) -> Self {
-        Self { reply, guard: None, closes_connection: false, was_executed: None }
+        Self { reply, cancel_guard: None, closes_connection: false, was_executed: None }
     }
 }
 
@@ -123,11 +123,11 @@ impl RedisClient {
         let authorized = if is_authenticated {
             Ok(())
         } else {
-            Box::pin(self.authorize_unauthenticated(server, &command, &request.words)).await
+            Box::pin(self.authorize_unauthenticated(server, &command, &request.argv)).await
         };
         let result = match authorized.and_then(|()| self.check_database(&command)) {
             Ok(()) if is_queued => self.transactions.enqueue(server, request).map(CommandResponse::from),
-            Ok(()) => self.dispatch(server, command, &request.words).await,
+            Ok(()) => self.dispatch(server, command, &request.argv).await,
             Err(failure) => {
                 self.transactions.record_rejection();
                 Err(failure)
@@ -148,7 +148,7 @@ impl RedisClient {
             Err(failure) => {
                 let was_executed = matches!(failure, CommandError::Call(_)).then_some(false);
                 match &failure {
-                    CommandError::Call(error) => call.fail(&self.identity_with(None), error),
+                    CommandError::Call(error) => call.fail(&self.identity_for(None), error),
                     CommandError::Rejected(rejection) => {
                         metrics::record_redis_rejection(rejection.kind);
                         call.finish_with_label("refused");
@@ -189,7 +189,7 @@ impl RedisClient {
                 Reply::Status("RESET".into())
             }
             Command::Script(command) => handle_script_command(server, command)?,
-            Command::Eval { .. } | Command::EvalSha { .. } | Command::Keys(_) => {
+            Command::Eval { .. } | Command::EvalSha { .. } | Command::Keyspace(_) => {
                 let response = self.execute_key_command(server, &account, &command, words, &Turn::IMMEDIATE).await?;
                 self.transactions.record_read(&command);
                 return Ok(response);
@@ -205,11 +205,11 @@ impl RedisClient {
             Command::Subscription(command) => {
                 self.subscriptions.check_limits(&command)?;
                 if command.is_subscribe && !is_sentinel_subscription(&command) {
-                    let CommandContext { identity, time, .. } = self.command_context(server, &account, words).await;
+                    let CommandContext { identity, timing, .. } = self.command_context(server, &account, words).await;
                     identity.count_if_anonymous();
-                    self.subscriptions.ensure_watch(server, identity, &account.namespace, time).await?;
+                    self.subscriptions.ensure_watch(server, identity, &account.namespace, timing).await?;
                 }
-                self.subscriptions.apply(server, self.sentinel_client(), &command).await
+                self.subscriptions.handle_command(server, self.sentinel_client(), &command).await
             }
             Command::Role => info::role_reply(),
             Command::Sentinel(command) => server.sentinel.handle_command(&self.sentinel_client(), &command).await?,
@@ -248,7 +248,7 @@ impl RedisClient {
 
     /// Waits for the next subscription message. See [`Subscriptions::next`].
     pub(super) async fn next_message(&mut self) -> Result<Reply, CallError> {
-        self.subscriptions.next().await
+        self.subscriptions.next_message().await
     }
 
     async fn handle_exec(&mut self, server: &RedisServer, account: &Account) -> Result<CommandResponse> {
@@ -265,7 +265,7 @@ impl RedisClient {
     }
 
     async fn handle_watch(&mut self, server: &RedisServer, account: &Account, keys: &[Bytes]) -> Result<Reply> {
-        let keys = match self.transactions.unwatched_keys(keys) {
+        let keys = match self.transactions.new_watch_keys(keys) {
             Ok(keys) => keys,
             Err(reply) => return Ok(reply),
         };
@@ -286,11 +286,11 @@ impl RedisClient {
     ) -> Result<CommandResponse> {
         let context = self.command_context(server, account, words).await;
         context.identity.count_if_anonymous();
-        let ExecutionOutput { reply, guard } = Box::pin(execute(&context, program, turn)).await?;
-        Ok(CommandResponse { guard, was_executed: Some(true), ..reply.into() })
+        let ExecutionOutput { reply, cancel_guard } = Box::pin(execute(&context, program, turn)).await?;
+        Ok(CommandResponse { cancel_guard, was_executed: Some(true), ..reply.into() })
     }
 
-    fn identity_with(&self, principal: Option<Principal>) -> auth::ClientContext {
+    fn identity_for(&self, principal: Option<Principal>) -> auth::ClientContext {
         auth::ClientContext { api: metrics::Api::Redis, address: Some(self.peer), principal }
     }
 
@@ -299,12 +299,12 @@ impl RedisClient {
         &'a self,
         server: &'a RedisServer,
         account: &'a Account,
-        words: &'a [Bytes],
+        argv: &'a [Bytes],
     ) -> CommandContext<'a> {
-        let time = self.call_time(server);
-        let identity = self.identity_with(account.principal(&server.calls, time).await);
+        let timing = self.call_timing(server);
+        let identity = self.identity_for(account.principal(&server.calls, timing).await);
         let client_name = std::str::from_utf8(&self.name).unwrap_or_default();
-        CommandContext { server, time, account, identity, words, stream: &self.stream, peer: self.peer, client_name }
+        CommandContext { server, timing, account, identity, argv, stream: &self.stream, peer: self.peer, client_name }
     }
 
     fn sentinel_client(&self) -> SentinelClient {
@@ -313,8 +313,8 @@ impl RedisClient {
     }
 
     /// Returns the start time and deadline for a command that starts now.
-    fn call_time(&self, server: &RedisServer) -> CallTiming {
-        let is_failing_fast = self.is_failing_fast && server.calls.node().leader().borrow().is_none();
+    fn call_timing(&self, server: &RedisServer) -> CallTiming {
+        let is_failing_fast = self.is_failing_fast && server.calls.node().watch_leader().borrow().is_none();
         CallTiming::start(is_failing_fast.then_some(FAIL_FAST_TIMEOUT), server.calls.options())
     }
 }

@@ -43,13 +43,13 @@ const REPLY_DELAY_MAX: Duration = Duration::from_millis(5);
 const UNSENT_GRANTS_MAX: usize = 64;
 /// How long to wait for a TCP reset after sending the first reply byte to a half-closed connection. A reset means that
 /// the client has fully closed it and is no longer reading.
-const RESET_TIMEOUT: Duration = Duration::from_millis(200);
+const TCP_RESET_TIMEOUT: Duration = Duration::from_millis(200);
 /// After the last reply, up to this many bytes are drained for up to `LINGER_TIMEOUT`. Closing immediately could reset
 /// the connection and discard the reply.
 const LINGER_BYTES_MAX: usize = Decoder::REQUEST_BYTES_MAX;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Parsing this many bytes of a script costs about as much as a short command.
-const BYTES_PER_BUDGET_UNIT: usize = 256;
+const BYTES_PER_COOP_UNIT: usize = 256;
 
 /// The next buffered request, or `None` if it is incomplete.
 type DecodeResult = Result<Option<Request>, ProtocolError>;
@@ -69,14 +69,14 @@ pub(super) struct RedisConnection {
     /// Deadline for receiving the rest of the request at the front of `input`.
     request_deadline: Option<Instant>,
     /// Bytes received from an unauthenticated client that have not been charged to the throttle yet.
-    unmetered_bytes: usize,
+    uncharged_bytes: usize,
     /// Whether the client has shut down its write side.
     is_half_closed: bool,
     /// Whether the client is known to still be reading after its half-close.
-    is_confirmed_reading: bool,
+    is_client_reading: bool,
     stop: CancellationToken,
     /// Canceled when the client should move to another node. Requests already received still get their replies.
-    disconnect: CancellationToken,
+    disconnect_token: CancellationToken,
 }
 
 /// A grant that belongs to the client only once its reply has been written.
@@ -91,7 +91,7 @@ impl RedisConnection {
         stream: Socket<ClientStream>,
         server: Arc<RedisServer>,
         stop: CancellationToken,
-        disconnect: CancellationToken,
+        disconnect_token: CancellationToken,
     ) -> Self {
         Self {
             stream,
@@ -103,11 +103,11 @@ impl RedisConnection {
             flush_deadline: None,
             unsent_grants: VecDeque::new(),
             request_deadline: None,
-            unmetered_bytes: 0,
+            uncharged_bytes: 0,
             is_half_closed: false,
-            is_confirmed_reading: false,
+            is_client_reading: false,
             stop,
-            disconnect,
+            disconnect_token,
         }
     }
 
@@ -119,10 +119,10 @@ impl RedisConnection {
                 // No further requests will be handled.
                 return self.stream.shutdown().await;
             }
-            let leader_wait_failed = client.is_failing_fast && self.stream.unread()?.is_none_or(|bytes| bytes == 0);
+            let leader_wait_failed = client.is_failing_fast && self.stream.peek_len()?.is_none_or(|bytes| bytes == 0);
             client.is_failing_fast &= !leader_wait_failed;
-            let has_leader = || self.server.calls.node().leader().borrow().is_some();
-            if self.disconnect.is_cancelled() || (leader_wait_failed && !has_leader()) {
+            let has_leader = || self.server.calls.node().watch_leader().borrow().is_some();
+            if self.disconnect_token.is_cancelled() || (leader_wait_failed && !has_leader()) {
                 // Disconnect, so that the client can reconnect to a node that has a leader.
                 break;
             }
@@ -173,7 +173,7 @@ impl RedisConnection {
                 (self.input, self.output) = (BytesMut::new(), BytesMut::new());
             }
         } else if has_handled_request || self.request_deadline.is_none() {
-            let max = self.server.options().request_max;
+            let max = self.server.options().request_timeout;
             self.request_deadline =
                 Some(deadline_after(if self.is_unauthenticated(client) { max.min(HEADER_TIMEOUT) } else { max }));
         }
@@ -186,10 +186,10 @@ impl RedisConnection {
 
     /// Handles one request. Returns true if the connection must close after the reply.
     async fn handle_request(&mut self, client: &mut RedisClient, request: &Request) -> io::Result<bool> {
-        consume_coop_budget(&request.words).await;
+        consume_coop_budget(&request.argv).await;
         let server = Arc::clone(&self.server);
         let fail_fast_after = deadline_after(FAIL_FAST_THRESHOLD);
-        let response = self.wait_with_timed_flush(pin!(client.handle_request(&server, request))).await?;
+        let response = self.flush_while_waiting(pin!(client.handle_request(&server, request))).await?;
         client.is_failing_fast = should_fail_fast(client.is_failing_fast, &response, fail_fast_after);
         let closes_connection = response.closes_connection;
         self.buffer_reply(client, response).await?;
@@ -206,7 +206,7 @@ impl RedisConnection {
             let client = &*client;
             let (mut pipeline, mut command, mut permit) = (Pipeline::default(), first, None);
             let next = loop {
-                consume_coop_budget(&command.words).await;
+                consume_coop_budget(&command.argv).await;
                 let is_alone = pipeline.is_empty() && self.input.is_empty();
                 let (keys, turn) =
                     (command.keys().to_vec(), if is_alone { Turn::IMMEDIATE } else { pipeline.next_turn() });
@@ -222,7 +222,7 @@ impl RedisConnection {
                     _ => break next,
                 }
             };
-            while let Some(response) = self.wait_with_timed_flush(pin!(pipeline.next())).await? {
+            while let Some(response) = self.flush_while_waiting(pin!(pipeline.next())).await? {
                 is_failing_fast = should_fail_fast(is_failing_fast, &response, fail_fast_after);
                 self.buffer_reply(client, response).await?;
             }
@@ -234,7 +234,7 @@ impl RedisConnection {
 
     /// Awaits `future`, flushing buffered replies if their deadline passes first. Otherwise the locks that they report
     /// could expire before the client receives them.
-    async fn wait_with_timed_flush<T>(&mut self, mut future: Pin<&mut impl Future<Output = T>>) -> io::Result<T> {
+    async fn flush_while_waiting<T>(&mut self, mut future: Pin<&mut impl Future<Output = T>>) -> io::Result<T> {
         if let Some(deadline) = self.flush_deadline {
             match timeout_at(deadline, &mut future).await {
                 Ok(response) => return Ok(response),
@@ -246,10 +246,11 @@ impl RedisConnection {
 
     /// Buffers a reply, and flushes if a batching limit is reached.
     async fn buffer_reply(&mut self, client: &RedisClient, response: CommandResponse) -> io::Result<()> {
-        let CommandResponse { reply, guard, .. } = response;
+        let CommandResponse { reply, cancel_guard, .. } = response;
         reply.encode(client.protocol, &mut self.output);
         self.peak_buffer_bytes = self.peak_buffer_bytes.max(self.output.len());
-        self.unsent_grants.extend(guard.map(|guard| UnsentGrant { guard, reply_end: self.output.len() }));
+        self.unsent_grants
+            .extend(cancel_guard.map(|cancel_guard| UnsentGrant { guard: cancel_guard, reply_end: self.output.len() }));
         let deadline = *self.flush_deadline.get_or_insert_with(|| deadline_after(REPLY_DELAY_MAX));
         let full = self.output.len() >= REPLY_BYTES_MAX || self.unsent_grants.len() >= UNSENT_GRANTS_MAX;
         if full || time_until(deadline).is_zero() {
@@ -264,7 +265,7 @@ impl RedisConnection {
         let mut written = 0;
         if !self.unsent_grants.is_empty() {
             self.detect_half_close()?;
-            if self.is_half_closed && !self.is_confirmed_reading {
+            if self.is_half_closed && !self.is_client_reading {
                 written += self.write(1).await?;
                 self.wait_for_reset().await?;
             }
@@ -281,7 +282,7 @@ impl RedisConnection {
 
     /// Writes at most `bytes_max` bytes of buffered replies and returns the number written.
     async fn write(&mut self, bytes_max: usize) -> io::Result<usize> {
-        let write_timeout = self.server.options().unread_max;
+        let write_timeout = self.server.options().write_timeout;
         let writing = async {
             let written = self.stream.write(&self.output[..bytes_max]).await?;
             // TLS may buffer the data internally.
@@ -299,10 +300,10 @@ impl RedisConnection {
     /// Waits until input or a subscription message arrives, and buffers it.
     async fn read(&mut self, client: &mut RedisClient) -> io::Result<()> {
         if !self.is_unauthenticated(client) {
-            self.unmetered_bytes = 0;
-        } else if self.unmetered_bytes > read_throttle::UNTHROTTLED_BYTES {
+            self.uncharged_bytes = 0;
+        } else if self.uncharged_bytes > read_throttle::UNTHROTTLED_BYTES {
             // Throttle by bytes too. Empty lines are not requests, so they would otherwise escape throttling.
-            let requests = std::mem::take(&mut self.unmetered_bytes) / read_throttle::BYTES_PER_REQUEST;
+            let requests = std::mem::take(&mut self.uncharged_bytes) / read_throttle::BYTES_PER_REQUEST;
             let reservation = self.server.calls.reserve_unauthenticated(requests);
             self.stop.run_until_cancelled(reservation.wait()).await;
         }
@@ -317,7 +318,7 @@ impl RedisConnection {
         };
         tokio::select! {
             () = self.stop.cancelled() => {}
-            () = self.disconnect.cancelled() => {}
+            () = self.disconnect_token.cancelled() => {}
             read = read => self.is_half_closed = read? == 0,
             // The message is flushed before the next read.
             message = client.next_message() => {
@@ -325,7 +326,7 @@ impl RedisConnection {
             }
         }
         self.peak_buffer_bytes = self.peak_buffer_bytes.max(self.input.len());
-        self.unmetered_bytes += self.input.len() - before;
+        self.uncharged_bytes += self.input.len() - before;
         Ok(())
     }
 
@@ -334,7 +335,7 @@ impl RedisConnection {
     fn detect_half_close(&mut self) -> io::Result<()> {
         while !self.is_half_closed {
             // Query the kernel directly, because the runtime's readiness state may be stale.
-            match self.stream.unread()? {
+            match self.stream.peek_len()? {
                 Some(0) => self.is_half_closed = true,
                 Some(_) if self.input.len() < Decoder::REQUEST_BYTES_MAX => {
                     self.input.reserve(READ_BUFFER_BYTES);
@@ -350,13 +351,13 @@ impl RedisConnection {
 
     /// Checks whether a half-closed client is still reading. If it has disconnected, the first reply byte triggers a
     /// reset, and the node releases the undelivered grants. A client that is still reading is delayed once by
-    /// [`RESET_TIMEOUT`].
+    /// [`TCP_RESET_TIMEOUT`].
     async fn wait_for_reset(&mut self) -> io::Result<()> {
-        match timeout(RESET_TIMEOUT, self.stream.tcp().ready(Interest::ERROR)).await {
+        match timeout(TCP_RESET_TIMEOUT, self.stream.tcp().ready(Interest::ERROR)).await {
             Ok(Ok(_)) => Err(self.stream.tcp().take_error()?.unwrap_or_else(|| io::ErrorKind::ConnectionReset.into())),
             Ok(Err(error)) => Err(error),
             Err(_) => {
-                self.is_confirmed_reading = true;
+                self.is_client_reading = true;
                 Ok(())
             }
         }
@@ -384,7 +385,7 @@ impl RedisConnection {
 /// Consumes Tokio's cooperative budget in proportion to the request size. Most commands yield anyway, but a pipeline of
 /// commands that do not would monopolize the worker thread.
 async fn consume_coop_budget(words: &[Bytes]) {
-    for _ in 0..=words.iter().map(Bytes::len).sum::<usize>() / BYTES_PER_BUDGET_UNIT {
+    for _ in 0..=words.iter().map(Bytes::len).sum::<usize>() / BYTES_PER_COOP_UNIT {
         tokio::task::consume_budget().await;
     }
 }

@@ -46,12 +46,14 @@ impl CommandError {
         let (message, had_no_effect) = match self {
             Self::Call(error) => {
                 let had_no_effect =
-                    matches!(error, CallError::Invalid { .. } | CallError::Rejected(_) | CallError::Denied(_));
+                    matches!(error, CallError::InvalidField { .. } | CallError::Rejected(_) | CallError::Denied(_));
                 let code = match error.denial_reason() {
                     None => "ERR",
-                    Some(DenialReason::Unnamed) => "NOAUTH",
-                    Some(DenialReason::Unknown) => "WRONGPASS",
-                    Some(DenialReason::Role { .. } | DenialReason::NotOwner | DenialReason::SecretNeeded) => "NOPERM",
+                    Some(DenialReason::TokenRequired) => "NOAUTH",
+                    Some(DenialReason::UnknownToken) => "WRONGPASS",
+                    Some(DenialReason::MissingRole { .. } | DenialReason::NotOwner | DenialReason::SecretRequired) => {
+                        "NOPERM"
+                    }
                 };
                 (format!("{code} {}", status::message(error)), had_no_effect)
             }

@@ -37,7 +37,7 @@ use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::transactions::PreparedTransaction;
 use super::{names, policy};
-use crate::calls::{CallTiming, CancelGuard, CompareOutcome, NewTtl};
+use crate::calls::{CallTiming, CancelGuard, CasOutcome, NewTtl};
 use crate::error::CallError;
 use crate::{auth, validate};
 
@@ -47,7 +47,7 @@ const READ_ATTEMPTS_MAX: usize = 16;
 /// The client and the request that a command runs for.
 pub(super) struct CommandContext<'a> {
     pub(super) server: &'a RedisServer,
-    pub(super) time: CallTiming,
+    pub(super) timing: CallTiming,
     pub(super) account: &'a Account,
     pub(super) identity: auth::ClientContext,
     pub(super) stream: &'a ClientStream,
@@ -55,7 +55,7 @@ pub(super) struct CommandContext<'a> {
     /// The connection name from `CLIENT SETNAME`.
     pub(super) client_name: &'a str,
     /// The request's command name and arguments.
-    pub(super) words: &'a [bytes::Bytes],
+    pub(super) argv: &'a [bytes::Bytes],
 }
 
 impl CommandContext<'_> {
@@ -70,11 +70,11 @@ impl CommandContext<'_> {
     /// proves ownership by sending the owner of each lock, so the reply reveals nothing new.
     fn authorize_evaluation(&self, holders: &[HolderSummary]) -> Result<(), CallError> {
         let is_owned_by_client = |summary: &HolderSummary| {
-            matches!(summary, HolderSummary::Exclusive(holding) if self.words.contains(&names::owner_to_value(&holding.owner))
+            matches!(summary, HolderSummary::Exclusive(holding) if self.argv.contains(&names::owner_to_value(&holding.owner))
                 && self.server.calls.node().state().is_anonymous_lease(holding.lease))
         };
         self.check_read_access().or_else(|error| {
-            let owns_all = error.denial_reason() == Some(&DenialReason::Unnamed)
+            let owns_all = error.denial_reason() == Some(&DenialReason::TokenRequired)
                 && !holders.is_empty()
                 && holders.iter().all(is_owned_by_client);
             if owns_all { Ok(()) } else { Err(error) }
@@ -110,16 +110,16 @@ impl Program<'_> {
 /// A reply that has not been sent yet. Dropping the guard without disarming it releases any acquired locks.
 pub(super) struct ExecutionOutput {
     pub(super) reply: Reply,
-    pub(super) guard: Option<CancelGuard>,
+    pub(super) cancel_guard: Option<CancelGuard>,
 }
 
 /// The outcome of the log command for an effect.
 enum EffectOutcome {
-    Done(Option<CancelGuard>),
+    Applied(Option<CancelGuard>),
     /// The command had no effect, because the locks changed after they were read.
-    Changed,
+    Conflict,
     /// The command had no effect, because this lock is free but reserved for its queued waiters.
-    Reserved(String),
+    ReservedForWaiters(String),
 }
 
 /// Executes a program within the call's deadline. Waits for its pipeline turn unless the initial local read is
@@ -129,8 +129,8 @@ pub(super) async fn execute(
     program: &Program<'_>,
     turn: &Turn,
 ) -> Result<ExecutionOutput> {
-    let &CommandContext { server, time, .. } = context;
-    let execution = Execution { server, context, names: lock_names(program.keys())? };
+    let &CommandContext { server, timing, .. } = context;
+    let execution = Execution { server, context, lock_names: keys_to_lock_names(program.keys())? };
     // Watched locks must be compared with their current holders, and this node's state may be stale.
     let mut is_fresh = matches!(program, Program::Transaction(prepared) if prepared.has_watched_keys());
     let mut reserved = None;
@@ -143,12 +143,12 @@ pub(super) async fn execute(
             turn.wait().await;
         }
         if is_expensive {
-            server.throttle_expensive_script(time).await?;
+            server.throttle_expensive_script(timing).await?;
         } else if is_fresh && std::mem::take(&mut lags_own_writes) {
-            Box::pin(server.calls.wait_for_own_writes(time)).await;
+            Box::pin(server.calls.wait_for_own_writes(timing)).await;
             is_fresh = false;
         }
-        let clock = if is_fresh { server.calls.read_barrier(time).await? } else { None };
+        let clock = if is_fresh { server.calls.read_barrier(timing).await? } else { None };
         let locks = LockSnapshot::read(&execution, clock, reserved.as_deref());
         match context.authorize_evaluation(&locks.holders) {
             Ok(()) => {}
@@ -162,7 +162,7 @@ pub(super) async fn execute(
         if let Program::Transaction(prepared) = program
             && prepared.has_watch_conflict(&locks.holders)
         {
-            return Ok(ExecutionOutput { reply: Reply::NilArray, guard: None });
+            return Ok(ExecutionOutput { reply: Reply::NilArray, cancel_guard: None });
         }
         let budget = if is_expensive { Budget::default() } else { Budget::small(locks.entries.len()) };
         let evaluation = match program.evaluate(&locks.entries, budget) {
@@ -193,7 +193,7 @@ pub(super) async fn execute(
                 turn.wait().await;
                 tokio::task::yield_now().await;
             }
-            return Ok(ExecutionOutput { reply: evaluation.reply, guard: None });
+            return Ok(ExecutionOutput { reply: evaluation.reply, cancel_guard: None });
         }
         if !is_fresh && !is_verified_on_apply(&evaluation) {
             is_fresh = true;
@@ -201,9 +201,11 @@ pub(super) async fn execute(
         }
         // An extension fails if this node has not applied the previous one, so wait for that first. Skip the wait in a
         // pipeline, where it would reorder commands.
-        if std::mem::take(&mut lags_own_writes) && matches!(evaluation.effect, Effect::Extend { .. }) && turn.is_alone()
+        if std::mem::take(&mut lags_own_writes)
+            && matches!(evaluation.effect, Effect::Extend { .. })
+            && turn.is_immediate()
         {
-            Box::pin(server.calls.wait_for_own_writes(time)).await;
+            Box::pin(server.calls.wait_for_own_writes(timing)).await;
             continue;
         }
         let modifies_held_locks = matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. });
@@ -217,9 +219,11 @@ pub(super) async fn execute(
             ));
         }
         match execution.submit_effect(&locks, &evaluation, is_fresh).await? {
-            EffectOutcome::Done(guard) => return Ok(ExecutionOutput { reply: evaluation.reply, guard }),
-            EffectOutcome::Changed => reserved = None,
-            EffectOutcome::Reserved(name) => reserved = Some(name),
+            EffectOutcome::Applied(cancel_guard) => {
+                return Ok(ExecutionOutput { reply: evaluation.reply, cancel_guard });
+            }
+            EffectOutcome::Conflict => reserved = None,
+            EffectOutcome::ReservedForWaiters(name) => reserved = Some(name),
         }
         is_fresh = true;
     }
@@ -228,21 +232,21 @@ pub(super) async fn execute(
 
 /// Rejects a client that is not allowed to run any program over these keys.
 pub(super) async fn authorize(context: &CommandContext<'_>, keys: &[bytes::Bytes]) -> Result<(), CallError> {
-    let names = lock_names(keys).unwrap_or_default();
+    let names = keys_to_lock_names(keys).unwrap_or_default();
     let calls = &context.server.calls;
     let check = || context.authorize_evaluation(&calls.holder_summaries(&context.account.namespace, &names, None));
     if check().is_ok() {
         return Ok(());
     }
     // This node's state may be stale.
-    calls.read_barrier(context.time).await?;
+    calls.read_barrier(context.timing).await?;
     check()
 }
 
 /// Reads the holders of these keys' locks. The read is linearizable.
 pub(super) async fn read_holders(context: &CommandContext<'_>, keys: &[bytes::Bytes]) -> Result<Vec<HolderSummary>> {
-    let names = lock_names(keys)?;
-    let clock = context.server.calls.read_barrier(context.time).await?;
+    let names = keys_to_lock_names(keys)?;
+    let clock = context.server.calls.read_barrier(context.timing).await?;
     context.check_read_access()?;
     Ok(context.server.calls.holder_summaries(&context.account.namespace, &names, clock))
 }
@@ -251,7 +255,7 @@ pub(super) async fn read_holders(context: &CommandContext<'_>, keys: &[bytes::By
 fn is_verified_on_apply(evaluation: &Evaluation) -> bool {
     let keys = modified_keys(&evaluation.effect);
     evaluation.effect != Effect::None
-        && !evaluation.ttl_observed
+        && !evaluation.depends_on_ttl
         && evaluation.observed_keys.iter().all(|key| keys.contains(key))
 }
 
@@ -262,7 +266,7 @@ fn modified_keys(effect: &Effect) -> &[usize] {
     }
 }
 
-fn lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>> {
+fn keys_to_lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>> {
     let to_lock_name = |key: &bytes::Bytes| {
         let name = names::key_to_lock_name(key).map_err(|problem| CallError::invalid("key", problem))?;
         validate::lock_name("key", name)?;
@@ -279,8 +283,8 @@ struct LockSnapshot {
 
 impl LockSnapshot {
     fn read(execution: &Execution<'_>, clock: Option<LogTime>, reserved: Option<&str>) -> Self {
-        let Execution { server, context, names } = execution;
-        let holders = server.calls.holder_summaries(&context.account.namespace, names, clock);
+        let Execution { server, context, lock_names } = execution;
+        let holders = server.calls.holder_summaries(&context.account.namespace, lock_names, clock);
         let entry = |(name, summary): (&String, &HolderSummary)| match summary {
             // An acquire just found this lock reserved for its waiters. To the client, the key exists but has no owner.
             HolderSummary::Free if reserved == Some(name) => Entry::InLockDelay { remaining_ms: 1 },
@@ -289,9 +293,9 @@ impl LockSnapshot {
             HolderSummary::Exclusive(holder) => {
                 Entry::Held(HeldKey { owner: names::owner_to_value(&holder.owner), remaining_ms: holder.left_ms })
             }
-            HolderSummary::NonExclusive { .. } => Entry::OtherMode,
+            HolderSummary::NonExclusive { .. } => Entry::NonExclusive,
         };
-        let entries = names.iter().zip(&holders).map(entry).collect();
+        let entries = lock_names.iter().zip(&holders).map(entry).collect();
         Self { holders, entries }
     }
 
@@ -311,11 +315,11 @@ impl LockSnapshot {
 struct Execution<'a> {
     server: &'a RedisServer,
     context: &'a CommandContext<'a>,
-    names: Vec<String>,
+    lock_names: Vec<String>,
 }
 
 impl Execution<'_> {
-    /// Submits the log command for an effect. After a possibly stale read, a rejection is reported as `Changed` so that
+    /// Submits the log command for an effect. After a possibly stale read, a rejection is reported as `Conflict` so that
     /// the caller retries.
     async fn submit_effect(
         &self,
@@ -323,31 +327,31 @@ impl Execution<'_> {
         evaluation: &Evaluation,
         is_fresh: bool,
     ) -> Result<EffectOutcome> {
-        let new_ttl = if evaluation.ttl_observed { NewTtl::Derived } else { NewTtl::Fixed };
+        let new_ttl = if evaluation.depends_on_ttl { NewTtl::FromRemaining } else { NewTtl::Fixed };
         let (effect, without_ttl) = match self.resolve_infinite_ttl(locks, &evaluation.effect) {
-            Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
+            Err(_) if !is_fresh => return Ok(EffectOutcome::Conflict),
             effect => effect?,
         };
         let waived = match policy::enforce_owner_check(&effect, self.server.options()) {
-            Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
+            Err(_) if !is_fresh => return Ok(EffectOutcome::Conflict),
             waived => waived?,
         };
         let outcome = match &*effect {
-            Effect::None => EffectOutcome::Done(None),
+            Effect::None => EffectOutcome::Applied(None),
             Effect::Acquire { keys, value, ttl_ms } => {
                 return Box::pin(self.acquire(keys, &names::value_to_owner(value), *ttl_ms, is_fresh)).await;
             }
             Effect::Extend { keys, ttl_ms, .. } => match self.extend(locks, keys, new_ttl(*ttl_ms)).await {
-                Err(CommandError::Rejected(_)) if !is_fresh => EffectOutcome::Changed,
+                Err(CommandError::Rejected(_)) if !is_fresh => EffectOutcome::Conflict,
                 outcome => outcome?,
             },
             Effect::Release { keys, .. } => self.release(locks, keys).await?,
         };
-        if matches!(outcome, EffectOutcome::Done(_)) {
+        if matches!(outcome, EffectOutcome::Applied(_)) {
             for (waiver, keys) in without_ttl.into_iter().chain(waived) {
                 for key in keys {
                     let holder = locks.holder(*key)?;
-                    policy::audit(waiver, self.context, &self.names[*key], holder.token.0, &holder.owner);
+                    policy::audit_waiver(waiver, self.context, &self.lock_names[*key], holder.token.0, &holder.owner);
                 }
             }
         }
@@ -381,14 +385,14 @@ impl Execution<'_> {
         let calls = &self.server.calls;
         let limits = calls.limits(namespace);
         let (ttl_ms, waived) = match policy::resolve_ttl(ttl_ms, self.server.options(), &limits) {
-            Err(_) if !is_fresh => return Ok(EffectOutcome::Changed),
+            Err(_) if !is_fresh => return Ok(EffectOutcome::Conflict),
             ttl => ttl?,
         };
         if ttl_ms == 0 {
             // In an `AcquireRequest`, 0 would select the default TTL.
             return Err(CallError::invalid("ttl_ms", "must be at least 1").into());
         }
-        let lock = |key: &usize| v1::LockRequest { name: self.names[*key].clone(), ..Default::default() };
+        let lock = |key: &usize| v1::LockRequest { name: self.lock_names[*key].clone(), ..Default::default() };
         let request = v1::AcquireRequest {
             namespace: namespace.clone(),
             locks: keys.iter().map(lock).collect(),
@@ -397,20 +401,20 @@ impl Execution<'_> {
             metadata: self.grant_metadata(limits.metadata_bytes_max as usize),
             ..Default::default()
         };
-        let (response, guard) = calls.acquire(request, self.context.time, self.context.identity).await?.into_parts();
+        let (response, guard) = calls.acquire(request, self.context.timing, self.context.identity).await?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(granted)) => {
                 if let Some(waived) = waived {
                     for grant in &granted.grants {
-                        policy::audit(waived, self.context, &grant.name, grant.token, owner);
+                        policy::audit_waiver(waived, self.context, &grant.name, grant.token, owner);
                     }
                 }
-                Ok(EffectOutcome::Done(guard))
+                Ok(EffectOutcome::Applied(guard))
             }
             Some(AcquireResult::Held(held)) if held.holders.is_empty() && held.delay_left_ms == 0 => {
-                Ok(EffectOutcome::Reserved(held.name))
+                Ok(EffectOutcome::ReservedForWaiters(held.name))
             }
-            Some(AcquireResult::Held(_)) => Ok(EffectOutcome::Changed),
+            Some(AcquireResult::Held(_)) => Ok(EffectOutcome::Conflict),
             // The command was retried, and the grant from its first attempt has since ended.
             Some(AcquireResult::Ended(_)) => Err(CallError::from(SubmitError::OutcomeUnknown).into()),
             _ => Err(CallError::UnexpectedOutcome { command: "Acquire" }.into()),
@@ -418,16 +422,16 @@ impl Execution<'_> {
     }
 
     async fn release(&self, locks: &LockSnapshot, keys: &[usize]) -> Result<EffectOutcome> {
-        let held = |key: &usize| Ok(HeldLock { name: self.names[*key].clone(), token: locks.holder(*key)?.token });
+        let held = |key: &usize| Ok(HeldLock { name: self.lock_names[*key].clone(), token: locks.holder(*key)?.token });
         let held = keys.iter().map(held).collect::<Result<Vec<_>>>()?;
-        let &CommandContext { account, identity, time, .. } = self.context;
-        Ok(to_effect_outcome(self.server.calls.release_if_current(&account.namespace, held, time, identity).await?))
+        let &CommandContext { account, identity, timing, .. } = self.context;
+        Ok(to_effect_outcome(self.server.calls.release_if_current(&account.namespace, held, timing, identity).await?))
     }
 
     async fn extend(&self, locks: &LockSnapshot, keys: &[usize], ttl: NewTtl) -> Result<EffectOutcome> {
         let holders = keys.iter().map(|key| locks.holder(*key)).collect::<Result<Vec<_>, _>>()?;
         for (key, holder) in keys.iter().zip(&holders) {
-            let name = &self.names[*key];
+            let name = &self.lock_names[*key];
             if holder.is_session {
                 let problem = format!(
                     "'{name}' is held under a session and cannot be extended by key: renew the session \
@@ -445,8 +449,8 @@ impl Execution<'_> {
                 return Err(CommandError::rejected("partial_extend", problem));
             }
         }
-        let &CommandContext { identity, time, .. } = self.context;
-        Ok(to_effect_outcome(self.server.calls.renew_if_current(&holders, ttl, time, identity).await?))
+        let &CommandContext { identity, timing, .. } = self.context;
+        Ok(to_effect_outcome(self.server.calls.renew_if_current(&holders, ttl, timing, identity).await?))
     }
 
     /// Describes the client for the grant's metadata, which `leasehold get` displays.
@@ -460,9 +464,9 @@ impl Execution<'_> {
     }
 }
 
-fn to_effect_outcome(compared: CompareOutcome) -> EffectOutcome {
+fn to_effect_outcome(compared: CasOutcome) -> EffectOutcome {
     match compared {
-        CompareOutcome::Applied => EffectOutcome::Done(None),
-        CompareOutcome::Conflict => EffectOutcome::Changed,
+        CasOutcome::Applied => EffectOutcome::Applied(None),
+        CasOutcome::Conflict => EffectOutcome::Conflict,
     }
 }

@@ -4,7 +4,7 @@ use super::names;
 
 /// Checks that every value round-trips through its owner encoding and that the owner is valid, then parses the input as
 /// a key.
-pub(crate) fn names(bytes: &[u8]) -> bool {
+pub(crate) fn fuzz_keys_and_values(bytes: &[u8]) -> bool {
     let owner = names::value_to_owner(bytes);
     assert_eq!(names::owner_to_value(&owner), bytes);
     assert!(!owner.is_empty() && !owner.chars().any(char::is_control));

@@ -28,8 +28,8 @@
 
 mod accounts;
 mod client;
-mod cluster_contact;
 mod connection;
+mod connectivity;
 mod errors;
 mod execute;
 #[cfg(any(test, fuzzing))]
@@ -46,5 +46,5 @@ mod stream;
 mod subscriptions;
 mod transactions;
 
-pub(crate) use self::cluster_contact::ClusterContact;
+pub(crate) use self::connectivity::ClusterConnectivity;
 pub(crate) use self::server::serve;

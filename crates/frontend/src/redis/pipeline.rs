@@ -31,7 +31,7 @@ pub(super) struct Pipeline<F: Future> {
     in_flight: VecDeque<Pin<Box<MaybeDone<F>>>>,
     keys: HashSet<Bytes>,
     started_count: usize,
-    turns: Arc<TurnState>,
+    turn_state: Arc<TurnState>,
 }
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Turn {
     /// The turn of a command that runs alone, and so never waits.
     pub(super) const IMMEDIATE: Self = Self(None);
 
-    pub(super) fn is_alone(&self) -> bool {
+    pub(super) fn is_immediate(&self) -> bool {
         self.0.is_none()
     }
 
@@ -64,7 +64,7 @@ impl Turn {
 
 impl<F: Future> Default for Pipeline<F> {
     fn default() -> Self {
-        Self { in_flight: VecDeque::new(), keys: HashSet::new(), started_count: 0, turns: Arc::default() }
+        Self { in_flight: VecDeque::new(), keys: HashSet::new(), started_count: 0, turn_state: Arc::default() }
     }
 }
 
@@ -72,7 +72,7 @@ impl<F: Future> Pipeline<F> {
     /// Returns whether a command on these keys may start now.
     pub(super) fn can_admit(&self, keys: &[Bytes]) -> bool {
         self.started_count < PIPELINE_DEPTH_MAX
-            && !self.turns.has_barrier.load(Ordering::Relaxed)
+            && !self.turn_state.has_barrier.load(Ordering::Relaxed)
             && !keys.iter().any(|key| self.keys.contains(key))
     }
 
@@ -82,7 +82,7 @@ impl<F: Future> Pipeline<F> {
 
     /// Returns the turn for the next command to be started.
     pub(super) fn next_turn(&self) -> Turn {
-        Turn(Some((self.started_count, Arc::clone(&self.turns))))
+        Turn(Some((self.started_count, Arc::clone(&self.turn_state))))
     }
 
     /// Starts a command on these keys and polls it once, so that its initial submission happens in order.
@@ -101,7 +101,7 @@ impl<F: Future> Pipeline<F> {
         first.as_mut().await;
         let output = first.as_mut().take_output();
         self.in_flight.pop_front();
-        self.turns.completed_count.fetch_add(1, Ordering::Relaxed);
+        self.turn_state.completed_count.fetch_add(1, Ordering::Relaxed);
         output
     }
 }

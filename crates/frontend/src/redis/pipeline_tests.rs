@@ -18,10 +18,10 @@ type ModelHolder = (usize, Bytes);
 
 #[derive(Default)]
 struct ModelNode {
-    held: BTreeMap<Bytes, ModelHolder>,
+    holders: BTreeMap<Bytes, ModelHolder>,
     log: Vec<ModelEntry>,
     /// For each applied entry, whether it took effect.
-    applied: Vec<bool>,
+    apply_results: Vec<bool>,
     /// Every submission and linearizable read, in order.
     history: Vec<String>,
 }
@@ -29,31 +29,31 @@ struct ModelNode {
 struct ModelEntry {
     effect: Effect,
     keys: Vec<Bytes>,
-    observed: Vec<Option<ModelHolder>>,
+    observed_holders: Vec<Option<ModelHolder>>,
 }
 
 impl ModelNode {
     fn read_holders(&self, keys: &[Bytes]) -> Vec<Option<ModelHolder>> {
-        keys.iter().map(|key| self.held.get(key).cloned()).collect()
+        keys.iter().map(|key| self.holders.get(key).cloned()).collect()
     }
 
     /// Applies the next entry. It takes effect only if the locks that it modifies are unchanged since they were read.
     fn apply_next(&mut self) {
-        let token = self.applied.len();
-        let Some(ModelEntry { effect, keys, observed }) = self.log.get(token) else { return };
+        let token = self.apply_results.len();
+        let Some(ModelEntry { effect, keys, observed_holders }) = self.log.get(token) else { return };
         let modified = match effect {
             Effect::None => [].as_slice(),
             Effect::Acquire { keys, .. } | Effect::Extend { keys, .. } | Effect::Release { keys, .. } => keys,
         };
-        let is_current = modified.iter().all(|key| self.held.get(&keys[*key]) == observed[*key].as_ref());
+        let is_current = modified.iter().all(|key| self.holders.get(&keys[*key]) == observed_holders[*key].as_ref());
         for key in modified.iter().filter(|_| is_current).map(|key| keys[*key].clone()) {
             match effect {
-                Effect::Acquire { value, .. } => drop(self.held.insert(key, (token, value.clone()))),
-                Effect::Release { .. } => drop(self.held.remove(&key)),
+                Effect::Acquire { value, .. } => drop(self.holders.insert(key, (token, value.clone()))),
+                Effect::Release { .. } => drop(self.holders.remove(&key)),
                 Effect::None | Effect::Extend { .. } => {}
             }
         }
-        self.applied.push(is_current);
+        self.apply_results.push(is_current);
     }
 }
 
@@ -69,13 +69,13 @@ async fn execute(node: &RefCell<ModelNode>, command: &KeyCommand, turn: Turn) ->
         if is_fresh {
             turn.wait().await;
             let mut node = node.borrow_mut();
-            while node.applied.len() < node.log.len() {
+            while node.apply_results.len() < node.log.len() {
                 node.apply_next();
             }
             node.history.push(format!("{command:?} looks"));
         }
-        let observed = node.borrow().read_holders(command.keys());
-        let entries: Vec<Entry> = observed.iter().map(entry).collect();
+        let observed_holders = node.borrow().read_holders(command.keys());
+        let entries: Vec<Entry> = observed_holders.iter().map(entry).collect();
         let (reply, effect) = match command.evaluate(&entries) {
             Ok(evaluation) => (evaluation.reply, evaluation.effect),
             Err(rejection) => (Reply::Error(rejection.message), Effect::None),
@@ -84,10 +84,10 @@ async fn execute(node: &RefCell<ModelNode>, command: &KeyCommand, turn: Turn) ->
             let index = {
                 let mut node = node.borrow_mut();
                 node.history.push(format!("{command:?} submits {effect:?}"));
-                node.log.push(ModelEntry { effect, keys: command.keys().to_vec(), observed });
+                node.log.push(ModelEntry { effect, keys: command.keys().to_vec(), observed_holders });
                 node.log.len() - 1
             };
-            let applied = || node.borrow().applied.get(index).copied();
+            let applied = || node.borrow().apply_results.get(index).copied();
             if poll_fn(|_| applied().map_or(Poll::Pending, Poll::Ready)).await {
                 return reply;
             }
@@ -100,7 +100,7 @@ async fn execute(node: &RefCell<ModelNode>, command: &KeyCommand, turn: Turn) ->
 
 /// Runs the commands with at most `depth_max` in flight. Returns the replies, the history, and the number of commands
 /// that overlapped with an earlier one.
-fn run(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> (Vec<Reply>, Vec<String>, usize) {
+fn run_pipeline(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> (Vec<Reply>, Vec<String>, usize) {
     let (node, mut replies, mut overlapped) = (RefCell::new(ModelNode::default()), Vec::new(), 0);
     let mut commands = commands.iter().peekable();
     while commands.peek().is_some() {
@@ -132,9 +132,9 @@ fn run(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> (Vec<Repl
 }
 
 fn parse_command(line: &str) -> KeyCommand {
-    let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    match parse(&Request { words }) {
-        Ok(Command::Keys(command)) => command,
+    let argv = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    match parse(&Request { argv }) {
+        Ok(Command::Keyspace(command)) => command,
         other => panic!("{line}: {other:?}"),
     }
 }
@@ -160,8 +160,8 @@ fn pipelined_execution_matches_sequential_execution() {
         let mut rng = StdRng::seed_from_u64(seed);
         let keys = rng.random_range(1..40);
         let commands: Vec<KeyCommand> = (0..60).map(|_| random_command(&mut rng, keys)).collect();
-        let (replies, history, overlapped) = run(&commands, usize::MAX, &mut rng);
-        let (expected, sequential_history, _) = run(&commands, 1, &mut rng);
+        let (replies, history, overlapped) = run_pipeline(&commands, usize::MAX, &mut rng);
+        let (expected, sequential_history, _) = run_pipeline(&commands, 1, &mut rng);
         assert_eq!(replies, expected, "seed {seed}");
         assert_eq!(history, sequential_history, "seed {seed}");
         total_overlapped += overlapped;
@@ -173,7 +173,7 @@ fn pipelined_execution_matches_sequential_execution() {
 fn pipeline_depth_is_bounded() {
     let commands: Vec<KeyCommand> =
         (0..1_000).map(|number| parse_command(&format!("SET k{number} me NX PX 1000"))).collect();
-    let (replies, _, overlapped) = run(&commands, usize::MAX, &mut StdRng::seed_from_u64(1));
+    let (replies, _, overlapped) = run_pipeline(&commands, usize::MAX, &mut StdRng::seed_from_u64(1));
     assert_eq!(replies.len(), commands.len());
     assert_eq!(
         commands.len() - overlapped,

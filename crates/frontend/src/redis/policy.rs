@@ -65,8 +65,8 @@ pub(super) fn enforce_owner_check<'a>(effect: &'a Effect, options: &RedisOptions
 }
 
 /// Counts and logs a waiver, after the operation has been applied.
-pub(super) fn audit(waiver: PolicyWaiver, context: &CommandContext<'_>, lock: &str, token: u64, owner: &str) {
-    metrics::record_redis_unchecked(waiver.0);
+pub(super) fn audit_waiver(waiver: PolicyWaiver, context: &CommandContext<'_>, lock: &str, token: u64, owner: &str) {
+    metrics::record_redis_unsafe_operation(waiver.0);
     warn!(
         target: AUDIT_TARGET,
         act = "skip_check",

@@ -17,8 +17,8 @@ use tracing::{debug, warn};
 
 use super::accounts::Accounts;
 use super::client::RedisClient;
-use super::cluster_contact::ClusterContact;
 use super::connection::RedisConnection;
+use super::connectivity::ClusterConnectivity;
 use super::pause_detector::{PauseDetector, TICK_INTERVAL};
 use super::script_cache::ScriptCache;
 use super::sentinel::SentinelMonitor;
@@ -76,7 +76,8 @@ pub(super) struct ServerStats {
 impl RedisServer {
     fn new(calls: Arc<CallHandler>, address: Option<SocketAddr>) -> Arc<Self> {
         let options = &calls.options().redis;
-        let own_address = options.advertise.clone().or(address.map(|address| address.to_string())).unwrap_or_default();
+        let own_address =
+            options.advertise_address.clone().or(address.map(|address| address.to_string())).unwrap_or_default();
         Arc::new(Self {
             port: address.map_or(0, |address| address.port()),
             sentinel: SentinelMonitor::new(calls.node().clone(), own_address),
@@ -141,7 +142,7 @@ impl Drop for TrackedConnection {
 pub(crate) async fn serve(
     listener: TcpListener,
     calls: Arc<CallHandler>,
-    contact: Arc<ClusterContact>,
+    contact: Arc<ClusterConnectivity>,
     stop: CancellationToken,
     abort: CancellationToken,
 ) {
@@ -196,21 +197,21 @@ pub(crate) async fn serve(
         // These tokens are awaited before every read. Child tokens avoid sharing a mutex and waiter list with other
         // connections.
         let (stop, disconnect) = (stop.child_token(), disconnect.child_token());
-        let (abort, open_connections) = (slot.close.clone(), open_connections.subscribe());
+        let (abort, open_connections) = (slot.close_token.clone(), open_connections.subscribe());
         runtime::spawn(async move {
             let serving = async {
                 let wrap_stream = |tcp| ClientStream::new(tcp, Arc::clone(&server.pause_detector));
                 let stream = match tls_port {
                     None => Socket::Plain(wrap_stream(stream)),
-                    Some(port) => match stop.run_until_cancelled(port.open_as(stream, wrap_stream)).await {
+                    Some(port) => match stop.run_until_cancelled(port.handshake_with(stream, wrap_stream)).await {
                         Some(opened) => opened?,
                         None => return Ok(()),
                     },
                 };
                 if matches!(stream, Socket::Encrypted(_)) {
-                    stream.carrier().expect_close_notify();
+                    stream.transport().expect_close_notify();
                 }
-                let client = RedisClient::new(id, peer, stream.carrier().clone(), slot, &server);
+                let client = RedisClient::new(id, peer, stream.transport().clone(), slot, &server);
                 RedisConnection::new(stream, server, stop.clone(), disconnect).run(client).await
             };
             if let Some(Err(error)) = abort.run_until_cancelled(Box::pin(serving)).await {

@@ -78,7 +78,12 @@ impl Subscriptions {
     }
 
     /// Subscribes or unsubscribes. The client is notified of every release and master change that follows the reply.
-    pub(super) async fn apply(&mut self, server: &RedisServer, client: SentinelClient, change: &Subscription) -> Reply {
+    pub(super) async fn handle_command(
+        &mut self,
+        server: &RedisServer,
+        client: SentinelClient,
+        change: &Subscription,
+    ) -> Reply {
         let Subscription { is_subscribe, is_pattern, names } = change;
         // Without names, the command removes all subscriptions of its kind. It gets a reply even if there are none.
         let mut names: Vec<Option<Bytes>> = names.iter().cloned().map(Some).collect();
@@ -89,7 +94,7 @@ impl Subscriptions {
         if names.is_empty() {
             names.push(None);
         }
-        let replies = names.into_iter().map(|name| self.apply_one(change, name)).collect();
+        let replies = names.into_iter().map(|name| self.update_channel(change, name)).collect();
         if !self.channels.iter().any(Channel::matches_switch_master) {
             self.master_watcher = None;
         } else if *is_subscribe && self.master_watcher.is_none() {
@@ -101,7 +106,7 @@ impl Subscriptions {
         Reply::Multiple(replies)
     }
 
-    fn apply_one(&mut self, command: &Subscription, name: Option<Bytes>) -> Reply {
+    fn update_channel(&mut self, command: &Subscription, name: Option<Bytes>) -> Reply {
         if let Some(name) = &name {
             // Copy the name, so that it does not keep the read buffer alive for the lifetime of the connection.
             let channel = Channel { name: Bytes::copy_from_slice(name), is_pattern: command.is_pattern };
@@ -115,7 +120,7 @@ impl Subscriptions {
     /// Waits for the next messages. Never resolves if there are no subscriptions. This method is cancel safe.
     ///
     /// An error means that releases may have been missed, and the client must resubscribe.
-    pub(super) async fn next(&mut self) -> Result<Reply, CallError> {
+    pub(super) async fn next_message(&mut self) -> Result<Reply, CallError> {
         let Self { channels, watcher, master_watcher } = self;
         loop {
             let messages: Vec<Reply> = tokio::select! {
@@ -124,7 +129,7 @@ impl Subscriptions {
                     freed.iter().flat_map(|lock| channels.iter().filter_map(|channel| channel.release_message(lock))).collect()
                 }
                 switch = next_master_switch(master_watcher) => {
-                    channels.iter().filter_map(|channel| channel.switch_message(&switch)).collect()
+                    channels.iter().filter_map(|channel| channel.switch_master_message(&switch)).collect()
                 }
             };
             if !messages.is_empty() {
@@ -167,7 +172,7 @@ impl Channel {
     }
 
     /// Returns the message that announces a master change, or `None` if this channel does not match `+switch-master`.
-    fn switch_message(&self, switch: &str) -> Option<Reply> {
+    fn switch_master_message(&self, switch: &str) -> Option<Reply> {
         self.matches_switch_master().then(|| self.message(SWITCH_MASTER_CHANNEL, switch))
     }
 

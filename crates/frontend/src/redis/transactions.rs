@@ -21,7 +21,7 @@ const WATCHED_KEYS_MAX: usize = 128;
 pub(super) struct TransactionState {
     /// `None` outside a transaction.
     queue: Option<CommandQueue>,
-    watched: Vec<WatchedKey>,
+    watched_keys: Vec<WatchedKey>,
 }
 
 /// The commands queued since `MULTI`.
@@ -57,7 +57,7 @@ impl From<&HolderSummary> for WatchedHolder {
             HolderSummary::Free => Self::Free,
             HolderSummary::Delayed { .. } => Self::InLockDelay,
             HolderSummary::Exclusive(holder) => Self::Exclusive(holder.token),
-            HolderSummary::NonExclusive { holders } => Self::NonExclusive(*holders),
+            HolderSummary::NonExclusive { holder_count } => Self::NonExclusive(*holder_count),
         }
     }
 }
@@ -66,9 +66,9 @@ impl From<&HolderSummary> for WatchedHolder {
 pub(super) struct PreparedTransaction {
     transaction: Transaction,
     /// The indices of the watched keys, with their holders at the time of `WATCH`.
-    watched: Vec<(usize, Option<WatchedHolder>)>,
+    watched_keys: Vec<(usize, Option<WatchedHolder>)>,
     /// The indices of the watched keys whose owner the client has read.
-    owner_checked: Vec<usize>,
+    owner_checked_keys: Vec<usize>,
 }
 
 impl PreparedTransaction {
@@ -77,17 +77,17 @@ impl PreparedTransaction {
     }
 
     pub(super) fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluation, CommandRejection> {
-        self.transaction.evaluate_with_budget(entries, &self.owner_checked, budget)
+        self.transaction.evaluate_with_budget(entries, &self.owner_checked_keys, budget)
     }
 
     pub(super) fn has_watched_keys(&self) -> bool {
-        !self.watched.is_empty()
+        !self.watched_keys.is_empty()
     }
 
     /// Returns whether the holder of a watched lock has changed. `holders` must be in the same order as the
     /// transaction's keys.
     pub(super) fn has_watch_conflict(&self, holders: &[HolderSummary]) -> bool {
-        self.watched.iter().any(|(key, holder)| *holder != holders.get(*key).map(WatchedHolder::from))
+        self.watched_keys.iter().any(|(key, holder)| *holder != holders.get(*key).map(WatchedHolder::from))
     }
 }
 
@@ -121,40 +121,43 @@ impl TransactionState {
     }
 
     pub(super) fn discard(&mut self) -> Reply {
-        self.watched.clear();
+        self.watched_keys.clear();
         self.queue.take().map_or_else(|| Reply::Error("ERR DISCARD without MULTI".into()), |_| Reply::ok())
     }
 
     /// Ends the transaction for `EXEC`. Returns the error reply if there is no transaction or it must be discarded.
     pub(super) fn prepare_exec(&mut self) -> Result<PreparedTransaction, Reply> {
         let queue = self.queue.take().ok_or_else(|| Reply::Error("ERR EXEC without MULTI".into()))?;
-        let watched = std::mem::take(&mut self.watched);
+        let watched = std::mem::take(&mut self.watched_keys);
         if queue.has_rejected_command {
             return Err(Reply::Error("EXECABORT Transaction discarded because of previous errors.".into()));
         }
-        let mut prepared =
-            PreparedTransaction { transaction: queue.transaction, watched: Vec::new(), owner_checked: Vec::new() };
+        let mut prepared = PreparedTransaction {
+            transaction: queue.transaction,
+            watched_keys: Vec::new(),
+            owner_checked_keys: Vec::new(),
+        };
         for WatchedKey { key, holder, was_read } in watched {
             let index = prepared.transaction.add_key(&key);
-            prepared.watched.push((index, holder));
-            prepared.owner_checked.extend(was_read.then_some(index));
+            prepared.watched_keys.push((index, holder));
+            prepared.owner_checked_keys.extend(was_read.then_some(index));
         }
         Ok(prepared)
     }
 
     /// Returns the keys of a `WATCH` command that are not already watched.
-    pub(super) fn unwatched_keys(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
+    pub(super) fn new_watch_keys(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
         if self.queue.is_some() {
             return Err(Reply::Error("ERR WATCH inside MULTI is not allowed".into()));
         }
         let mut new: Vec<Bytes> = Vec::new();
         for key in keys {
-            if !new.contains(key) && !self.watched.iter().any(|watched| watched.key == key) {
+            if !new.contains(key) && !self.watched_keys.iter().any(|watched| watched.key == key) {
                 // Copy the key, so that it does not keep the read buffer alive.
                 new.push(Bytes::copy_from_slice(key));
             }
         }
-        if self.watched.len() + new.len() > WATCHED_KEYS_MAX {
+        if self.watched_keys.len() + new.len() > WATCHED_KEYS_MAX {
             self.invalidate_watches();
             return Err(Reply::Error(format!("ERR a connection can watch at most {WATCHED_KEYS_MAX} keys")));
         }
@@ -166,21 +169,21 @@ impl TransactionState {
     pub(super) fn watch(&mut self, keys: Vec<Bytes>, holders: Option<&[HolderSummary]>) {
         for (index, key) in keys.into_iter().enumerate() {
             let holder = holders.and_then(|holders| holders.get(index)).map(WatchedHolder::from);
-            self.watched.push(WatchedKey { key, holder, was_read: false });
+            self.watched_keys.push(WatchedKey { key, holder, was_read: false });
         }
     }
 
     /// Handles `UNWATCH`.
     pub(super) fn unwatch(&mut self) {
-        self.watched.clear();
+        self.watched_keys.clear();
     }
 
     /// Marks the watched keys whose values this command returns as read.
     pub(super) fn record_read(&mut self, command: &Command) {
-        if let Command::Keys(command) = command
+        if let Command::Keyspace(command) = command
             && command.returns_values()
         {
-            for watched in &mut self.watched {
+            for watched in &mut self.watched_keys {
                 watched.was_read |= command.keys().contains(&watched.key);
             }
         }
@@ -188,14 +191,14 @@ impl TransactionState {
 
     /// Makes the next transaction fail, because the holders of the watched locks can no longer be compared.
     pub(super) fn invalidate_watches(&mut self) {
-        self.watched.iter_mut().for_each(|watched| watched.holder = None);
+        self.watched_keys.iter_mut().for_each(|watched| watched.holder = None);
     }
 }
 
 impl CommandQueue {
     fn enqueue(&mut self, server: &RedisServer, request: &Request) -> Result<Reply> {
         self.command_count += 1;
-        self.bytes += request.words.iter().map(Bytes::len).sum::<usize>();
+        self.bytes += request.argv.iter().map(Bytes::len).sum::<usize>();
         if self.command_count > TRANSACTION_COMMANDS_MAX || self.bytes > TRANSACTION_BYTES_MAX {
             // The queued commands will never run, so free them.
             self.transaction = Transaction::default();
@@ -205,7 +208,7 @@ impl CommandQueue {
             return Err(CommandError::rejected("transaction_length", problem));
         }
         match parse(&request.deep_copy()) {
-            Ok(Command::Keys(command)) => self.transaction.add_command(&command),
+            Ok(Command::Keyspace(command)) => self.transaction.add_command(&command),
             Ok(Command::Eval { body, keys, args }) => {
                 let (_, script) = server.scripts.load(&body)?;
                 self.transaction.add_script((*script).clone(), keys, args);

@@ -31,8 +31,8 @@ pub(super) fn serve(
         if let Some(grpc) = grpc {
             let services = Routes::new(grpc_service(Arc::clone(locks), app_id.clone()))
                 .add_service(grpc::health_service(health_reporter))
-                .add_service(grpc::reflection().build_v1()?)
-                .add_service(grpc::reflection().build_v1alpha()?);
+                .add_service(grpc::reflection_builder().build_v1()?)
+                .add_service(grpc::reflection_builder().build_v1alpha()?);
             let router = grpc::build_server(services, &locks.calls);
             let incoming = connections(Api::DaprGrpc, grpc.into()).into_stream();
             let grpc = router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());

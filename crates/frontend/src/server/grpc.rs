@@ -15,7 +15,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use super::FrontendError;
 use super::grpc_health::HealthHandler;
-use crate::accept::{call_limits, gate};
+use crate::accept::{call_limits, request_throttle};
 use crate::calls::{CallHandler, NodeHealth};
 use crate::grpc;
 
@@ -50,7 +50,7 @@ pub(super) fn client_port_routes(
     health: &HealthReporter,
     stop: CancellationToken,
 ) -> Result<Routes, FrontendError> {
-    let reflection = || reflection().register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET);
+    let reflection = || reflection_builder().register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET);
     Ok(grpc::routes(calls, stop)
         .add_service(health_service(health))
         .add_service(reflection().build_v1()?)
@@ -68,7 +68,7 @@ pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .add_routes(gate::with_gate(routes.into_axum_router(), calls).into())
+        .add_routes(request_throttle::with_throttling(routes.into_axum_router(), calls).into())
 }
 
 pub(super) fn health_service(health: &HealthReporter) -> HealthServer<HealthHandler> {
@@ -76,7 +76,7 @@ pub(super) fn health_service(health: &HealthReporter) -> HealthServer<HealthHand
 }
 
 /// Returns a reflection builder with the services that are common to all gRPC ports.
-pub(super) fn reflection() -> tonic_reflection::server::Builder<'static> {
+pub(super) fn reflection_builder() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(DAPR_FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -89,7 +89,7 @@ pub(super) async fn report_health(reporter: HealthReporter, mut health: NodeHeal
     loop {
         let status = match health.readiness() {
             Readiness::Ready => ServingStatus::Serving,
-            Readiness::NotReady(_) | Readiness::Restricted(_) | Readiness::Closed(_) => ServingStatus::NotServing,
+            Readiness::NotReady(_) | Readiness::NoNewGrants(_) | Readiness::Unavailable(_) => ServingStatus::NotServing,
         };
         for service in HEALTH_SERVICES {
             reporter.set_service_status(service, status).await;

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::grpc::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use crate::accept::connections::{Acceptor, Connection, Peer};
-use crate::accept::gate;
+use crate::accept::request_throttle;
 use crate::calls::CallHandler;
 use crate::http::v1::connect::{self, ShutdownHandle};
 
@@ -28,7 +28,7 @@ const READ_BUFFER_BYTES_MAX: usize = 32 * 1024;
 
 /// Serves until `stop` is canceled, and then waits for in-flight requests to complete.
 pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, calls: Arc<CallHandler>, stop: CancellationToken) {
-    let routes = gate::with_gate(routes, &calls).with_state(());
+    let routes = request_throttle::with_throttling(routes, &calls).with_state(());
     let open_connections = watch::Sender::new(());
     while let Some((connection, address)) = stop.run_until_cancelled(acceptor.accept()).await {
         let peer = connection.peer(address);

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use leasehold_consensus::{ApplyObserver, Node, runtime};
-use leasehold_platform::net::{Listener, Security};
+use leasehold_platform::net::{Listener, TlsPolicy};
 use leasehold_platform::simulation;
 use leasehold_state_machine::{Event, EventKind, StateMachine};
 use tokio::net::TcpListener;
@@ -32,7 +32,7 @@ use crate::http::{console, v1};
 use crate::metrics::{self, Api};
 use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
 use crate::redis;
-use crate::watch::EventHub;
+use crate::watch::EventBus;
 
 /// The client-facing server of one node.
 ///
@@ -43,7 +43,7 @@ pub struct Frontend {
     options: Arc<FrontendOptions>,
     waits: Arc<WaitRegistry>,
     hold_subscribers: Arc<HoldSubscribers>,
-    hub: Arc<EventHub>,
+    event_bus: Arc<EventBus>,
 }
 
 /// The bound ports that a frontend serves.
@@ -83,8 +83,8 @@ type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
 struct FrontendObserver {
     waits: Arc<WaitRegistry>,
     hold_subscribers: Arc<HoldSubscribers>,
-    hub: Arc<EventHub>,
-    security: Option<Security>,
+    event_bus: Arc<EventBus>,
+    security: Option<TlsPolicy>,
 }
 
 impl FrontendObserver {
@@ -92,7 +92,7 @@ impl FrontendObserver {
     /// log without a token.
     fn enforce_peer_tls(&self, state: &StateMachine) {
         let required = state.is_token_required();
-        if self.security.as_ref().is_some_and(|security| security.shut_out_plain_peers(required)) {
+        if self.security.as_ref().is_some_and(|security| security.set_peers_require_tls(required)) {
             if required {
                 warn!(
                     "tokens are required, so the peer port now accepts only TLS: restart this node with --plaintext \
@@ -110,7 +110,7 @@ impl ApplyObserver for FrontendObserver {
         self.enforce_peer_tls(state);
         self.waits.on_applied(&events);
         self.hold_subscribers.on_applied(&events);
-        self.hub.on_applied(events, state);
+        self.event_bus.on_applied(events, state);
     }
 
     fn count_local_waits(&self, events: &[Event]) -> usize {
@@ -126,9 +126,9 @@ impl ApplyObserver for FrontendObserver {
 
     fn reset(&self, state: &StateMachine) {
         self.enforce_peer_tls(state);
-        self.waits.reset(state);
+        self.waits.resync(state);
         self.hold_subscribers.notify_all(&HoldUpdate::Unknown);
-        self.hub.reset(state);
+        self.event_bus.reset(state);
     }
 }
 
@@ -139,23 +139,23 @@ impl Frontend {
         options.dapr.validate()?;
         if !simulation::is_running() {
             // The recorder calibrates the CPU clock against the real clock, which a simulation does not have.
-            metrics::install();
+            metrics::install_recorder();
         }
         let (waits, hold_subscribers) = (WaitRegistry::new(options.waits_max), HoldSubscribers::new(options.waits_max));
-        let hub = EventHub::new(&options);
-        Ok(Self { options: Arc::new(options), waits, hold_subscribers, hub })
+        let event_bus = EventBus::new(&options);
+        Ok(Self { options: Arc::new(options), waits, hold_subscribers, event_bus })
     }
 
     /// Returns the observer to start the node with. It forwards applied events to this frontend's waits and watches.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn ApplyObserver> {
         let (waits, hold_subscribers) = (Arc::clone(&self.waits), Arc::clone(&self.hold_subscribers));
-        let (hub, security) = (Arc::clone(&self.hub), self.options.security.clone());
-        Arc::new(FrontendObserver { waits, hold_subscribers, hub, security })
+        let (event_bus, security) = (Arc::clone(&self.event_bus), self.options.security.clone());
+        Arc::new(FrontendObserver { waits, hold_subscribers, event_bus, security })
     }
 
     /// Serves clients until `shutdown` is canceled, then fails waits with UNAVAILABLE and ends streams. Connections
-    /// that are still open after `shutdown_max` are aborted. The node itself keeps running.
+    /// that are still open after `shutdown_timeout` are aborted. The node itself keeps running.
     pub async fn run(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
         self.run_boxed(listeners, node, shutdown).await
     }
@@ -166,7 +166,7 @@ impl Frontend {
     }
 
     async fn serve(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
-        let Self { options, waits, hold_subscribers, hub } = self;
+        let Self { options, waits, hold_subscribers, event_bus } = self;
         // The guards also stop everything when one of the servers fails.
         let stop = shutdown.child_token();
         let _stop_guard = stop.clone().drop_guard();
@@ -185,7 +185,7 @@ impl Frontend {
             health.clone(),
             Arc::clone(&waits),
             Arc::clone(&hold_subscribers),
-            Arc::clone(&hub),
+            Arc::clone(&event_bus),
             &background,
         );
         let health_reporter = HealthReporter::new();
@@ -193,22 +193,22 @@ impl Frontend {
         let grpc_routes = grpc::client_port_routes(Arc::clone(&calls), &health_reporter, stop.clone())?
             .add_service(crate::dapr::grpc_service(Arc::clone(&dapr_locks), None));
 
-        runtime::spawn(Arc::clone(&hub).run());
+        runtime::spawn(Arc::clone(&event_bus).run());
         runtime::spawn(metrics::run_upkeep(background.clone()));
         runtime::spawn(grpc::report_health(health_reporter.clone(), health.clone()));
-        let (leaderless_waits, leaderless_hub) = (Arc::clone(&waits), Arc::clone(&hub));
+        let (leaderless_waits, leaderless_bus) = (Arc::clone(&waits), Arc::clone(&event_bus));
         let leaderless_subscribers = Arc::clone(&hold_subscribers);
-        let cluster_contact = Arc::<redis::ClusterContact>::default();
+        let cluster_contact = Arc::<redis::ClusterConnectivity>::default();
         let leaderless_contact = Arc::clone(&cluster_contact);
         let on_contact_change = move |has_contact| {
             leaderless_contact.set_connected(has_contact);
             if !has_contact {
                 leaderless_waits.notify_all(&WaitEnd::NoLeader);
                 leaderless_subscribers.notify_all(&HoldUpdate::Unknown);
-                leaderless_hub.notify_leader_lost();
+                leaderless_bus.notify_leader_lost();
             }
         };
-        runtime::spawn(monitor_leader(node.leader(), on_contact_change, options.leaderless_max, stop.clone()));
+        runtime::spawn(monitor_leader(node.watch_leader(), on_contact_change, options.no_leader_timeout, stop.clone()));
         let http_router = crate::http::router(health.clone(), node.clone(), &options);
         #[cfg(feature = "failpoints")]
         let http_router = http_router.merge(crate::http::failpoints::routes());
@@ -238,17 +238,17 @@ impl Frontend {
             info!("frontend stopping");
             waits.close(&WaitEnd::Stopping);
             hold_subscribers.close(&HoldUpdate::Unknown);
-            hub.close();
-            tokio::time::sleep(options.shutdown_max).await;
+            event_bus.close();
+            tokio::time::sleep(options.shutdown_timeout).await;
         };
         let result = tokio::select! {
             result = serve => result,
             () = shutdown_timeout => {
-                warn!(after = ?options.shutdown_max, "shutdown timed out: aborting in-flight requests");
+                warn!(after = ?options.shutdown_timeout, "shutdown timed out: aborting in-flight requests");
                 Ok(())
             }
         };
-        hub.close();
+        event_bus.close();
         result
     }
 }

@@ -7,14 +7,14 @@ use axum::Router;
 use axum::extract::{ConnectInfo, Request};
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
-use leasehold_platform::net::{Plaintext, Security};
+use leasehold_platform::net::{PlaintextMode, TlsPolicy};
 
 use crate::accept::connections::Peer;
 use crate::http::v1::forbidden_response;
 
 /// Restricts these routes to TLS connections if the node denies plaintext.
-pub(super) fn with_tls_check(security: Option<&Security>, router: Router) -> Router {
-    let requires_tls = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
+pub(super) fn with_tls_check(security: Option<&TlsPolicy>, router: Router) -> Router {
+    let requires_tls = security.is_some_and(|security| security.plaintext == PlaintextMode::Rejected);
     if requires_tls { router.layer(from_fn(require_tls)) } else { router }
 }
 

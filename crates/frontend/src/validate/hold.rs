@@ -6,27 +6,27 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{Acquire, Attempt, FencingToken, Hold, LeaseRequest, Limits, RequestId, Wait};
 use sha2::{Digest, Sha256};
 
-use super::acquire::locks;
+use super::acquire::lock_requests;
 use super::id_ranges;
 use super::{rules, ttl_or_default};
 use crate::error::{CallError, CallResult};
 
-const ID_DIGITS: usize = 32;
+const HOLD_ID_DIGITS: usize = 32;
 
 /// Derives the request id of a hold by hashing its id, so that the request id does not reveal the client's secret.
 pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
-    let mut digits = [0; ID_DIGITS];
+    let mut digits = [0; HOLD_ID_DIGITS];
     let mut count = 0;
     // Accept common UUID notations, such as `{6F9619FF-8B86-D011-B42D-00CF4FC964FF}`.
     for byte in id.trim().bytes().filter(|byte| !b"-{}".contains(byte)) {
-        if !byte.is_ascii_hexdigit() || count == ID_DIGITS {
+        if !byte.is_ascii_hexdigit() || count == HOLD_ID_DIGITS {
             count = usize::MAX;
             break;
         }
         digits[count] = byte.to_ascii_lowercase();
         count += 1;
     }
-    if count != ID_DIGITS {
+    if count != HOLD_ID_DIGITS {
         // The id is a secret, so the error does not include it.
         return Err(CallError::invalid("id", "must be 128 random bits: 32 hexadecimal digits, or a UUID"));
     }
@@ -36,7 +36,7 @@ pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
 }
 
 /// Validates a hold. The client's `address` is the default owner.
-pub(crate) fn hold(
+pub(crate) fn hold_request(
     message: v1::HoldRequest,
     namespace: &str,
     address: Option<SocketAddr>,
@@ -56,14 +56,14 @@ pub(crate) fn hold(
         (client, actor) => Some(format!("{client}/{actor}")),
     };
     if let Some(actor) = &actor {
-        rules::text("client and actor", actor, limits.actor_bytes_max as usize)?;
+        rules::check_text("client and actor", actor, limits.actor_bytes_max as usize)?;
     }
     let acquire = Acquire {
         request,
         attempt: message.send,
         lowest_unanswered: 0,
         namespace: namespace.to_owned(),
-        locks: locks(message.locks)?,
+        locks: lock_requests(message.locks)?,
         owner,
         metadata: message.metadata,
         lease: LeaseRequest::Hold { ttl_ms },
@@ -72,7 +72,7 @@ pub(crate) fn hold(
         lock_delay_ms: message.lock_delay_ms,
         value: Default::default(),
     };
-    rules::acquire(&acquire, limits)?;
+    rules::check_acquire(&acquire, limits)?;
     Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)) })
 }
 

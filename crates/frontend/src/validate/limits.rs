@@ -42,14 +42,14 @@ fn limit_by_name(name: &str, fixed: &[ClusterUsage]) -> CallResult<Limit> {
 }
 
 fn check_range(limit: Limit, value: u64) -> CallResult<()> {
-    let LimitRange { lowest, reason_if_below, highest, reason_if_above } = limit.range();
-    let problem = if lowest == highest && value != lowest {
-        let reason = if value < lowest { reason_if_below } else { reason_if_above };
-        format!("{value} is not allowed; only {lowest} is supported: {reason}")
-    } else if value < lowest {
-        format!("{value} is below the minimum of {lowest}: {reason_if_below}")
-    } else if value > highest {
-        format!("{value} is above the maximum of {highest}: {reason_if_above}")
+    let LimitRange { min, min_reason, max, max_reason } = limit.range();
+    let problem = if min == max && value != min {
+        let reason = if value < min { min_reason } else { max_reason };
+        format!("{value} is not allowed; only {min} is supported: {reason}")
+    } else if value < min {
+        format!("{value} is below the minimum of {min}: {min_reason}")
+    } else if value > max {
+        format!("{value} is above the maximum of {max}: {max_reason}")
     } else {
         return Ok(());
     };
@@ -62,7 +62,7 @@ mod tests {
 
     const FIXED_LIMITS: [ClusterUsage; 1] = [ClusterUsage { limit: "instances_max", used: 1, max: 9 }];
 
-    fn change(name: &str, value: Option<u64>) -> v1::LimitChange {
+    fn limit_change(name: &str, value: Option<u64>) -> v1::LimitChange {
         v1::LimitChange { name: name.into(), value }
     }
 
@@ -76,25 +76,31 @@ mod tests {
     fn errors_include_limit_value_bound_and_reason() {
         assert_rejected(&[], &["at least one"]);
         assert_rejected(
-            &[change("leases_max", Some(0))],
+            &[limit_change("leases_max", Some(0))],
             &["leases_max: 0", "minimum of 1", "no lock could be acquired"],
         );
         assert_rejected(
-            &[change("ttl_ms_max", Some(u64::MAX))],
+            &[limit_change("ttl_ms_max", Some(u64::MAX))],
             &["ttl_ms_max", "maximum of 2592000000", "crashed holder"],
         );
         assert_rejected(
-            &[change("wait_ms_max", Some(60_000))],
+            &[limit_change("wait_ms_max", Some(60_000))],
             &["wait_ms_max: 60000", "only 30000", "repeat the wait"],
         );
-        assert_rejected(&[change("leases", Some(1))], &["\"leases\" is not a known limit", "leases_max"]);
-        assert_rejected(&[change("instances_max", Some(1))], &["instances_max", "fixed at 9", "cannot be changed"]);
-        assert_rejected(&[change("leases_max", Some(1)), change("leases_max", None)], &["leases_max", "twice"]);
+        assert_rejected(&[limit_change("leases", Some(1))], &["\"leases\" is not a known limit", "leases_max"]);
+        assert_rejected(
+            &[limit_change("instances_max", Some(1))],
+            &["instances_max", "fixed at 9", "cannot be changed"],
+        );
+        assert_rejected(
+            &[limit_change("leases_max", Some(1)), limit_change("leases_max", None)],
+            &["leases_max", "twice"],
+        );
     }
 
     #[test]
     fn default_is_resolved_for_cluster_but_not_for_namespace() {
-        let default = [change("leases_max", None)];
+        let default = [limit_change("leases_max", None)];
         let resolved_value = |namespace| limit_changes(&default, namespace, &[]).unwrap()[0].value;
         assert_eq!((resolved_value(None), resolved_value(Some("a"))), (Some(Limits::default().leases_max), None));
     }

@@ -18,11 +18,11 @@ use leasehold_state_machine::{
     validate as rules,
 };
 
-pub(crate) use self::acquire::acquire;
-pub(crate) use self::hold::{hold, hold_id};
-pub(crate) use self::lease::{open_session, renewals};
+pub(crate) use self::acquire::acquire_request;
+pub(crate) use self::hold::{hold_id, hold_request};
+pub(crate) use self::lease::{open_session_request, renewals};
 pub(crate) use self::limits::limit_changes;
-pub(crate) use self::rules::{force_release_reason as reason, value};
+pub(crate) use self::rules::{check_reason as reason, check_value};
 use crate::error::{CallError, CallResult};
 use crate::watch::{WatchFilter, WatchTarget};
 
@@ -41,7 +41,7 @@ pub(crate) fn namespace(value: String) -> CallResult<String> {
     if value.is_empty() {
         return Ok(DEFAULT_NAMESPACE.to_owned());
     }
-    rules::namespace(&value)?;
+    rules::check_namespace(&value)?;
     Ok(value)
 }
 
@@ -53,12 +53,12 @@ pub(crate) fn namespace_or_all(value: String) -> CallResult<Option<String>> {
 /// Validates the name of a lock that may already be held. The current length limit applies only to acquires, because it
 /// may have been lowered since the lock was acquired.
 pub(crate) fn lock_name(field: impl Display, value: &str) -> CallResult<()> {
-    Ok(rules::text(field, value, highest_limit_value(Limit::NameBytesMax) as usize)?)
+    Ok(rules::check_text(field, value, limit_upper_bound(Limit::NameBytesMax) as usize)?)
 }
 
 /// Returns the highest value that `limit` can be set to, and thus the longest that any stored string can be.
-pub(crate) fn highest_limit_value(limit: Limit) -> u32 {
-    u32::try_from(limit.range().highest).unwrap_or(u32::MAX)
+pub(crate) fn limit_upper_bound(limit: Limit) -> u32 {
+    u32::try_from(limit.range().max).unwrap_or(u32::MAX)
 }
 
 /// Validates the prefix of a list or watch request. An empty prefix matches all locks.
@@ -67,11 +67,11 @@ pub(crate) fn prefix(value: &str) -> CallResult<()> {
 }
 
 pub(crate) fn page_size(value: u32) -> CallResult<usize> {
-    list_length("page_size", value)
+    item_count("page_size", value)
 }
 
 /// Validates the number of items requested in `field`. 0 selects the default.
-pub(crate) fn list_length(field: &str, value: u32) -> CallResult<usize> {
+pub(crate) fn item_count(field: &str, value: u32) -> CallResult<usize> {
     match value as usize {
         0 => Ok(PAGE_SIZE_DEFAULT),
         size if size <= PAGE_SIZE_MAX => Ok(size),
@@ -98,7 +98,7 @@ pub(crate) fn session_id(field: &str, value: &str) -> CallResult<LeaseId> {
 }
 
 /// Validates a fencing token.
-pub(crate) fn token(field: &str, value: u64) -> CallResult<FencingToken> {
+pub(crate) fn fencing_token(field: &str, value: u64) -> CallResult<FencingToken> {
     if value == 0 {
         return Err(CallError::invalid(field, "must not be 0: token 0 is never issued"));
     }
@@ -108,7 +108,7 @@ pub(crate) fn token(field: &str, value: u64) -> CallResult<FencingToken> {
 /// Validates a client-supplied request id, and remaps it if it is in a reserved range.
 pub(crate) fn request_id(value: v1::RequestId) -> CallResult<RequestId> {
     let id = RequestId { client: id_ranges::remap_if_reserved(value.client), counter: value.counter };
-    rules::request_id(id)?;
+    rules::check_request_id(id)?;
     Ok(id)
 }
 
@@ -118,10 +118,10 @@ pub(crate) fn attempt(value: u32) -> Attempt {
 }
 
 /// Validates the locks of a release request: either one in `name` and `token`, or a list in `locks`.
-pub(crate) fn releases(message: &v1::ReleaseRequest) -> CallResult<Vec<HeldLock>> {
+pub(crate) fn release_request(message: &v1::ReleaseRequest) -> CallResult<Vec<HeldLock>> {
     if message.locks.is_empty() {
         lock_name("name", &message.name)?;
-        return Ok(vec![HeldLock { name: message.name.clone(), token: token("token", message.token)? }]);
+        return Ok(vec![HeldLock { name: message.name.clone(), token: fencing_token("token", message.token)? }]);
     }
     for (field, is_set) in [("name", !message.name.is_empty()), ("token", message.token != 0)] {
         if is_set {
@@ -129,18 +129,18 @@ pub(crate) fn releases(message: &v1::ReleaseRequest) -> CallResult<Vec<HeldLock>
         }
     }
     // Check the count before doing any per-item work.
-    rules::count("locks", message.locks.len(), RELEASES_MAX)?;
+    rules::check_count("locks", message.locks.len(), RELEASES_MAX)?;
     let to_held_lock = |(i, lock): (usize, &v1::HeldLock)| {
         lock_name(format_args!("locks[{i}].name"), &lock.name)?;
-        Ok(HeldLock { name: lock.name.clone(), token: token(&format!("locks[{i}].token"), lock.token)? })
+        Ok(HeldLock { name: lock.name.clone(), token: fencing_token(&format!("locks[{i}].token"), lock.token)? })
     };
     let locks: Vec<_> = message.locks.iter().enumerate().map(to_held_lock).collect::<CallResult<_>>()?;
-    rules::release_list(&locks)?;
+    rules::check_release_list(&locks)?;
     Ok(locks)
 }
 
 /// Validates a watch request. Returns its filter and the revision to start after.
-pub(crate) fn watch(message: v1::WatchRequest) -> CallResult<(WatchFilter, Option<Revision>)> {
+pub(crate) fn watch_request(message: v1::WatchRequest) -> CallResult<(WatchFilter, Option<Revision>)> {
     use v1::watch_request::Target as RequestTarget;
     let namespace = namespace(message.namespace)?;
     let target = match message.target {

@@ -4,7 +4,7 @@ use leasehold_state_machine::{Acquire, LeaseRequest, Limits, Mode, Wait};
 
 use super::*;
 
-const REQUEST: RequestId = RequestId { client: 7, counter: 3 };
+const REQUEST_ID: RequestId = RequestId { client: 7, counter: 3 };
 
 fn valid_request() -> v1::AcquireRequest {
     v1::AcquireRequest {
@@ -16,7 +16,7 @@ fn valid_request() -> v1::AcquireRequest {
 
 fn validate_acquire(message: v1::AcquireRequest) -> Result<Acquire, CallError> {
     let lowest_unanswered = message.lowest_unanswered;
-    acquire(message, "default".into(), REQUEST, lowest_unanswered, &Limits::default())
+    acquire_request(message, "default".into(), REQUEST_ID, lowest_unanswered, &Limits::default())
 }
 
 /// Applies `change` to a valid request, and returns the name of the rejected field.
@@ -24,7 +24,7 @@ fn rejected_field(change: impl FnOnce(&mut v1::AcquireRequest)) -> String {
     let mut message = valid_request();
     change(&mut message);
     match validate_acquire(message) {
-        Err(CallError::Invalid { field, .. }) => field,
+        Err(CallError::InvalidField { field, .. }) => field,
         other => panic!("expected an invalid error: {other:?}"),
     }
 }
@@ -32,7 +32,7 @@ fn rejected_field(change: impl FnOnce(&mut v1::AcquireRequest)) -> String {
 #[test]
 fn omitted_fields_get_defaults() {
     let acquire = validate_acquire(valid_request()).unwrap();
-    assert_eq!(acquire.lease, LeaseRequest::Own { ttl_ms: 30_000 });
+    assert_eq!(acquire.lease, LeaseRequest::Dedicated { ttl_ms: 30_000 });
     assert_eq!(acquire.wait, Wait::Try);
     assert_eq!((acquire.attempt, acquire.lowest_unanswered), (1, 0), "defaults do not affect other requests");
     assert_eq!(namespace(String::new()).unwrap(), "default");
@@ -96,25 +96,25 @@ fn permits_and_limit_must_match_mode() {
     assert_eq!(modes, [Mode::Permits { permits: 3, limit: 3 }, Mode::Shared]);
 }
 
-const SESSION: &str = "00112233445566778899aabbccddeeff";
+const SESSION_ID: &str = "00112233445566778899aabbccddeeff";
 
 #[test]
 fn session_acquire_rejects_ttl_and_allows_empty_owner() {
     assert_eq!(rejected_field(|m| m.session = "nonsense".into()), "session");
     assert_eq!(rejected_field(|m| m.session = "0000000000000001".into()), "session");
     assert_eq!(rejected_field(|m| m.session = format!("{:032x}", u64::MAX)), "session");
-    assert_eq!(rejected_field(|m| (m.session, m.ttl_ms) = (SESSION.into(), 30_000)), "ttl_ms");
-    assert_eq!(rejected_field(|m| (m.session, m.owner) = (SESSION.into(), "\n".into())), "owner");
+    assert_eq!(rejected_field(|m| (m.session, m.ttl_ms) = (SESSION_ID.into(), 30_000)), "ttl_ms");
+    assert_eq!(rejected_field(|m| (m.session, m.owner) = (SESSION_ID.into(), "\n".into())), "owner");
     assert_eq!(rejected_field(|m| m.actor = "task".into()), "actor");
-    assert_eq!(rejected_field(|m| (m.session, m.actor) = (SESSION.into(), "x".repeat(129))), "actor");
+    assert_eq!(rejected_field(|m| (m.session, m.actor) = (SESSION_ID.into(), "x".repeat(129))), "actor");
     let mut in_session = valid_request();
-    (in_session.session, in_session.owner, in_session.actor) = (SESSION.into(), String::new(), "task".into());
+    (in_session.session, in_session.owner, in_session.actor) = (SESSION_ID.into(), String::new(), "task".into());
     let acquire = validate_acquire(in_session).unwrap();
-    assert_eq!(acquire.lease, LeaseRequest::Session { session: SESSION.parse().unwrap() });
+    assert_eq!(acquire.lease, LeaseRequest::Session { session: SESSION_ID.parse().unwrap() });
     assert_eq!((acquire.owner.as_str(), acquire.actor.as_deref()), ("", Some("task")));
 }
 
-fn convert_request() -> v1::AcquireRequest {
+fn conversion_request() -> v1::AcquireRequest {
     v1::AcquireRequest { owner: String::new(), replaces: 7, ..valid_request() }
 }
 
@@ -122,7 +122,7 @@ fn convert_request() -> v1::AcquireRequest {
 fn convert_rejects_fields_inherited_from_grant() {
     let rejected = |change: fn(&mut v1::AcquireRequest)| {
         rejected_field(|message| {
-            *message = convert_request();
+            *message = conversion_request();
             change(message);
         })
     };
@@ -131,10 +131,10 @@ fn convert_rejects_fields_inherited_from_grant() {
     assert_eq!(rejected(|m| m.value = vec![1]), "value");
     assert_eq!(rejected(|m| m.lock_delay_ms = 1), "lock_delay_ms");
     assert_eq!(rejected(|m| m.ttl_ms = 1_000), "ttl_ms");
-    assert_eq!(rejected(|m| m.session = SESSION.into()), "session");
+    assert_eq!(rejected(|m| m.session = SESSION_ID.into()), "session");
     assert_eq!(rejected(|m| m.locks.push(v1::LockRequest { name: "b".into(), ..Default::default() })), "locks");
     assert_eq!(rejected(|m| set_permits(m, 1, 1)), "locks[0].mode");
-    assert_eq!(validate_acquire(convert_request()).unwrap().lease, LeaseRequest::Convert { token: FencingToken(7) });
+    assert_eq!(validate_acquire(conversion_request()).unwrap().lease, LeaseRequest::Convert { token: FencingToken(7) });
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn delay_and_value_are_bounded() {
 #[test]
 fn release_accepts_either_one_lock_or_a_list() {
     let lock = |name: &str, token| v1::HeldLock { name: name.into(), token };
-    let rejected = |message: v1::ReleaseRequest| match releases(&message) {
-        Err(CallError::Invalid { field, .. }) => field,
+    let rejected = |message: v1::ReleaseRequest| match release_request(&message) {
+        Err(CallError::InvalidField { field, .. }) => field,
         other => panic!("expected an invalid error: {other:?}"),
     };
     let list = |locks| v1::ReleaseRequest { locks, ..Default::default() };
@@ -162,18 +162,18 @@ fn release_accepts_either_one_lock_or_a_list() {
     assert_eq!(rejected(list(vec![lock("a", 1), lock("b", 0)])), "locks[1].token");
     assert_eq!(rejected(list(vec![lock("a", 1), lock("b", 1)])), "locks[1].token");
     assert_eq!(rejected(list((1..=1_025).map(|token| lock("a", token)).collect())), "locks");
-    assert_eq!(releases(&list(vec![lock("a", 1), lock("a", 2)])).unwrap().len(), 2);
+    assert_eq!(release_request(&list(vec![lock("a", 1), lock("a", 2)])).unwrap().len(), 2);
 }
 
 #[test]
 fn exact_renewal_requires_ttl() {
-    let renewal = v1::RenewLease { lease: SESSION.into(), ttl_ms: 0, exact_for_token: 4 };
+    let renewal = v1::RenewLease { lease: SESSION_ID.into(), ttl_ms: 0, exact_for_token: 4 };
     match renewals(std::slice::from_ref(&renewal)) {
-        Err(CallError::Invalid { field, .. }) => assert_eq!(field, "leases[0].ttl_ms"),
+        Err(CallError::InvalidField { field, .. }) => assert_eq!(field, "leases[0].ttl_ms"),
         other => panic!("not rejected: {other:?}"),
     }
     let exact = renewals(&[v1::RenewLease { ttl_ms: 500, ..renewal }]).unwrap();
-    assert_eq!((exact[0].ttl_ms, exact[0].exact), (Some(500), Some(FencingToken(4))));
+    assert_eq!((exact[0].ttl_ms, exact[0].exact_for_token), (Some(500), Some(FencingToken(4))));
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn malformed_lease_id_error_includes_index() {
     let good = v1::RenewLease { lease: "0000000000000001".into(), ttl_ms: 0, exact_for_token: 0 };
     let bad = v1::RenewLease { lease: "nonsense".into(), ttl_ms: 0, exact_for_token: 0 };
     match renewals(&[good, bad]) {
-        Err(CallError::Invalid { field, .. }) => assert_eq!(field, "leases[1].lease"),
+        Err(CallError::InvalidField { field, .. }) => assert_eq!(field, "leases[1].lease"),
         other => panic!("not rejected: {other:?}"),
     }
     assert!(renewals(&[]).is_err());

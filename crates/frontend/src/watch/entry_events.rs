@@ -15,8 +15,8 @@ const PACKED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone)]
 pub(super) enum EntryEvents {
-    Shared { events: Arc<[Event]>, bytes: usize },
-    Packed { events: Bytes, count: usize, index: u64, at: LogTime },
+    Unpacked { events: Arc<[Event]>, size_bytes: usize },
+    Packed { events: Bytes, count: usize, index: u64, log_time: LogTime },
 }
 
 /// The packed fields of the events: their namespaces and kinds. The other fields are the same for all events, or follow
@@ -31,39 +31,43 @@ impl Serialize for PackedContents<'_> {
 
 impl EntryEvents {
     pub(super) fn new(events: Vec<Event>, has_watches: bool) -> Self {
-        let bytes = events.iter().map(estimated_bytes).sum();
-        let should_pack = !has_watches && bytes <= PACKED_BYTES_MAX;
-        let Some(&Event { revision: Revision { index, .. }, at, .. }) = events.first().filter(|_| should_pack) else {
-            return Self::Shared { events: events.into(), bytes };
+        let size_bytes = events.iter().map(estimated_bytes).sum();
+        let should_pack = !has_watches && size_bytes <= PACKED_BYTES_MAX;
+        let Some(&Event { revision: Revision { index, .. }, time, .. }) = events.first().filter(|_| should_pack) else {
+            return Self::Unpacked { events: events.into(), size_bytes };
         };
         // The encoding is about a third of the size, because integers are compact and there are no pointers.
-        let packed = codec::encode_with_capacity(&PackedContents(&events), bytes / 3);
-        Self::Packed { count: events.len(), events: packed.into(), index, at }
+        let packed = codec::encode_with_capacity(&PackedContents(&events), size_bytes / 3);
+        Self::Packed { count: events.len(), events: packed.into(), index, log_time: time }
     }
 
     pub(super) fn count(&self) -> usize {
         match self {
-            Self::Shared { events, .. } => events.len(),
+            Self::Unpacked { events, .. } => events.len(),
             Self::Packed { count, .. } => *count,
         }
     }
 
     /// Returns the approximate memory usage.
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn size_bytes(&self) -> usize {
         match self {
-            Self::Shared { bytes, .. } => *bytes,
+            Self::Unpacked { size_bytes, .. } => *size_bytes,
             Self::Packed { events, .. } => events.len(),
         }
     }
 
     pub(super) fn unpack(&self) -> Arc<[Event]> {
         match self {
-            Self::Shared { events, .. } => Arc::clone(events),
-            Self::Packed { events, index, at, .. } => {
+            Self::Unpacked { events, .. } => Arc::clone(events),
+            Self::Packed { events, index, log_time, .. } => {
                 let contents: Vec<(Arc<str>, EventKind)> = codec::decode(events).expect("this node encoded the events");
                 let revision = |ordinal| Revision { index: *index, ordinal };
-                let event =
-                    |(ordinal, (namespace, kind))| Event { revision: revision(ordinal), at: *at, namespace, kind };
+                let event = |(ordinal, (namespace, kind))| Event {
+                    revision: revision(ordinal),
+                    time: *log_time,
+                    namespace,
+                    kind,
+                };
                 (0..).zip(contents).map(event).collect()
             }
         }
@@ -77,12 +81,12 @@ fn estimated_bytes(event: &Event) -> usize {
     let names =
         |names: &mut dyn Iterator<Item = usize>| names.map(|length| ALLOCATION_OVERHEAD_BYTES + length).sum::<usize>();
     let kind = match &event.kind {
-        EventKind::Granted { granted, owner, .. } => {
-            owner.len() + names(&mut granted.grants.iter().map(|lock| 16 + lock.name.len()))
+        EventKind::Granted { grant, owner, .. } => {
+            owner.len() + names(&mut grant.grants.iter().map(|lock| 16 + lock.name.len()))
         }
         EventKind::Queued { locks, owner, .. } => owner.len() + names(&mut locks.iter().map(|lock| lock.name.len())),
         EventKind::WaitEnded { names: ended, owner, .. } => owner.len() + names(&mut ended.iter().map(String::len)),
-        EventKind::Lost { name, owner, note, .. } => name.len() + owner.len() + note.len(),
+        EventKind::GrantEnded { name, owner, note, .. } => name.len() + owner.len() + note.len(),
         EventKind::Converted { name, owner, .. } => name.len() + owner.len(),
         EventKind::ValueSet { name, value, .. } => name.len() + value.len(),
         EventKind::SessionOpened { owner, .. } | EventKind::SessionEnded { owner, .. } => owner.len(),
@@ -101,7 +105,7 @@ mod tests {
         let events: Vec<Event> = (0..300)
             .map(|ordinal| Event {
                 revision: Revision { index: 7, ordinal },
-                at: LogTime(9),
+                time: LogTime(9),
                 namespace: "n".into(),
                 kind: EventKind::SessionEnded {
                     lease: LeaseId(ordinal.into()),
@@ -111,7 +115,7 @@ mod tests {
             })
             .collect();
         let (shared, packed) = (EntryEvents::new(events.clone(), true), EntryEvents::new(events.clone(), false));
-        assert!(matches!(packed, EntryEvents::Packed { .. }) && packed.bytes() < shared.bytes() / 4);
+        assert!(matches!(packed, EntryEvents::Packed { .. }) && packed.size_bytes() < shared.size_bytes() / 4);
         assert_eq!((packed.count(), &*packed.unpack()), (300, &events[..]));
         assert_eq!((shared.count(), &*shared.unpack()), (300, &events[..]));
     }

@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, VecDeque};
 use leasehold_proto::v1;
 use leasehold_state_machine::{Event, EventKind, FencingToken, LockView, LogTime, LossReason, Mode, RequestId};
 
-use super::EventHub;
+use super::EventBus;
 use super::ring::last_revision_of;
 use crate::convert::{history_entry, loss_reason};
 
-impl EventHub {
-    /// Returns the history of `lock`, which was read at log index `through`. The hub must already have received that
+impl EventBus {
+    /// Returns the history of `lock`, which was read at log index `through`. The event bus must already have received that
     /// entry.
     pub(crate) async fn history(&self, lock: &LockView, through: u64, limit: usize) -> v1::HistoryResponse {
         let _scan_guard = self.history_scan_lock.lock().await;
-        let (after_index, mut since) = self.wall_times.lock().history_start();
+        let (after_index, mut since) = self.wall_clock_map.lock().history_start();
         let mut cursor = last_revision_of(after_index);
         let mut timeline = Timeline::new(lock, limit);
         while cursor < last_revision_of(through) {
@@ -24,12 +24,12 @@ impl EventHub {
                 Ok(chunk) => chunk,
                 // The ring has dropped events, so restart after the gap.
                 Err(gap) => {
-                    (cursor, since, timeline) = (gap.oldest, None, Timeline::new(lock, limit));
+                    (cursor, since, timeline) = (gap.oldest_revision, None, Timeline::new(lock, limit));
                     continue;
                 }
             };
             {
-                let unix_ms = |event: &Event| self.wall_times.lock().unix_ms(event);
+                let unix_ms = |event: &Event| self.wall_clock_map.lock().unix_ms(event);
                 let events = chunk.entries.iter().flat_map(|events| events.iter());
                 let events = events.filter(|event| event.revision > cursor && event.revision.index <= through);
                 since = since.into_iter().chain(events.clone().next().map(unix_ms)).min();
@@ -40,10 +40,10 @@ impl EventHub {
             if !chunk.has_more {
                 break;
             }
-            cursor = chunk.through;
+            cursor = chunk.end_revision;
             tokio::task::yield_now().await;
         }
-        let now = self.wall_times.lock().now_unix_ms();
+        let now = self.wall_clock_map.lock().now_unix_ms();
         timeline.finish(since.unwrap_or(now), now)
     }
 }
@@ -56,49 +56,49 @@ fn is_event_for_lock(lock: &LockView, event: &Event) -> bool {
 struct Timeline<'a> {
     lock: &'a LockView,
     limit: usize,
-    queued: BTreeMap<RequestId, (LogTime, Mode)>,
-    granted: BTreeMap<FencingToken, (LogTime, v1::HistoryEntry)>,
+    open_waits: BTreeMap<RequestId, (LogTime, Mode)>,
+    open_grants: BTreeMap<FencingToken, (LogTime, v1::HistoryEntry)>,
     /// Newest first. Holds one entry more than `limit`, to detect truncation.
-    ended: VecDeque<v1::HistoryEntry>,
+    ended_entries: VecDeque<v1::HistoryEntry>,
 }
 
 impl<'a> Timeline<'a> {
     fn new(lock: &'a LockView, limit: usize) -> Self {
-        Self { lock, limit, queued: BTreeMap::new(), granted: BTreeMap::new(), ended: VecDeque::new() }
+        Self { lock, limit, open_waits: BTreeMap::new(), open_grants: BTreeMap::new(), ended_entries: VecDeque::new() }
     }
 
     fn add_event(&mut self, event: &Event, unix_ms: u64) {
-        let (name, now) = (&self.lock.name, event.at);
+        let (name, now) = (&self.lock.name, event.time);
         match &event.kind {
             EventKind::Queued { request, locks, .. } => {
                 // The event is repeated whenever the wait is extended.
                 if let Some(lock) = locks.iter().find(|lock| lock.name == *name) {
-                    self.queued.entry(*request).or_insert((now, lock.mode));
+                    self.open_waits.entry(*request).or_insert((now, lock.mode));
                 }
             }
-            EventKind::Granted { request, granted, owner, .. } => {
+            EventKind::Granted { request, grant: granted, owner, .. } => {
                 let Some(grant) = granted.grants.iter().find(|grant| grant.name == *name) else { return };
                 let entry = v1::HistoryEntry {
-                    waited_ms: Some(self.queued.remove(request).map_or(0, |(since, _)| since.ms_until(now))),
+                    waited_ms: Some(self.open_waits.remove(request).map_or(0, |(since, _)| since.ms_until(now))),
                     acquired_unix_ms: Some(unix_ms),
                     ..history_entry(Some(grant.token), owner, Some(grant.mode))
                 };
-                self.granted.insert(grant.token, (now, entry));
+                self.open_grants.insert(grant.token, (now, entry));
             }
             EventKind::WaitEnded { request, reason, owner, .. } => {
-                let (since, mode) = self.queued.remove(request).unzip();
+                let (since, mode) = self.open_waits.remove(request).unzip();
                 let waited_ms = since.map(|since| since.ms_until(now));
-                self.push_ended(v1::HistoryEntry { waited_ms, ..history_entry(None, owner, mode) }, *reason, unix_ms);
+                self.end_entry(v1::HistoryEntry { waited_ms, ..history_entry(None, owner, mode) }, *reason, unix_ms);
             }
-            EventKind::Lost { token, mode, owner, reason, note, .. } => {
+            EventKind::GrantEnded { token, mode, owner, reason, note, .. } => {
                 let entry = self.take_grant(*token, now);
                 let entry = entry.unwrap_or_else(|| history_entry(Some(*token), owner, Some(*mode)));
-                self.push_ended(v1::HistoryEntry { note: note.clone(), ..entry }, *reason, unix_ms);
+                self.end_entry(v1::HistoryEntry { note: note.clone(), ..entry }, *reason, unix_ms);
             }
-            EventKind::Converted { replaced, owner, .. } => {
-                let entry = self.take_grant(*replaced, now);
-                let entry = entry.unwrap_or_else(|| history_entry(Some(*replaced), owner, None));
-                self.push_ended(entry, LossReason::Converted, unix_ms);
+            EventKind::Converted { old_token, owner, .. } => {
+                let entry = self.take_grant(*old_token, now);
+                let entry = entry.unwrap_or_else(|| history_entry(Some(*old_token), owner, None));
+                self.end_entry(entry, LossReason::Converted, unix_ms);
             }
             EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
         }
@@ -106,29 +106,29 @@ impl<'a> Timeline<'a> {
 
     /// Removes the entry of a grant, and sets its duration. Returns `None` if the grant predates the retained events.
     fn take_grant(&mut self, token: FencingToken, now: LogTime) -> Option<v1::HistoryEntry> {
-        let (since, entry) = self.granted.remove(&token)?;
+        let (since, entry) = self.open_grants.remove(&token)?;
         Some(v1::HistoryEntry { held_ms: Some(since.ms_until(now)), ..entry })
     }
 
-    fn push_ended(&mut self, entry: v1::HistoryEntry, reason: LossReason, unix_ms: u64) {
+    fn end_entry(&mut self, entry: v1::HistoryEntry, reason: LossReason, unix_ms: u64) {
         let reason = loss_reason(Some(reason)).into();
-        self.ended.truncate(self.limit);
-        self.ended.push_front(v1::HistoryEntry { ended_unix_ms: Some(unix_ms), reason, ..entry });
+        self.ended_entries.truncate(self.limit);
+        self.ended_entries.push_front(v1::HistoryEntry { ended_unix_ms: Some(unix_ms), reason, ..entry });
     }
 
     /// Builds the response. The current holders are taken from the lock itself, because their grants may predate the
     /// retained events.
     fn finish(mut self, since_unix_ms: u64, now_unix_ms: u64) -> v1::HistoryResponse {
-        let truncated = self.lock.holder_count + self.ended.len() > self.limit;
+        let truncated = self.lock.holder_count + self.ended_entries.len() > self.limit;
         let current = self.lock.holders.iter().rev().map(|holder| {
             let entry_without_event = || v1::HistoryEntry {
                 acquired_unix_ms: Some(now_unix_ms.saturating_sub(holder.held_ms)),
                 ..history_entry(Some(holder.token), &holder.owner, Some(holder.mode))
             };
-            let entry = self.granted.remove(&holder.token).map_or_else(entry_without_event, |(_, entry)| entry);
+            let entry = self.open_grants.remove(&holder.token).map_or_else(entry_without_event, |(_, entry)| entry);
             v1::HistoryEntry { held_ms: Some(holder.held_ms), ..entry }
         });
-        let entries = current.chain(self.ended).take(self.limit).collect();
+        let entries = current.chain(self.ended_entries).take(self.limit).collect();
         v1::HistoryResponse { entries, since_unix_ms, now_unix_ms, truncated }
     }
 }
@@ -146,15 +146,15 @@ mod tests {
         let locks = vec![LockRequest { name: name.clone(), mode }];
         let queued = EventKind::Queued { request, attempt: 1, locks, owner: "bob".into(), lease: None };
         let grants = [GrantedLock { name: name.clone(), mode, token }].into_iter().collect();
-        let granted = GrantOutcome { lease, grants, left_ms: 0, confirm: true, forced: 0 };
-        let granted = EventKind::Granted { request, attempt: 2, granted, owner: "bob".into() };
+        let grant = GrantOutcome { lease, grants, left_ms: 0, confirm: true, forced: 0 };
+        let grant = EventKind::Granted { request, attempt: 2, grant, owner: "bob".into() };
         let (reason, note) = (LossReason::Expired, String::new());
-        let lost = EventKind::Lost { name: name.clone(), token, mode, lease, owner: "bob".into(), reason, note };
+        let lost = EventKind::GrantEnded { name: name.clone(), token, mode, lease, owner: "bob".into(), reason, note };
 
-        let lock = crate::convert::free_lock("default".into(), name);
+        let lock = crate::convert::free_lock_view("default".into(), name);
         let mut timeline = Timeline::new(&lock, 10);
-        for (at, kind) in [(100, queued.clone()), (300, queued), (500, granted), (2_500, lost)] {
-            let event = Event { revision: Revision::default(), at: LogTime(at), namespace: "default".into(), kind };
+        for (at, kind) in [(100, queued.clone()), (300, queued), (500, grant), (2_500, lost)] {
+            let event = Event { revision: Revision::default(), time: LogTime(at), namespace: "default".into(), kind };
             timeline.add_event(&event, 10_000 + at);
         }
         let entry = timeline.finish(0, 0).entries.remove(0);

@@ -20,7 +20,7 @@ use super::ring::previous_revision;
 pub(crate) struct WatchSignal {
     /// The first pending event for the watch comes after this revision. Earlier events can be skipped.
     pending_after: Mutex<Option<Revision>>,
-    pub(crate) notified: Notify,
+    pub(crate) wakeup: Notify,
 }
 
 impl WatchSignal {
@@ -30,11 +30,11 @@ impl WatchSignal {
             let mut pending = self.pending_after.lock();
             *pending = Some(pending.map_or(revision, |earlier| earlier.min(revision)));
         }
-        self.notified.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Returns the revision to read after, if the watch has been notified since the last call.
-    pub(crate) fn take(&self) -> Option<Revision> {
+    pub(crate) fn take_pending(&self) -> Option<Revision> {
         self.pending_after.lock().take()
     }
 }
@@ -84,12 +84,12 @@ impl WatchIndex {
 
     pub(crate) fn remove(&mut self, filter: &WatchFilter, key: u64) {
         let removed = match &filter.target {
-            WatchTarget::Session(session) => remove_from(&mut self.sessions, session, key),
+            WatchTarget::Session(session) => remove_signal(&mut self.sessions, session, key),
             target => match self.namespaces.get_mut(&filter.namespace) {
                 None => false,
                 Some(namespace) => {
                     let removed = match target {
-                        WatchTarget::Lock(name) => remove_from(&mut namespace.locks, name, key),
+                        WatchTarget::Lock(name) => remove_signal(&mut namespace.locks, name, key),
                         _ => namespace.prefix_watches.remove(&key).is_some(),
                     };
                     if namespace.locks.is_empty() && namespace.prefix_watches.is_empty() {
@@ -137,7 +137,7 @@ impl WatchIndex {
     }
 }
 
-fn remove_from<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Signals>, target: &K, key: u64) -> bool {
+fn remove_signal<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Signals>, target: &K, key: u64) -> bool {
     let Some(signals) = map.get_mut(target) else { return false };
     let removed = signals.remove(&key).is_some();
     if signals.is_empty() {
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     fn event(namespace: &str, kind: EventKind) -> Event {
-        Event { revision: Revision { index: 7, ordinal: 3 }, at: LogTime(1), namespace: namespace.into(), kind }
+        Event { revision: Revision { index: 7, ordinal: 3 }, time: LogTime(1), namespace: namespace.into(), kind }
     }
 
     fn sample_events() -> Vec<Event> {
@@ -170,10 +170,10 @@ mod tests {
         let grant = || EventKind::Granted {
             request: RequestId::default(),
             attempt: 1,
-            granted: granted.clone(),
+            grant: granted.clone(),
             owner: "me".into(),
         };
-        let lost = |name: &str, lease| EventKind::Lost {
+        let lost = |name: &str, lease| EventKind::GrantEnded {
             name: name.into(),
             token: FencingToken(4),
             mode: Mode::Exclusive,
@@ -223,7 +223,7 @@ mod tests {
                     index.notify(&event);
                     let mut delivered = Vec::new();
                     filter.push_matching(&event, &mut delivered);
-                    let notified = signal.take();
+                    let notified = signal.take_pending();
                     assert!(delivered.is_empty() || notified.is_some(), "{filter:?} misses {event:?}");
                     assert!(notified.is_none_or(|after| after == Revision { index: 7, ordinal: 2 }));
                     index.remove(&filter, key);
@@ -248,7 +248,7 @@ mod tests {
         let at = |index| Revision { index, ordinal: 0 };
         signal.notify(at(5));
         signal.notify(at(9));
-        assert_eq!(signal.take(), Some(at(5)));
-        assert_eq!(signal.take(), None);
+        assert_eq!(signal.take_pending(), Some(at(5)));
+        assert_eq!(signal.take_pending(), None);
     }
 }

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use leasehold_state_machine::{EventKind, FencingToken, LossReason, Revision};
 use tokio::sync::Mutex;
 
-use super::EventHub;
+use super::EventBus;
 
 /// Above this size, the cache is cleared and refilled from the ring.
-const REASONS_MAX: usize = 262_144;
+const CACHED_REASONS_MAX: usize = 262_144;
 
 /// The loss reasons read from the ring so far, filled on demand. A leader failure makes many calls need them at the
 /// same time.
@@ -19,9 +19,9 @@ pub(super) struct LossReasonCache(Mutex<CachedReasons>);
 #[derive(Debug, Default)]
 struct CachedReasons {
     /// Exclusive start of the range of events that have been read.
-    after: Revision,
+    start_revision: Revision,
     /// Inclusive end of that range.
-    through: Revision,
+    end_revision: Revision,
     reasons: BTreeMap<FencingToken, LossReason>,
 }
 
@@ -34,34 +34,38 @@ pub(crate) struct LossReasons {
     pub(crate) complete_after: Revision,
 }
 
-impl EventHub {
+impl EventBus {
     pub(crate) async fn loss_reasons(&self, tokens: &[FencingToken]) -> LossReasons {
         let mut cache = self.loss_reason_cache.0.lock().await;
-        if cache.reasons.len() > REASONS_MAX {
+        if cache.reasons.len() > CACHED_REASONS_MAX {
             *cache = CachedReasons::default();
         }
         loop {
-            let chunk = match self.events_after(cache.through) {
+            let chunk = match self.events_after(cache.end_revision) {
                 Ok(chunk) => chunk,
                 Err(gap) => {
-                    *cache = CachedReasons { after: gap.oldest, through: gap.oldest, reasons: BTreeMap::new() };
+                    *cache = CachedReasons {
+                        start_revision: gap.oldest_revision,
+                        end_revision: gap.oldest_revision,
+                        reasons: BTreeMap::new(),
+                    };
                     continue;
                 }
             };
             let events = chunk.entries.iter().flat_map(|events| events.iter());
             cache.reasons.extend(events.filter_map(|event| match &event.kind {
-                EventKind::Lost { token, reason, .. } => Some((*token, *reason)),
-                EventKind::Converted { replaced, .. } => Some((*replaced, LossReason::Converted)),
+                EventKind::GrantEnded { token, reason, .. } => Some((*token, *reason)),
+                EventKind::Converted { old_token, .. } => Some((*old_token, LossReason::Converted)),
                 _ => None,
             }));
-            cache.through = chunk.through;
+            cache.end_revision = chunk.end_revision;
             if !chunk.has_more {
                 break;
             }
             tokio::task::yield_now().await;
         }
         let reasons = tokens.iter().map(|token| cache.reasons.get(token).copied()).collect();
-        LossReasons { reasons, complete_after: cache.after }
+        LossReasons { reasons, complete_after: cache.start_revision }
     }
 }
 
@@ -80,30 +84,30 @@ mod tests {
     const EXPIRED: Option<LossReason> = Some(LossReason::Expired);
 
     /// A fake node that applies entries in which grants end.
-    struct FakeLossNode {
-        hub: Arc<EventHub>,
+    struct FakeNode {
+        event_bus: Arc<EventBus>,
         state: StateMachine,
         index: u64,
     }
 
-    impl FakeLossNode {
+    impl FakeNode {
         fn new(watch_events_max: usize) -> Self {
-            let hub = EventHub::new(&FrontendOptions { watch_events_max, ..FrontendOptions::default() });
+            let event_bus = EventBus::new(&FrontendOptions { watch_events_max, ..FrontendOptions::default() });
             let state = StateMachine::new();
-            hub.reset(&state);
-            Self { hub, state, index: 0 }
+            event_bus.reset(&state);
+            Self { event_bus, state, index: 0 }
         }
 
         fn end_grants(&mut self, tokens: impl IntoIterator<Item = u64>, reason: Option<LossReason>) {
             self.index += 1;
             let leader = LeaderStamp { term: 1, node: 1 };
-            let batch = Batch { at: LogTime(0), stamped_by: leader, commands: Vec::new() };
+            let batch = Batch { time: LogTime(0), stamped_by: leader, commands: Vec::new() };
             self.state.apply(EntryId { index: self.index, leader }, &batch);
             let lost = |(ordinal, token)| Event {
                 revision: Revision { index: self.index, ordinal },
-                at: LogTime(0),
+                time: LogTime(0),
                 namespace: "default".into(),
-                kind: EventKind::Lost {
+                kind: EventKind::GrantEnded {
                     name: "lock".into(),
                     token: FencingToken(token),
                     mode: Mode::Shared,
@@ -114,19 +118,19 @@ mod tests {
                 },
             };
             let events = (0..).zip(tokens).map(lost).collect();
-            self.hub.on_applied(events, &self.state);
+            self.event_bus.on_applied(events, &self.state);
         }
 
         async fn loss_reasons(&self, tokens: &[u64]) -> (Vec<Option<LossReason>>, Revision) {
             let tokens: Vec<_> = tokens.iter().copied().map(FencingToken).collect();
-            let LossReasons { reasons, complete_after } = self.hub.loss_reasons(&tokens).await;
+            let LossReasons { reasons, complete_after } = self.event_bus.loss_reasons(&tokens).await;
             (reasons, complete_after)
         }
     }
 
     #[tokio::test]
     async fn loss_reasons_are_found_across_chunks_and_later_entries() {
-        let mut node = FakeLossNode::new(100_000);
+        let mut node = FakeNode::new(100_000);
         node.end_grants([1], RELEASED);
         // More events than `EVENTS_PER_READ`.
         node.end_grants(10..3_000, RELEASED);
@@ -139,7 +143,7 @@ mod tests {
 
     #[tokio::test]
     async fn evicted_or_skipped_events_advance_complete_after() {
-        let mut node = FakeLossNode::new(10);
+        let mut node = FakeNode::new(10);
         node.end_grants([1], RELEASED);
         node.end_grants(10..30, RELEASED);
         node.end_grants([2], EXPIRED);
@@ -147,8 +151,8 @@ mod tests {
         // Install a snapshot. The entries that it skips may have ended other grants.
         node.index = 50;
         node.end_grants([], RELEASED);
-        node.state = StateMachine::from_rows(node.state.rows()).unwrap();
-        node.hub.reset(&node.state);
+        node.state = StateMachine::from_rows(node.state.to_rows()).unwrap();
+        node.event_bus.reset(&node.state);
         assert_eq!(node.loss_reasons(&[2]).await, (vec![None], last_revision_of(51)));
     }
 }

@@ -1,7 +1,7 @@
 //! Watches: each node streams the events that it applies to its clients, in order (RULES.md, M63).
 //!
 //! 1. Apply appends the events of an entry to the `ring`, which is bounded in events and bytes, and wakes the
-//!    [`EventHub`] task. Apply never waits for watches or accesses them.
+//!    [`EventBus`] task. Apply never waits for watches or accesses them.
 //! 2. The task looks up the matching watches in the `index`, and signals each of them with the revision just before the
 //!    event.
 //! 3. Each [`Watcher`] then reads from the ring independently, as fast as its client and its `throttle` allow.
@@ -12,19 +12,19 @@
 //! Without a leader there are no events. After `leaderless_max` (5 s) the node ends its watches, like its waits,
 //! because the other nodes may be making progress without it.
 
+mod bus;
 mod entry_events;
 mod filter;
 mod history;
-mod hub;
 mod index;
 mod loss_reasons;
 mod ring;
 mod throttle;
-mod wall_times;
+mod wall_clock;
 mod watcher;
 
+pub(crate) use self::bus::EventBus;
 pub(crate) use self::filter::{WatchFilter, WatchTarget};
-pub(crate) use self::hub::EventHub;
 pub(crate) use self::loss_reasons::LossReasons;
 pub(crate) use self::throttle::{WatchThrottle, WatchThrottles};
 pub(crate) use self::watcher::Watcher;

@@ -9,8 +9,8 @@ use leasehold_state_machine::{Event, Revision};
 use prost::Message;
 use tokio::time::Instant;
 
+use super::bus::{EventBus, WatchRegistration};
 use super::filter::WatchFilter;
-use super::hub::{EventHub, WatchRegistration};
 use super::ring::{EventChunk, EventGap, previous_revision};
 use crate::convert;
 use crate::error::{CallError, CallResult};
@@ -27,32 +27,39 @@ pub(crate) struct Watcher {
     /// All matching events up to this revision have been delivered.
     cursor: Revision,
     /// The revision after which the watch starts. `None` once the first message has reported it.
-    unsent_start: Option<Revision>,
+    unsent_start_revision: Option<Revision>,
     progress_interval: Duration,
-    next_progress: Instant,
+    next_progress_at: Instant,
 }
 
 impl Watcher {
     /// Registers a watch, which is notified of events from now on. Call [`Watcher::begin_after`] before using it.
-    pub(crate) fn register(hub: &Arc<EventHub>, filter: WatchFilter, progress_interval: Duration) -> CallResult<Self> {
-        let registration = hub.register(filter)?;
-        let next_progress = deadline_after(progress_interval);
-        Ok(Self { registration, cursor: Revision::default(), unsent_start: None, progress_interval, next_progress })
+    pub(crate) fn register(bus: &Arc<EventBus>, filter: WatchFilter, progress_interval: Duration) -> CallResult<Self> {
+        let registration = bus.register(filter)?;
+        let next_progress_at = deadline_after(progress_interval);
+        Ok(Self {
+            registration,
+            cursor: Revision::default(),
+            unsent_start_revision: None,
+            progress_interval,
+            next_progress_at,
+        })
     }
 
     /// Starts the watch after `revision`. Fails if the ring lacks any of the subsequent events.
-    pub(crate) async fn begin_after(&mut self, revision: Revision) -> CallResult<()> {
-        (self.cursor, self.unsent_start) = (revision, Some(revision));
-        let compacted_error = |EventGap { oldest, .. }| CallError::RevisionCompacted { revision, oldest };
+    pub(crate) async fn resume_after(&mut self, revision: Revision) -> CallResult<()> {
+        (self.cursor, self.unsent_start_revision) = (revision, Some(revision));
+        let compacted_error =
+            |EventGap { oldest_revision, .. }| CallError::RevisionCompacted { revision, oldest: oldest_revision };
         loop {
-            let chunk = self.registration.hub.events_after(self.cursor).map_err(compacted_error)?;
+            let chunk = self.registration.event_bus.events_after(self.cursor).map_err(compacted_error)?;
             // Skip ahead to the first matching event, so that the watch does not fall behind the ring because of
             // unrelated events.
             if let Some(first) = self.first_match(&chunk) {
                 self.registration.signal.notify(previous_revision(first));
                 return Ok(());
             }
-            self.cursor = chunk.through;
+            self.cursor = chunk.end_revision;
             if !chunk.has_more {
                 return Ok(());
             }
@@ -75,7 +82,7 @@ impl Watcher {
 
     /// Returns the next message. No event is lost if the future is dropped before it resolves.
     pub(crate) async fn next(&mut self) -> CallResult<v1::WatchResponse> {
-        if let Some(from) = self.unsent_start.take() {
+        if let Some(from) = self.unsent_start_revision.take() {
             return Ok(v1::WatchResponse { from: Some(convert::revision(from)), ..Default::default() });
         }
         loop {
@@ -84,14 +91,14 @@ impl Watcher {
             }
             tokio::select! {
                 biased;
-                () = self.registration.hub.closed() => return Err(CallError::Stopping),
-                () = self.registration.hub.wait_for_leader_loss() => return Err(CallError::WatchLeaderLost),
-                () = self.registration.signal.notified.notified() => {}
-                () = tokio::time::sleep_until(self.next_progress) => {
+                () = self.registration.event_bus.closed() => return Err(CallError::Stopping),
+                () = self.registration.event_bus.wait_for_leader_loss() => return Err(CallError::WatchLeaderLost),
+                () = self.registration.signal.wakeup.notified() => {}
+                () = tokio::time::sleep_until(self.next_progress_at) => {
                     if let Some(message) = self.try_read()? {
                         return Ok(message);
                     }
-                    self.next_progress = deadline_after(self.progress_interval);
+                    self.next_progress_at = deadline_after(self.progress_interval);
                     let progress = Some(convert::revision(self.cursor));
                     return Ok(v1::WatchResponse { progress, ..Default::default() });
                 }
@@ -104,18 +111,18 @@ impl Watcher {
     /// watch's signal is set again.
     fn try_read(&mut self) -> CallResult<Option<v1::WatchResponse>> {
         // The order of these two calls matters: the second one sees any notification that arrives between them.
-        let notified_through = self.registration.hub.notified_through();
-        let Some(pending_after) = self.registration.signal.take() else {
+        let notified_through = self.registration.event_bus.notified_up_to();
+        let Some(pending_after) = self.registration.signal.take_pending() else {
             self.cursor = self.cursor.max(notified_through);
             return Ok(None);
         };
         self.cursor = self.cursor.max(pending_after);
-        let chunk = self.registration.hub.events_after(self.cursor).map_err(|gap| self.gap_error(gap))?;
+        let chunk = self.registration.event_bus.events_after(self.cursor).map_err(|gap| self.gap_error(gap))?;
         let events = self.next_batch(&chunk);
         if events.is_empty() {
             return Ok(None);
         }
-        self.next_progress = deadline_after(self.progress_interval);
+        self.next_progress_at = deadline_after(self.progress_interval);
         Ok(Some(v1::WatchResponse { events, ..Default::default() }))
     }
 
@@ -135,7 +142,7 @@ impl Watcher {
             bytes += events.iter().skip(len_before).map(Message::encoded_len).sum::<usize>();
             self.cursor = event.revision;
         }
-        self.cursor = chunk.through;
+        self.cursor = chunk.end_revision;
         if chunk.has_more {
             self.registration.signal.notify(self.cursor);
         }
@@ -143,8 +150,8 @@ impl Watcher {
     }
 
     fn gap_error(&self, gap: EventGap) -> CallError {
-        let (revision, oldest) = (self.cursor, gap.oldest);
-        if gap.skipped {
+        let (revision, oldest) = (self.cursor, gap.oldest_revision);
+        if gap.is_before_start {
             CallError::RevisionCompacted { revision, oldest }
         } else {
             CallError::WatchTooSlow { revision, oldest }

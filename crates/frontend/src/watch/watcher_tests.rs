@@ -9,18 +9,18 @@ use super::*;
 use crate::options::FrontendOptions;
 
 /// A fake node that applies synthetic events.
-struct FakeWatchNode {
-    hub: Arc<EventHub>,
+struct FakeNode {
+    event_bus: Arc<EventBus>,
     state: StateMachine,
     index: u64,
 }
 
-impl FakeWatchNode {
+impl FakeNode {
     fn new(watch_events_max: usize) -> Self {
         let options = FrontendOptions { watch_events_max, watches_max: 3, ..FrontendOptions::default() };
-        let hub = EventHub::new(&options);
-        runtime::spawn(Arc::clone(&hub).run());
-        Self { hub, state: StateMachine::new(), index: 0 }
+        let event_bus = EventBus::new(&options);
+        runtime::spawn(Arc::clone(&event_bus).run());
+        Self { event_bus, state: StateMachine::new(), index: 0 }
     }
 
     /// Applies an entry in which these locks are lost.
@@ -29,9 +29,9 @@ impl FakeWatchNode {
         self.state.apply_blank(EntryId { index: self.index, ..Default::default() });
         let event = |(ordinal, name): (u32, &&str)| Event {
             revision: Revision { index: self.index, ordinal },
-            at: LogTime(self.index),
+            time: LogTime(self.index),
             namespace: "default".into(),
-            kind: EventKind::Lost {
+            kind: EventKind::GrantEnded {
                 name: (*name).into(),
                 token: FencingToken(self.index),
                 mode: Mode::Exclusive,
@@ -42,27 +42,27 @@ impl FakeWatchNode {
             },
         };
         let events = (0..).zip(names).map(event).collect();
-        self.hub.on_applied(events, &self.state);
+        self.event_bus.on_applied(events, &self.state);
     }
 
     fn install_snapshot(&mut self, index: u64) {
         self.index = index;
         self.state.apply_blank(EntryId { index, ..Default::default() });
-        self.state = StateMachine::from_rows(self.state.rows()).unwrap();
-        self.hub.reset(&self.state);
+        self.state = StateMachine::from_rows(self.state.to_rows()).unwrap();
+        self.event_bus.reset(&self.state);
     }
 
     async fn wait_until_notified(&self) {
-        while self.hub.notified_through().index < self.index {
+        while self.event_bus.notified_up_to().index < self.index {
             tokio::task::yield_now().await;
         }
     }
 
     async fn watch_after(&self, target: WatchTarget, revision: Revision) -> Result<Watcher, CallError> {
         let filter = WatchFilter { namespace: "default".into(), target };
-        let mut watcher = Watcher::register(&self.hub, filter, Duration::from_millis(20))?;
-        watcher.begin_after(revision).await?;
-        watcher.unsent_start = None;
+        let mut watcher = Watcher::register(&self.event_bus, filter, Duration::from_millis(20))?;
+        watcher.resume_after(revision).await?;
+        watcher.unsent_start_revision = None;
         Ok(watcher)
     }
 
@@ -92,7 +92,7 @@ async fn next_error(watcher: &mut Watcher) -> CallError {
 
 #[tokio::test]
 async fn idle_watch_survives_eviction_of_unrelated_events() {
-    let mut node = FakeWatchNode::new(8);
+    let mut node = FakeNode::new(8);
     let mut watcher = node.watch("quiet").await;
     for _ in 0..5 {
         for _ in 0..8 {
@@ -109,7 +109,7 @@ async fn idle_watch_survives_eviction_of_unrelated_events() {
 
 #[tokio::test]
 async fn slow_watch_fails_with_its_last_revision() {
-    let mut node = FakeWatchNode::new(8);
+    let mut node = FakeNode::new(8);
     let mut watcher = node.watch("a").await;
     node.apply_losses(&["a"]);
     assert_eq!(next_event_indexes(&mut watcher).await, [1]);
@@ -120,14 +120,14 @@ async fn slow_watch_fails_with_its_last_revision() {
     let oldest = Revision { index: 23, ordinal: 0 };
     assert_eq!(error, CallError::WatchTooSlow { revision: last_revision_of(1), oldest });
     drop(watcher);
-    assert_eq!(node.hub.watch_count(), 0, "the watch is unregistered");
+    assert_eq!(node.event_bus.watch_count(), 0, "the watch is unregistered");
     let mut resumed = node.watch_after(WatchTarget::Lock("a".into()), oldest).await.unwrap();
     assert_eq!(next_event_indexes(&mut resumed).await, (24..=31).collect::<Vec<_>>());
 }
 
 #[tokio::test]
 async fn large_entry_is_split_into_messages_without_duplicates() {
-    let mut node = FakeWatchNode::new(10_000);
+    let mut node = FakeNode::new(10_000);
     let mut watcher = node.watch_after(WatchTarget::Prefix("a".into()), last_revision_of(0)).await.unwrap();
     let names = vec!["a"; 600];
     node.apply_losses(&names);
@@ -144,7 +144,7 @@ async fn large_entry_is_split_into_messages_without_duplicates() {
 
 #[tokio::test]
 async fn snapshot_ends_watches_that_missed_events() {
-    let mut node = FakeWatchNode::new(100);
+    let mut node = FakeNode::new(100);
     let (mut lagging, mut quiet) = (node.watch("a").await, node.watch("b").await);
     node.apply_losses(&["a"]);
     node.wait_until_notified().await;
@@ -162,11 +162,11 @@ async fn snapshot_ends_watches_that_missed_events() {
 
 #[tokio::test]
 async fn watch_count_is_limited_and_close_ends_watches() {
-    let node = FakeWatchNode::new(100);
+    let node = FakeNode::new(100);
     let mut watchers = [node.watch("a").await, node.watch("a").await, node.watch("b").await];
     let error = node.watch_after(WatchTarget::Namespace, last_revision_of(0)).await.unwrap_err();
     assert_eq!(error, CallError::LimitReached { limit: "watches_max", max: 3 });
-    node.hub.close();
+    node.event_bus.close();
     for watcher in &mut watchers {
         assert_eq!(next_error(watcher).await, CallError::Stopping);
     }
@@ -175,8 +175,8 @@ async fn watch_count_is_limited_and_close_ends_watches() {
 
 #[tokio::test]
 async fn watch_from_past_revision_skips_unrelated_events() {
-    let mut node = FakeWatchNode::new(8);
-    // The hub's task runs only while there is a watch.
+    let mut node = FakeNode::new(8);
+    // The event bus's task runs only while there is a watch.
     let other = node.watch("other").await;
     node.apply_losses(&["busy"]);
     node.wait_until_notified().await;
@@ -195,19 +195,19 @@ async fn watch_from_past_revision_skips_unrelated_events() {
 
 #[tokio::test]
 async fn apply_does_not_wake_hub_without_watches() {
-    let mut node = FakeWatchNode::new(100);
+    let mut node = FakeNode::new(100);
     node.apply_losses(&["a"]);
-    // The hub's task cannot run until this task yields.
-    assert!(!node.hub.take_wakeup());
+    // The event bus's task cannot run until this task yields.
+    assert!(!node.event_bus.take_wakeup());
     let mut watcher = node.watch_after(WatchTarget::Lock("a".into()), last_revision_of(0)).await.unwrap();
     node.apply_losses(&["a"]);
-    assert!(node.hub.take_wakeup());
+    assert!(node.event_bus.take_wakeup());
     node.apply_losses(&["b"]);
     assert_eq!(next_event_indexes(&mut watcher).await, [1, 2]);
     node.wait_until_notified().await;
     drop(watcher);
     node.apply_losses(&["a"]);
-    assert!(!node.hub.take_wakeup());
+    assert!(!node.event_bus.take_wakeup());
     // A later watch also receives the events that were applied while there was no watch.
     let mut late = node.watch_after(WatchTarget::Lock("a".into()), last_revision_of(2)).await.unwrap();
     assert_eq!(next_event_indexes(&mut late).await, [4]);
@@ -217,11 +217,11 @@ async fn apply_does_not_wake_hub_without_watches() {
 
 #[tokio::test]
 async fn watch_ends_when_node_loses_leader() {
-    let node = FakeWatchNode::new(8);
+    let node = FakeNode::new(8);
     let mut watcher = node.watch("a").await;
     let notifier = async {
         loop {
-            node.hub.notify_leader_lost();
+            node.event_bus.notify_leader_lost();
             tokio::task::yield_now().await;
         }
     };

@@ -14,29 +14,29 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::server::{
-    Server, acquire, code_and_reason, eventually, expect_granted, open_session, release, renewal, request_id,
-    session_acquire, session_id, with_timeout,
+    Server, acquire_request, code_and_reason, eventually, expect_granted, open_session_request, release_request,
+    renew_request, request_id, session_id, session_request, with_timeout,
 };
 
 /// An interceptor that adds a bearer token to each call.
 #[derive(Clone)]
-struct Bearer(AsciiMetadataValue);
+struct BearerInterceptor(AsciiMetadataValue);
 
-impl Interceptor for Bearer {
+impl Interceptor for BearerInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         request.metadata_mut().insert("authorization", self.0.clone());
         Ok(request)
     }
 }
 
-type AuthenticatedClient = LockServiceClient<InterceptedService<Channel, Bearer>>;
+type AuthenticatedClient = LockServiceClient<InterceptedService<Channel, BearerInterceptor>>;
 
 fn client_with_token(server: &Server, token: &str) -> AuthenticatedClient {
-    LockServiceClient::with_interceptor(server.channel(), Bearer(format!("Bearer {token}").parse().unwrap()))
+    LockServiceClient::with_interceptor(server.channel(), BearerInterceptor(format!("Bearer {token}").parse().unwrap()))
 }
 
-fn acquire_in_billing(name: &str) -> v1::AcquireRequest {
-    v1::AcquireRequest { namespace: "billing".into(), ..acquire(name, None) }
+fn billing_acquire_request(name: &str) -> v1::AcquireRequest {
+    v1::AcquireRequest { namespace: "billing".into(), ..acquire_request(name, None) }
 }
 
 fn get_request(namespace: &str, name: &str) -> v1::GetRequest {
@@ -56,8 +56,8 @@ async fn token_grants_access_only_to_its_namespaces() {
     let denied = expected_error(Code::PermissionDenied, "ACCESS_DENIED");
     let (mut billing, mut rival) = (client_with_token(&server, "lht_billing"), client_with_token(&server, "lht_rival"));
 
-    let held = expect_granted(billing.acquire(acquire_in_billing("a")).await.unwrap().into_inner());
-    let elsewhere = billing.acquire(acquire("a", None)).await.unwrap_err();
+    let held = expect_granted(billing.acquire(billing_acquire_request("a")).await.unwrap().into_inner());
+    let elsewhere = billing.acquire(acquire_request("a", None)).await.unwrap_err();
     assert!(elsewhere.message().contains("billing") && elsewhere.message().contains("default"), "{elsewhere:?}");
     assert_eq!(code_and_reason(Err::<(), _>(elsewhere)), denied);
     assert_eq!(code_and_reason(billing.get(get_request("default", "a")).await), denied);
@@ -67,22 +67,23 @@ async fn token_grants_access_only_to_its_namespaces() {
     assert_eq!(billing.history(history("billing")).await.unwrap().into_inner().entries.len(), 1);
 
     // A fencing token is public and does not authorize access to the lock.
-    let release_request = v1::ReleaseRequest { namespace: "billing".into(), ..release("a", held.grants[0].token) };
+    let release_request =
+        v1::ReleaseRequest { namespace: "billing".into(), ..release_request("a", held.grants[0].token) };
     assert_eq!(code_and_reason(rival.release(release_request.clone()).await), denied);
-    let renew = renewal(vec![v1::RenewLease { lease: held.lease.clone(), ..Default::default() }]);
+    let renew = renew_request(vec![v1::RenewLease { lease: held.lease.clone(), ..Default::default() }]);
     assert_eq!(code_and_reason(rival.renew(renew.clone()).await), denied);
     assert!(billing.renew(renew).await.unwrap().into_inner().leases[0].alive);
     assert!(client_with_token(&server, "lht_boss").release(release_request).await.unwrap().into_inner().released);
 
     let unknown = expected_error(Code::Unauthenticated, "TOKEN_UNKNOWN");
     assert_eq!(
-        code_and_reason(client_with_token(&server, "lht_other").acquire(acquire_in_billing("b")).await),
+        code_and_reason(client_with_token(&server, "lht_other").acquire(billing_acquire_request("b")).await),
         unknown
     );
     // A bearer token meant for an intermediate proxy is ignored.
     expect_granted(
         client_with_token(&server, "eyJhbGciOiJub25lIn0.e30.")
-            .acquire(acquire_in_billing("b"))
+            .acquire(billing_acquire_request("b"))
             .await
             .unwrap()
             .into_inner(),
@@ -94,11 +95,11 @@ async fn contended_locks_are_listed_across_readable_namespaces() {
     let server = Server::start().await;
     server.grant_access("viewer", "lht_viewer", Role::Read, &["billing*"]).await;
     server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     // The locks have the same name, so only the namespace distinguishes them.
     for namespace in ["billing-us", "stock", "billing-eu", "billing-ap"] {
         let mut worker = client_with_token(&server, "lht_worker");
-        let request = |wait_ms| v1::AcquireRequest { namespace: namespace.into(), ..acquire("a", wait_ms) };
+        let request = |wait_ms| v1::AcquireRequest { namespace: namespace.into(), ..acquire_request("a", wait_ms) };
         expect_granted(worker.acquire(request(None)).await.unwrap().into_inner());
         let wait = request(Some(30_000));
         leasehold_consensus::runtime::spawn(async move { worker.acquire(wait).await });
@@ -113,7 +114,7 @@ async fn contended_locks_are_listed_across_readable_namespaces() {
     assert_eq!((listed, &*last.next_page_token), (vec!["billing-us", "billing-eu", "billing-ap"], ""));
 
     assert_eq!(
-        code_and_reason(server.locks().list(all.clone()).await),
+        code_and_reason(server.lock_client().list(all.clone()).await),
         expected_error(Code::Unauthenticated, "TOKEN_NEEDED")
     );
     let by_name = viewer.list(v1::ListRequest { longest_wait_first: false, ..all }).await;
@@ -125,27 +126,27 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
     let server = Server::start().await;
     server.grant_access("viewer", "lht_viewer", Role::Read, &["*"]).await;
     server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
-    let (grant, lease) = server.hold("old").await;
+    let (grant, lease) = server.hold_lock("old").await;
     server.open_session(1).await;
     let mut worker = client_with_token(&server, "lht_worker");
-    let held = expect_granted(worker.acquire(acquire("new", None)).await.unwrap().into_inner());
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    let held = expect_granted(worker.acquire(acquire_request("new", None)).await.unwrap().into_inner());
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
 
     let needed = expected_error(Code::Unauthenticated, "TOKEN_NEEDED");
-    let mut anonymous = server.locks();
-    assert_eq!(code_and_reason(anonymous.acquire(acquire("free", None)).await), needed);
+    let mut anonymous = server.lock_client();
+    assert_eq!(code_and_reason(anonymous.acquire(acquire_request("free", None)).await), needed);
     assert_eq!(
-        code_and_reason(anonymous.acquire(acquire("new", None)).await),
+        code_and_reason(anonymous.acquire(acquire_request("new", None)).await),
         needed,
         "must not reveal that the lock is held"
     );
-    assert_eq!(code_and_reason(anonymous.acquire(session_acquire(1, "free", v1::Mode::Exclusive, None)).await), needed);
+    assert_eq!(code_and_reason(anonymous.acquire(session_request(1, "free", v1::Mode::Exclusive, None)).await), needed);
     assert_eq!(code_and_reason(anonymous.get(get_request("", "old")).await), needed);
     assert_eq!(code_and_reason(anonymous.list_sessions(v1::ListSessionsRequest::default()).await), needed);
     assert_eq!(code_and_reason(anonymous.watch(v1::WatchRequest::default()).await), needed);
-    let renew = renewal(vec![v1::RenewLease { lease, ..Default::default() }]);
+    let renew = renew_request(vec![v1::RenewLease { lease, ..Default::default() }]);
     assert!(anonymous.renew(renew).await.unwrap().into_inner().leases[0].alive);
-    assert!(anonymous.release(release("old", grant.token)).await.unwrap().into_inner().released);
+    assert!(anonymous.release(release_request("old", grant.token)).await.unwrap().into_inner().released);
 
     // Other principals can see a lock's owner, but not its lease id.
     let mut viewer = client_with_token(&server, "lht_viewer");
@@ -157,10 +158,16 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
     assert_eq!(own.holders[0].owner, foreign.holders[0].owner);
     let sessions = viewer.list_sessions(v1::ListSessionsRequest::default()).await.unwrap().into_inner().sessions;
     assert_eq!(sessions.iter().map(|session| session.session.as_str()).collect::<Vec<_>>(), [""]);
-    let tried = client_with_token(&server, "lht_viewer").acquire(acquire("new", None)).await;
+    let tried = client_with_token(&server, "lht_viewer").acquire(acquire_request("new", None)).await;
     assert_eq!(code_and_reason(tried), expected_error(Code::PermissionDenied, "ACCESS_DENIED"), "read-only role");
     server.grant_access("second", "lht_second", Role::Use, &["*"]).await;
-    match client_with_token(&server, "lht_second").acquire(acquire("new", None)).await.unwrap().into_inner().result {
+    match client_with_token(&server, "lht_second")
+        .acquire(acquire_request("new", None))
+        .await
+        .unwrap()
+        .into_inner()
+        .result
+    {
         Some(AcquireResult::Held(held)) => assert_eq!((held.holders.len(), held.holders[0].lease.as_str()), (1, "")),
         other => panic!("expected held: {other:?}"),
     }
@@ -171,11 +178,11 @@ async fn revocation_ends_waits_and_watches() {
     let server = Server::start().await;
     server.grant_access("gone", "lht_gone", Role::Use, &["*"]).await;
     let mut revoked = client_with_token(&server, "lht_gone");
-    revoked.open_session(open_session(1)).await.unwrap();
-    server.hold("a").await;
+    revoked.open_session(open_session_request(1)).await.unwrap();
+    server.hold_lock("a").await;
     let mut watch = revoked.watch(v1::WatchRequest::default()).await.unwrap().into_inner();
     assert!(with_timeout(watch.message()).await.unwrap().unwrap().from.is_some());
-    let wait = v1::AcquireRequest { request_id: request_id(1), ..acquire("a", Some(30_000)) };
+    let wait = v1::AcquireRequest { request_id: request_id(1), ..acquire_request("a", Some(30_000)) };
     let waiting = tokio::spawn(async move { revoked.acquire(wait).await.map(tonic::Response::into_inner) });
     with_timeout(async {
         while server.queue_length("a") == 0 {
@@ -204,7 +211,7 @@ async fn stream_authorizes_each_operation_as_its_principal() {
         operation: Some(v1::operation::Operation::Acquire(request)),
         ..Default::default()
     };
-    let operations = vec![operation(1, acquire_in_billing("a")), operation(2, acquire("a", None))];
+    let operations = vec![operation(1, billing_acquire_request("a")), operation(2, acquire_request("a", None))];
     let (sender, requests) = tokio::sync::mpsc::channel(1);
     sender.send(v1::ConnectRequest { operations }).await.unwrap();
     let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
@@ -226,7 +233,7 @@ async fn lock_over_http(server: &Server, resource: &str, header: &str) -> (Strin
     let body = format!(r#"{{"resourceId":"{resource}","lockOwner":"me","expiryInSeconds":60}}"#);
     let head = "POST /v1.0-alpha1/lock/store HTTP/1.1\r\nhost: test\r\nconnection: close\r\n";
     let request = format!("{head}{header}content-length: {}\r\n\r\n{body}", body.len());
-    let mut stream = TcpStream::connect(server.http).await.unwrap();
+    let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     with_timeout(stream.read_to_string(&mut response)).await.unwrap();
@@ -240,7 +247,7 @@ async fn dapr_accepts_token_in_dapr_header_or_as_bearer() {
     let server = Server::start_with(FrontendOptions { dapr, ..FrontendOptions::default() }).await;
     server.grant_access("app", "lht_app", Role::Use, &["default"]).await;
     server.grant_access("other", "lht_other", Role::Use, &["other"]).await;
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     for (header, status, expected) in [
         ("dapr-api-token: lht_app\r\n", "200", "true"),
         ("authorization: Bearer lht_app\r\n", "200", "false"),

@@ -7,15 +7,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::{Code, Request};
 
-use crate::server::{Server, acquire, code_and_reason, invalid_field, open_session, release, renewal, with_timeout};
+use crate::server::{
+    Server, acquire_request, code_and_reason, invalid_field, open_session_request, release_request, renew_request,
+    with_timeout,
+};
 
 #[tokio::test]
 async fn invalid_field_is_reported_and_nothing_is_logged() {
     let server = Server::start().await;
-    let before = server.node.state().applied();
-    type Change = fn(&mut v1::AcquireRequest);
+    let before = server.node.state().last_applied();
+    type Mutation = fn(&mut v1::AcquireRequest);
     let session = crate::server::session_id(1);
-    let cases: [(&str, Change); 28] = [
+    let cases: [(&str, Mutation); 28] = [
         ("locks", |m| m.locks.clear()),
         ("locks[0].name", |m| m.locks[0].name.clear()),
         ("locks[0].name", |m| m.locks[0].name = "x".repeat(513)),
@@ -31,7 +34,7 @@ async fn invalid_field_is_reported_and_nothing_is_logged() {
         ("locks[0].permits", |m| m.locks[0].permits = 1),
         ("locks[0].limit", |m| m.locks[0].mode = v1::Mode::Permits.into()),
         ("locks[0].permits", |m| (m.locks[0].mode, m.locks[0].limit) = (v1::Mode::Permits.into(), 3)),
-        ("locks[0].permits", |m| m.locks[0] = permits(4, 3)),
+        ("locks[0].permits", |m| m.locks[0] = permits_lock(4, 3)),
         ("session", |m| m.session = "0000000000000001".into()),
         ("session", |m| (m.session, m.ttl_ms) = ("f".repeat(31), 0)),
         ("ttl_ms", |m| m.session = "f".repeat(32)),
@@ -48,20 +51,20 @@ async fn invalid_field_is_reported_and_nothing_is_logged() {
         }),
     ];
     for (field, change) in cases {
-        let mut message = acquire("a", None);
+        let mut message = acquire_request("a", None);
         change(&mut message);
-        assert_eq!(invalid_field(server.locks().acquire(message).await), field);
+        assert_eq!(invalid_field(server.lock_client().acquire(message).await), field);
     }
     let leases = vec![v1::RenewLease { lease: "g".repeat(16), ttl_ms: 0, exact_for_token: 0 }];
-    assert_eq!(invalid_field(server.locks().renew(renewal(leases)).await), "leases[0].lease");
-    assert_eq!(invalid_field(server.locks().renew(v1::RenewRequest::default()).await), "leases");
+    assert_eq!(invalid_field(server.lock_client().renew(renew_request(leases)).await), "leases[0].lease");
+    assert_eq!(invalid_field(server.lock_client().renew(v1::RenewRequest::default()).await), "leases");
     let close = v1::CloseLeaseRequest { lease: "0".into() };
-    assert_eq!(invalid_field(server.locks().close_lease(close).await), "lease");
+    assert_eq!(invalid_field(server.lock_client().close_lease(close).await), "lease");
     let cancel = v1::CancelAcquireRequest::default();
-    assert_eq!(invalid_field(server.locks().cancel_acquire(cancel).await), "request_id");
-    assert_eq!(invalid_field(server.locks().get(v1::GetRequest::default()).await), "name");
+    assert_eq!(invalid_field(server.lock_client().cancel_acquire(cancel).await), "request_id");
+    assert_eq!(invalid_field(server.lock_client().get(v1::GetRequest::default()).await), "name");
     let open = |change: fn(&mut v1::OpenSessionRequest)| {
-        let mut message = open_session(1);
+        let mut message = open_session_request(1);
         change(&mut message);
         message
     };
@@ -74,7 +77,7 @@ async fn invalid_field_is_reported_and_nothing_is_logged() {
         ("metadata", open(|m| m.metadata = "x".repeat(1_025))),
         ("namespace", open(|m| m.namespace = "\n".into())),
     ] {
-        assert_eq!(invalid_field(server.locks().open_session(message).await), field);
+        assert_eq!(invalid_field(server.lock_client().open_session(message).await), field);
     }
     let set = |name: &str, token, value: usize| v1::SetValueRequest {
         name: name.into(),
@@ -83,7 +86,7 @@ async fn invalid_field_is_reported_and_nothing_is_logged() {
         ..Default::default()
     };
     for (field, message) in [("name", set("", 1, 0)), ("token", set("a", 0, 0)), ("value", set("a", 1, 4_097))] {
-        assert_eq!(invalid_field(server.locks().set_value(message).await), field);
+        assert_eq!(invalid_field(server.lock_client().set_value(message).await), field);
     }
     let force = |name: &str, token, reason: &str| v1::ForceReleaseRequest {
         name: name.into(),
@@ -97,20 +100,21 @@ async fn invalid_field_is_reported_and_nothing_is_logged() {
         ("reason", force("a", 1, "")),
         ("reason", force("a", 1, &"x".repeat(513))),
     ] {
-        assert_eq!(invalid_field(server.locks().force_release(message).await), field);
+        assert_eq!(invalid_field(server.lock_client().force_release(message).await), field);
     }
     let check = |name: &str, token| v1::CheckTokenRequest { name: name.into(), token, ..Default::default() };
     for (field, message) in [("name", check("", 1)), ("token", check("a", 0))] {
-        assert_eq!(invalid_field(server.locks().check_token(message).await), field);
+        assert_eq!(invalid_field(server.lock_client().check_token(message).await), field);
     }
-    let both = v1::ReleaseRequest { locks: vec![v1::HeldLock { name: "a".into(), token: 1 }], ..release("a", 1) };
-    assert_eq!(invalid_field(server.locks().release(both).await), "name");
+    let both =
+        v1::ReleaseRequest { locks: vec![v1::HeldLock { name: "a".into(), token: 1 }], ..release_request("a", 1) };
+    assert_eq!(invalid_field(server.lock_client().release(both).await), "name");
     let exact = v1::RenewLease { lease: session.clone(), ttl_ms: 0, exact_for_token: 1 };
-    assert_eq!(invalid_field(server.locks().renew(renewal(vec![exact])).await), "leases[0].ttl_ms");
+    assert_eq!(invalid_field(server.lock_client().renew(renew_request(vec![exact])).await), "leases[0].ttl_ms");
     let get = v1::GetSessionRequest { session: session.to_uppercase() + "0", stale: true };
-    assert_eq!(invalid_field(server.locks().get_session(get).await), "session");
+    assert_eq!(invalid_field(server.lock_client().get_session(get).await), "session");
     let list = v1::ListSessionsRequest { page_size: 1_001, ..Default::default() };
-    assert_eq!(invalid_field(server.locks().list_sessions(list).await), "page_size");
+    assert_eq!(invalid_field(server.lock_client().list_sessions(list).await), "page_size");
     use v1::watch_request::Target;
     for (field, target) in [
         ("name", Target::Name(String::new())),
@@ -118,23 +122,35 @@ async fn invalid_field_is_reported_and_nothing_is_logged() {
         ("session", Target::Session("0000000000000001".into())),
     ] {
         let message = v1::WatchRequest { target: Some(target), ..Default::default() };
-        assert_eq!(invalid_field(server.locks().watch(message).await.map(drop)), field);
+        assert_eq!(invalid_field(server.lock_client().watch(message).await.map(drop)), field);
     }
-    assert_eq!(server.node.state().applied(), before, "nothing reached the log");
+    assert_eq!(server.node.state().last_applied(), before, "nothing reached the log");
 }
 
-fn permits(permits: u32, limit: u32) -> v1::LockRequest {
+fn permits_lock(permits: u32, limit: u32) -> v1::LockRequest {
     v1::LockRequest { name: "a".into(), mode: v1::Mode::Permits.into(), permits, limit }
 }
 
 #[tokio::test]
 async fn error_message_includes_limit() {
     let server = Server::start().await;
-    let mut locks = server.locks();
+    let mut locks = server.lock_client();
     let rejected = [
-        (locks.acquire(v1::AcquireRequest { value: vec![0; 9_000], ..acquire("a", None) }).await.unwrap_err(), "4096"),
-        (locks.acquire(v1::AcquireRequest { lock_delay_ms: 70_000, ..acquire("a", None) }).await.unwrap_err(), "60000"),
-        (locks.acquire(v1::AcquireRequest { ttl_ms: 1, ..acquire("a", None) }).await.unwrap_err(), "100"),
+        (
+            locks
+                .acquire(v1::AcquireRequest { value: vec![0; 9_000], ..acquire_request("a", None) })
+                .await
+                .unwrap_err(),
+            "4096",
+        ),
+        (
+            locks
+                .acquire(v1::AcquireRequest { lock_delay_ms: 70_000, ..acquire_request("a", None) })
+                .await
+                .unwrap_err(),
+            "60000",
+        ),
+        (locks.acquire(v1::AcquireRequest { ttl_ms: 1, ..acquire_request("a", None) }).await.unwrap_err(), "100"),
     ];
     for (status, limit) in rejected {
         assert!(status.message().contains(limit), "{status:?}");
@@ -145,7 +161,7 @@ async fn error_message_includes_limit() {
 async fn release_with_unissued_token_is_rejected() {
     let server = Server::start().await;
     assert_eq!(
-        code_and_reason(server.locks().release(release("a", u64::MAX)).await),
+        code_and_reason(server.lock_client().release(release_request("a", u64::MAX)).await),
         (Code::FailedPrecondition, "WRONG_TOKEN".into())
     );
 }
@@ -153,11 +169,11 @@ async fn release_with_unissued_token_is_rejected() {
 #[tokio::test]
 async fn oversized_request_is_rejected() {
     let server = Server::start().await;
-    let mut message = acquire("a", None);
+    let mut message = acquire_request("a", None);
     message.metadata = "x".repeat(5 << 20);
-    let status = server.locks().acquire(message).await.unwrap_err();
+    let status = server.lock_client().acquire(message).await.unwrap_err();
     assert!(matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted), "{status:?}");
-    server.hold("a").await;
+    server.hold_lock("a").await;
 }
 
 /// Sends bytes and reads until the server closes the connection.
@@ -178,7 +194,7 @@ async fn garbage_on_any_port_closes_connection_and_node_survives() {
     frames.extend_from_slice(&noise);
     let mut huge_header = b"GET / HTTP/1.1\r\nx: ".to_vec();
     huge_header.extend(std::iter::repeat_n(b'a', 1 << 20));
-    for port in [server.client, server.peer, server.http] {
+    for port in [server.grpc_addr, server.peer_addr, server.http_addr] {
         send_and_drain(port, b"").await;
         send_and_drain(port, b"\0").await;
         send_and_drain(port, &noise).await;
@@ -186,7 +202,7 @@ async fn garbage_on_any_port_closes_connection_and_node_survives() {
         send_and_drain(port, &frames).await;
         send_and_drain(port, &huge_header).await;
     }
-    let (grant, _) = server.hold("a").await;
+    let (grant, _) = server.hold_lock("a").await;
     server.release("a", grant.token).await;
 }
 
@@ -202,5 +218,5 @@ async fn malformed_protobuf_is_rejected() {
     let codec = tonic_prost::ProstCodec::<v1::GetRequest, v1::AcquireResponse>::default();
     let status = grpc.unary(Request::new(garbage), path, codec).await.unwrap_err();
     assert!(matches!(status.code(), Code::Internal | Code::InvalidArgument), "{status:?}");
-    server.hold("a").await;
+    server.hold_lock("a").await;
 }

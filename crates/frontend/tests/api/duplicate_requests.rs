@@ -7,7 +7,7 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_state_machine::LEVEL_RESEND_TRACKING;
 
-use crate::server::{Server, ServerConfig, acquire, eventually, request_id, spawn_waiter};
+use crate::server::{Server, ServerConfig, acquire_request, eventually, request_id, spawn_waiter};
 use crate::stream::ConnectStream;
 
 /// The transport that carries the duplicate request.
@@ -24,14 +24,14 @@ async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Tr
         let name = format!("{transport:?}-{attempt}-{round}");
         let id =
             request_id(round + 1 + u64::from(attempt) * 100 + if let Transport::Unary = transport { 0 } else { 1_000 });
-        let first = v1::AcquireRequest { request_id: id, ..acquire(&name, None) };
+        let first = v1::AcquireRequest { request_id: id, ..acquire_request(&name, None) };
         let token = server.acquire_now(first.clone()).await.token;
         let again = v1::AcquireRequest { attempt, ..first };
         // The timing of the drop is under test, so a real sleep is needed.
         let drop_delay = Duration::from_micros(round * 100);
         match transport {
             Transport::Unary => {
-                let mut locks = server.locks();
+                let mut locks = server.lock_client();
                 let call = runtime::spawn(async move { locks.acquire(again).await });
                 tokio::time::sleep(drop_delay).await;
                 call.abort();
@@ -45,11 +45,11 @@ async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Tr
         }
         // This later call is canceled the same way, so once it has left the queue, the duplicate's cancel has been
         // processed too.
-        let marker = v1::AcquireRequest { request_id: None, ..acquire(&name, Some(30_000)) };
+        let marker = v1::AcquireRequest { request_id: None, ..acquire_request(&name, Some(30_000)) };
         let waiter = spawn_waiter(server, marker).await;
         waiter.abort();
         eventually("the waiter left", || server.queue_length(&name) == 0).await;
-        let held: Vec<u64> = server.get(&name).await.holders.iter().map(|holder| holder.token).collect();
+        let held: Vec<u64> = server.get_lock(&name).await.holders.iter().map(|holder| holder.token).collect();
         assert_eq!(held, [token], "{name}: the first call's grant must be kept");
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
-use leasehold_platform::net::{Dialer, Plaintext, Security};
+use leasehold_platform::net::{Dialer, PlaintextMode, TlsPolicy};
 use leasehold_platform::tls::{ClientTls, ClusterSecret, NodeTls, ca_certificates_pem};
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,28 +18,28 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::transport::Endpoint;
 
 use crate::health::http_get;
-use crate::server::{Server, acquire, expect_granted, with_timeout};
+use crate::server::{Server, acquire_request, expect_granted, with_timeout};
 
 /// Starts a node that accepts only TLS. Also returns the cluster secret that clients need to connect.
-async fn start() -> (Server, [ClusterSecret; 1]) {
+async fn start_tls_server() -> (Server, [ClusterSecret; 1]) {
     let secrets = [ClusterSecret::generate().unwrap()];
-    let tls = NodeTls::of_secrets(&secrets, Vec::new()).unwrap();
+    let tls = NodeTls::from_secrets(&secrets, Vec::new()).unwrap();
     let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
-    let security = Some(Security::new(tls, Plaintext::Refused));
+    let security = Some(TlsPolicy::new(tls, PlaintextMode::Rejected));
     (Server::start_with(FrontendOptions { security, dapr, ..FrontendOptions::default() }).await, secrets)
 }
 
 #[expect(deprecated, reason = "the only provider that is built")]
-fn provider() -> Arc<CryptoProvider> {
+fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
 /// Connects as a client that has only the cluster's CA certificate.
-async fn connect(secrets: &[ClusterSecret], address: SocketAddr) -> TlsStream<TcpStream> {
+async fn connect_tls(secrets: &[ClusterSecret], address: SocketAddr) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     let authority = ca_certificates_pem(secrets).unwrap();
     roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
-    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
+    let config = ClientConfig::builder_with_provider(crypto_provider()).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let tcp = TcpStream::connect(address).await.unwrap();
     with_timeout(TlsConnector::from(Arc::new(config)).connect(ServerName::from(address.ip()), tcp)).await.unwrap()
@@ -47,17 +47,17 @@ async fn connect(secrets: &[ClusterSecret], address: SocketAddr) -> TlsStream<Tc
 
 async fn acquire_over_tls(server: &Server, secrets: &[ClusterSecret], name: &str) {
     let dialer = Dialer::tcp().encrypted(&ClientTls::of_secrets(secrets).unwrap());
-    let endpoint = Endpoint::from_shared(format!("http://{}", server.client)).unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", server.grpc_addr)).unwrap();
     let mut client = LockServiceClient::new(with_timeout(dialer.connect(&endpoint)).await.unwrap());
-    expect_granted(with_timeout(client.acquire(acquire(name, None))).await.unwrap().into_inner());
+    expect_granted(with_timeout(client.acquire(acquire_request(name, None))).await.unwrap().into_inner());
 }
 
 #[tokio::test]
 async fn every_api_accepts_tls_and_rejects_plaintext() {
-    let (server, secrets) = start().await;
+    let (server, secrets) = start_tls_server().await;
     acquire_over_tls(&server, &secrets, "over-grpc").await;
 
-    let mut redis = connect(&secrets, server.redis).await;
+    let mut redis = connect_tls(&secrets, server.redis_addr).await;
     redis.write_all(b"SET over-redis me NX PX 60000\r\n").await.unwrap();
     let mut response = [0; 5];
     with_timeout(redis.read_exact(&mut response)).await.unwrap();
@@ -72,7 +72,7 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     let body = r#"{"resourceId":"over-http","lockOwner":"me","expiryInSeconds":60}"#;
     let head = "POST /v1.0-alpha1/lock/store HTTP/1.1\r\nhost: test\r\nconnection: close\r\n";
     let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
-    let mut http = connect(&secrets, server.http).await;
+    let mut http = connect_tls(&secrets, server.http_addr).await;
     http.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     with_timeout(http.read_to_string(&mut response)).await.unwrap();
@@ -85,16 +85,16 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
         with_timeout(stream.read_to_end(&mut response)).await.unwrap();
         String::from_utf8_lossy(&response).into_owned()
     };
-    let rejected = send_plaintext(server.http, &request).await;
+    let rejected = send_plaintext(server.http_addr, &request).await;
     assert!(rejected.starts_with("HTTP/1.1 403") && rejected.contains("use https://"), "{rejected}");
-    let rejected = send_plaintext(server.redis, "PING\r\n").await;
+    let rejected = send_plaintext(server.redis_addr, "PING\r\n").await;
     assert!(rejected.starts_with("-ERR") && rejected.contains("rediss://"), "{rejected}");
-    let rejected = server.locks().get(leasehold_proto::v1::GetRequest::default()).await.unwrap_err();
+    let rejected = server.lock_client().get(leasehold_proto::v1::GetRequest::default()).await.unwrap_err();
     assert!(leasehold_platform::net::is_tls_required(&rejected), "{rejected:?}");
 
     // Health probes and metrics scrapers have no certificates, so their routes allow plaintext.
-    assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
-    let metrics = http_get(server.http, "/metrics").await;
+    assert!(http_get(server.http_addr, "/livez").await.starts_with("HTTP/1.1 200"));
+    let metrics = http_get(server.http_addr, "/metrics").await;
     for series in [
         r#"leasehold_plaintext_connections_total{door="redis",api="redis"} 1"#,
         r#"leasehold_plaintext_connections_total{door="grpc",api="grpc"} "#,
@@ -106,9 +106,9 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
 
 #[tokio::test]
 async fn stalled_handshakes_do_not_block_other_clients() {
-    let (server, secrets) = start().await;
+    let (server, secrets) = start_tls_server().await;
     let mut open = Vec::new();
-    for address in [server.client, server.http, server.redis] {
+    for address in [server.grpc_addr, server.http_addr, server.redis_addr] {
         for _ in 0..200 {
             let mut stream = TcpStream::connect(address).await.unwrap();
             // The start of a TLS handshake record whose remainder never arrives.
@@ -117,7 +117,7 @@ async fn stalled_handshakes_do_not_block_other_clients() {
         }
     }
     acquire_over_tls(&server, &secrets, "beside").await;
-    let mut redis = connect(&secrets, server.redis).await;
+    let mut redis = connect_tls(&secrets, server.redis_addr).await;
     redis.write_all(b"PING\r\n").await.unwrap();
     let mut response = [0; 7];
     with_timeout(redis.read_exact(&mut response)).await.unwrap();

@@ -8,17 +8,17 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
 use leasehold_proto::v1::hold_service_client::HoldServiceClient;
 
-use crate::server::{Server, acquire, renewal};
+use crate::server::{Server, acquire_request, renew_request};
 use crate::three_nodes::ThreeNodeCluster;
 
 const ROUNDS: u64 = 3;
 
 async fn run_lock_calls(follower: &Server) {
     for _ in 0..ROUNDS {
-        let (grant, lease) = follower.hold("lock").await;
+        let (grant, lease) = follower.hold_lock("lock").await;
         let exact = v1::RenewLease { lease, ttl_ms: 30_000, exact_for_token: grant.token };
         for _ in 0..2 {
-            let renewed = follower.locks().renew(renewal(vec![exact.clone()])).await.unwrap().into_inner();
+            let renewed = follower.lock_client().renew(renew_request(vec![exact.clone()])).await.unwrap().into_inner();
             assert_eq!(renewed.leases[0].ttl_ms, 30_000);
         }
         follower.release("lock", grant.token).await;
@@ -28,7 +28,7 @@ async fn run_lock_calls(follower: &Server) {
 async fn run_hold_calls(follower: &Server) {
     let mut client = HoldServiceClient::new(follower.channel());
     for round in 1..=ROUNDS {
-        let (id, locks) = (format!("{round:032x}"), acquire("hold", None).locks);
+        let (id, locks) = (format!("{round:032x}"), acquire_request("hold", None).locks);
         let hold = v1::HoldRequest { id: id.clone(), locks, ttl_ms: 60_000, ..Default::default() };
         let state = client.hold(hold).await.unwrap().into_inner().state;
         assert!(matches!(state, Some(State::Held(_))), "{state:?}");

@@ -15,10 +15,10 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use crate::server::{Server, eventually, with_timeout};
 
 pub(crate) async fn http_get(address: SocketAddr, path: &str) -> String {
-    send(address, &format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")).await
+    round_trip(address, &format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")).await
 }
 
-async fn send(address: SocketAddr, request: &str) -> String {
+async fn round_trip(address: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
@@ -45,11 +45,11 @@ async fn ready_node_reports_healthy_over_grpc_and_http() {
     assert_eq!(health.check(health_request("nonsense")).await.unwrap_err().code(), Code::NotFound);
     let mut unknown = health.watch(health_request("nonsense")).await.unwrap().into_inner();
     assert_eq!(unknown.message().await.unwrap().unwrap().status, i32::from(PbStatus::ServiceUnknown));
-    assert!(http_get(server.http, "/readyz").await.starts_with("HTTP/1.1 200"));
-    assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
-    let version = http_get(server.http, "/version").await;
+    assert!(http_get(server.http_addr, "/readyz").await.starts_with("HTTP/1.1 200"));
+    assert!(http_get(server.http_addr, "/livez").await.starts_with("HTTP/1.1 200"));
+    let version = http_get(server.http_addr, "/version").await;
     assert!(version.contains(r#""name":"leasehold""#) && version.contains(env!("CARGO_PKG_VERSION")), "{version}");
-    assert!(http_get(server.http, "/nonsense").await.starts_with("HTTP/1.1 404"));
+    assert!(http_get(server.http_addr, "/nonsense").await.starts_with("HTTP/1.1 404"));
 }
 
 #[tokio::test]
@@ -58,8 +58,8 @@ async fn leaderless_node_is_live_but_not_ready() {
     let response =
         with_timeout(HealthClient::new(server.channel()).check(health_request(""))).await.unwrap().into_inner();
     assert!(has_status(&response, ServingStatus::NotServing));
-    assert!(http_get(server.http, "/livez").await.starts_with("HTTP/1.1 200"));
-    let readyz = http_get(server.http, "/readyz").await;
+    assert!(http_get(server.http_addr, "/livez").await.starts_with("HTTP/1.1 200"));
+    let readyz = http_get(server.http_addr, "/readyz").await;
     assert!(readyz.starts_with("HTTP/1.1 503") && readyz.contains("not ready"), "{readyz}");
 }
 
@@ -69,7 +69,7 @@ async fn health_endpoints_accept_get_head_and_options() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
     for method in ["GET", "HEAD", "OPTIONS"] {
         for (path, status) in [("/livez", "200"), ("/readyz", "503"), ("/v1.0/healthz", "500")] {
-            let response = send(server.http, &format!("{method} {path} HTTP/1.0\r\n\r\n")).await;
+            let response = round_trip(server.http_addr, &format!("{method} {path} HTTP/1.0\r\n\r\n")).await;
             assert_eq!(response.split(' ').nth(1), Some(status), "{method} {path}: {response}");
         }
     }
@@ -78,11 +78,11 @@ async fn health_endpoints_accept_get_head_and_options() {
 #[tokio::test]
 async fn idle_single_node_cluster_stays_ready() {
     let server = Server::start().await;
-    let mut leader = server.node.leader();
+    let mut leader = server.node.watch_leader();
     // This exceeds the time that a leader may remain without responses from a quorum.
     let lost = tokio::time::timeout(Duration::from_secs(2), leader.wait_for(Option::is_none)).await.is_ok();
     assert!(!lost, "a single-node cluster lost its leader");
-    server.hold("a").await;
+    server.hold_lock("a").await;
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn reflection_v1_and_v1alpha_list_services() {
         "leasehold.v1.ClusterService",
         "leasehold.v1.LockService",
     ];
-    macro_rules! check {
+    macro_rules! assert_lists_services {
         ($version:ident) => {{
             use tonic_reflection::pb::$version as pb;
             let request = pb::ServerReflectionRequest {
@@ -111,8 +111,8 @@ async fn reflection_v1_and_v1alpha_list_services() {
             assert!(expected.iter().all(|name| names.iter().any(|n| n == name)), "{names:?}");
         }};
     }
-    check!(v1);
-    check!(v1alpha);
+    assert_lists_services!(v1);
+    assert_lists_services!(v1alpha);
 }
 
 #[tokio::test]
@@ -121,5 +121,5 @@ async fn open_health_watch_does_not_block_shutdown() {
     let mut health = HealthClient::new(server.channel());
     let _open = health.watch(health_request("")).await.unwrap();
     server.stop_frontend().await;
-    eventually("port closed", || std::net::TcpStream::connect(server.client).is_err()).await;
+    eventually("port closed", || std::net::TcpStream::connect(server.grpc_addr).is_err()).await;
 }

@@ -3,36 +3,36 @@
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1::{self, LossReason, Mode};
 
-use crate::server::{Server, acquire, expect_granted, invalid_field, session_acquire, spawn_waiter};
+use crate::server::{Server, acquire_request, expect_granted, invalid_field, session_request, spawn_waiter};
 
-fn request(limit: u32) -> v1::HistoryRequest {
+fn history_request(limit: u32) -> v1::HistoryRequest {
     v1::HistoryRequest { name: "job".into(), limit, ..Default::default() }
 }
 
-async fn history(server: &Server, limit: u32) -> v1::HistoryResponse {
-    server.locks().history(request(limit)).await.unwrap().into_inner()
+async fn get_history(server: &Server, limit: u32) -> v1::HistoryResponse {
+    server.lock_client().history(history_request(limit)).await.unwrap().into_inner()
 }
 
-fn acquire_as(owner: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
-    v1::AcquireRequest { owner: owner.into(), ..acquire("job", wait_ms) }
+fn acquire_with_owner(owner: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
+    v1::AcquireRequest { owner: owner.into(), ..acquire_request("job", wait_ms) }
 }
 
 #[tokio::test]
 async fn holders_and_failed_waits_are_listed_newest_first() {
     let server = Server::start().await;
-    server.hold("another lock").await;
-    server.acquire_now(v1::AcquireRequest { namespace: "another".into(), ..acquire_as("eve", None) }).await;
-    let alice = server.acquire_now(acquire_as("alice", None)).await.token;
-    server.locks().acquire(acquire_as("impatient", Some(1))).await.unwrap();
-    let waiting = spawn_waiter(&server, acquire_as("bob", Some(30_000))).await;
+    server.hold_lock("another lock").await;
+    server.acquire_now(v1::AcquireRequest { namespace: "another".into(), ..acquire_with_owner("eve", None) }).await;
+    let alice = server.acquire_now(acquire_with_owner("alice", None)).await.token;
+    server.lock_client().acquire(acquire_with_owner("impatient", Some(1))).await.unwrap();
+    let waiting = spawn_waiter(&server, acquire_with_owner("bob", Some(30_000))).await;
     let force =
         v1::ForceReleaseRequest { name: "job".into(), token: alice, reason: "stuck".into(), ..Default::default() };
-    server.locks().force_release(force).await.unwrap();
+    server.lock_client().force_release(force).await.unwrap();
     let bob = expect_granted(waiting.await.unwrap().unwrap()).grants[0].token;
     server.release("job", bob).await;
-    let carol = server.acquire_now(acquire_as("carol", None)).await.token;
+    let carol = server.acquire_now(acquire_with_owner("carol", None)).await.token;
 
-    let all = history(&server, 0).await;
+    let all = get_history(&server, 0).await;
     let actual: Vec<_> =
         all.entries.iter().map(|entry| (&*entry.owner, entry.token, entry.reason(), &*entry.note)).collect();
     let expected = [
@@ -48,35 +48,36 @@ async fn holders_and_failed_waits_are_listed_newest_first() {
     assert_eq!(bob.acquired_unix_ms, alice.ended_unix_ms, "release and grant share an entry");
     assert!(Some(all.since_unix_ms) <= alice.acquired_unix_ms, "{all:?}");
 
-    let newest = history(&server, 3).await;
+    let newest = get_history(&server, 3).await;
     assert_eq!((newest.entries.len(), &*newest.entries[2].owner, newest.truncated), (3, "alice", true));
-    assert!(!history(&server, 4).await.truncated);
-    assert_eq!(invalid_field(server.locks().history(request(1_001)).await), "limit");
+    assert!(!get_history(&server, 4).await.truncated);
+    assert_eq!(invalid_field(server.lock_client().history(history_request(1_001)).await), "limit");
 }
 
 #[tokio::test]
 async fn conversion_ends_one_grant_and_starts_another() {
     let server = Server::start().await;
     server.open_session(1).await;
-    let replaces = server.acquire_now(session_acquire(1, "job", Mode::Shared, None)).await.token;
-    server.acquire_now(v1::AcquireRequest { replaces, ttl_ms: 0, ..acquire_as("", None) }).await;
-    let actual: Vec<_> = history(&server, 0).await.entries.iter().map(|entry| (entry.mode(), entry.reason())).collect();
+    let replaces = server.acquire_now(session_request(1, "job", Mode::Shared, None)).await.token;
+    server.acquire_now(v1::AcquireRequest { replaces, ttl_ms: 0, ..acquire_with_owner("", None) }).await;
+    let actual: Vec<_> =
+        get_history(&server, 0).await.entries.iter().map(|entry| (entry.mode(), entry.reason())).collect();
     assert_eq!(actual, [(Mode::Exclusive, LossReason::Unspecified), (Mode::Shared, LossReason::Converted)]);
 }
 
 #[tokio::test]
 async fn grant_older_than_event_buffer_is_still_listed() {
     let server = Server::start_with(FrontendOptions { watch_events_max: 2, ..FrontendOptions::default() }).await;
-    let forgotten = server.acquire_now(acquire_as("forgotten", None)).await.token;
+    let forgotten = server.acquire_now(acquire_with_owner("forgotten", None)).await.token;
     server.release("job", forgotten).await;
-    let token = server.acquire_now(acquire_as("alice", None)).await.token;
-    server.hold("one").await;
-    server.hold("two").await;
+    let token = server.acquire_now(acquire_with_owner("alice", None)).await.token;
+    server.hold_lock("one").await;
+    server.hold_lock("two").await;
 
-    let held = history(&server, 0).await.entries;
+    let held = get_history(&server, 0).await.entries;
     assert!(matches!(&held[..], [it] if it.token == token && it.acquired_unix_ms.is_some()), "{held:?}");
     server.release("job", token).await;
-    let ended = history(&server, 0).await.entries;
+    let ended = get_history(&server, 0).await.entries;
     let [alice] = ended.as_slice() else { panic!("{ended:?}") };
     assert_eq!((alice.reason(), alice.acquired_unix_ms, alice.waited_ms), (LossReason::Released, None, None));
 }

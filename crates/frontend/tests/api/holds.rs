@@ -12,30 +12,36 @@ use leasehold_state_machine::{LeaseId, Role};
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Status};
 
-use crate::server::{Server, acquire, code_and_reason, eventually, invalid_field, with_timeout};
+use crate::server::{Server, acquire_request, code_and_reason, eventually, invalid_field, with_timeout};
 
 const TTL_MS: u64 = 60_000;
 
-fn id(number: u64) -> String {
+fn hold_id(number: u64) -> String {
     format!("{number:032x}")
 }
 
-fn hold(number: u64, locks: &[&str]) -> v1::HoldRequest {
+fn hold_request(number: u64, locks: &[&str]) -> v1::HoldRequest {
     let locks = locks.iter().map(|&name| v1::LockRequest { name: name.into(), ..Default::default() }).collect();
-    v1::HoldRequest { id: id(number), locks, owner: format!("holder {number}"), ttl_ms: TTL_MS, ..Default::default() }
+    v1::HoldRequest {
+        id: hold_id(number),
+        locks,
+        owner: format!("holder {number}"),
+        ttl_ms: TTL_MS,
+        ..Default::default()
+    }
 }
 
 fn waiting_hold(number: u64, locks: &[&str], wait_ms: u64) -> v1::HoldRequest {
-    v1::HoldRequest { wait_ms: Some(wait_ms), ..hold(number, locks) }
+    v1::HoldRequest { wait_ms: Some(wait_ms), ..hold_request(number, locks) }
 }
 
-async fn send(server: &Server, request: v1::HoldRequest) -> Result<State, Status> {
+async fn send_hold(server: &Server, request: v1::HoldRequest) -> Result<State, Status> {
     let response = with_timeout(HoldServiceClient::new(server.channel()).hold(request)).await?;
     Ok(response.into_inner().state.expect("every response has a state"))
 }
 
 async fn end_hold(server: &Server, number: u64) -> v1::EndHoldResponse {
-    let request = v1::EndHoldRequest { id: id(number) };
+    let request = v1::EndHoldRequest { id: hold_id(number) };
     with_timeout(HoldServiceClient::new(server.channel()).end_hold(request)).await.unwrap().into_inner()
 }
 
@@ -60,31 +66,33 @@ fn expect_lost(state: State) -> (v1::LossReason, String) {
 #[tokio::test]
 async fn same_request_acquires_and_then_renews() {
     let server = Server::start().await;
-    let first = expect_held_token(&send(&server, hold(1, &["a"])).await.unwrap());
-    assert_eq!(expect_held_token(&send(&server, hold(1, &["a"])).await.unwrap()), first);
-    let renewed = server.node.state().lock("default", "a").unwrap().holders[0].lease;
+    let first = expect_held_token(&send_hold(&server, hold_request(1, &["a"])).await.unwrap());
+    assert_eq!(expect_held_token(&send_hold(&server, hold_request(1, &["a"])).await.unwrap()), first);
+    let renewed = server.node.state().get_lock("default", "a").unwrap().holders[0].lease;
     assert_eq!(server.node.state().renewal_count(renewed), 1);
     assert!(end_hold(&server, 1).await.released);
     assert!(end_hold(&server, 1).await.released, "a retry gets the same result");
-    assert!(server.get("a").await.holders.is_empty());
-    assert_eq!(expect_lost(send(&server, hold(1, &["a"])).await.unwrap()).0, v1::LossReason::Released);
+    assert!(server.get_lock("a").await.holders.is_empty());
+    assert_eq!(expect_lost(send_hold(&server, hold_request(1, &["a"])).await.unwrap()).0, v1::LossReason::Released);
 }
 
 #[tokio::test]
 async fn denied_try_lock_returns_holder_and_can_be_retried() {
     let server = Server::start().await;
-    send(&server, hold(1, &["a"])).await.unwrap();
-    let State::Refused(rejected) = send(&server, hold(2, &["a"])).await.unwrap() else { panic!("not rejected") };
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
+    let State::Refused(rejected) = send_hold(&server, hold_request(2, &["a"])).await.unwrap() else {
+        panic!("not rejected")
+    };
     let Some(Reason::Held(held)) = rejected.reason else { panic!("{rejected:?}") };
     assert_eq!((held.holders[0].owner.as_str(), held.waiters), ("holder 1", 0));
     end_hold(&server, 1).await;
-    expect_held_token(&send(&server, hold(2, &["a"])).await.unwrap());
+    expect_held_token(&send_hold(&server, hold_request(2, &["a"])).await.unwrap());
 }
 
 #[tokio::test]
 async fn long_poll_returns_grant() {
     let server = Server::start().await;
-    let first = expect_held_token(&send(&server, hold(1, &["a"])).await.unwrap());
+    let first = expect_held_token(&send_hold(&server, hold_request(1, &["a"])).await.unwrap());
     let second = spawn_hold(&server, waiting_hold(2, &["a"], 10_000));
     eventually("queued", || server.queue_length("a") == 1).await;
     end_hold(&server, 1).await;
@@ -96,7 +104,7 @@ async fn long_poll_returns_grant() {
 async fn long_polling_waiter_gets_full_ttl() {
     let server = Server::start().await;
     for (number, ttl_ms) in [(2, 30_000), (3, 3_600_000)] {
-        let (first, _) = server.hold("a").await;
+        let (first, _) = server.hold_lock("a").await;
         let call = spawn_hold(&server, v1::HoldRequest { ttl_ms, ..waiting_hold(number, &["a"], 10_000) });
         eventually("queued", || server.queue_length("a") == 1).await;
         server.release("a", first.token).await;
@@ -109,57 +117,57 @@ async fn long_polling_waiter_gets_full_ttl() {
 #[tokio::test]
 async fn absent_waiter_holds_lock_for_at_most_30_seconds() {
     let server = Server::start().await;
-    send(&server, hold(1, &["a"])).await.unwrap();
-    send(&server, v1::HoldRequest { ttl_ms: 3_600_000, ..waiting_hold(2, &["a"], 0) }).await.unwrap();
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
+    send_hold(&server, v1::HoldRequest { ttl_ms: 3_600_000, ..waiting_hold(2, &["a"], 0) }).await.unwrap();
     end_hold(&server, 1).await;
-    let holder = server.get("a").await.holders.remove(0);
+    let holder = server.get_lock("a").await.holders.remove(0);
     assert!(holder.owner == "holder 2" && holder.left_ms <= 30_000, "{holder:?}");
 }
 
 #[tokio::test]
 async fn grants_are_returned_in_request_order() {
     let server = Server::start().await;
-    let first = expect_held_token(&send(&server, hold(1, &["b", "a"])).await.unwrap());
-    assert_eq!(expect_held_token(&send(&server, hold(1, &["a", "b"])).await.unwrap()), first + 1);
+    let first = expect_held_token(&send_hold(&server, hold_request(1, &["b", "a"])).await.unwrap());
+    assert_eq!(expect_held_token(&send_hold(&server, hold_request(1, &["a", "b"])).await.unwrap()), first + 1);
 }
 
 #[tokio::test]
 async fn client_cannot_raise_low_water_mark_of_holds() {
     let server = Server::start().await;
-    send(&server, hold(1, &["a"])).await.unwrap();
-    send(&server, waiting_hold(2, &["a"], 0)).await.unwrap();
-    let _generated = crate::server::spawn_waiter(&server, acquire("a", Some(30_000))).await;
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
+    send_hold(&server, waiting_hold(2, &["a"], 0)).await.unwrap();
+    let _generated = crate::server::spawn_waiter(&server, acquire_request("a", Some(30_000))).await;
     // The request ids that this node generated, one for a hold and one for a request without an id.
     let derived = server.node.state().waiting_requests_of(|_| true);
     assert_eq!(derived.len(), 2);
     for (number, (request, _)) in derived.into_iter().enumerate() {
         let request_id = Some(v1::RequestId { client: request.client, counter: u64::MAX });
-        let lock = acquire(&format!("own-{number}"), None);
+        let lock = acquire_request(&format!("own-{number}"), None);
         server.acquire_now(v1::AcquireRequest { request_id, lowest_unanswered: u64::MAX, ..lock }).await;
     }
     end_hold(&server, 2).await;
-    assert_eq!(expect_lost(send(&server, waiting_hold(2, &["a"], 0)).await.unwrap()).0, v1::LossReason::Released);
-    server.acquire_now(acquire("b", None)).await;
+    assert_eq!(expect_lost(send_hold(&server, waiting_hold(2, &["a"], 0)).await.unwrap()).0, v1::LossReason::Released);
+    server.acquire_now(acquire_request("b", None)).await;
 }
 
 /// The default owner is the client's address, which two nodes may see differently.
 #[tokio::test]
 async fn hold_identity_ignores_owner_and_ttl() {
     let server = Server::start().await;
-    let first = expect_held_token(&send(&server, hold(1, &["a"])).await.unwrap());
-    let other = v1::HoldRequest { owner: "10.0.0.7".into(), ttl_ms: 50_000, ..hold(1, &["a"]) };
-    assert_eq!(expect_held_token(&send(&server, other).await.unwrap()), first);
-    assert_eq!(invalid_field(HoldServiceClient::new(server.channel()).hold(hold(1, &["b"])).await), "id");
+    let first = expect_held_token(&send_hold(&server, hold_request(1, &["a"])).await.unwrap());
+    let other = v1::HoldRequest { owner: "10.0.0.7".into(), ttl_ms: 50_000, ..hold_request(1, &["a"]) };
+    assert_eq!(expect_held_token(&send_hold(&server, other).await.unwrap()), first);
+    assert_eq!(invalid_field(HoldServiceClient::new(server.channel()).hold(hold_request(1, &["b"])).await), "id");
 }
 
 /// Shell scripts do not number their requests.
 #[tokio::test]
 async fn wait_continues_regardless_of_send_number() {
     let server = Server::start().await;
-    send(&server, hold(1, &["a"])).await.unwrap();
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
     for send_number in [1, 1, 0, 3, 2] {
         let again = v1::HoldRequest { send: send_number, ..waiting_hold(2, &["a"], 0) };
-        let State::Waiting(waiting) = send(&server, again).await.unwrap() else { panic!("not waiting") };
+        let State::Waiting(waiting) = send_hold(&server, again).await.unwrap() else { panic!("not waiting") };
         assert!(waiting.ttl_ms > 0 && server.queue_length("a") == 1, "{waiting:?}");
     }
 }
@@ -168,9 +176,9 @@ async fn wait_continues_regardless_of_send_number() {
 async fn second_wait_by_same_actor_does_not_deadlock() {
     let server = Server::start().await;
     let with_actor = |request| v1::HoldRequest { client: "p".into(), actor: "x".into(), ..request };
-    send(&server, hold(1, &["a"])).await.unwrap();
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
     for number in [2, 3] {
-        let state = send(&server, with_actor(waiting_hold(number, &["a"], 0))).await.unwrap();
+        let state = send_hold(&server, with_actor(waiting_hold(number, &["a"], 0))).await.unwrap();
         assert!(matches!(state, State::Waiting(_)), "{state:?}");
     }
 }
@@ -178,27 +186,27 @@ async fn second_wait_by_same_actor_does_not_deadlock() {
 #[tokio::test]
 async fn wait_keeps_queue_position_across_polls() {
     let server = Server::start().await;
-    send(&server, hold(1, &["a"])).await.unwrap();
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
     for send_number in 1..=3 {
         let again = v1::HoldRequest { send: send_number, ..waiting_hold(2, &["a"], 0) };
-        let State::Waiting(waiting) = send(&server, again).await.unwrap() else { panic!("not waiting") };
+        let State::Waiting(waiting) = send_hold(&server, again).await.unwrap() else { panic!("not waiting") };
         assert_eq!((waiting.ahead, server.queue_length("a")), (0, 1));
         assert!(waiting.ttl_ms > 0);
     }
-    send(&server, waiting_hold(3, &["a"], 0)).await.unwrap();
+    send_hold(&server, waiting_hold(3, &["a"], 0)).await.unwrap();
     end_hold(&server, 1).await;
-    expect_held_token(&send(&server, waiting_hold(2, &["a"], 0)).await.unwrap());
+    expect_held_token(&send_hold(&server, waiting_hold(2, &["a"], 0)).await.unwrap());
 }
 
 #[tokio::test]
 async fn long_poll_reports_lock_loss_immediately() {
     let server = Server::start().await;
-    let held = expect_held_token(&send(&server, hold(1, &["a", "b"])).await.unwrap());
+    let held = expect_held_token(&send_hold(&server, hold_request(1, &["a", "b"])).await.unwrap());
     let polling = v1::HoldRequest { token: held, ..waiting_hold(1, &["a", "b"], 10_000) };
     let poll = spawn_hold(&server, polling.clone());
     eventually("renewed", || {
         let state = server.node.state();
-        let lease = state.lock("default", "a").unwrap().holders[0].lease;
+        let lease = state.get_lock("default", "a").unwrap().holders[0].lease;
         state.renewal_count(lease) == 1
     })
     .await;
@@ -208,14 +216,14 @@ async fn long_poll_reports_lock_loss_immediately() {
         reason: "host-3 burnt down".into(),
         ..Default::default()
     };
-    assert!(server.locks().force_release(force).await.unwrap().into_inner().released);
+    assert!(server.lock_client().force_release(force).await.unwrap().into_inner().released);
     assert_eq!(
         expect_lost(with_timeout(poll).await.unwrap().unwrap()),
         (v1::LossReason::Forced, "host-3 burnt down".into())
     );
-    assert!(server.get("a").await.holders.is_empty(), "a hold ends when any of its locks is lost");
+    assert!(server.get_lock("a").await.holders.is_empty(), "a hold ends when any of its locks is lost");
     assert_eq!(
-        expect_lost(send(&server, polling).await.unwrap()),
+        expect_lost(send_hold(&server, polling).await.unwrap()),
         (v1::LossReason::Forced, "host-3 burnt down".into())
     );
 }
@@ -229,16 +237,16 @@ async fn hold_ended_before_first_request_acquires_nothing() {
         (false, v1::LossReason::Unspecified),
         "it may have expired long ago"
     );
-    assert_eq!(expect_lost(send(&server, hold(1, &["a"])).await.unwrap()).0, v1::LossReason::Released);
-    assert!(server.get("a").await.holders.is_empty());
+    assert_eq!(expect_lost(send_hold(&server, hold_request(1, &["a"])).await.unwrap()).0, v1::LossReason::Released);
+    assert!(server.get_lock("a").await.holders.is_empty());
 }
 
 #[tokio::test]
 async fn renewal_of_unknown_hold_does_not_reacquire() {
     let server = Server::start().await;
-    let unknown = v1::HoldRequest { token: 7, ..hold(1, &["a"]) };
-    assert_eq!(expect_lost(send(&server, unknown).await.unwrap()).0, v1::LossReason::Unspecified);
-    assert!(server.get("a").await.holders.is_empty());
+    let unknown = v1::HoldRequest { token: 7, ..hold_request(1, &["a"]) };
+    assert_eq!(expect_lost(send_hold(&server, unknown).await.unwrap()).0, v1::LossReason::Unspecified);
+    assert!(server.get_lock("a").await.holders.is_empty());
 }
 
 #[tokio::test]
@@ -246,10 +254,10 @@ async fn circular_wait_between_actors_returns_deadlock() {
     let server = Server::start().await;
     let with_actor =
         |client: &str, actor: &str, request| v1::HoldRequest { client: client.into(), actor: actor.into(), ..request };
-    send(&server, with_actor("p", "x", hold(1, &["a"]))).await.unwrap();
-    send(&server, with_actor("p", "y", hold(2, &["b"]))).await.unwrap();
-    send(&server, with_actor("p", "x", waiting_hold(3, &["b"], 0))).await.unwrap();
-    let closing = send(&server, with_actor("p", "y", waiting_hold(4, &["a"], 0))).await.unwrap();
+    send_hold(&server, with_actor("p", "x", hold_request(1, &["a"]))).await.unwrap();
+    send_hold(&server, with_actor("p", "y", hold_request(2, &["b"]))).await.unwrap();
+    send_hold(&server, with_actor("p", "x", waiting_hold(3, &["b"], 0))).await.unwrap();
+    let closing = send_hold(&server, with_actor("p", "y", waiting_hold(4, &["a"], 0))).await.unwrap();
     let State::Refused(v1::HoldRefused { reason: Some(Reason::Deadlock(deadlock)) }) = closing else {
         panic!("{closing:?}")
     };
@@ -257,7 +265,7 @@ async fn circular_wait_between_actors_returns_deadlock() {
     assert_eq!(deadlock.cycle[0].actor, "p/y");
     // The same actor name in another process is a different actor.
     assert!(matches!(
-        send(&server, with_actor("q", "y", waiting_hold(5, &["a"], 0))).await.unwrap(),
+        send_hold(&server, with_actor("q", "y", waiting_hold(5, &["a"], 0))).await.unwrap(),
         State::Waiting(_)
     ));
 }
@@ -265,13 +273,13 @@ async fn circular_wait_between_actors_returns_deadlock() {
 #[tokio::test]
 async fn responses_do_not_reveal_hold_id() {
     let server = Server::start().await;
-    send(&server, hold(1, &["a"])).await.unwrap();
-    let shown = format!("{:?}", server.get("a").await);
-    assert!(!shown.contains(&id(1)), "{shown}");
-    let lease: LeaseId = server.get("a").await.holders[0].lease.parse().unwrap();
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
+    let shown = format!("{:?}", server.get_lock("a").await);
+    assert!(!shown.contains(&hold_id(1)), "{shown}");
+    let lease: LeaseId = server.get_lock("a").await.holders[0].lease.parse().unwrap();
     let guessed = v1::EndHoldRequest { id: format!("{:032x}", lease.0) };
     let ended = HoldServiceClient::new(server.channel()).end_hold(guessed).await.unwrap().into_inner();
-    assert!(!ended.released && server.get("a").await.holders.len() == 1, "a lease id is not a hold id");
+    assert!(!ended.released && server.get_lock("a").await.holders.len() == 1, "a lease id is not a hold id");
 }
 
 fn as_principal<T>(name: &str, message: T) -> Request<T> {
@@ -287,9 +295,9 @@ async fn only_owning_principal_can_renew_or_end_hold() {
         server.grant_access(name, name, Role::Use, &["*"]).await;
     }
     let mut client = HoldServiceClient::new(server.channel());
-    client.hold(as_principal("ann", hold(1, &["a"]))).await.unwrap();
-    assert_eq!(invalid_field(client.hold(as_principal("ben", hold(1, &["a"]))).await), "id");
-    let end = v1::EndHoldRequest { id: id(1) };
+    client.hold(as_principal("ann", hold_request(1, &["a"]))).await.unwrap();
+    assert_eq!(invalid_field(client.hold(as_principal("ben", hold_request(1, &["a"]))).await), "id");
+    let end = v1::EndHoldRequest { id: hold_id(1) };
     assert_eq!(code_and_reason(client.end_hold(as_principal("ben", end)).await).0, Code::PermissionDenied);
 }
 
@@ -307,24 +315,24 @@ async fn invalid_field_is_reported() {
         ("client and actor", |hold| (hold.client, hold.actor) = ("c".repeat(100), "a".repeat(100))),
     ];
     for (field, mutate) in cases {
-        let mut request = hold(1, &["a"]);
+        let mut request = hold_request(1, &["a"]);
         mutate(&mut request);
         assert_eq!(invalid_field(HoldServiceClient::new(server.channel()).hold(request).await), field);
     }
-    let own = v1::HoldRequest { owner: String::new(), ..hold(2, &["b"]) };
-    send(&server, own).await.unwrap();
-    assert_eq!(server.get("b").await.holders[0].owner, "127.0.0.1");
+    let own = v1::HoldRequest { owner: String::new(), ..hold_request(2, &["b"]) };
+    send_hold(&server, own).await.unwrap();
+    assert_eq!(server.get_lock("b").await.holders[0].owner, "127.0.0.1");
 }
 
 /// A client that disappears must not keep its lock or its queue position for long.
 #[tokio::test]
 async fn hold_expires_when_requests_stop() {
     let server = Server::start().await;
-    send(&server, v1::HoldRequest { ttl_ms: 200, ..hold(1, &["a"]) }).await.unwrap();
-    send(&server, v1::HoldRequest { ttl_ms: 200, ..waiting_hold(2, &["a"], 0) }).await.unwrap();
+    send_hold(&server, v1::HoldRequest { ttl_ms: 200, ..hold_request(1, &["a"]) }).await.unwrap();
+    send_hold(&server, v1::HoldRequest { ttl_ms: 200, ..waiting_hold(2, &["a"], 0) }).await.unwrap();
     let third = tokio::time::timeout(Duration::from_secs(30), async {
         loop {
-            if let State::Held(held) = send(&server, waiting_hold(3, &["a"], 5_000)).await.unwrap() {
+            if let State::Held(held) = send_hold(&server, waiting_hold(3, &["a"], 5_000)).await.unwrap() {
                 return held;
             }
         }
@@ -335,9 +343,9 @@ async fn hold_expires_when_requests_stop() {
 #[tokio::test]
 async fn renewal_succeeds_at_wait_limit() {
     let server = Server::start_with(FrontendOptions { waits_max: 1, ..FrontendOptions::default() }).await;
-    let held = expect_held_token(&send(&server, hold(1, &["a"])).await.unwrap());
+    let held = expect_held_token(&send_hold(&server, hold_request(1, &["a"])).await.unwrap());
     let _waiter = spawn_hold(&server, waiting_hold(2, &["a"], 10_000));
     eventually("queued", || server.queue_length("a") == 1).await;
     let renewal = v1::HoldRequest { token: held, ..waiting_hold(1, &["a"], 10_000) };
-    assert_eq!(expect_held_token(&send(&server, renewal).await.unwrap()), held);
+    assert_eq!(expect_held_token(&send_hold(&server, renewal).await.unwrap()), held);
 }

@@ -12,16 +12,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::{Code, Request};
 
-use crate::server::{Server, acquire, eventually, with_timeout};
+use crate::server::{Server, acquire_request, eventually, with_timeout};
 
 /// Starts a node that requires tokens. `lht_a` and `lht_b` are valid for the default namespace, and `lht_other` is not.
-async fn start(options: FrontendOptions) -> Server {
+async fn start_with_tokens(options: FrontendOptions) -> Server {
     let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
     let server = Server::start_with(FrontendOptions { dapr, ..options }).await;
     for (name, namespace) in [("a", "default"), ("b", "default"), ("other", "other")] {
         server.grant_access(name, &format!("lht_{name}"), Role::Use, &[namespace]).await;
     }
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     server
 }
 
@@ -31,7 +31,7 @@ fn with_token<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-fn post(path: &str, token: &str, body: &str) -> String {
+fn post_request(path: &str, token: &str, body: &str) -> String {
     let length = body.len();
     format!("POST {path} HTTP/1.1\r\nauthorization: Bearer {token}\r\ncontent-length: {length}\r\n\r\n{body}")
 }
@@ -41,7 +41,7 @@ fn with_connection_close(request: &str) -> String {
 }
 
 /// Sends the whole request before reading, as simple clients do.
-async fn send(to: SocketAddr, request: &str) -> TcpStream {
+async fn connect_and_send(to: SocketAddr, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(to).await.unwrap();
     with_timeout(stream.write_all(request.as_bytes())).await.unwrap();
     stream
@@ -62,13 +62,13 @@ async fn read_until_closed(mut stream: TcpStream) -> String {
 
 #[tokio::test]
 async fn slowly_sent_headers_time_out() {
-    let idle_max = Duration::from_millis(300);
-    let server = Server::start_with(FrontendOptions { idle_max, ..FrontendOptions::default() }).await;
+    let idle_timeout = Duration::from_millis(300);
+    let server = Server::start_with(FrontendOptions { idle_timeout, ..FrontendOptions::default() }).await;
     for before in ["", "GET /livez HTTP/1.1\r\n\r\n"] {
-        let mut stream = send(server.http, &format!("{before}GET /livez HTTP/1.1\r\nx: ")).await;
+        let mut stream = connect_and_send(server.http_addr, &format!("{before}GET /livez HTTP/1.1\r\nx: ")).await;
         let trickle = async {
             while stream.write_all(b"x").await.is_ok() {
-                tokio::time::sleep(idle_max / 10).await;
+                tokio::time::sleep(idle_timeout / 10).await;
             }
         };
         with_timeout(trickle).await;
@@ -80,34 +80,42 @@ async fn oversized_headers_return_431() {
     let server = Server::start().await;
     for (bytes, expected) in [(30_000, "200"), (100_000, "431")] {
         let request = format!("GET /livez HTTP/1.1\r\ncookie: {}\r\n\r\n", "x".repeat(bytes));
-        assert_eq!(read_status(&mut send(server.http, &request).await).await, expected);
+        assert_eq!(read_status(&mut connect_and_send(server.http_addr, &request).await).await, expected);
     }
 }
 
 #[tokio::test]
 async fn oversized_body_always_gets_error_response() {
-    let server = start(FrontendOptions::default()).await;
+    let server = start_with_tokens(FrontendOptions::default()).await;
     // More than the socket buffers hold, so the client is still sending when the node responds.
     let body = " ".repeat(16 << 20);
     let head = "POST /v1/lock HTTP/1.1\r\nauthorization: Bearer lht_a\r\n";
     for (request, expected) in [
-        (post("/v1/lock", "lht_a", &body), "413"),
+        (post_request("/v1/lock", "lht_a", &body), "413"),
         (format!("{head}transfer-encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()), "413"),
         (format!("{head}expect: 100-continue\r\ncontent-length: {}\r\n\r\n", body.len()), "413"),
         // Dapr reports it as a malformed request.
-        (post("/v1.0-alpha1/lock/store", "lht_a", &body), "400"),
+        (post_request("/v1.0-alpha1/lock/store", "lht_a", &body), "400"),
     ] {
-        assert_eq!(read_status(&mut send(server.http, &request).await).await, expected, "{:.100}", request);
+        assert_eq!(
+            read_status(&mut connect_and_send(server.http_addr, &request).await).await,
+            expected,
+            "{:.100}",
+            request
+        );
     }
 }
 
 #[tokio::test]
 async fn unauthenticated_connections_are_evicted_at_limit() {
-    let server = start(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
-    let get = |token| post("/v1/lock", token, r#"{"name": "a"}"#);
-    let (mut first, mut denied) = (send(server.http, &get("lht_a")).await, send(server.http, &get("lht_no")).await);
+    let server = start_with_tokens(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
+    let get = |token| post_request("/v1/lock", token, r#"{"name": "a"}"#);
+    let (mut first, mut denied) = (
+        connect_and_send(server.http_addr, &get("lht_a")).await,
+        connect_and_send(server.http_addr, &get("lht_no")).await,
+    );
     assert_eq!([read_status(&mut first).await, read_status(&mut denied).await], ["200", "401"]);
-    assert_eq!(read_status(&mut send(server.http, &get("lht_b")).await).await, "200");
+    assert_eq!(read_status(&mut connect_and_send(server.http_addr, &get("lht_b")).await).await, "200");
     read_until_closed(denied).await;
     first.write_all(with_connection_close(&get("lht_a")).as_bytes()).await.unwrap();
     assert!(
@@ -115,16 +123,16 @@ async fn unauthenticated_connections_are_evicted_at_limit() {
         "the oldest connection is authenticated, and stays open"
     );
 
-    let _silent = [send(server.client, "").await, send(server.client, "PRI * ").await];
-    server.locks().acquire(with_token("lht_a", acquire("a", None))).await.unwrap();
+    let _silent = [connect_and_send(server.grpc_addr, "").await, connect_and_send(server.grpc_addr, "PRI * ").await];
+    server.lock_client().acquire(with_token("lht_a", acquire_request("a", None))).await.unwrap();
 }
 
 #[tokio::test]
 async fn connections_over_fair_share_are_evicted_for_other_principals() {
-    let server = start(FrontendOptions { connections_max: 4, ..FrontendOptions::default() }).await;
+    let server = start_with_tokens(FrontendOptions { connections_max: 4, ..FrontendOptions::default() }).await;
     let mut open = Vec::new();
     for token in ["lht_a", "lht_a", "lht_a", "lht_a", "lht_b"] {
-        let mut stream = send(server.http, &post("/v1/lock", token, r#"{"name": "a"}"#)).await;
+        let mut stream = connect_and_send(server.http_addr, &post_request("/v1/lock", token, r#"{"name": "a"}"#)).await;
         assert_eq!(read_status(&mut stream).await, "200");
         open.push(stream);
     }
@@ -133,9 +141,9 @@ async fn connections_over_fair_share_are_evicted_for_other_principals() {
 
 #[tokio::test]
 async fn unauthenticated_connection_has_low_stream_limit() {
-    let server = start(FrontendOptions::default()).await;
+    let server = start_with_tokens(FrontendOptions::default()).await;
     for (token, fits) in [("lht_a", true), ("lht_no", false)] {
-        let (mut locks, mut open) = (server.locks(), Vec::new());
+        let (mut locks, mut open) = (server.lock_client(), Vec::new());
         while open.len() < 40
             && let Ok(stream) = with_timeout(locks.connect(with_token(token, tokio_stream::pending()))).await
         {
@@ -147,21 +155,24 @@ async fn unauthenticated_connection_has_low_stream_limit() {
 
 #[tokio::test]
 async fn watches_are_limited_per_principal() {
-    let server = start(FrontendOptions { watches_max: 4, ..FrontendOptions::default() }).await;
-    let watch = async |token| server.locks().watch(with_token(token, v1::WatchRequest::default())).await;
+    let server = start_with_tokens(FrontendOptions { watches_max: 4, ..FrontendOptions::default() }).await;
+    let watch = async |token| server.lock_client().watch(with_token(token, v1::WatchRequest::default())).await;
     let _open = [watch("lht_a").await.unwrap(), watch("lht_a").await.unwrap(), watch("lht_a").await.unwrap()];
     let rejected = watch("lht_a").await.map(drop).unwrap_err();
     assert!(rejected.code() == Code::ResourceExhausted && rejected.message().contains("principal_watches_max"));
-    assert_eq!(read_status(&mut send(server.http, &post("/v1/events", "lht_a", "{}")).await).await, "503");
+    assert_eq!(
+        read_status(&mut connect_and_send(server.http_addr, &post_request("/v1/events", "lht_a", "{}")).await).await,
+        "503"
+    );
     watch("lht_b").await.unwrap();
 }
 
 #[tokio::test]
 async fn long_lived_http_requests_are_limited_per_principal() {
-    let server = start(FrontendOptions { connections_max: 8, ..FrontendOptions::default() }).await;
+    let server = start_with_tokens(FrontendOptions { connections_max: 8, ..FrontendOptions::default() }).await;
     let mut open = Vec::new();
     for (token, expected) in [[("lht_a", "200"); 5].as_slice(), &[("lht_a", "503"), ("lht_b", "200")]].concat() {
-        let mut stream = send(server.http, &post("/v1/events", token, "{}")).await;
+        let mut stream = connect_and_send(server.http_addr, &post_request("/v1/events", token, "{}")).await;
         assert_eq!(read_status(&mut stream).await, expected);
         open.push(stream);
     }
@@ -169,10 +180,10 @@ async fn long_lived_http_requests_are_limited_per_principal() {
 
 #[tokio::test]
 async fn waits_are_limited_per_principal() {
-    let server = start(FrontendOptions { waits_max: 4, ..FrontendOptions::default() }).await;
-    server.locks().acquire(with_token("lht_b", acquire("hot", None))).await.unwrap();
+    let server = start_with_tokens(FrontendOptions { waits_max: 4, ..FrontendOptions::default() }).await;
+    server.lock_client().acquire(with_token("lht_b", acquire_request("hot", None))).await.unwrap();
     let wait = |token| {
-        let (mut locks, request) = (server.locks(), with_token(token, acquire("hot", Some(30_000))));
+        let (mut locks, request) = (server.lock_client(), with_token(token, acquire_request("hot", Some(30_000))));
         tokio::spawn(async move { locks.acquire(request).await })
     };
     let mut waits: FuturesUnordered<_> = ["lht_a"; 4].into_iter().map(wait).collect();
@@ -180,9 +191,11 @@ async fn waits_are_limited_per_principal() {
     assert!(rejected.message().contains("principal_waits_max"), "{rejected:?}");
     let hold = r#"{"id": "0000000000000b0b0000000000000001", "lock": "hot", "ttl_ms": 60000, "wait_ms": 9000}"#;
     assert!(
-        read_until_closed(send(server.http, &with_connection_close(&post("/v1/hold", "lht_a", hold))).await)
-            .await
-            .contains("principal_waits_max")
+        read_until_closed(
+            connect_and_send(server.http_addr, &with_connection_close(&post_request("/v1/hold", "lht_a", hold))).await
+        )
+        .await
+        .contains("principal_waits_max")
     );
     let _other = wait("lht_b");
     eventually("the other principal is queued", || server.queue_length("hot") == 4).await;
@@ -190,11 +203,13 @@ async fn waits_are_limited_per_principal() {
 
 #[tokio::test]
 async fn denied_dapr_unlock_does_not_reveal_owner() {
-    let server = start(FrontendOptions::default()).await;
+    let server = start_with_tokens(FrontendOptions::default()).await;
     let call = async |path, token, owner| {
         let body = format!(r#"{{"resourceId":"r","lockOwner":"{owner}","expiryInSeconds":600}}"#);
-        let response =
-            read_until_closed(send(server.http, &with_connection_close(&post(path, token, &body))).await).await;
+        let response = read_until_closed(
+            connect_and_send(server.http_addr, &with_connection_close(&post_request(path, token, &body))).await,
+        )
+        .await;
         response.split_once("\r\n\r\n").unwrap().1.to_owned()
     };
     assert!(call("/v1.0-alpha1/lock/store", "lht_a", "me").await.contains("true"));
@@ -206,19 +221,20 @@ async fn denied_dapr_unlock_does_not_reveal_owner() {
 
 #[tokio::test]
 async fn watch_events_are_throttled_per_principal() {
-    let mut server = start(FrontendOptions { watch_events_per_second: 1, ..FrontendOptions::default() }).await;
+    let mut server =
+        start_with_tokens(FrontendOptions { watch_events_per_second: 1, ..FrontendOptions::default() }).await;
     let watch = async |token, prefix: &str| {
         let target = Some(v1::watch_request::Target::Prefix(prefix.into()));
         let request = with_token(token, v1::WatchRequest { target, ..Default::default() });
-        server.locks().watch(request).await.unwrap().into_inner()
+        server.lock_client().watch(request).await.unwrap().into_inner()
     };
     let (mut broad, mut narrow) = (watch("lht_a", "").await, watch("lht_b", "last").await);
     for number in 0..8 {
         let lock = |part| v1::LockRequest { name: format!("{number}/{part}"), ..Default::default() };
-        let request = v1::AcquireRequest { locks: (0..64).map(lock).collect(), ..acquire("", None) };
-        server.locks().acquire(with_token("lht_b", request)).await.unwrap();
+        let request = v1::AcquireRequest { locks: (0..64).map(lock).collect(), ..acquire_request("", None) };
+        server.lock_client().acquire(with_token("lht_b", request)).await.unwrap();
     }
-    server.locks().acquire(with_token("lht_b", acquire("last", None))).await.unwrap();
+    server.lock_client().acquire(with_token("lht_b", acquire_request("last", None))).await.unwrap();
     while with_timeout(narrow.message()).await.unwrap().unwrap().events.is_empty() {}
     server.stop_frontend().await;
     let mut events = 0;
@@ -229,26 +245,32 @@ async fn watch_events_are_throttled_per_principal() {
 }
 
 /// Without a token, this many operations are throttled for more than a minute.
-const OPERATIONS: usize = 16_000;
+const OPERATION_COUNT: usize = 16_000;
 
 fn empty_operations() -> impl Stream<Item = v1::ConnectRequest> {
-    let operations = (0..OPERATIONS as u64).map(|id| v1::Operation { id, ..Default::default() }).collect();
+    let operations = (0..OPERATION_COUNT as u64).map(|id| v1::Operation { id, ..Default::default() }).collect();
     tokio_stream::once(v1::ConnectRequest { operations }).chain(tokio_stream::pending())
 }
 
 #[tokio::test]
 async fn large_unauthenticated_body_is_throttled_before_being_read() {
-    let server =
-        start(FrontendOptions { call_default: Duration::from_millis(200), ..FrontendOptions::default() }).await;
-    let _queued = server.locks().connect(empty_operations()).await.unwrap();
-    let request = post("/v1/lock", "lht_no", &" ".repeat(30_000));
-    with_timeout(async { while read_status(&mut send(server.http, &request).await).await != "408" {} }).await;
+    let server = start_with_tokens(FrontendOptions {
+        default_timeout: Duration::from_millis(200),
+        ..FrontendOptions::default()
+    })
+    .await;
+    let _queued = server.lock_client().connect(empty_operations()).await.unwrap();
+    let request = post_request("/v1/lock", "lht_no", &" ".repeat(30_000));
+    with_timeout(async {
+        while read_status(&mut connect_and_send(server.http_addr, &request).await).await != "408" {}
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn streams_are_limited_per_principal() {
-    let server = start(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
-    let (mut locks, mut opened) = (server.locks(), Vec::new());
+    let server = start_with_tokens(FrontendOptions { connections_max: 2, ..FrontendOptions::default() }).await;
+    let (mut locks, mut opened) = (server.lock_client(), Vec::new());
     for token in ["lht_a", "lht_a", "lht_a", "lht_a", "lht_b"] {
         opened.push(with_timeout(locks.connect(with_token(token, tokio_stream::pending()))).await);
     }
@@ -258,13 +280,13 @@ async fn streams_are_limited_per_principal() {
 
 #[tokio::test]
 async fn unauthenticated_requests_are_throttled_but_probes_are_not() {
-    let server = start(FrontendOptions::default()).await;
-    let mut queued = server.locks().connect(empty_operations()).await.unwrap().into_inner();
-    let mut served = server.locks().connect(with_token("lht_a", empty_operations())).await.unwrap().into_inner();
+    let server = start_with_tokens(FrontendOptions::default()).await;
+    let mut queued = server.lock_client().connect(empty_operations()).await.unwrap().into_inner();
+    let mut served = server.lock_client().connect(with_token("lht_a", empty_operations())).await.unwrap().into_inner();
     let mut response_count = 0;
-    while response_count < OPERATIONS {
+    while response_count < OPERATION_COUNT {
         response_count += with_timeout(served.message()).await.unwrap().unwrap().answers.len();
     }
-    assert_eq!(read_status(&mut send(server.http, "GET /readyz HTTP/1.1\r\n\r\n").await).await, "200");
+    assert_eq!(read_status(&mut connect_and_send(server.http_addr, "GET /readyz HTTP/1.1\r\n\r\n").await).await, "200");
     assert!(queued.message().now_or_never().is_none());
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::health::http_get;
-use crate::server::{Server, acquire, expect_granted, open_session, spawn_waiter, with_timeout};
+use crate::server::{Server, acquire_request, expect_granted, open_session_request, spawn_waiter, with_timeout};
 
 /// Returns the value of the sample with this name and these labels.
 fn sample_value(text: &str, series: &str) -> Option<f64> {
@@ -22,11 +22,11 @@ fn sample_value(text: &str, series: &str) -> Option<f64> {
 async fn metrics_count_calls_by_api_and_result() {
     let server = Server::start().await;
     // All tests in the process share the recorder, so check only that the series exist.
-    server.hold("counted").await;
-    let rejected = server.locks().acquire(acquire("counted", None)).await.unwrap();
+    server.hold_lock("counted").await;
+    let rejected = server.lock_client().acquire(acquire_request("counted", None)).await.unwrap();
     assert!(rejected.into_inner().result.is_some());
-    server.locks().get(v1::GetRequest::default()).await.unwrap_err();
-    let text = http_get(server.http, "/metrics").await;
+    server.lock_client().get(v1::GetRequest::default()).await.unwrap_err();
+    let text = http_get(server.http_addr, "/metrics").await;
     assert!(text.contains("content-type: text/plain; version=0.0.4"), "{text}");
     for line in [
         r#"leasehold_calls_total{door="grpc",call="acquire",result="ok",api="grpc"}"#,
@@ -42,11 +42,11 @@ async fn metrics_count_calls_by_api_and_result() {
 async fn metrics_report_cluster_and_lock_state() {
     let server = Server::start().await;
     server.open_session(1).await;
-    let (grant, _) = server.hold("a").await;
-    let waiting = spawn_waiter(&server, acquire("a", Some(30_000))).await;
+    let (grant, _) = server.hold_lock("a").await;
+    let waiting = spawn_waiter(&server, acquire_request("a", Some(30_000))).await;
     // The frontend polls the node's readiness only periodically.
-    with_timeout(async { while !http_get(server.http, "/readyz").await.starts_with("HTTP/1.1 200") {} }).await;
-    let text = http_get(server.http, "/metrics").await;
+    with_timeout(async { while !http_get(server.http_addr, "/readyz").await.starts_with("HTTP/1.1 200") {} }).await;
+    let text = http_get(server.http_addr, "/metrics").await;
     for (series, expected) in [
         ("leasehold_ready", 1.0),
         ("leasehold_is_leader", 1.0),
@@ -81,8 +81,9 @@ async fn metrics_report_cluster_and_lock_state() {
     }
     // Log time advances while a waiter is queued.
     let has_waited = async {
-        while sample_value(&http_get(server.http, "/metrics").await, "leasehold_longest_wait_seconds").unwrap() <= 0.0 {
-        }
+        while sample_value(&http_get(server.http_addr, "/metrics").await, "leasehold_longest_wait_seconds").unwrap()
+            <= 0.0
+        {}
     };
     with_timeout(has_waited).await;
     let info = format!(r#"leasehold_build_info{{version="{}",level="#, env!("CARGO_PKG_VERSION"));
@@ -90,7 +91,7 @@ async fn metrics_report_cluster_and_lock_state() {
 
     server.release("a", grant.token).await;
     expect_granted(with_timeout(waiting).await.unwrap().unwrap());
-    let text = http_get(server.http, "/metrics").await;
+    let text = http_get(server.http_addr, "/metrics").await;
     assert_eq!(sample_value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(1.0), "{text}");
     assert_eq!(sample_value(&text, r#"leasehold_lock_wait_seconds_bucket{le="+Inf"}"#), Some(1.0), "{text}");
     assert_eq!(sample_value(&text, "leasehold_longest_wait_seconds"), Some(0.0), "{text}");
@@ -99,8 +100,8 @@ async fn metrics_report_cluster_and_lock_state() {
 #[tokio::test]
 async fn legacy_metric_names_and_labels_match_the_current_ones() {
     let server = Server::start().await;
-    server.hold("legacy").await;
-    let text = http_get(server.http, "/metrics").await;
+    server.hold_lock("legacy").await;
+    let text = http_get(server.http_addr, "/metrics").await;
     let samples = |name: &str| text.lines().filter_map(|line| line.strip_prefix(name)).collect::<Vec<_>>();
     for (current, legacy) in [
         ("leasehold_is_leader", "leasehold_leads"),
@@ -121,13 +122,13 @@ async fn legacy_metric_names_and_labels_match_the_current_ones() {
 async fn replayed_entries_are_not_counted() {
     let server = Server::start().await;
     for _ in 0..5 {
-        let (grant, _) = server.hold("a").await;
+        let (grant, _) = server.hold_lock("a").await;
         server.release("a", grant.token).await;
     }
     let dir = server.crash_image();
     drop(server);
     let again = crate::server::ServerConfig { temp_dir: Arc::clone(&dir), ..Default::default() }.start().await;
-    let text = http_get(again.http, "/metrics").await;
+    let text = http_get(again.http_addr, "/metrics").await;
     assert_eq!(sample_value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(0.0), "{text}");
 }
 
@@ -156,10 +157,10 @@ async fn documented_metrics_match_exported_metrics() {
     let redis_options = RedisOptions { set_without_ttl: SetWithoutTtl::Allow, ..RedisOptions::default() };
     let server = Server::start_with(FrontendOptions { redis: redis_options, ..FrontendOptions::default() }).await;
     // Some metrics are exported only after their first increment.
-    server.locks().open_session(open_session(1)).await.unwrap();
-    assert!(redis_command(server.redis, "SET a me NX").await.starts_with("+OK"));
-    assert!(redis_command(server.redis, "DEL a").await.starts_with("-"));
-    let text = http_get(server.http, "/metrics").await;
+    server.lock_client().open_session(open_session_request(1)).await.unwrap();
+    assert!(redis_command(server.redis_addr, "SET a me NX").await.starts_with("+OK"));
+    assert!(redis_command(server.redis_addr, "DEL a").await.starts_with("-"));
+    let text = http_get(server.http_addr, "/metrics").await;
     let exported = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let exported: Vec<(String, String)> = exported.map(|(name, kind)| (name.to_owned(), kind.to_owned())).collect();
     let names: BTreeSet<_> = exported.iter().cloned().collect();

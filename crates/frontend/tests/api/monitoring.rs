@@ -5,23 +5,23 @@ use std::path::PathBuf;
 
 use crate::metrics::documented_metrics;
 
-fn repository() -> PathBuf {
+fn repo_root() -> PathBuf {
     PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
-fn read(path: &str) -> String {
-    std::fs::read_to_string(repository().join(path)).unwrap()
+fn read_repo_file(path: &str) -> String {
+    std::fs::read_to_string(repo_root().join(path)).unwrap()
 }
 
 /// Returns the metric names in a text, without the `_bucket` suffix of histograms.
-fn metrics_in(text: &str) -> BTreeSet<String> {
+fn metric_names(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = words.filter(|word| word.starts_with("leasehold_"));
     names.map(|name| name.strip_suffix("_bucket").unwrap_or(name).to_owned()).collect()
 }
 
 /// Returns the anchors of a Markdown page's headings.
-fn anchors(page: &str) -> BTreeSet<String> {
+fn heading_anchors(page: &str) -> BTreeSet<String> {
     let headings = page
         .lines()
         .filter_map(|line| line.trim_start_matches('#').strip_prefix(' ').filter(|_| line.starts_with('#')));
@@ -33,10 +33,10 @@ fn anchors(page: &str) -> BTreeSet<String> {
 #[test]
 fn rules_and_dashboard_use_only_existing_metrics() {
     let known: BTreeSet<String> = documented_metrics().into_iter().map(|(name, _)| name).collect();
-    let dashboard = read("deploy/monitoring/dashboard.json");
+    let dashboard = read_repo_file("deploy/monitoring/dashboard.json");
     serde_json::from_str::<serde_json::Value>(&dashboard).unwrap();
-    for (what, text) in [("rules", read("deploy/monitoring/alerts.yaml")), ("dashboard", dashboard)] {
-        let used = metrics_in(&text);
+    for (what, text) in [("rules", read_repo_file("deploy/monitoring/alerts.yaml")), ("dashboard", dashboard)] {
+        let used = metric_names(&text);
         let unknown: Vec<_> = used.difference(&known).collect();
         assert!(used.len() > 5 && unknown.is_empty(), "the {what} use {unknown:?}");
     }
@@ -44,8 +44,8 @@ fn rules_and_dashboard_use_only_existing_metrics() {
 
 #[test]
 fn every_alert_has_action_and_runbook_link() {
-    let (rules, page) = (read("deploy/monitoring/alerts.yaml"), read("docs/runbook.md"));
-    let anchors = anchors(&page);
+    let (rules, page) = (read_repo_file("deploy/monitoring/alerts.yaml"), read_repo_file("docs/runbook.md"));
+    let anchors = heading_anchors(&page);
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(!alerts.is_empty());
     for alert in alerts {

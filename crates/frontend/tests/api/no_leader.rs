@@ -7,7 +7,7 @@ use leasehold_proto::v1;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
 
-use crate::server::{Server, acquire, code_and_reason, release, with_timeout};
+use crate::server::{Server, acquire_request, code_and_reason, release_request, with_timeout};
 
 fn with_deadline<T>(message: T, time: Duration) -> Request<T> {
     let mut request = Request::new(message);
@@ -31,14 +31,14 @@ async fn writes_and_reads_return_unavailable_before_client_deadline() {
     // Long enough for the node to respond on a busy machine. After this timeout, the client library generates its own
     // error.
     let time = Duration::from_secs(3);
-    let to_release = release("a", 1);
+    let to_release = release_request("a", 1);
     let get = v1::GetRequest { name: "a".into(), ..Default::default() };
-    let mut locks = [(); 5].map(|()| server.locks());
+    let mut locks = [(); 5].map(|()| server.lock_client());
     let [one, two, three, four, five] = &mut locks;
     let (tried, waited, released, got, listed) = with_timeout(Box::pin(async {
         tokio::join!(
-            one.acquire(with_deadline(acquire("a", None), time)),
-            two.acquire(with_deadline(acquire("a", Some(30_000)), time)),
+            one.acquire(with_deadline(acquire_request("a", None), time)),
+            two.acquire(with_deadline(acquire_request("a", Some(30_000)), time)),
             three.release(with_deadline(to_release, time)),
             four.get(with_deadline(get, time)),
             five.list(with_deadline(v1::ListRequest::default(), time)),
@@ -54,15 +54,15 @@ async fn writes_and_reads_return_unavailable_before_client_deadline() {
 
 #[tokio::test]
 async fn call_without_deadline_uses_default_timeout() {
-    let options = FrontendOptions { call_default: Duration::from_millis(300), ..FrontendOptions::default() };
+    let options = FrontendOptions { default_timeout: Duration::from_millis(300), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
-    assert_no_leader(with_timeout(server.locks().acquire(acquire("a", Some(30_000)))).await);
+    assert_no_leader(with_timeout(server.lock_client().acquire(acquire_request("a", Some(30_000)))).await);
 }
 
 #[tokio::test]
 async fn stale_read_succeeds_without_leader() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
     let get = v1::GetRequest { name: "a".into(), stale: true, ..Default::default() };
-    let lock = with_timeout(server.locks().get(get)).await.unwrap().into_inner().lock.unwrap();
+    let lock = with_timeout(server.lock_client().get(get)).await.unwrap().into_inner().lock.unwrap();
     assert!(lock.holders.is_empty());
 }

@@ -1,7 +1,7 @@
 //! Operations that require the cluster secret, on a node that has one.
 
 use leasehold_frontend::{FrontendOptions, RedisOptions, RedisPassword};
-use leasehold_platform::net::{Dialer, Plaintext, Security};
+use leasehold_platform::net::{Dialer, PlaintextMode, TlsPolicy};
 use leasehold_platform::tls::{ClientTls, ClusterSecret, NodeTls};
 use leasehold_proto::v1;
 use leasehold_proto::v1::access_service_client::AccessServiceClient;
@@ -16,41 +16,41 @@ use tonic::{Code, Status};
 use crate::server::{Server, code_and_reason, with_timeout};
 
 /// Starts a node with a cluster secret and a Redis password. Also returns a channel authenticated with the secret.
-async fn start(plaintext: Plaintext) -> (Server, Channel) {
+async fn start_server(plaintext: PlaintextMode) -> (Server, Channel) {
     let secrets = [ClusterSecret::generate().unwrap()];
-    let security = Some(Security::new(NodeTls::of_secrets(&secrets, Vec::new()).unwrap(), plaintext));
+    let security = Some(TlsPolicy::new(NodeTls::from_secrets(&secrets, Vec::new()).unwrap(), plaintext));
     let password = RedisPassword { password: "sesame".into(), user: None, namespace: Some("team".into()) };
     let redis = RedisOptions { passwords: vec![password], ..RedisOptions::default() };
     let server = Server::start_with(FrontendOptions { security, redis, ..FrontendOptions::default() }).await;
     let dialer = Dialer::tcp().encrypted(&ClientTls::of_secrets(&secrets).unwrap());
-    let endpoint = Endpoint::from_shared(format!("http://{}", server.client)).unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", server.grpc_addr)).unwrap();
     let channel = with_timeout(dialer.connect(&endpoint)).await.unwrap();
     (server, channel)
 }
 
-async fn list(channel: &Channel) -> Result<v1::ListAccessResponse, Status> {
+async fn list_access(channel: &Channel) -> Result<v1::ListAccessResponse, Status> {
     let listed = AccessServiceClient::new(channel.clone()).list(v1::ListAccessRequest::default()).await;
     listed.map(tonic::Response::into_inner)
 }
 
-async fn change(channel: &Channel, change: Change) -> Result<Option<v1::AccessEntry>, Status> {
+async fn change_access(channel: &Channel, change: Change) -> Result<Option<v1::AccessEntry>, Status> {
     let request = v1::ChangeAccessRequest { change: Some(change) };
     Ok(AccessServiceClient::new(channel.clone()).change(request).await?.into_inner().entry)
 }
 
-fn grant(name: &str, token: &str) -> Change {
+fn grant_access(name: &str, token: &str) -> Change {
     let token_sha256 = TokenHash::from_token(token.as_bytes()).0.to_vec();
     let (name, namespaces) = (name.to_owned(), vec!["*".to_owned()]);
     Change::Grant(v1::GrantAccess { name, token_sha256, role: v1::AccessRole::Use.into(), namespaces })
 }
 
-fn require(on: bool, dry_run: bool) -> Change {
+fn require_tokens(on: bool, dry_run: bool) -> Change {
     Change::Require(v1::RequireAccess { on, dry_run })
 }
 
 /// Authenticates with the configured Redis password and acquires a lock.
 async fn set_over_redis(server: &Server, name: &str) -> String {
-    let mut stream = TcpStream::connect(server.redis).await.unwrap();
+    let mut stream = TcpStream::connect(server.redis_addr).await.unwrap();
     let commands = format!("AUTH sesame\r\nSET {name} me NX PX 60000\r\nQUIT\r\n");
     stream.write_all(commands.as_bytes()).await.unwrap();
     let mut response = String::new();
@@ -60,11 +60,11 @@ async fn set_over_redis(server: &Server, name: &str) -> String {
 
 #[tokio::test]
 async fn cluster_changes_require_cluster_secret() {
-    let (server, operator) = start(Plaintext::Taken).await;
+    let (server, operator) = start_server(PlaintextMode::Allowed).await;
     let denied = (Code::PermissionDenied, "ACCESS_DENIED".to_owned());
     let anonymous = server.channel();
-    assert_eq!(code_and_reason(list(&anonymous).await), denied);
-    assert_eq!(code_and_reason(change(&anonymous, grant("me", "lht_me")).await), denied);
+    assert_eq!(code_and_reason(list_access(&anonymous).await), denied);
+    assert_eq!(code_and_reason(change_access(&anonymous, grant_access("me", "lht_me")).await), denied);
     let change_limit = |namespace: &str| v1::SetLimitsRequest {
         namespace: namespace.into(),
         changes: vec![v1::LimitChange { name: "leases_max".into(), value: Some(1_000) }],
@@ -77,40 +77,40 @@ async fn cluster_changes_require_cluster_secret() {
     cluster.set_limits(change_limit("team")).await.expect("namespaces are still open");
     ClusterServiceClient::new(operator.clone()).set_limits(change_limit("")).await.unwrap();
 
-    let entry = change(&operator, grant("app", "lht_app")).await.unwrap().unwrap();
+    let entry = change_access(&operator, grant_access("app", "lht_app")).await.unwrap().unwrap();
     assert_eq!((entry.name.as_str(), entry.role(), entry.tokens), ("app", v1::AccessRole::Use, 1));
-    let again = change(&operator, grant("app", "lht_app")).await.expect("a retry should succeed");
+    let again = change_access(&operator, grant_access("app", "lht_app")).await.expect("a retry should succeed");
     assert_eq!(again.unwrap().tokens, 1);
-    let other = change(&operator, grant("app", "lht_another")).await;
+    let other = change_access(&operator, grant_access("app", "lht_another")).await;
     assert_eq!(code_and_reason(other), (Code::FailedPrecondition, "CALLER_CONFLICT".to_owned()));
     let revoke = Change::Revoke(v1::RevokeAccess { name: "nobody".to_owned() });
-    assert_eq!(code_and_reason(change(&operator, revoke).await), (Code::NotFound, "NO_CALLER".to_owned()));
+    assert_eq!(code_and_reason(change_access(&operator, revoke).await), (Code::NotFound, "NO_CALLER".to_owned()));
     // The node still accepts plaintext, so tokens cannot be required.
-    let rejected = change(&operator, require(true, true)).await.unwrap_err();
+    let rejected = change_access(&operator, require_tokens(true, true)).await.unwrap_err();
     assert!(rejected.message().contains("node 1"), "{rejected:?}");
     assert_eq!(code_and_reason(Err::<(), _>(rejected)), (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT".to_owned()));
 }
 
 #[tokio::test]
 async fn configured_password_can_be_revoked() {
-    let (server, operator) = start(Plaintext::Taken).await;
+    let (server, operator) = start_server(PlaintextMode::Allowed).await;
     assert_eq!(set_over_redis(&server, "a").await, "+OK\r\n+OK\r\n+OK\r\n");
-    let listed = list(&operator).await.unwrap();
+    let listed = list_access(&operator).await.unwrap();
     let [password] = listed.entries.as_slice() else { panic!("expected one password: {listed:?}") };
     assert!(password.configured && password.name.starts_with("redis:default@team#"), "{password:?}");
     assert_eq!(password.namespaces, ["team"]);
-    change(&operator, Change::Revoke(v1::RevokeAccess { name: password.name.clone() })).await.unwrap();
+    change_access(&operator, Change::Revoke(v1::RevokeAccess { name: password.name.clone() })).await.unwrap();
     let rejected = set_over_redis(&server, "b").await;
     assert!(rejected.starts_with("+OK\r\n-WRONGPASS"), "{rejected}");
 }
 
 #[tokio::test]
 async fn tokens_can_be_required_once_all_peers_use_tls() {
-    let (server, operator) = start(Plaintext::Refused).await;
-    change(&operator, require(true, true)).await.unwrap();
-    assert!(!list(&operator).await.unwrap().required, "only a dry run");
-    change(&operator, require(true, false)).await.unwrap();
-    let listed = list(&operator).await.unwrap();
+    let (server, operator) = start_server(PlaintextMode::Rejected).await;
+    change_access(&operator, require_tokens(true, true)).await.unwrap();
+    assert!(!list_access(&operator).await.unwrap().required, "only a dry run");
+    change_access(&operator, require_tokens(true, false)).await.unwrap();
+    let listed = list_access(&operator).await.unwrap();
     assert!(listed.required && listed.unnamed.is_some_and(|unnamed| unnamed.node_id == 1));
     assert!(server.node.state().is_token_required());
 }

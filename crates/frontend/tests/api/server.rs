@@ -27,16 +27,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Server {
     pub(crate) node: Node,
-    pub(crate) client: SocketAddr,
-    pub(crate) peer: SocketAddr,
-    pub(crate) http: SocketAddr,
+    pub(crate) grpc_addr: SocketAddr,
+    pub(crate) peer_addr: SocketAddr,
+    pub(crate) http_addr: SocketAddr,
     /// Addresses of the dedicated Dapr listeners.
     #[allow(dead_code, reason = "used by that API's suite")]
-    pub(crate) dapr: Vec<DaprAddresses>,
+    pub(crate) dapr_addrs: Vec<DaprAddresses>,
     #[allow(dead_code, reason = "used by that API's suite")]
-    pub(crate) redis: SocketAddr,
+    pub(crate) redis_addr: SocketAddr,
     pub(crate) stop: CancellationToken,
-    frontend: JoinHandle<Result<(), FrontendError>>,
+    frontend_task: JoinHandle<Result<(), FrontendError>>,
     temp_dir: Arc<TempDir>,
 }
 
@@ -57,7 +57,7 @@ impl Default for ServerConfig {
             options: FrontendOptions::default(),
             tuning: Tuning::default(),
             level_max: LEVEL_MAX,
-            storage: Storage::files(),
+            storage: Storage::on_disk(),
             other_peers: &[],
             temp_dir: Arc::new(tempfile::tempdir().unwrap()),
         }
@@ -91,13 +91,13 @@ impl ServerConfig {
         let listener = bind().await.unwrap();
         let (http_listener, redis_listener) = (bind().await.unwrap(), bind().await.unwrap());
         let address = |listener: &TcpListener| listener.local_addr().unwrap();
-        let (client, peer, http) = (address(&listener), address(&peer_listener), address(&http_listener));
-        let redis = address(&redis_listener);
+        let (grpc_addr, peer_addr, http_addr) = (address(&listener), address(&peer_listener), address(&http_listener));
+        let redis_addr = address(&redis_listener);
         let node_options = NodeOptions {
             node_id,
             data_dir: self.temp_dir.path().join("node"),
             peer_address: peers[&node_id].clone(),
-            client_address: client.to_string(),
+            client_address: grpc_addr.to_string(),
             peers,
             bootstrap: true,
             leader_priority: 0,
@@ -112,13 +112,23 @@ impl ServerConfig {
         std::fs::create_dir_all(&node_options.data_dir).unwrap();
         let dapr = DaprListeners::bind(&self.options.dapr.listeners).await.unwrap();
         let dapr_addresses = dapr.addresses().unwrap();
-        let frontend = Frontend::new(self.options).unwrap();
-        let node = Node::start(node_options, peer_listener, frontend.observer()).await.unwrap();
+        let frontend_task = Frontend::new(self.options).unwrap();
+        let node = Node::start(node_options, peer_listener, frontend_task.observer()).await.unwrap();
         let stop = CancellationToken::new();
         let listeners =
             Listeners { grpc: listener.into(), http: http_listener.into(), dapr, redis: Some(redis_listener) };
-        let frontend = tokio::spawn(frontend.run(listeners, node.clone(), stop.clone()));
-        Server { node, client, peer, http, dapr: dapr_addresses, redis, stop, frontend, temp_dir: self.temp_dir }
+        let frontend_task = tokio::spawn(frontend_task.run(listeners, node.clone(), stop.clone()));
+        Server {
+            node,
+            grpc_addr,
+            peer_addr,
+            http_addr,
+            dapr_addrs: dapr_addresses,
+            redis_addr,
+            stop,
+            frontend_task,
+            temp_dir: self.temp_dir,
+        }
     }
 }
 
@@ -164,10 +174,10 @@ impl Server {
     }
 
     pub(crate) fn channel(&self) -> Channel {
-        Endpoint::from_shared(format!("http://{}", self.client)).unwrap().connect_lazy()
+        Endpoint::from_shared(format!("http://{}", self.grpc_addr)).unwrap().connect_lazy()
     }
 
-    pub(crate) fn locks(&self) -> LockServiceClient<Channel> {
+    pub(crate) fn lock_client(&self) -> LockServiceClient<Channel> {
         LockServiceClient::new(self.channel())
     }
 
@@ -177,34 +187,34 @@ impl Server {
     }
 
     pub(crate) async fn open_session(&self, number: u64) {
-        self.locks().open_session(open_session(number)).await.unwrap();
+        self.lock_client().open_session(open_session_request(number)).await.unwrap();
     }
 
     /// Acquires a lock that must be granted immediately.
     pub(crate) async fn acquire_now(&self, request: v1::AcquireRequest) -> v1::Grant {
-        expect_granted(self.locks().acquire(request).await.unwrap().into_inner()).grants[0].clone()
+        expect_granted(self.lock_client().acquire(request).await.unwrap().into_inner()).grants[0].clone()
     }
 
     /// Reads a lock through the gRPC API.
-    pub(crate) async fn get(&self, name: &str) -> v1::LockInfo {
+    pub(crate) async fn get_lock(&self, name: &str) -> v1::LockInfo {
         let request = v1::GetRequest { name: name.into(), ..Default::default() };
-        self.locks().get(request).await.unwrap().into_inner().lock.unwrap()
+        self.lock_client().get(request).await.unwrap().into_inner().lock.unwrap()
     }
 
     /// Acquires a lock with a TTL of one minute. Returns its grant and lease.
-    pub(crate) async fn hold(&self, name: &str) -> (v1::Grant, String) {
-        let held = self.locks().acquire(acquire(name, None)).await.unwrap().into_inner();
+    pub(crate) async fn hold_lock(&self, name: &str) -> (v1::Grant, String) {
+        let held = self.lock_client().acquire(acquire_request(name, None)).await.unwrap().into_inner();
         let granted = expect_granted(held);
         (granted.grants[0].clone(), granted.lease)
     }
 
     pub(crate) async fn release(&self, name: &str, token: u64) {
-        assert!(self.locks().release(release(name, token)).await.unwrap().into_inner().released);
+        assert!(self.lock_client().release(release_request(name, token)).await.unwrap().into_inner().released);
     }
 
     /// Applies an access change with the authority of the cluster secret.
     pub(crate) async fn change_access(&self, change: ChangeAccess) {
-        let (secret, change) = (Some(Principal::Secret), Operation::ChangeAccess(change));
+        let (secret, change) = (Some(Principal::ClusterSecret), Operation::ChangeAccess(change));
         let changed = self.node.submit_as(secret, change, deadline_after(TIMEOUT)).await.unwrap();
         assert_eq!(changed.into_certain(), Ok(Outcome::AccessChanged));
         self.node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();
@@ -219,7 +229,7 @@ impl Server {
     /// Stops the frontend and leaves the node running.
     pub(crate) async fn stop_frontend(&mut self) {
         self.stop.cancel();
-        tokio::time::timeout(TIMEOUT, &mut self.frontend).await.expect("stop timed out").unwrap().unwrap();
+        tokio::time::timeout(TIMEOUT, &mut self.frontend_task).await.expect("stop timed out").unwrap().unwrap();
     }
 }
 
@@ -253,7 +263,7 @@ pub(crate) type PendingAcquire = JoinHandle<Result<v1::AcquireResponse, Status>>
 pub(crate) async fn spawn_waiter(server: &Server, request: v1::AcquireRequest) -> PendingAcquire {
     let name = request.locks[0].name.clone();
     let before = server.queue_length(&name);
-    let mut locks = server.locks();
+    let mut locks = server.lock_client();
     let call = runtime::spawn(async move { locks.acquire(request).await.map(tonic::Response::into_inner) });
     eventually("queued", || server.queue_length(&name) > before).await;
     call
@@ -264,7 +274,7 @@ pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future).await.expect("timed out")
 }
 
-pub(crate) fn acquire(name: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
+pub(crate) fn acquire_request(name: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
     v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: name.into(), ..Default::default() }],
         owner: "tester".into(),
@@ -274,11 +284,11 @@ pub(crate) fn acquire(name: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
     }
 }
 
-pub(crate) fn release(name: &str, token: u64) -> v1::ReleaseRequest {
+pub(crate) fn release_request(name: &str, token: u64) -> v1::ReleaseRequest {
     v1::ReleaseRequest { name: name.into(), token, ..Default::default() }
 }
 
-pub(crate) fn renewal(leases: Vec<v1::RenewLease>) -> v1::RenewRequest {
+pub(crate) fn renew_request(leases: Vec<v1::RenewLease>) -> v1::RenewRequest {
     v1::RenewRequest { leases, ..Default::default() }
 }
 
@@ -287,13 +297,13 @@ pub(crate) fn session_id(number: u64) -> String {
     format!("{:016x}{number:016x}", 0xC0FFEE_u64)
 }
 
-pub(crate) fn open_session(number: u64) -> v1::OpenSessionRequest {
+pub(crate) fn open_session_request(number: u64) -> v1::OpenSessionRequest {
     let owner = format!("session {number}");
     v1::OpenSessionRequest { session: session_id(number), ttl_ms: 60_000, owner, ..Default::default() }
 }
 
 /// Builds an acquire request that uses a test session and inherits its owner.
-pub(crate) fn session_acquire(session: u64, name: &str, mode: v1::Mode, wait_ms: Option<u64>) -> v1::AcquireRequest {
+pub(crate) fn session_request(session: u64, name: &str, mode: v1::Mode, wait_ms: Option<u64>) -> v1::AcquireRequest {
     v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: name.into(), mode: mode.into(), ..Default::default() }],
         session: session_id(session),

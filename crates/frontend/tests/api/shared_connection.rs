@@ -11,24 +11,26 @@ use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::server::{Server, acquire, code_and_reason, eventually, release, renewal, with_timeout};
+use crate::server::{
+    Server, acquire_request, code_and_reason, eventually, release_request, renew_request, with_timeout,
+};
 use crate::stream::ConnectStream;
 
 /// The server's limit on waits per connection.
 const WAITS_MAX: usize = 1_024;
 const EXCESS_WAITS: usize = 76;
 
-type Waits = FuturesUnordered<JoinHandle<Result<v1::AcquireResponse, Status>>>;
+type PendingAcquires = FuturesUnordered<JoinHandle<Result<v1::AcquireResponse, Status>>>;
 
-fn spawn_waiters(locks: &LockServiceClient<Channel>, name: &str, count: usize) -> Waits {
+fn spawn_waiters(locks: &LockServiceClient<Channel>, name: &str, count: usize) -> PendingAcquires {
     let wait = |_| {
-        let (mut locks, request) = (locks.clone(), acquire(name, Some(30_000)));
+        let (mut locks, request) = (locks.clone(), acquire_request(name, Some(30_000)));
         runtime::spawn(async move { locks.acquire(request).await.map(tonic::Response::into_inner) })
     };
     (0..count).map(wait).collect()
 }
 
-fn watch() -> v1::WatchRequest {
+fn watch_request() -> v1::WatchRequest {
     v1::WatchRequest::default()
 }
 
@@ -36,8 +38,8 @@ fn watch() -> v1::WatchRequest {
 #[tokio::test]
 async fn holder_can_renew_and_release_at_connection_wait_limit() {
     let server = Server::start().await;
-    let (grant, lease) = server.hold("hot").await;
-    let mut locks = server.locks();
+    let (grant, lease) = server.hold_lock("hot").await;
+    let mut locks = server.lock_client();
     let mut waits = spawn_waiters(&locks, "hot", WAITS_MAX + EXCESS_WAITS);
     for _ in 0..EXCESS_WAITS {
         let rejected = with_timeout(waits.next()).await.unwrap().unwrap();
@@ -48,40 +50,45 @@ async fn holder_can_renew_and_release_at_connection_wait_limit() {
     eventually("all others wait", || server.queue_length("hot") == WAITS_MAX).await;
 
     let lease = v1::RenewLease { lease, ..Default::default() };
-    let renewed = with_timeout(locks.renew(renewal(vec![lease]))).await.unwrap().into_inner();
+    let renewed = with_timeout(locks.renew(renew_request(vec![lease]))).await.unwrap().into_inner();
     assert!(renewed.leases[0].alive);
     // Watches share the same limit. The workarounds that the error suggests must work.
     assert_eq!(
-        code_and_reason(with_timeout(locks.watch(watch())).await.map(drop)),
+        code_and_reason(with_timeout(locks.watch(watch_request())).await.map(drop)),
         (Code::ResourceExhausted, "LIMIT_REACHED".into())
     );
-    with_timeout(server.locks().watch(watch())).await.expect("on another connection");
-    let mut stream = with_timeout(ConnectStream::open_on(&mut locks)).await;
-    stream.send(vec![(1, OperationKind::Watch(watch())), (2, OperationKind::Acquire(acquire("hot", Some(50))))]).await;
-    assert!(matches!(stream.response(1).await, Answer::Watch(_)));
-    assert!(matches!(stream.response(2).await, Answer::Acquire(_)));
+    with_timeout(server.lock_client().watch(watch_request())).await.expect("on another connection");
+    let mut stream = with_timeout(ConnectStream::open_with_client(&mut locks)).await;
+    stream
+        .send(vec![
+            (1, OperationKind::Watch(watch_request())),
+            (2, OperationKind::Acquire(acquire_request("hot", Some(50)))),
+        ])
+        .await;
+    assert!(matches!(stream.next_response(1).await, Answer::Watch(_)));
+    assert!(matches!(stream.next_response(2).await, Answer::Acquire(_)));
 
-    assert!(with_timeout(locks.release(release("hot", grant.token))).await.unwrap().into_inner().released);
+    assert!(with_timeout(locks.release(release_request("hot", grant.token))).await.unwrap().into_inner().released);
 }
 
 #[tokio::test]
 async fn canceled_waits_and_watches_free_connection_slots() {
     let server = Server::start().await;
-    server.hold("hot").await;
-    let mut locks = server.locks();
+    server.hold_lock("hot").await;
+    let mut locks = server.lock_client();
     for _ in 0..2 {
         let waits = spawn_waiters(&locks, "hot", WAITS_MAX / 2);
         eventually("they wait", || server.queue_length("hot") == WAITS_MAX / 2).await;
         let mut watches = Vec::new();
         for _ in 0..WAITS_MAX / 2 {
-            watches.push(with_timeout(locks.watch(watch())).await.unwrap());
+            watches.push(with_timeout(locks.watch(watch_request())).await.unwrap());
         }
-        assert!(with_timeout(locks.watch(watch())).await.is_err(), "at the limit");
+        assert!(with_timeout(locks.watch(watch_request())).await.is_err(), "at the limit");
         waits.iter().for_each(JoinHandle::abort);
         drop(watches);
         eventually("nobody waits", || server.queue_length("hot") == 0).await;
         // The watches end only once the node detects that they were dropped.
-        let again = async { while locks.watch(watch()).await.is_err() {} };
+        let again = async { while locks.watch(watch_request()).await.is_err() {} };
         with_timeout(again).await;
     }
 }

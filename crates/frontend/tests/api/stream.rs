@@ -16,19 +16,19 @@ use crate::server::{Server, with_timeout};
 pub(crate) struct ConnectStream {
     pub(crate) requests: mpsc::Sender<v1::ConnectRequest>,
     pub(crate) responses: Streaming<v1::ConnectResponse>,
-    buffered: HashMap<u64, VecDeque<Body>>,
+    unread_responses: HashMap<u64, VecDeque<Body>>,
 }
 
 impl ConnectStream {
     pub(crate) async fn open(server: &Server) -> Self {
-        Self::open_on(&mut server.locks()).await
+        Self::open_with_client(&mut server.lock_client()).await
     }
 
     /// Opens a stream on an existing client's connection.
-    pub(crate) async fn open_on(locks: &mut LockServiceClient<Channel>) -> Self {
+    pub(crate) async fn open_with_client(locks: &mut LockServiceClient<Channel>) -> Self {
         let (requests, receiver) = mpsc::channel(64);
         let responses = locks.connect(ReceiverStream::new(receiver)).await.unwrap().into_inner();
-        Self { requests, responses, buffered: HashMap::new() }
+        Self { requests, responses, unread_responses: HashMap::new() }
     }
 
     pub(crate) async fn send(&self, operations: Vec<(u64, OperationKind)>) {
@@ -41,23 +41,23 @@ impl ConnectStream {
 
     /// Returns the next response to operation `id`, buffering responses to other operations. Only watches have more
     /// than one response.
-    pub(crate) async fn response(&mut self, id: u64) -> Body {
+    pub(crate) async fn next_response(&mut self, id: u64) -> Body {
         loop {
-            if let Some(body) = self.buffered.get_mut(&id).and_then(VecDeque::pop_front) {
+            if let Some(body) = self.unread_responses.get_mut(&id).and_then(VecDeque::pop_front) {
                 return body;
             }
             let message = with_timeout(self.responses.message()).await.unwrap().expect("the stream ended");
             for answer in message.answers {
                 let body = answer.answer.unwrap();
-                let buffered = self.buffered.entry(answer.id).or_default();
+                let buffered = self.unread_responses.entry(answer.id).or_default();
                 assert!(buffered.is_empty() || matches!(buffered.back(), Some(Body::Watch(_))), "duplicate response");
                 buffered.push_back(body);
             }
         }
     }
 
-    pub(crate) async fn error(&mut self, id: u64) -> v1::Error {
-        match self.response(id).await {
+    pub(crate) async fn next_error(&mut self, id: u64) -> v1::Error {
+        match self.next_response(id).await {
             Body::Error(error) => error,
             other => panic!("not an error: {other:?}"),
         }
@@ -65,6 +65,6 @@ impl ConnectStream {
 
     /// Returns the number of buffered responses to operation `id`.
     pub(crate) fn unread_count(&self, id: u64) -> usize {
-        self.buffered.get(&id).map_or(0, VecDeque::len)
+        self.unread_responses.get(&id).map_or(0, VecDeque::len)
     }
 }

@@ -23,7 +23,7 @@ pub(crate) enum LinkState {
     DropsOutcomes,
 }
 
-const DELAY: Duration = Duration::from_millis(20);
+const SLOW_LINK_DELAY: Duration = Duration::from_millis(20);
 
 pub(crate) struct Member {
     pub(crate) server: Server,
@@ -33,7 +33,7 @@ pub(crate) struct Member {
 pub(crate) struct ThreeNodeCluster {
     pub(crate) leader: Member,
     pub(crate) follower: Member,
-    _other: Member,
+    _second_follower: Member,
 }
 
 impl ThreeNodeCluster {
@@ -44,7 +44,7 @@ impl ThreeNodeCluster {
             let (front, back) = (bind().await.unwrap(), bind().await.unwrap());
             let link = watch::Sender::new(LinkState::Healthy);
             peers.insert(id, front.local_addr().unwrap().to_string());
-            tokio::spawn(proxy(front, back.local_addr().unwrap(), link.subscribe()));
+            tokio::spawn(run_proxy(front, back.local_addr().unwrap(), link.subscribe()));
             ports.push((id, back, link));
         }
         let mut members = Vec::new();
@@ -56,22 +56,22 @@ impl ThreeNodeCluster {
             members.push(Member { server: setup.launch_member(id, listener, peers.clone()).await, link });
         }
         eventually("ready", || members.iter().all(|member| member.server.node.readiness() == Readiness::Ready)).await;
-        members.sort_by_key(|member| *member.server.node.leader().borrow() != Some(member.server.node.id()));
+        members.sort_by_key(|member| *member.server.node.watch_leader().borrow() != Some(member.server.node.id()));
         let Ok([leader, follower, other]) = <[Member; 3]>::try_from(members) else { unreachable!() };
-        Self { leader, follower, _other: other }
+        Self { leader, follower, _second_follower: other }
     }
 
     /// Asserts that `calls` need no read barrier on a follower that applies each write only after acknowledging it to
     /// the client.
     pub(crate) async fn assert_no_read_barriers(&self, what: &str, calls: impl Future<Output = ()>) {
         self.follower.link.send_replace(LinkState::Slow);
-        let before = self.follower.server.node.read_index_requests();
+        let before = self.follower.server.node.read_index_count();
         calls.await;
-        assert_eq!(self.follower.server.node.read_index_requests() - before, 0, "read barriers for {what}");
+        assert_eq!(self.follower.server.node.read_index_count() - before, 0, "read barriers for {what}");
     }
 }
 
-async fn proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Receiver<LinkState>) {
+async fn run_proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Receiver<LinkState>) {
     while let Ok((from, _)) = listener.accept().await {
         link.mark_unchanged();
         tokio::spawn(relay(from, TcpStream::connect(target).await.unwrap(), link.clone()));
@@ -90,7 +90,7 @@ async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver
                 let bytes @ [_, ..] = &request[..read?] else { return Ok(()) };
                 forwards |= bytes.windows(7).any(|word| word == b"default");
                 if *link.borrow() == LinkState::Slow {
-                    tokio::time::sleep(DELAY).await;
+                    tokio::time::sleep(SLOW_LINK_DELAY).await;
                 }
                 to.write_all(bytes).await?;
             }

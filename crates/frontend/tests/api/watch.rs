@@ -12,13 +12,13 @@ use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt;
 
 use crate::server::{
-    Server, ServerConfig, acquire, code_and_reason, session_acquire, session_id, spawn_waiter, with_timeout,
+    Server, ServerConfig, acquire_request, code_and_reason, session_id, session_request, spawn_waiter, with_timeout,
 };
 
 /// A watch stream that is read one event at a time.
 struct Watch {
     messages: Streaming<v1::WatchResponse>,
-    from: v1::Revision,
+    start_revision: v1::Revision,
     events: Vec<v1::WatchEvent>,
 }
 
@@ -40,10 +40,10 @@ fn resume_after(revision: v1::Revision, request: v1::WatchRequest) -> v1::WatchR
 
 impl Watch {
     async fn try_open(server: &Server, request: v1::WatchRequest) -> Result<Self, Status> {
-        let mut messages = server.locks().watch(request).await?.into_inner();
+        let mut messages = server.lock_client().watch(request).await?.into_inner();
         let first = with_timeout(messages.message()).await?.expect("no first watch message");
         assert!(first.events.is_empty() && first.progress.is_none());
-        Ok(Self { messages, from: first.from.expect("no start revision"), events: Vec::new() })
+        Ok(Self { messages, start_revision: first.from.expect("no start revision"), events: Vec::new() })
     }
 
     async fn open(server: &Server, request: v1::WatchRequest) -> Self {
@@ -64,7 +64,7 @@ impl Watch {
     }
 
     /// Returns the type, lock name and fencing token of the next `count` events.
-    async fn read(&mut self, count: usize) -> Vec<(Type, String, u64)> {
+    async fn read_events(&mut self, count: usize) -> Vec<(Type, String, u64)> {
         let mut read = Vec::new();
         for _ in 0..count {
             let event = self.next().await;
@@ -74,7 +74,7 @@ impl Watch {
     }
 }
 
-fn event(kind: Type, name: &str, token: u64) -> (Type, String, u64) {
+fn event_summary(kind: Type, name: &str, token: u64) -> (Type, String, u64) {
     (kind, name.into(), token)
 }
 
@@ -83,22 +83,22 @@ async fn events_arrive_in_order_with_all_fields() {
     let server = Server::start().await;
     server.open_session(1).await;
     let mut watch = Watch::open(&server, watch_all()).await;
-    let shared = server.acquire_now(session_acquire(1, "a", v1::Mode::Shared, None)).await;
+    let shared = server.acquire_now(session_request(1, "a", v1::Mode::Shared, None)).await;
     let convert = v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: "a".into(), ..Default::default() }],
         replaces: shared.token,
         ..Default::default()
     };
     let exclusive = server.acquire_now(convert).await;
-    let waiter = spawn_waiter(&server, acquire("a", Some(30_000))).await;
+    let waiter = spawn_waiter(&server, acquire_request("a", Some(30_000))).await;
     let value = v1::SetValueRequest { name: "a".into(), token: exclusive.token, value: vec![5], ..Default::default() };
-    server.locks().set_value(value).await.unwrap();
+    server.lock_client().set_value(value).await.unwrap();
     let (name, reason) = ("a".into(), "stuck".into());
     let force = v1::ForceReleaseRequest { name, token: exclusive.token, reason, ..Default::default() };
-    server.locks().force_release(force).await.unwrap();
+    server.lock_client().force_release(force).await.unwrap();
     let last = crate::server::expect_granted(with_timeout(waiter).await.unwrap().unwrap()).grants[0].token;
     server.release("a", last).await;
-    server.locks().close_lease(v1::CloseLeaseRequest { lease: session_id(1) }).await.unwrap();
+    server.lock_client().close_lease(v1::CloseLeaseRequest { lease: session_id(1) }).await.unwrap();
 
     let mut events = Vec::new();
     while events.last().is_none_or(|event: &v1::WatchEvent| event.r#type() != Type::SessionLost) {
@@ -108,15 +108,15 @@ async fn events_arrive_in_order_with_all_fields() {
     assert_eq!(
         actual,
         [
-            event(Type::Granted, "a", shared.token),
-            event(Type::Converted, "a", exclusive.token),
-            event(Type::Granted, "a", exclusive.token),
-            event(Type::Queued, "a", 0),
-            event(Type::ValueSet, "a", exclusive.token),
-            event(Type::ForceReleased, "a", exclusive.token),
-            event(Type::Granted, "a", last),
-            event(Type::Released, "a", last),
-            event(Type::SessionLost, "", 0),
+            event_summary(Type::Granted, "a", shared.token),
+            event_summary(Type::Converted, "a", exclusive.token),
+            event_summary(Type::Granted, "a", exclusive.token),
+            event_summary(Type::Queued, "a", 0),
+            event_summary(Type::ValueSet, "a", exclusive.token),
+            event_summary(Type::ForceReleased, "a", exclusive.token),
+            event_summary(Type::Granted, "a", last),
+            event_summary(Type::Released, "a", last),
+            event_summary(Type::SessionLost, "", 0),
         ]
     );
     assert_eq!((events[0].mode(), events[0].lease.as_str()), (v1::Mode::Shared, &*session_id(1)));
@@ -128,7 +128,7 @@ async fn events_arrive_in_order_with_all_fields() {
     assert_eq!((events[8].lease.as_str(), events[8].reason()), (&*session_id(1), v1::LossReason::LeaseClosed));
     let revisions: Vec<_> = events.iter().map(|e| e.revision.unwrap()).map(|r| (r.index, r.ordinal)).collect();
     assert!(revisions.is_sorted_by(|a, b| a < b), "{revisions:?}");
-    assert!(revisions[0].0 > watch.from.index, "earlier events are not delivered");
+    assert!(revisions[0].0 > watch.start_revision.index, "earlier events are not delivered");
     assert!(events.is_sorted_by_key(|event| event.at_ms));
 }
 
@@ -146,22 +146,23 @@ async fn watch_filters_by_name_prefix_session_and_namespace() {
     let mut by_session = Watch::open(&server, session).await;
     let mut in_namespace = Watch::open(&server, elsewhere).await;
 
-    let mut several = session_acquire(1, "jobs/1", v1::Mode::Exclusive, None);
+    let mut several = session_request(1, "jobs/1", v1::Mode::Exclusive, None);
     several.locks.push(v1::LockRequest { name: "other".into(), ..Default::default() });
     several.locks.push(v1::LockRequest { name: "jobs/2".into(), ..Default::default() });
-    let grants = crate::server::expect_granted(server.locks().acquire(several).await.unwrap().into_inner()).grants;
-    let second = server.acquire_now(session_acquire(2, "jobs/3", v1::Mode::Exclusive, None)).await;
-    let foreign = v1::AcquireRequest { namespace: "elsewhere".into(), ..acquire("jobs/1", None) };
+    let grants =
+        crate::server::expect_granted(server.lock_client().acquire(several).await.unwrap().into_inner()).grants;
+    let second = server.acquire_now(session_request(2, "jobs/3", v1::Mode::Exclusive, None)).await;
+    let foreign = v1::AcquireRequest { namespace: "elsewhere".into(), ..acquire_request("jobs/1", None) };
     let foreign = server.acquire_now(foreign).await;
     server.release("jobs/1", grants[0].token).await;
 
-    let granted = |grant: &v1::Grant| event(Type::Granted, &grant.name, grant.token);
-    let lost = event(Type::Released, "jobs/1", grants[0].token);
-    assert_eq!(by_name.read(2).await, [granted(&grants[0]), lost.clone()]);
+    let granted = |grant: &v1::Grant| event_summary(Type::Granted, &grant.name, grant.token);
+    let lost = event_summary(Type::Released, "jobs/1", grants[0].token);
+    assert_eq!(by_name.read_events(2).await, [granted(&grants[0]), lost.clone()]);
     let expected = [granted(&grants[0]), granted(&grants[2]), granted(&second), lost.clone()];
-    assert_eq!(by_prefix.read(4).await, expected);
-    assert_eq!(by_session.read(4).await, [granted(&grants[0]), granted(&grants[1]), granted(&grants[2]), lost]);
-    assert_eq!(in_namespace.read(1).await, [granted(&foreign)]);
+    assert_eq!(by_prefix.read_events(4).await, expected);
+    assert_eq!(by_session.read_events(4).await, [granted(&grants[0]), granted(&grants[1]), granted(&grants[2]), lost]);
+    assert_eq!(in_namespace.read_events(1).await, [granted(&foreign)]);
 }
 
 #[tokio::test]
@@ -170,29 +171,32 @@ async fn watch_resumes_from_event_or_read_revision() {
     let mut watch = Watch::open(&server, watch_all()).await;
     let mut tokens = Vec::new();
     for name in ["a", "b", "c"] {
-        tokens.push(server.hold(name).await.0.token);
+        tokens.push(server.hold_lock(name).await.0.token);
     }
-    assert_eq!(watch.read(1).await[0].2, tokens[0]);
+    assert_eq!(watch.read_events(1).await[0].2, tokens[0]);
     let second = watch.next().await;
     drop(watch);
     server.release("a", tokens[0]).await;
     let mut resumed = Watch::open(&server, resume_after(second.revision.unwrap(), watch_all())).await;
-    assert_eq!(resumed.from, second.revision.unwrap());
-    assert_eq!(resumed.read(2).await, [event(Type::Granted, "c", tokens[2]), event(Type::Released, "a", tokens[0])]);
+    assert_eq!(resumed.start_revision, second.revision.unwrap());
+    assert_eq!(
+        resumed.read_events(2).await,
+        [event_summary(Type::Granted, "c", tokens[2]), event_summary(Type::Released, "a", tokens[0])]
+    );
 
     // A watch that starts at a read's revision misses no events.
-    let read = server.get("b").await;
+    let read = server.get_lock("b").await;
     server.release("b", tokens[1]).await;
     let then = v1::Revision { index: read.revision, ordinal: u32::MAX };
     let mut following = Watch::open(&server, resume_after(then, watch_lock("b"))).await;
-    assert_eq!(following.read(1).await, [event(Type::Released, "b", tokens[1])]);
+    assert_eq!(following.read_events(1).await, [event_summary(Type::Released, "b", tokens[1])]);
 }
 
 /// A cluster that was bootstrapped again restarts its revisions, so an old revision would refer to a different event.
 #[tokio::test]
 async fn watch_from_future_revision_is_rejected() {
     let server = Server::start().await;
-    let applied = server.node.state().applied().unwrap().index;
+    let applied = server.node.state().last_applied().unwrap().index;
     let far = v1::Revision { index: applied + 1_000_000, ordinal: 0 };
     let status = Watch::try_open(&server, resume_after(far, watch_all())).await.map(drop).unwrap_err();
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::OutOfRange, "REVISION_AHEAD".into()));
@@ -204,9 +208,9 @@ async fn watch_from_evicted_revision_returns_out_of_range() {
     let server = Server::start_with(options).await;
     let watch = Watch::open(&server, watch_all()).await;
     for i in 0..10 {
-        server.hold(&format!("lock-{i}")).await;
+        server.hold_lock(&format!("lock-{i}")).await;
     }
-    let status = Watch::try_open(&server, resume_after(watch.from, watch_all())).await.map(drop).unwrap_err();
+    let status = Watch::try_open(&server, resume_after(watch.start_revision, watch_all())).await.map(drop).unwrap_err();
     assert_eq!(status.code(), Code::OutOfRange);
     let info = status.get_details_error_info().unwrap();
     assert_eq!(info.reason, "REVISION_GONE");
@@ -214,7 +218,7 @@ async fn watch_from_evicted_revision_returns_out_of_range() {
     let oldest = v1::Revision { index: index.unwrap(), ordinal: ordinal.unwrap() };
     assert!(status.message().contains(&oldest.index.to_string()), "{status:?}");
     let mut rest = Watch::open(&server, resume_after(oldest, watch_all())).await;
-    let names: Vec<String> = rest.read(4).await.into_iter().map(|(_, name, _)| name).collect();
+    let names: Vec<String> = rest.read_events(4).await.into_iter().map(|(_, name, _)| name).collect();
     assert_eq!(names, ["lock-6", "lock-7", "lock-8", "lock-9"], "nothing is missing after the oldest");
 }
 
@@ -222,16 +226,16 @@ async fn watch_from_evicted_revision_returns_out_of_range() {
 async fn set_large_value(server: &Server, token: u64, version: u64) {
     let value = vec![b'x'; 4_096];
     let request = v1::SetValueRequest { name: "a".into(), token, version, value, ..Default::default() };
-    assert!(with_timeout(server.locks().set_value(request)).await.unwrap().into_inner().set);
+    assert!(with_timeout(server.lock_client().set_value(request)).await.unwrap().into_inner().set);
 }
 
 #[tokio::test]
 async fn slow_watcher_is_disconnected_without_affecting_others() {
     let options = FrontendOptions { watch_events_max: 64, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let (grant, _) = server.hold("a").await;
+    let (grant, _) = server.hold_lock("a").await;
     // Use small flow control windows to minimize the data in flight.
-    let narrow = Endpoint::from_shared(format!("http://{}", server.client)).unwrap();
+    let narrow = Endpoint::from_shared(format!("http://{}", server.grpc_addr)).unwrap();
     let narrow = narrow.initial_stream_window_size(65_535).initial_connection_window_size(65_535);
     let mut locks = v1::lock_service_client::LockServiceClient::new(narrow.connect().await.unwrap());
     let mut slow = locks.watch(watch_lock("a")).await.unwrap().into_inner();
@@ -265,11 +269,11 @@ async fn slow_watcher_is_disconnected_without_affecting_others() {
 
 #[tokio::test]
 async fn idle_watch_receives_progress_notifications() {
-    let options = FrontendOptions { watch_progress: Duration::from_millis(50), ..FrontendOptions::default() };
+    let options = FrontendOptions { progress_interval: Duration::from_millis(50), ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
     let mut watch = Watch::open(&server, watch_lock("quiet")).await;
-    server.hold("busy").await;
-    let applied = server.node.state().applied().unwrap().index;
+    server.hold_lock("busy").await;
+    let applied = server.node.state().last_applied().unwrap().index;
     let progress_revision = loop {
         let message = with_timeout(watch.messages.message()).await.unwrap().unwrap();
         assert!(message.events.is_empty());
@@ -279,8 +283,8 @@ async fn idle_watch_receives_progress_notifications() {
         }
     };
     let mut resumed = Watch::open(&server, resume_after(progress_revision, watch_lock("quiet"))).await;
-    let (grant, _) = server.hold("quiet").await;
-    assert_eq!(resumed.read(1).await, [event(Type::Granted, "quiet", grant.token)]);
+    let (grant, _) = server.hold_lock("quiet").await;
+    assert_eq!(resumed.read_events(1).await, [event_summary(Type::Granted, "quiet", grant.token)]);
 }
 
 #[tokio::test]
@@ -316,11 +320,11 @@ async fn watch_resumes_after_crash() {
     let tuning = Tuning { checkpoint_interval: Duration::from_secs(3_600), ..Tuning::default() };
     let server = ServerConfig { tuning: tuning.clone(), ..ServerConfig::default() }.start().await;
     let mut watch = Watch::open(&server, watch_all()).await;
-    let (first, _) = server.hold("a").await;
+    let (first, _) = server.hold_lock("a").await;
     let seen = watch.next().await;
     let mut rest = Vec::new();
     for name in ["b", "c"] {
-        server.hold(name).await;
+        server.hold_lock(name).await;
     }
     server.release("a", first.token).await;
     for _ in 0..3 {
@@ -334,8 +338,8 @@ async fn watch_resumes_after_crash() {
     for expected in rest {
         assert_eq!(resumed.next().await, expected, "the same events with the same revisions");
     }
-    let (grant, _) = server.hold("d").await;
-    assert_eq!(resumed.read(1).await, [event(Type::Granted, "d", grant.token)]);
+    let (grant, _) = server.hold_lock("d").await;
+    assert_eq!(resumed.read_events(1).await, [event_summary(Type::Granted, "d", grant.token)]);
 }
 
 /// In an idle cluster, a client that has the newest event has missed nothing, however often the node restarts.
@@ -343,7 +347,7 @@ async fn watch_resumes_after_crash() {
 async fn up_to_date_watch_resumes_after_restarts() {
     let mut server = Server::start().await;
     let mut watch = Watch::open(&server, watch_all()).await;
-    server.hold("a").await;
+    server.hold_lock("a").await;
     let newest = watch.next().await.revision.unwrap();
     for _ in 0..2 {
         // The node writes a checkpoint when it stops.
@@ -352,25 +356,25 @@ async fn up_to_date_watch_resumes_after_restarts() {
         Watch::open(&server, resume_after(newest, watch_all())).await;
     }
     let mut resumed = Watch::open(&server, resume_after(newest, watch_all())).await;
-    let (grant, _) = server.hold("b").await;
-    assert_eq!(resumed.read(1).await, [event(Type::Granted, "b", grant.token)]);
+    let (grant, _) = server.hold_lock("b").await;
+    assert_eq!(resumed.read_events(1).await, [event_summary(Type::Granted, "b", grant.token)]);
 }
 
 #[tokio::test]
 async fn revision_before_checkpoint_is_out_of_range_after_restart() {
     let server = Server::start().await;
     let watch = Watch::open(&server, watch_all()).await;
-    server.hold("a").await;
+    server.hold_lock("a").await;
     // The node writes a checkpoint when it stops.
     let dir = server.shut_down().await;
     let server = ServerConfig { temp_dir: dir, ..ServerConfig::default() }.start().await;
-    let status = Watch::try_open(&server, resume_after(watch.from, watch_all())).await.map(drop).unwrap_err();
+    let status = Watch::try_open(&server, resume_after(watch.start_revision, watch_all())).await.map(drop).unwrap_err();
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::OutOfRange, "REVISION_GONE".into()));
-    let applied = server.get("a").await.revision;
+    let applied = server.get_lock("a").await.revision;
     let mut reopened =
         Watch::open(&server, resume_after(v1::Revision { index: applied, ordinal: u32::MAX }, watch_all())).await;
-    let (grant, _) = server.hold("b").await;
-    assert_eq!(reopened.read(1).await, [event(Type::Granted, "b", grant.token)]);
+    let (grant, _) = server.hold_lock("b").await;
+    assert_eq!(reopened.read_events(1).await, [event_summary(Type::Granted, "b", grant.token)]);
 }
 
 #[tokio::test]
@@ -378,6 +382,6 @@ async fn leaderless_node_rejects_new_watch() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
     let mut request = tonic::Request::new(watch_all());
     request.set_timeout(Duration::from_secs(3));
-    let status = with_timeout(server.locks().watch(request)).await.map(drop).unwrap_err();
+    let status = with_timeout(server.lock_client().watch(request)).await.map(drop).unwrap_err();
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::Unavailable, "NO_LEADER".into()));
 }

@@ -5,12 +5,12 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_frontend::RedisOptions;
 use leasehold_state_machine::{ChangeAccess, Role};
 
-use crate::resp::{RespClient, Value, bulk, encode_line, ok, request, start, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, encode_line, encode_request, ok, start_and_connect, start_server};
 
 /// The release and extend scripts that lock libraries typically send.
-const RELEASE: &str =
+const RELEASE_SCRIPT: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
-const EXTEND: &str =
+const EXTEND_SCRIPT: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('pexpire', KEYS[1], ARGV[2]) else return 0 end";
 
 #[tokio::test]
@@ -20,8 +20,11 @@ async fn token_works_as_password_for_any_user() {
     server.grant_access("viewer", "lht_viewer", Role::Read, &["default"]).await;
     server.grant_access("billing", "lht_billing", Role::Use, &["billing*"]).await;
     assert_eq!(anonymous.call("SET old me NX PX 60000").await, ok());
-    assert!(anonymous.call("AUTH lht_nobody").await.error().starts_with("WRONGPASS"));
-    assert!(anonymous.call("AUTH default lht_nobody").await.error().starts_with("WRONGPASS"), "an unknown password");
+    assert!(anonymous.call("AUTH lht_nobody").await.expect_error().starts_with("WRONGPASS"));
+    assert!(
+        anonymous.call("AUTH default lht_nobody").await.expect_error().starts_with("WRONGPASS"),
+        "an unknown password"
+    );
 
     let mut worker = RespClient::connect_to(&server).await;
     assert_eq!(worker.call("AUTH lht_worker").await, ok());
@@ -29,28 +32,36 @@ async fn token_works_as_password_for_any_user() {
     let mut viewer = RespClient::connect_to(&server).await;
     assert!(matches!(viewer.call("HELLO 3 AUTH anybody lht_viewer").await, Value::Map(_)));
     assert_eq!(viewer.call("GET a").await, bulk("me"));
-    assert!(viewer.call("SET b me NX PX 60000").await.error().starts_with("NOPERM viewer "));
-    let stolen = viewer.eval(RELEASE, &["a"], &["me"]).await;
-    assert!(stolen.error().starts_with("NOPERM"), "{stolen:?}");
+    assert!(viewer.call("SET b me NX PX 60000").await.expect_error().starts_with("NOPERM viewer "));
+    let stolen = viewer.eval(RELEASE_SCRIPT, &["a"], &["me"]).await;
+    assert!(stolen.expect_error().starts_with("NOPERM"), "{stolen:?}");
     let mut billing = RespClient::connect_to(&server).await;
     assert_eq!(billing.call("AUTH billing lht_billing").await, ok());
     assert_eq!(billing.call("SET a other NX PX 60000").await, ok(), "in its own namespace");
 
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     assert_eq!(anonymous.call("PING").await, Value::Status("PONG".into()));
     for rejected in ["SET new me NX PX 60000", "GET a", "SUBSCRIBE c"] {
         let rejected = anonymous.call(rejected).await;
-        assert!(rejected.error().starts_with("NOAUTH") && rejected.error().contains("access grant"), "{rejected:?}");
+        assert!(
+            rejected.expect_error().starts_with("NOAUTH") && rejected.expect_error().contains("access grant"),
+            "{rejected:?}"
+        );
     }
-    assert_eq!(anonymous.eval(EXTEND, &["old"], &["me", "50000"]).await, Value::Integer(1), "it can still renew");
-    assert_eq!(anonymous.eval(RELEASE, &["old"], &["me"]).await, Value::Integer(1));
+    assert_eq!(
+        anonymous.eval(EXTEND_SCRIPT, &["old"], &["me", "50000"]).await,
+        Value::Integer(1),
+        "it can still renew"
+    );
+    assert_eq!(anonymous.eval(RELEASE_SCRIPT, &["old"], &["me"]).await, Value::Integer(1));
     server.change_access(ChangeAccess::Revoke { name: "worker".into() }).await;
-    assert!(worker.call("SET b me NX PX 60000").await.error().starts_with("WRONGPASS"));
-    assert!(worker.call("GET a").await.error().starts_with("WRONGPASS"));
+    assert!(worker.call("SET b me NX PX 60000").await.expect_error().starts_with("WRONGPASS"));
+    assert!(worker.call("GET a").await.expect_error().starts_with("WRONGPASS"));
 }
 
 /// A script that fails differently depending on whether the owner sorts before `ARGV[1]`, which could leak the owner.
-const PROBE: &str = "if redis.call('get', KEYS[1]) < ARGV[1] then return redis.call('set', KEYS[1], 'x', 'PX', 9) end
+const OWNER_PROBE_SCRIPT: &str =
+    "if redis.call('get', KEYS[1]) < ARGV[1] then return redis.call('set', KEYS[1], 'x', 'PX', 9) end
                      return redis.call('del', KEYS[1])";
 
 #[tokio::test]
@@ -62,14 +73,14 @@ async fn denial_does_not_depend_on_lock_state() {
     assert_eq!((worker.call("AUTH lht_worker").await, revoked.call("AUTH lht_gone").await), (ok(), ok()));
     assert_eq!(worker.call("SET owned me NX PX 600000").await, ok());
     assert_eq!(anonymous.call("SET unowned other NX PX 600000").await, ok());
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     server.change_access(ChangeAccess::Revoke { name: "gone".into() }).await;
 
     for client in [&mut anonymous, &mut revoked] {
         let denied = client.call("GET free").await;
         for key in ["owned", "unowned", "free"] {
             for guess in ["a", "me", "z"] {
-                for script in [PROBE, RELEASE, EXTEND] {
+                for script in [OWNER_PROBE_SCRIPT, RELEASE_SCRIPT, EXTEND_SCRIPT] {
                     assert_eq!(client.eval(script, &[key], &[guess, "50000"]).await, denied, "{key} {guess} {script}");
                 }
             }
@@ -85,15 +96,18 @@ async fn denial_does_not_depend_on_lock_state() {
 async fn unauthenticated_client_cannot_run_scripts() {
     let (server, mut client) = start_and_connect().await;
     server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
-    server.change_access(ChangeAccess::Require { on: true }).await;
-    assert!(client.eval("return 1", &[], &[]).await.error().starts_with("NOAUTH"));
-    assert!(client.eval("not Lua at all", &["k"], &[]).await.error().starts_with("NOAUTH"), "it is not even parsed");
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
+    assert!(client.eval("return 1", &[], &[]).await.expect_error().starts_with("NOAUTH"));
+    assert!(
+        client.eval("not Lua at all", &["k"], &[]).await.expect_error().starts_with("NOAUTH"),
+        "it is not even parsed"
+    );
     for command in ["SCRIPT LOAD return", "SCRIPT FLUSH", "MULTI", "INFO", "ECHO x"] {
-        assert!(client.call(command).await.error().starts_with("NOAUTH"), "{command}");
+        assert!(client.call(command).await.expect_error().starts_with("NOAUTH"), "{command}");
     }
     client.send(&[encode_line("EVAL return 0"), encode_line("EVAL return 0")].concat()).await;
     for _ in 0..2 {
-        assert!(client.reply().await.error().starts_with("NOAUTH"), "in a pipeline");
+        assert!(client.read_reply().await.expect_error().starts_with("NOAUTH"), "in a pipeline");
     }
     // Sentinel clients send these before they authenticate.
     assert_eq!(client.call("CLIENT SETNAME app").await, ok());
@@ -104,36 +118,36 @@ async fn unauthenticated_client_cannot_run_scripts() {
 
 #[tokio::test]
 async fn expensive_scripts_are_throttled_but_lock_scripts_are_not() {
-    const EXPENSIVE: &[u8] = b"local n = 0 for i = 1, 1000 do n = n + 1 end return n";
+    const EXPENSIVE_SCRIPT: &[u8] = b"local n = 0 for i = 1, 1000 do n = n + 1 end return n";
     // Twice as many scripts as a node runs within a call's deadline. All arrive before the node reads the first.
-    const CLIENTS: usize = 200;
+    const CLIENT_COUNT: usize = 200;
     let (server, mut holder) = start_and_connect().await;
     assert_eq!(holder.call("SET k me NX PX 600000").await, ok());
-    assert_eq!(holder.call_args(&[b"EVAL", EXPENSIVE, b"0"]).await, Value::Integer(1_000));
+    assert_eq!(holder.call_args(&[b"EVAL", EXPENSIVE_SCRIPT, b"0"]).await, Value::Integer(1_000));
     let mut clients = Vec::new();
-    for _ in 0..CLIENTS {
+    for _ in 0..CLIENT_COUNT {
         let mut client = RespClient::connect_to(&server).await;
         client.call("PING").await;
         clients.push(client);
     }
     for client in &clients {
-        client.stream.try_write(&request(&[b"EVAL", EXPENSIVE, b"0"])).unwrap();
+        client.stream.try_write(&encode_request(&[b"EVAL", EXPENSIVE_SCRIPT, b"0"])).unwrap();
     }
-    let mut replies: FuturesUnordered<_> = clients.iter_mut().map(RespClient::reply).collect();
+    let mut replies: FuturesUnordered<_> = clients.iter_mut().map(RespClient::read_reply).collect();
     loop {
         match replies.next().await.expect("one should be rejected") {
             Value::Integer(1_000) => {}
-            rejected => break assert!(rejected.error().contains("expensive_scripts_max"), "{rejected:?}"),
+            rejected => break assert!(rejected.expect_error().contains("expensive_scripts_max"), "{rejected:?}"),
         }
     }
-    assert_eq!(holder.eval(RELEASE, &["k"], &["me"]).await, Value::Integer(1));
+    assert_eq!(holder.eval(RELEASE_SCRIPT, &["k"], &["me"]).await, Value::Integer(1));
 }
 
 #[tokio::test]
 async fn unauthenticated_connections_are_evicted_at_limit() {
-    let server = start(RedisOptions { connections_max: 2, ..RedisOptions::default() }).await;
+    let server = start_server(RedisOptions { connections_max: 2, ..RedisOptions::default() }).await;
     server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     let (mut first, mut anonymous) = (RespClient::connect_to(&server).await, RespClient::connect_to(&server).await);
     assert_eq!(first.call("AUTH lht_worker").await, ok());
     anonymous.call("PING").await;
@@ -144,14 +158,14 @@ async fn unauthenticated_connections_are_evicted_at_limit() {
 
 #[tokio::test]
 async fn unauthenticated_client_has_low_request_size_limit() {
-    let server = start(RedisOptions::default()).await;
+    let server = start_server(RedisOptions::default()).await;
     server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
-    server.change_access(ChangeAccess::Require { on: true }).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     let word = [b'x'; 12_000];
-    for large in [request(&[b"PING", &word, &word, &word]), request(&[b"PING", &[b'x'; 20_000]])] {
+    for large in [encode_request(&[b"PING", &word, &word, &word]), encode_request(&[b"PING", &[b'x'; 20_000]])] {
         let mut client = RespClient::connect_to(&server).await;
         assert!(client.call_args(&[b"PING", &word]).await == Value::Bulk(word.into()));
         client.send(&large).await;
-        assert!(matches!(client.reply().await, Value::Error(error) if error.contains("unauthenticated")));
+        assert!(matches!(client.read_reply().await, Value::Error(error) if error.contains("unauthenticated")));
     }
 }

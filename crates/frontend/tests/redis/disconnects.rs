@@ -9,20 +9,20 @@ use leasehold_consensus::Node;
 use leasehold_state_machine::{HolderSummary, StateMachine};
 
 use crate::resp::{RespClient, Value, bulk, encode_line, ok, start_and_connect};
-use crate::server::{Server, ServerConfig, acquire, eventually, with_timeout};
+use crate::server::{Server, ServerConfig, acquire_request, eventually, with_timeout};
 use crate::slow_disk::SlowDisks;
 
 /// Prevents the node from applying entries by holding the lock on its state. Every task that needs the state then
 /// blocks a thread, so tests that use this need more worker threads than a node has such tasks.
 struct ApplyBlocker {
-    release: mpsc::Sender<()>,
+    unblock_tx: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl ApplyBlocker {
     /// Waits until the state satisfies `condition`, then starts blocking.
     fn block_when(node: &Node, condition: impl Fn(&StateMachine) -> bool + Send + 'static) -> Self {
-        let (node, (release, released), (blocked_tx, blocked_rx)) = (node.clone(), mpsc::channel(), mpsc::channel());
+        let (node, (unblock_tx, released), (blocked_tx, blocked_rx)) = (node.clone(), mpsc::channel(), mpsc::channel());
         let runtime = tokio::runtime::Handle::current();
         let thread = std::thread::spawn(move || {
             let _state = loop {
@@ -43,11 +43,11 @@ impl ApplyBlocker {
             assert!((0..3_000).any(is_released), "the lock was never released");
         });
         blocked_rx.recv().unwrap();
-        Self { release, thread }
+        Self { unblock_tx, thread }
     }
 
     fn unblock(self) {
-        self.release.send(()).unwrap();
+        self.unblock_tx.send(()).unwrap();
         self.thread.join().unwrap();
     }
 }
@@ -62,8 +62,8 @@ async fn start_with_slow_disk() -> (Server, RespClient, SlowDisks) {
 }
 
 /// Acquires a lock and returns its fencing token, which reflects the number of grants so far.
-async fn next_token(server: &Server, name: &str) -> u64 {
-    server.acquire_now(acquire(name, None)).await.token
+async fn acquire_token(server: &Server, name: &str) -> u64 {
+    server.acquire_now(acquire_request(name, None)).await.token
 }
 
 fn is_free(server: &Server, name: &str) -> bool {
@@ -72,7 +72,7 @@ fn is_free(server: &Server, name: &str) -> bool {
 
 /// Returns the number of commands that the node has read, including the `INFO` that this function sends.
 async fn commands_processed(client: &mut RespClient) -> u64 {
-    let info = client.call("INFO stats").await.text();
+    let info = client.call("INFO stats").await.expect_text();
     let count = info.lines().find_map(|line| line.strip_prefix("total_commands_processed:"));
     count.unwrap().parse().unwrap()
 }
@@ -94,7 +94,7 @@ async fn acquire_and_disconnect(
     mut client: RespClient,
     disconnect: impl FnOnce(RespClient),
 ) {
-    let before = next_token(server, "before").await;
+    let before = acquire_token(server, "before").await;
     let mut other = RespClient::connect_to(server).await;
     let commands = commands_processed(&mut other).await;
     disk.pause([1]);
@@ -105,11 +105,11 @@ async fn acquire_and_disconnect(
     let node = server.node.clone();
     // Wait for the grant and its cancellation.
     eventually("granted and undone", || {
-        let lost = node.state().lock("default", "k").and_then(|lock| lock.last_lost);
+        let lost = node.state().get_lock("default", "k").and_then(|lock| lock.last_lost);
         lost.is_some() && is_free(server, "k")
     })
     .await;
-    assert!(next_token(server, "after").await > before + 1, "a grant was made meanwhile");
+    assert!(acquire_token(server, "after").await > before + 1, "a grant was made meanwhile");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -134,9 +134,9 @@ async fn reset_during_acquire_undoes_grant() {
 async fn disconnect_undoes_only_unacknowledged_grants() {
     let (server, mut client, disk) = start_with_slow_disk().await;
     assert_eq!(client.call("SET told me NX PX 3600000").await, ok());
-    let token = server.get("told").await.holders[0].token;
+    let token = server.get_lock("told").await.holders[0].token;
     acquire_and_disconnect(&server, &disk, client, drop).await;
-    assert_eq!(server.get("told").await.holders[0].token, token);
+    assert_eq!(server.get_lock("told").await.holders[0].token, token);
 }
 
 /// If the reply stayed buffered, the lock could expire and pass to another client before its holder received the reply.
@@ -156,9 +156,9 @@ async fn grant_reply_is_flushed_while_next_command_waits() {
                 true
             }
         });
-        assert_eq!(with_timeout(client.reply()).await, ok());
+        assert_eq!(with_timeout(client.read_reply()).await, ok());
         blocker.unblock();
-        assert_eq!(with_timeout(client.reply()).await, ok());
+        assert_eq!(with_timeout(client.read_reply()).await, ok());
         if second_waits.load(Ordering::Relaxed) {
             return;
         }
@@ -179,8 +179,8 @@ async fn command_sent_during_acquire_gets_reply_in_order() {
             tokio::task::yield_now().await;
         }
         client.send(&encode_line("ECHO more")).await;
-        assert_eq!(with_timeout(client.reply()).await, ok());
-        assert_eq!(with_timeout(client.reply()).await, bulk("more"), "round {round}");
+        assert_eq!(with_timeout(client.read_reply()).await, ok());
+        assert_eq!(with_timeout(client.read_reply()).await, bulk("more"), "round {round}");
     }
 }
 

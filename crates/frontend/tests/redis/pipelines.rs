@@ -4,21 +4,22 @@ use leasehold_state_machine::HolderSummary;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::resp::{RespClient, Value, encode_line, ok, request, start_and_connect};
+use crate::resp::{RespClient, Value, encode_line, encode_request, ok, start_and_connect};
 use crate::server::Server;
 
-const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
+const RELEASE_SCRIPT: &str =
+    "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
 /// On a single-threaded runtime, nothing else runs while a connection starts its commands.
 #[tokio::test]
 async fn commands_on_different_locks_share_log_entries() {
     let (server, mut client) = start_and_connect().await;
-    let applied = server.node.applied();
+    let applied = server.node.watch_applied();
     let before = *applied.borrow();
     let all: Vec<u8> = (0..1_000).flat_map(|number| encode_line(&format!("SET k{number} me NX PX 3600000"))).collect();
     client.send(&all).await;
     for _ in 0..1_000 {
-        assert_eq!(client.reply().await, ok());
+        assert_eq!(client.read_reply().await, ok());
     }
     let entries = *applied.borrow() - before;
     assert!(entries < 250, "1,000 commands took {entries} entries");
@@ -38,7 +39,7 @@ fn random_command(random: &mut StdRng, group: &str) -> Vec<u8> {
         9 => format!("EXISTS {one} {another}"),
         10 => "ECHO between".to_owned(),
         11 => format!("SET {one}"),
-        12 => return request(&[b"EVAL", RELEASE.as_bytes(), b"1", one.as_bytes(), owner.as_bytes()]),
+        12 => return encode_request(&[b"EVAL", RELEASE_SCRIPT.as_bytes(), b"1", one.as_bytes(), owner.as_bytes()]),
         _ => {
             return [
                 encode_line("MULTI"),
@@ -64,12 +65,12 @@ async fn pipeline_replies_match_sequential_execution() {
             sequential.send(&command).await;
             // A transaction has three replies.
             for _ in 0..command.iter().filter(|byte| **byte == b'*').count() {
-                expected.push(sequential.reply().await);
+                expected.push(sequential.read_reply().await);
             }
         }
         pipelined.send(&commands(&format!("{seed}-b")).concat()).await;
         for (number, expected) in expected.iter().enumerate() {
-            let reply = format!("{:?}", pipelined.reply().await).replace("-b-", "-a-");
+            let reply = format!("{:?}", pipelined.read_reply().await).replace("-b-", "-a-");
             assert_eq!(reply, format!("{expected:?}"), "seed {seed}, reply {number}");
         }
     }
@@ -85,30 +86,30 @@ fn released_locks(server: &Server, round: u32, count: u32) -> Vec<u32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn interrupted_pipeline_executes_only_a_prefix() {
-    const LOCKS: u32 = 400;
+    const LOCK_COUNT: u32 = 400;
     let (server, mut holder) = start_and_connect().await;
     let mut partial_runs = 0;
     for round in 0..20 {
         let all = |command: &str| -> Vec<u8> {
-            (0..LOCKS).flat_map(|lock| encode_line(&command.replace("KEY", &format!("{round}-{lock}")))).collect()
+            (0..LOCK_COUNT).flat_map(|lock| encode_line(&command.replace("KEY", &format!("{round}-{lock}")))).collect()
         };
         holder.send(&all("SET KEY me NX PX 3600000")).await;
-        for _ in 0..LOCKS {
-            assert_eq!(holder.reply().await, ok());
+        for _ in 0..LOCK_COUNT {
+            assert_eq!(holder.read_reply().await, ok());
         }
         let mut client = RespClient::connect_to(&server).await;
         client.send(&all("DELEX KEY IFEQ me")).await;
         for _ in 0..round * 5 {
-            assert_eq!(client.reply().await, Value::Integer(1));
+            assert_eq!(client.read_reply().await, Value::Integer(1));
         }
         client.stream.set_zero_linger().unwrap();
         drop(client);
         let mut is_disconnected = false;
         while !is_disconnected {
-            is_disconnected = holder.call("INFO clients").await.text().contains("connected_clients:1\r\n");
-            let released = released_locks(&server, round, LOCKS);
+            is_disconnected = holder.call("INFO clients").await.expect_text().contains("connected_clients:1\r\n");
+            let released = released_locks(&server, round, LOCK_COUNT);
             assert!(released.iter().copied().eq((0..).take(released.len())), "round {round}: {released:?}");
-            partial_runs += u32::from(is_disconnected && !released.is_empty() && released.len() < LOCKS as usize);
+            partial_runs += u32::from(is_disconnected && !released.is_empty() && released.len() < LOCK_COUNT as usize);
         }
     }
     assert!(partial_runs > 0, "no pipeline was interrupted");

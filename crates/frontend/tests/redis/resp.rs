@@ -30,21 +30,21 @@ pub(crate) fn bulk(text: &str) -> Value {
 }
 
 impl Value {
-    pub(crate) fn error(&self) -> &str {
+    pub(crate) fn expect_error(&self) -> &str {
         match self {
             Self::Error(text) => text,
             other => panic!("not an error: {other:?}"),
         }
     }
 
-    pub(crate) fn integer(&self) -> i64 {
+    pub(crate) fn expect_integer(&self) -> i64 {
         match self {
             Self::Integer(number) => *number,
             other => panic!("not an integer: {other:?}"),
         }
     }
 
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn expect_text(&self) -> String {
         match self {
             Self::Bulk(bytes) => String::from_utf8(bytes.clone()).unwrap(),
             other => panic!("not text: {other:?}"),
@@ -58,7 +58,7 @@ pub(crate) struct RespClient {
 }
 
 /// Encodes arguments as a RESP request.
-pub(crate) fn request(words: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn encode_request(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
         bytes.extend(format!("${}\r\n", word.len()).bytes());
@@ -71,7 +71,7 @@ pub(crate) fn request(words: &[&[u8]]) -> Vec<u8> {
 /// Encodes a space-separated command line as a RESP request.
 pub(crate) fn encode_line(line: &str) -> Vec<u8> {
     let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    request(&words)
+    encode_request(&words)
 }
 
 impl RespClient {
@@ -80,7 +80,7 @@ impl RespClient {
     }
 
     pub(crate) async fn connect_to(server: &Server) -> Self {
-        Self::connect(server.redis).await
+        Self::connect(server.redis_addr).await
     }
 
     pub(crate) async fn send(&mut self, bytes: &[u8]) {
@@ -90,12 +90,12 @@ impl RespClient {
     /// Sends a space-separated command line and reads the reply.
     pub(crate) async fn call(&mut self, words: &str) -> Value {
         self.send(&encode_line(words)).await;
-        self.reply().await
+        self.read_reply().await
     }
 
     pub(crate) async fn call_args(&mut self, words: &[&[u8]]) -> Value {
-        self.send(&request(words)).await;
-        self.reply().await
+        self.send(&encode_request(words)).await;
+        self.read_reply().await
     }
 
     /// Sends `EVAL` with these keys and arguments, and reads the reply.
@@ -106,7 +106,7 @@ impl RespClient {
         self.call_args(&words).await
     }
 
-    pub(crate) async fn reply(&mut self) -> Value {
+    pub(crate) async fn read_reply(&mut self) -> Value {
         with_timeout(self.read_value()).await.expect("a reply")
     }
 
@@ -173,7 +173,7 @@ impl RespClient {
     }
 }
 
-pub(crate) async fn start(redis: RedisOptions) -> Server {
+pub(crate) async fn start_server(redis: RedisOptions) -> Server {
     Server::start_with(FrontendOptions { redis, ..FrontendOptions::default() }).await
 }
 

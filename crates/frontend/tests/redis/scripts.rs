@@ -2,27 +2,27 @@
 
 use leasehold_frontend::RedisOptions;
 
-use crate::resp::{RespClient, Value, bulk, ok, start, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, ok, start_and_connect, start_server};
 
-const RELEASE: &str =
+const RELEASE_SCRIPT: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 
 #[tokio::test]
 async fn evalsha_returns_noscript_until_script_is_cached() {
     let (server, mut client) = start_and_connect().await;
     client.call("SET k me NX PX 60000").await;
-    let name = leasehold_redis::sha1(RELEASE.as_bytes()).to_string();
+    let name = leasehold_redis::sha1(RELEASE_SCRIPT.as_bytes()).to_string();
     let evalsha = format!("EVALSHA {name} 1 k me");
-    assert_eq!(client.call(&evalsha).await.error(), "NOSCRIPT No matching script. Please use EVAL.");
+    assert_eq!(client.call(&evalsha).await.expect_error(), "NOSCRIPT No matching script. Please use EVAL.");
     assert_eq!(client.call(&format!("SCRIPT EXISTS {name}")).await, Value::Array(vec![Value::Integer(0)]));
-    assert_eq!(client.eval(RELEASE, &["k"], &["you"]).await, Value::Integer(0));
+    assert_eq!(client.eval(RELEASE_SCRIPT, &["k"], &["you"]).await, Value::Integer(0));
     // The script is now cached for all connections, and its digest is case-insensitive.
     let mut other = RespClient::connect_to(&server).await;
     assert_eq!(other.call(&evalsha.replace(&name, &name.to_uppercase())).await, Value::Integer(1));
     assert_eq!(client.call("GET k").await, Value::Nil);
     assert_eq!(client.call("SCRIPT FLUSH").await, ok());
-    assert!(client.call(&evalsha).await.error().starts_with("NOSCRIPT"));
-    assert_eq!(client.call_args(&[b"SCRIPT", b"LOAD", RELEASE.as_bytes()]).await, bulk(&name));
+    assert!(client.call(&evalsha).await.expect_error().starts_with("NOSCRIPT"));
+    assert_eq!(client.call_args(&[b"SCRIPT", b"LOAD", RELEASE_SCRIPT.as_bytes()]).await, bulk(&name));
     assert_eq!(
         client.call(&format!("SCRIPT EXISTS {name} nonsense")).await,
         Value::Array(vec![Value::Integer(1), Value::Integer(0)])
@@ -61,9 +61,9 @@ async fn redis_py_scripts_are_preloaded() {
     // The digests of the scripts in redis-py 8.
     let (extend, reacquire) = ("f335028e570b0f7f958d558097d9857b8dd9b09b", "86adac77e1e4eac7090cbbe12386ad98a2b4124c");
     assert_eq!(client.call(&format!("EVALSHA {extend} 1 k me 60000 1")).await, Value::Integer(1));
-    assert!((51_000..=60_000).contains(&client.call("PTTL k").await.integer()));
+    assert!((51_000..=60_000).contains(&client.call("PTTL k").await.expect_integer()));
     assert_eq!(client.call(&format!("EVALSHA {reacquire} 1 k me 90000")).await, Value::Integer(1));
-    assert!((81_000..=90_000).contains(&client.call("PTTL k").await.integer()));
+    assert!((81_000..=90_000).contains(&client.call("PTTL k").await.expect_integer()));
     assert_eq!(client.call("SCRIPT FLUSH").await, ok());
     let exists = client.call(&format!("SCRIPT EXISTS {release} {extend} {reacquire}")).await;
     assert_eq!(exists, Value::Array(vec![Value::Integer(1); 3]));
@@ -79,11 +79,11 @@ async fn unsupported_script_is_rejected_without_side_effects() {
         "redis.call('set', KEYS[1], ARGV[1], 'PX', 60000) redis.call('hset', KEYS[1], 'field', 'hello') return 1";
     let name = leasehold_redis::sha1(body.as_bytes()).to_string();
     let rejected = client.eval(body, &["k"], &["me"]).await;
-    assert!(rejected.error().starts_with("ERR") && rejected.error().contains(&name), "{rejected:?}");
+    assert!(rejected.expect_error().starts_with("ERR") && rejected.expect_error().contains(&name), "{rejected:?}");
     let loaded = client.call_args(&[b"SCRIPT", b"LOAD", b"this is no program"]).await;
-    assert!(loaded.error().contains(&leasehold_redis::sha1(b"this is no program").to_string()), "{loaded:?}");
+    assert!(loaded.expect_error().contains(&leasehold_redis::sha1(b"this is no program").to_string()), "{loaded:?}");
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
-    let metrics = crate::wire::http_get(server.http, "/metrics").await;
+    let metrics = crate::wire::http_get(server.http_addr, "/metrics").await;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"not_understood\"}"), "{metrics}");
     let series = r#"leasehold_calls_total{door="redis",call="script",result="refused",api="redis"}"#;
     assert!(metrics.contains(series), "{metrics}");
@@ -91,26 +91,26 @@ async fn unsupported_script_is_rejected_without_side_effects() {
 
 #[tokio::test]
 async fn script_cache_evicts_least_recently_used() {
-    let server = start(RedisOptions { scripts_max: 2, ..RedisOptions::default() }).await;
+    let server = start_server(RedisOptions { scripts_max: 2, ..RedisOptions::default() }).await;
     let mut client = RespClient::connect_to(&server).await;
     let mut names = Vec::new();
     for number in 0..2 {
         let body = format!("return {number}");
-        names.push(client.call_args(&[b"SCRIPT", b"LOAD", body.as_bytes()]).await.text());
+        names.push(client.call_args(&[b"SCRIPT", b"LOAD", body.as_bytes()]).await.expect_text());
     }
     assert_eq!(client.call(&format!("EVALSHA {} 0", names[0])).await, Value::Integer(0));
-    names.push(client.call_args(&[b"SCRIPT", b"LOAD", b"return 2"]).await.text());
+    names.push(client.call_args(&[b"SCRIPT", b"LOAD", b"return 2"]).await.expect_text());
     let exists = client.call(&format!("SCRIPT EXISTS {}", names.join(" "))).await;
     assert_eq!(exists, Value::Array(vec![Value::Integer(1), Value::Integer(0), Value::Integer(1)]));
-    assert!(client.call("INFO").await.text().contains("number_of_cached_scripts:2\r\n"));
+    assert!(client.call("INFO").await.expect_text().contains("number_of_cached_scripts:2\r\n"));
 }
 
 #[tokio::test]
 async fn script_cache_is_limited_in_bytes() {
-    let server = start(RedisOptions { scripts_bytes_max: 20, ..RedisOptions::default() }).await;
+    let server = start_server(RedisOptions { scripts_bytes_max: 20, ..RedisOptions::default() }).await;
     let mut client = RespClient::connect_to(&server).await;
-    let first = client.call_args(&[b"SCRIPT", b"LOAD", b"return 111"]).await.text();
-    let second = client.call_args(&[b"SCRIPT", b"LOAD", b"return 22222"]).await.text();
+    let first = client.call_args(&[b"SCRIPT", b"LOAD", b"return 111"]).await.expect_text();
+    let second = client.call_args(&[b"SCRIPT", b"LOAD", b"return 22222"]).await.expect_text();
     let exists = client.call(&format!("SCRIPT EXISTS {first} {second}")).await;
     assert_eq!(exists, Value::Array(vec![Value::Integer(0), Value::Integer(1)]));
     let body = format!("return {}1", " ".repeat(30));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_frontend::{FrontendOptions, RedisOptions, RedisPassword};
 
-use crate::resp::{RespClient, Value, bulk, start, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, start_and_connect, start_server};
 use crate::server::Server;
 
 const GET_MASTER_ADDR: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
@@ -20,7 +20,7 @@ fn master_role_reply() -> Value {
 #[tokio::test]
 async fn single_node_reports_itself_as_master() {
     let (server, mut client) = start_and_connect().await;
-    let port = server.redis.port().to_string();
+    let port = server.redis_addr.port().to_string();
     assert_eq!(client.call(GET_MASTER_ADDR).await, bulk_array(&["127.0.0.1", &port]));
     let fields = ["name", "mymaster", "ip", "127.0.0.1", "port", &port, "flags", "master"];
     let counts = ["num-slaves", "0", "num-other-sentinels", "0", "quorum", "1"];
@@ -38,17 +38,20 @@ async fn single_node_reports_itself_as_master() {
     let Value::Status(usable) = client.call("SENTINEL CKQUORUM mymaster").await else { panic!("no quorum") };
     assert!(usable.starts_with("OK 1 usable Sentinels"), "{usable}");
     let unknown = client.call("SENTINEL GET-MASTER-ADDR-BY-NAME orders").await;
-    assert!(unknown.error().contains("No such master") && unknown.error().contains("'mymaster'"), "{unknown:?}");
-    assert!(client.call("SENTINEL FAILOVER mymaster").await.error().starts_with("ERR unknown subcommand"));
-    assert!(client.call("SENTINEL MASTER").await.error().contains("'sentinel|master'"));
+    assert!(
+        unknown.expect_error().contains("No such master") && unknown.expect_error().contains("'mymaster'"),
+        "{unknown:?}"
+    );
+    assert!(client.call("SENTINEL FAILOVER mymaster").await.expect_error().starts_with("ERR unknown subcommand"));
+    assert!(client.call("SENTINEL MASTER").await.expect_error().contains("'sentinel|master'"));
     assert!(matches!(client.call("HELLO 3").await, Value::Map(_)));
     assert!(matches!(client.call("SENTINEL MASTER mymaster").await, Value::Map(_)));
 }
 
 #[tokio::test]
 async fn advertised_address_is_configurable() {
-    let advertise = Some("[2001:db8::1]:17403".into());
-    let server = start(RedisOptions { advertise, ..RedisOptions::default() }).await;
+    let advertise_address = Some("[2001:db8::1]:17403".into());
+    let server = start_server(RedisOptions { advertise_address, ..RedisOptions::default() }).await;
     let mut client = RespClient::connect_to(&server).await;
     assert_eq!(client.call(GET_MASTER_ADDR).await, bulk_array(&["2001:db8::1", "17403"]));
 }
@@ -56,12 +59,12 @@ async fn advertised_address_is_configurable() {
 #[tokio::test]
 async fn unauthenticated_client_can_only_discover_addresses() {
     let passwords = vec![RedisPassword { password: "sesame".into(), user: None, namespace: None }];
-    let server = start(RedisOptions { passwords, ..RedisOptions::default() }).await;
+    let server = start_server(RedisOptions { passwords, ..RedisOptions::default() }).await;
     let mut client = RespClient::connect_to(&server).await;
     assert!(matches!(client.call(GET_MASTER_ADDR).await, Value::Array(_)));
     for rejected in ["ROLE", "INFO", "SUBSCRIBE orders-channel:orders:7", "SUBSCRIBE +switch-master a", "PSUBSCRIBE o*"]
     {
-        assert!(client.call(rejected).await.error().starts_with("NOAUTH"), "{rejected}");
+        assert!(client.call(rejected).await.expect_error().starts_with("NOAUTH"), "{rejected}");
     }
     let subscribed = Value::Array(vec![bulk("subscribe"), bulk("+switch-master"), Value::Integer(1)]);
     assert_eq!(client.call("SUBSCRIBE +switch-master").await, subscribed);
@@ -69,21 +72,21 @@ async fn unauthenticated_client_can_only_discover_addresses() {
 
 #[tokio::test]
 async fn leaderless_node_disconnects_clients() {
-    let options = FrontendOptions { leaderless_max: Duration::from_secs(2), ..FrontendOptions::default() };
+    let options = FrontendOptions { no_leader_timeout: Duration::from_secs(2), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
     let mut client = RespClient::connect_to(&server).await;
     assert_eq!(client.call("ROLE").await, master_role_reply());
     assert!(client.is_closed().await);
-    let rejected = RespClient::connect_to(&server).await.reply().await;
-    assert_eq!(rejected.error(), "ERR this node has no leader: connect to another node");
+    let rejected = RespClient::connect_to(&server).await.read_reply().await;
+    assert_eq!(rejected.expect_error(), "ERR this node has no leader: connect to another node");
 }
 
 /// If the connection stayed open, every pooled connection would time out a second time.
 #[tokio::test]
 async fn connection_closes_after_no_leader_timeout() {
-    let options = FrontendOptions { call_default: Duration::from_millis(1_500), ..FrontendOptions::default() };
+    let options = FrontendOptions { default_timeout: Duration::from_millis(1_500), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
     let mut client = RespClient::connect_to(&server).await;
-    assert!(client.call("GET a").await.error().contains("leader"));
+    assert!(client.call("GET a").await.expect_error().contains("leader"));
     assert!(client.is_closed().await);
 }

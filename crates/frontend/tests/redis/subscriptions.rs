@@ -1,9 +1,9 @@
 //! Notifications to subscribers when locks become free.
 
 use crate::resp::{RespClient, Value, bulk, ok, start_and_connect};
-use crate::server::acquire;
+use crate::server::acquire_request;
 
-fn array(words: &[&str]) -> Value {
+fn bulk_array(words: &[&str]) -> Value {
     Value::Array(words.iter().map(|word| bulk(word)).collect())
 }
 
@@ -19,7 +19,7 @@ async fn subscriber_is_notified_of_any_release_or_expiry() {
     assert!(matches!(waiter.call("HELLO 3").await, Value::Map(_)));
     let pattern = "spring-channel:*";
     assert_eq!(waiter.call(&format!("PSUBSCRIBE {pattern}")).await, subscription_reply("psubscribe", bulk(pattern), 1));
-    let notification = |key: &str| array(&["pmessage", pattern, &format!("spring-channel:{key}"), key]);
+    let notification = |key: &str| bulk_array(&["pmessage", pattern, &format!("spring-channel:{key}"), key]);
 
     client.call("SET spring:job me NX PX 60000").await;
     client.call("SET other:job me NX PX 60000").await;
@@ -32,13 +32,13 @@ async fn subscriber_is_notified_of_any_release_or_expiry() {
     for key in ["other:job", "spring:job"] {
         assert_eq!(client.eval(unlock, &[key], &["me", "spring-channel:spring:job"]).await, Value::Integer(1));
     }
-    assert_eq!(waiter.reply().await, notification("spring:job"), "only the subscribed lock");
+    assert_eq!(waiter.read_reply().await, notification("spring:job"), "only the subscribed lock");
 
     client.call("SET spring:short me NX PX 100").await;
-    assert_eq!(waiter.reply().await, notification("spring:short"), "it expired");
-    let granted = server.acquire_now(acquire("spring:native", None)).await;
+    assert_eq!(waiter.read_reply().await, notification("spring:short"), "it expired");
+    let granted = server.acquire_now(acquire_request("spring:native", None)).await;
     server.release("spring:native", granted.token).await;
-    assert_eq!(waiter.reply().await, notification("spring:native"));
+    assert_eq!(waiter.read_reply().await, notification("spring:native"));
     // In RESP3, a subscriber may send other commands.
     assert_eq!(waiter.call("SET spring:job me NX PX 60000").await, ok());
     assert_eq!(waiter.call("PUNSUBSCRIBE").await, subscription_reply("punsubscribe", bulk(pattern), 0));
@@ -51,28 +51,28 @@ async fn each_subscription_is_confirmed_with_total_count() {
     let (_server, mut client) = start_and_connect().await;
     assert_eq!(client.call("UNSUBSCRIBE").await, subscription_reply("unsubscribe", Value::Nil, 0));
     assert_eq!(client.call("SUBSCRIBE a-c:a:1 b a-c:a:1").await, subscription_reply("subscribe", bulk("a-c:a:1"), 1));
-    assert_eq!(client.reply().await, subscription_reply("subscribe", bulk("b"), 2));
-    assert_eq!(client.reply().await, subscription_reply("subscribe", bulk("a-c:a:1"), 2));
+    assert_eq!(client.read_reply().await, subscription_reply("subscribe", bulk("b"), 2));
+    assert_eq!(client.read_reply().await, subscription_reply("subscribe", bulk("a-c:a:1"), 2));
     assert_eq!(client.call("PSUBSCRIBE a*").await, subscription_reply("psubscribe", bulk("a*"), 3));
     // In RESP2, a subscriber is restricted to a few commands.
     for rejected in ["GET a:1", "MULTI", "HELLO 3"] {
         let word = rejected.split(' ').next().unwrap().to_lowercase();
         let start =
             format!("ERR Can't execute '{word}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET ");
-        assert!(client.call(rejected).await.error().starts_with(&start), "{rejected}");
+        assert!(client.call(rejected).await.expect_error().starts_with(&start), "{rejected}");
     }
-    assert_eq!(client.call("PING").await, array(&["pong", ""]));
-    assert_eq!(client.call("PING hi").await, array(&["pong", "hi"]));
+    assert_eq!(client.call("PING").await, bulk_array(&["pong", ""]));
+    assert_eq!(client.call("PING hi").await, bulk_array(&["pong", "hi"]));
     assert_eq!(client.call("UNSUBSCRIBE b").await, subscription_reply("unsubscribe", bulk("b"), 2));
     assert_eq!(client.call("UNSUBSCRIBE").await, subscription_reply("unsubscribe", bulk("a-c:a:1"), 1));
     assert_eq!(client.call("PUNSUBSCRIBE a* x*").await, subscription_reply("punsubscribe", bulk("a*"), 0));
-    assert_eq!(client.reply().await, subscription_reply("punsubscribe", bulk("x*"), 0));
+    assert_eq!(client.read_reply().await, subscription_reply("punsubscribe", bulk("x*"), 0));
     assert_eq!(client.call("SET a:1 me NX PX 60000").await, ok());
     client.call("SUBSCRIBE c").await;
     assert_eq!(client.call("RESET").await, Value::Status("RESET".into()));
     assert_eq!(client.call("GET a:1").await, bulk("me"));
     let many = vec!["c"; 129].join(" ");
-    assert!(client.call(&format!("SUBSCRIBE {many}")).await.error().contains("128 channels"));
-    assert!(client.call(&format!("SUBSCRIBE {}", "c".repeat(2000))).await.error().contains("1024 bytes"));
+    assert!(client.call(&format!("SUBSCRIBE {many}")).await.expect_error().contains("128 channels"));
+    assert!(client.call(&format!("SUBSCRIBE {}", "c".repeat(2000))).await.expect_error().contains("1024 bytes"));
     assert_eq!(client.call("GET a:1").await, bulk("me"), "nothing was subscribed");
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::resp::{RespClient, Value, bulk, encode_line, ok, request, start_and_connect};
+use crate::resp::{RespClient, Value, bulk, encode_line, encode_request, ok, start_and_connect};
 use crate::server::with_timeout;
 
 pub(crate) async fn http_get(address: SocketAddr, path: &str) -> String {
@@ -31,12 +31,12 @@ async fn large_pipeline_gets_replies_in_order() {
     }
     client.send(&bytes).await;
     for number in 0..100 {
-        assert_eq!(client.reply().await, ok(), "{number}");
-        assert_eq!(client.reply().await, Value::Nil, "{number}");
+        assert_eq!(client.read_reply().await, ok(), "{number}");
+        assert_eq!(client.read_reply().await, Value::Nil, "{number}");
         for round in 0..40 {
-            assert_eq!(client.reply().await, bulk(&format!("{number}.{round}")));
+            assert_eq!(client.read_reply().await, bulk(&format!("{number}.{round}")));
         }
-        assert_eq!(client.reply().await, bulk("me"), "{number}");
+        assert_eq!(client.read_reply().await, bulk("me"), "{number}");
     }
 }
 
@@ -46,16 +46,16 @@ async fn request_sent_byte_by_byte_is_parsed() {
     for byte in encode_line("SET k me NX PX 60000") {
         client.send(&[byte]).await;
     }
-    assert_eq!(client.reply().await, ok());
+    assert_eq!(client.read_reply().await, ok());
 }
 
 #[tokio::test]
 async fn inline_commands_are_supported() {
     let (_server, mut client) = start_and_connect().await;
     client.send(b"\r\nPING\r\nSET k \"me\\x01\" NX PX 60000\r\nget k\n").await;
-    assert_eq!(client.reply().await, Value::Status("PONG".into()));
-    assert_eq!(client.reply().await, ok());
-    assert_eq!(client.reply().await, Value::Bulk(b"me\x01".to_vec()));
+    assert_eq!(client.read_reply().await, Value::Status("PONG".into()));
+    assert_eq!(client.read_reply().await, ok());
+    assert_eq!(client.read_reply().await, Value::Bulk(b"me\x01".to_vec()));
 }
 
 #[tokio::test]
@@ -66,10 +66,10 @@ async fn commands_sent_before_half_close_get_replies() {
     bytes.extend(b"*2\r\n$3\r\nGET\r\n");
     client.send(&bytes).await;
     client.stream.shutdown().await.unwrap();
-    assert_eq!(client.reply().await, ok());
-    assert_eq!(client.reply().await, bulk("me"));
+    assert_eq!(client.read_reply().await, ok());
+    assert_eq!(client.read_reply().await, bulk("me"));
     assert!(client.is_closed().await, "a partial request is dropped");
-    assert_eq!(server.get("k").await.holders[0].owner, "me", "a delivered grant is kept");
+    assert_eq!(server.get_lock("k").await.holders[0].owner, "me", "a delivered grant is kept");
 }
 
 #[tokio::test]
@@ -89,9 +89,9 @@ async fn protocol_error_is_reported_and_closes_connection() {
         let mut bytes = encode_line("PING");
         bytes.extend(garbage);
         client.send(&bytes).await;
-        assert_eq!(client.reply().await, Value::Status("PONG".into()));
-        let rejected = client.reply().await;
-        assert!(rejected.error().starts_with("ERR Protocol error"), "{garbage:?}: {rejected:?}");
+        assert_eq!(client.read_reply().await, Value::Status("PONG".into()));
+        let rejected = client.read_reply().await;
+        assert!(rejected.expect_error().starts_with("ERR Protocol error"), "{garbage:?}: {rejected:?}");
         assert!(client.is_closed().await, "{garbage:?}");
     }
     assert_eq!(first.call("PING").await, Value::Status("PONG".into()), "others are unaffected");
@@ -101,8 +101,8 @@ async fn protocol_error_is_reported_and_closes_connection() {
 async fn oversized_inline_request_is_rejected() {
     let (_server, mut client) = start_and_connect().await;
     client.send(&vec![b'x'; 100 * 1024]).await;
-    let rejected = client.reply().await;
-    assert!(rejected.error().contains("too big inline request"), "{rejected:?}");
+    let rejected = client.read_reply().await;
+    assert!(rejected.expect_error().contains("too big inline request"), "{rejected:?}");
     assert!(client.is_closed().await);
 }
 
@@ -110,7 +110,7 @@ async fn oversized_inline_request_is_rejected() {
 async fn large_request_within_limit_is_accepted() {
     let (_server, mut client) = start_and_connect().await;
     let text = vec![b'x'; 400 * 1024];
-    client.send(&request(&[b"ECHO", &text])).await;
-    assert_eq!(client.reply().await, Value::Bulk(text));
+    client.send(&encode_request(&[b"ECHO", &text])).await;
+    assert_eq!(client.read_reply().await, Value::Bulk(text));
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()));
 }

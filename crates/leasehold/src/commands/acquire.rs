@@ -16,7 +16,7 @@ pub(crate) struct AcquireArgs {
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
-    pub(crate) take: LockRequestArgs,
+    pub(crate) request: LockRequestArgs,
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct AcquireArgs {
 }
 
 pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
-    let AcquireArgs { names, take, client, output } = args;
+    let AcquireArgs { names, request: take, client, output } = args;
     let client = connectivity::connect(&client).await?;
     let mut request = client.raw(take.lock_specs(&names));
     request = match take.session {
@@ -34,27 +34,27 @@ pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
     if let Some(actor) = &take.actor {
         request = request.actor(actor.as_str());
     }
-    if let Some(owner) = &take.who.owner {
+    if let Some(owner) = &take.holder.owner {
         request = request.owner(owner);
     }
-    if let Some(metadata) = &take.who.metadata {
+    if let Some(metadata) = &take.holder.metadata {
         request = request.metadata(metadata);
     }
-    if let Some(value) = &take.who.value {
+    if let Some(value) = &take.holder.value {
         request = request.value(value.as_bytes());
     }
     if let Some(delay) = take.lock_delay {
         request = request.lock_delay(delay);
     }
     let (locks, is_quiet) = (take.lock_specs(&names), take.wait.quiet);
-    let owner = take.who.owner.as_deref().unwrap_or(&client.options().owner);
+    let owner = take.holder.owner.as_deref().unwrap_or(&client.options().owner);
     let reporter = WaitReporter { client: &client, locks: &locks, owner, is_quiet };
     let acquiring = async {
         let wait = take.wait.wait();
         if wait != Wait::Try {
             reporter.check_not_held_by_parent().await?;
         }
-        match reporter.report_during(request.run(wait)).await {
+        match reporter.report_while_waiting(request.run(wait)).await {
             Ok(acquisition) => acquisition::print(reporter, None, &acquisition, output.output).await,
             Err(error) => {
                 client.settle(CLEANUP_TIMEOUT).await;

@@ -8,7 +8,7 @@ use leasehold_client::{Acquired, Acquisition, Client, Deadlock, GrantInfo, HeldI
 use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson};
 use serde::Serialize;
 
-use super::lock_format::{grant_json, held_text, lock_mode_text};
+use super::lock_format::{busy_lock_text, grant_json, lock_mode_text};
 use super::wait_reporter::WaitReporter;
 use super::{print_result, to_millis};
 
@@ -28,12 +28,12 @@ struct AcquisitionJson<'a> {
     holder: Option<HolderJson<'a>>,
     waiters: u32,
     #[serde(rename = "by_self")]
-    by_self: bool,
+    held_by_self: bool,
     delay_left_ms: u64,
     cycle: Vec<DeadlockStepJson<'a>>,
     /// The number of steps omitted from `cycle`.
     #[serde(rename = "cycle_more", skip_serializing_if = "is_zero")]
-    cycle_more: u32,
+    omitted_steps: u32,
 }
 
 fn is_zero(count: &u32) -> bool {
@@ -51,11 +51,11 @@ pub(super) async fn print(
     match acquisition {
         Acquisition::Acquired(acquired) => print_acquired(acquired, format)?,
         Acquisition::Held(held) => {
-            print_held("held", &without_own_grant(held.clone(), own_token), reporter.is_quiet, format)?
+            print_busy("held", &without_own_grant(held.clone(), own_token), reporter.is_quiet, format)?
         }
         Acquisition::TimedOut => {
             let held = first_blocking_lock(reporter.client, reporter.locks).await;
-            print_held("timed_out", &without_own_grant(held, own_token), reporter.is_quiet, format)?;
+            print_busy("timed_out", &without_own_grant(held, own_token), reporter.is_quiet, format)?;
         }
         Acquisition::Deadlock(deadlock) => print_deadlock(deadlock, format)?,
     }
@@ -108,9 +108,9 @@ fn print_acquired(acquired: &Acquired, format: Format) -> Result<(), Failure> {
     print_result(format, &json, || output::print_table(header, grants.iter().map(row)))
 }
 
-fn print_held(reason: &'static str, held: &HeldInfo, is_quiet: bool, format: Format) -> Result<(), Failure> {
+fn print_busy(reason: &'static str, held: &HeldInfo, is_quiet: bool, format: Format) -> Result<(), Failure> {
     if !is_quiet {
-        print_notice(&format!("leasehold: {}", held_text(held)));
+        print_notice(&format!("leasehold: {}", busy_lock_text(held)));
     }
     if format == Format::Json {
         output::print_json(&AcquisitionJson {
@@ -118,7 +118,7 @@ fn print_held(reason: &'static str, held: &HeldInfo, is_quiet: bool, format: For
             name: Some(&held.name),
             holder: held.holders.first().map(Into::into),
             waiters: held.waiters,
-            by_self: held.by_self,
+            held_by_self: held.by_self,
             delay_left_ms: to_millis(held.delay_left),
             ..AcquisitionJson::default()
         })?;
@@ -133,7 +133,7 @@ fn print_deadlock(deadlock: &Deadlock, format: Format) -> Result<(), Failure> {
             reason: Some("deadlock"),
             name: deadlock.cycle.first().map(|step| step.name.as_str()),
             cycle: deadlock.cycle.iter().map(Into::into).collect(),
-            cycle_more: deadlock.more,
+            omitted_steps: deadlock.more,
             ..AcquisitionJson::default()
         })?;
     }

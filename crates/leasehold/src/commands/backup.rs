@@ -15,7 +15,7 @@ pub(crate) struct BackupArgs {
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
 }
 
 /// Writes the backup to stdout.
@@ -23,7 +23,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<Exit, Failure> {
     let text = match &args.data_dir {
         Some(data_dir) => backup_text_from_data_dir(data_dir)?,
         None => {
-            let options = args.reach.options();
+            let options = args.connection.client_options();
             diagnose(&options, leasehold_client::cluster_backup(&options).await).await?
         }
     };
@@ -34,7 +34,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<Exit, Failure> {
 fn backup_text_from_data_dir(data_dir: &Path) -> Result<String, Failure> {
     match backup_from_data_dir(data_dir) {
         Ok(backup) => Ok(backup.to_text()),
-        Err(error @ DumpError::Directory(_)) => Err(Failure::usage(error.to_string())),
+        Err(error @ DumpError::BadDataDir(_)) => Err(Failure::usage(error.to_string())),
         Err(error) => Err(Failure::internal(error.to_string())),
     }
 }

@@ -3,7 +3,7 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, format_duration_ms, print_notice, printable};
+use leasehold_cli::output::{self, format_duration_ms, print_notice, sanitize};
 use leasehold_client::Token;
 use leasehold_json::{LossJson, mode_name};
 use serde::Serialize;
@@ -27,11 +27,11 @@ pub(crate) struct CheckArgs {
 #[derive(Debug, Serialize)]
 struct CheckJson<'a> {
     #[serde(rename = "current")]
-    current: bool,
+    is_current: bool,
     mode: Option<String>,
     left_ms: u64,
     #[serde(rename = "lost")]
-    lost: Option<LossJson<'a>>,
+    loss: Option<LossJson<'a>>,
     revision: u64,
 }
 
@@ -41,11 +41,17 @@ pub(super) async fn run(args: CheckArgs) -> Result<Exit, Failure> {
     let mode = response.current.then(|| mode_name(response.mode()));
     if !response.current {
         let loss_suffix = response.loss.as_ref().map_or(String::new(), |loss| format!("; {}", loss_text(loss)));
-        let name = printable(&args.name);
+        let name = sanitize(&args.name);
         print_notice(&format!("leasehold: {name} is not held with token {}{loss_suffix}", args.token));
     }
     let (left_ms, lost) = (response.left_ms, response.loss.as_ref().map(Into::into));
-    let json = CheckJson { current: response.current, mode: mode.clone(), left_ms, lost, revision: response.revision };
+    let json = CheckJson {
+        is_current: response.current,
+        mode: mode.clone(),
+        left_ms,
+        loss: lost,
+        revision: response.revision,
+    };
     print_result(args.output.output, &json, || {
         let (current, left) =
             if response.current { ("yes", format_duration_ms(left_ms)) } else { ("no", String::new()) };

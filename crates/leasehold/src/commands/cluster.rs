@@ -24,7 +24,7 @@ use super::{diagnose, print_result};
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -35,13 +35,13 @@ pub(crate) struct RaiseLevelArgs {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     level: Option<u32>,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let status = diagnose(&options, cluster_status(&options).await).await?;
     if !status.trouble.is_empty() {
         output::print_notice(&format!("leasehold: {}", status.trouble));
@@ -54,7 +54,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     }
     print_result(args.output.output, &StatusJson::from(&status), || {
         let header = ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "STATE", "VERSION", "PEER ADDRESS"];
-        output::print_table(header, status.nodes.iter().map(row));
+        output::print_table(header, status.nodes.iter().map(node_row));
         output::print_notice(&format!("leasehold: format level {}", status.level));
         let lines = [round_trips_summary, leader_priorities_summary, encryption_summary, secrets_summary]
             .map(|line| line(&status.nodes));
@@ -76,7 +76,7 @@ struct LevelJson {
 }
 
 pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let raised = diagnose(&options, leasehold_client::raise_level(&options, args.level).await).await?;
     let (level, level_before) = (raised.level, raised.level_before);
     let json = LevelJson { level, level_before };
@@ -95,7 +95,7 @@ pub(super) async fn raise_level(args: RaiseLevelArgs) -> Result<Exit, Failure> {
 }
 
 /// Describes whether the node's state matches that of the responding node.
-fn state_comparison_text(node: &NodeStatus) -> String {
+fn state_check_text(node: &NodeStatus) -> String {
     match (node.differs_at, node.agreed_at) {
         (Some(index), _) => format!("DIVERGED at {index}"),
         (None, Some(index)) => format!("same at {index}"),
@@ -114,10 +114,10 @@ fn build_mismatch_text(nodes: &[NodeStatus]) -> Option<String> {
 }
 
 /// Groups the nodes that are up by a key, and formats each group as text such as "nodes 1, 3".
-fn group_nodes_by<'a, K: Ord>(nodes: &'a [NodeStatus], by: impl Fn(&'a NodeStatus) -> K) -> BTreeMap<K, String> {
+fn group_nodes_by<'a, K: Ord>(nodes: &'a [NodeStatus], key_of: impl Fn(&'a NodeStatus) -> K) -> BTreeMap<K, String> {
     let mut groups: BTreeMap<K, Vec<String>> = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.up) {
-        groups.entry(by(node)).or_default().push(node.id.to_string());
+        groups.entry(key_of(node)).or_default().push(node.id.to_string());
     }
     let name = |ids: Vec<String>| format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "));
     groups.into_iter().map(|(common, ids)| (common, name(ids))).collect()
@@ -131,14 +131,14 @@ fn failure_tolerance_text(failures: u32) -> String {
     }
 }
 
-fn row(node: &NodeStatus) -> [String; 9] {
+fn node_row(node: &NodeStatus) -> [String; 9] {
     let role = node.catching_up.map_or_else(|| role_name(node.role()), |percent| format!("joining ({percent} %)"));
     let up = if node.up { "yes" } else { "no" };
     let level_max = if node.level_max == 0 { "-".to_owned() } else { node.level_max.to_string() };
     let (id, applied) = (node.id.to_string(), node.applied.to_string());
     let text = |text| non_empty(text).unwrap_or("-").to_owned();
     let (version, peers) = (text(&node.version), text(&node.peer_address));
-    [id, node.address.clone(), role, applied, up.to_owned(), level_max, state_comparison_text(node), version, peers]
+    [id, node.address.clone(), role, applied, up.to_owned(), level_max, state_check_text(node), version, peers]
 }
 
 #[cfg(test)]

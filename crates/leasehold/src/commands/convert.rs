@@ -3,7 +3,7 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{print_notice, printable};
+use leasehold_cli::output::{print_notice, sanitize};
 use leasehold_cli::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
 use leasehold_client::{Client, Convert, Error, LockSpec, Token};
 use leasehold_proto::v1::LossReason;
@@ -50,7 +50,7 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
     // No owner is needed to look up a queue position, because a conversion goes ahead of all waiters.
     let reporter = WaitReporter { client: &client, locks: &locks, owner: "", is_quiet: wait.quiet };
     let converting = async {
-        match reporter.report_during(client.convert_raw(&name, Token(token), to, wait.wait())).await {
+        match reporter.report_while_waiting(client.convert_raw(&name, Token(token), to, wait.wait())).await {
             Ok(acquisition) => acquisition::print(reporter, Some(token), &acquisition, output.output).await,
             Err(error) => {
                 client.settle(CLEANUP_TIMEOUT).await;
@@ -63,7 +63,7 @@ pub(super) async fn run(args: ConvertArgs) -> Result<Exit, Failure> {
         let response = client.check_token(&name, Token(token)).await;
         let loss = response.ok().and_then(|response| response.loss);
         if loss.is_some_and(|loss| loss.reason() == LossReason::Converted) {
-            let name = printable(&name);
+            let name = sanitize(&name);
             print_notice(&format!(
                 "leasehold: {name} was converted despite the interruption; to see its new token, run: \
                  leasehold get {name}"
@@ -81,7 +81,7 @@ async fn explain_failure(client: &Client, name: &str, token: u64, error: Error) 
     let Failure { exit, message, .. } = error.into();
     // If this lookup fails, report only the original error.
     let lost = client.check_token(name, Token(token)).await.ok().and_then(|response| response.loss);
-    let name = printable(name);
+    let name = sanitize(name);
     match lost {
         Some(loss) => Failure::new(exit, format!("{name} is no longer held with token {token}; {}", loss_text(&loss))),
         None => Failure::new(exit, format!("{name} with token {token}: {message}")),

@@ -15,7 +15,7 @@ pub(crate) struct DebugLogArgs {
 }
 
 /// Prints the log of a stopped node.
-pub(super) fn log(args: &DebugLogArgs) -> Result<Exit, Failure> {
+pub(super) fn print_log(args: &DebugLogArgs) -> Result<Exit, Failure> {
     if !args.data_dir.is_dir() {
         let reason = settings::check_path(&args.data_dir).err().map_or(String::new(), |error| format!(": {error}"));
         return Err(Failure::usage(format!("{} is not a directory{reason}", display_path(&args.data_dir))));
@@ -23,8 +23,8 @@ pub(super) fn log(args: &DebugLogArgs) -> Result<Exit, Failure> {
     let mut out = BufWriter::new(io::stdout().lock());
     match dump_log(&args.data_dir, &mut out).and_then(|()| Ok(out.flush()?)) {
         // The reader closed the pipe, as `head` does.
-        Err(DumpError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
-        Err(error @ DumpError::Directory(_)) => Err(Failure::usage(error.to_string())),
+        Err(DumpError::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Exit::Ok),
+        Err(error @ DumpError::BadDataDir(_)) => Err(Failure::usage(error.to_string())),
         dumped => dumped.map(|()| Exit::Ok).map_err(|error| Failure::internal(error.to_string())),
     }
 }

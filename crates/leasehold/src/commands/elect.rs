@@ -7,7 +7,7 @@ use leasehold_cli::args::{ClientArgs, parse_nonzero_duration};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_client::{LockSpec, TTL_DEFAULT};
 
-use super::lock::{LockedJob, run_locked};
+use super::lock::{LockJob, run_locked};
 use crate::cli::{HolderArgs, WaitArgs};
 
 #[derive(Debug, clap::Args)]
@@ -20,7 +20,7 @@ pub(crate) struct ElectArgs {
     #[arg(long, value_parser = parse_nonzero_duration, value_name = "DUR")]
     ttl: Option<Duration>,
     #[command(flatten)]
-    who: HolderArgs,
+    holder: HolderArgs,
     #[command(flatten)]
     client: ClientArgs,
     /// Command and arguments, run without a shell
@@ -29,14 +29,14 @@ pub(crate) struct ElectArgs {
 }
 
 pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
-    let ElectArgs { name, wait, ttl, who: holder, client, command } = args;
+    let ElectArgs { name, wait, ttl, holder, client, command } = args;
     // An election is an exclusive lock of the same name, held under a session. Its holder is the leader.
-    let job = LockedJob {
+    let job = LockJob {
         description: format!("the leadership of {name}"),
         locks: vec![LockSpec::exclusive(name)],
         wait: wait.wait(),
         is_quiet: wait.quiet,
-        hold_min: Duration::ZERO,
+        hold_time_min: Duration::ZERO,
         ttl: ttl.unwrap_or(TTL_DEFAULT),
         session: None,
         actor: None,

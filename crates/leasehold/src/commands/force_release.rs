@@ -3,7 +3,7 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, printable};
+use leasehold_cli::output::{self, print_notice, sanitize};
 use leasehold_client::Token;
 use leasehold_json::{ForceReleaseJson, reason_name};
 
@@ -29,7 +29,7 @@ pub(super) async fn run(args: ForceReleaseArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let response = client.force_release(&args.name, Token(args.token), &args.reason).await?;
     if !response.released {
-        let (name, suffix) = (printable(&args.name), reason_suffix(response.reason));
+        let (name, suffix) = (sanitize(&args.name), reason_suffix(response.reason));
         print_notice(&format!("leasehold: {name} is not held with token {}{suffix}", args.token));
     }
     let json = ForceReleaseJson::new(response.released, response.reason.unwrap_or_default());

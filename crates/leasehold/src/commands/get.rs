@@ -3,7 +3,7 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, format_duration_ms, format_value, print_notice, printable};
+use leasehold_cli::output::{self, format_duration_ms, format_value, print_notice, sanitize};
 use leasehold_client::{Holder, LockInfo, Waiter};
 use leasehold_json::LockJson;
 
@@ -28,7 +28,7 @@ pub(super) async fn run(args: GetArgs) -> Result<Exit, Failure> {
 }
 
 fn print_table(name: &str, lock: &LockInfo) {
-    let name = printable(name);
+    let name = sanitize(name);
     if lock.holders.is_empty() {
         print_notice(&format!("leasehold: {name} is not held"));
     }
@@ -60,5 +60,5 @@ fn print_table(name: &str, lock: &LockInfo) {
     let rows = lock.holders.iter().map(holder).chain(lock.waiters.iter().map(waiter));
     let header =
         ["ROLE", "OWNER", "MODE", "TOKEN", "LEASE", "SINCE", "LEFT", "METADATA", "VALUE", "ACTOR", "PRINCIPAL"];
-    output::print_table_omitting_empty_columns(7, header, rows);
+    output::print_compact_table(7, header, rows);
 }

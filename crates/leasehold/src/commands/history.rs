@@ -38,29 +38,32 @@ pub(super) async fn run(args: HistoryArgs) -> Result<Exit, Failure> {
 
 fn print_table(history: &HistoryResponse) {
     let header = ["OWNER", "MODE", "TOKEN", "WAITED", "ACQUIRED", "ENDED", "HELD", "OUTCOME"];
-    output::print_table(header, history.entries.iter().map(row));
+    output::print_table(header, history.entries.iter().map(history_row));
     if history.truncated {
         print_notice(&format!("leasehold: showing only the newest {} entries (see --limit)", history.entries.len()));
     }
     let age = format_duration_ms(history.now_unix_ms.saturating_sub(history.since_unix_ms) / 1_000 * 1_000);
-    print_notice(&format!("leasehold: this node's history starts at {} ({age} ago)", timestamp(history.since_unix_ms)));
+    print_notice(&format!(
+        "leasehold: this node's history starts at {} ({age} ago)",
+        format_timestamp(history.since_unix_ms)
+    ));
 }
 
-fn row(entry: &HistoryEntry) -> [String; 8] {
+fn history_row(entry: &HistoryEntry) -> [String; 8] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     [
         entry.owner.clone(),
         or_dash((entry.mode() != Mode::Unspecified).then(|| mode_text(entry.mode(), entry.permits, entry.limit))),
         or_dash((entry.token != 0).then(|| entry.token.to_string())),
         or_dash(entry.waited_ms.map(format_duration_ms)),
-        or_dash(entry.acquired_unix_ms.map(timestamp)),
-        or_dash(entry.ended_unix_ms.map(timestamp)),
+        or_dash(entry.acquired_unix_ms.map(format_timestamp)),
+        or_dash(entry.ended_unix_ms.map(format_timestamp)),
         or_dash(entry.held_ms.map(format_duration_ms)),
-        outcome(entry),
+        outcome_text(entry),
     ]
 }
 
-fn outcome(entry: &HistoryEntry) -> String {
+fn outcome_text(entry: &HistoryEntry) -> String {
     let outcome = match entry.reason() {
         _ if entry.ended_unix_ms.is_none() => "still held",
         LossReason::Expired if entry.token == 0 => "timed out",
@@ -75,6 +78,6 @@ fn outcome(entry: &HistoryEntry) -> String {
     }
 }
 
-fn timestamp(unix_ms: u64) -> String {
+fn format_timestamp(unix_ms: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms.min(UNIX_MS_MAX))).to_string()
 }

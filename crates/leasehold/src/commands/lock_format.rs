@@ -1,6 +1,6 @@
 //! Formats locks as JSON and as text, consistently across all subcommands.
 
-use leasehold_cli::output::{format_duration, format_duration_ms, printable};
+use leasehold_cli::output::{format_duration, format_duration_ms, sanitize};
 use leasehold_client::{GrantInfo, HeldInfo, Holder, LockMode, Loss, LossInfo, LossReason, Mode};
 use leasehold_json::{GrantJson, ModeJson, mode_name};
 
@@ -42,18 +42,18 @@ pub(super) fn grant_end_text(reason: LossReason) -> &'static str {
 /// Describes how and when the previous holder's grant ended.
 pub(super) fn loss_text(loss: &LossInfo) -> String {
     let reason = grant_end_text(loss.reason());
-    let note = if loss.note.is_empty() { String::new() } else { format!(" ({})", printable(&loss.note)) };
+    let note = if loss.note.is_empty() { String::new() } else { format!(" ({})", sanitize(&loss.note)) };
     format!("previous holder: token {}, {reason} {} ago{note}", loss.token, format_duration_ms(loss.ago_ms))
 }
 
 /// Describes why this process lost a lock.
 pub(super) fn loss_reason_text(loss: &Loss) -> String {
-    printable(&loss.to_string())
+    sanitize(&loss.to_string())
 }
 
 /// Describes the holders, the lock delay and the queue of a busy lock.
-pub(super) fn held_text(held: &HeldInfo) -> String {
-    let name = printable(&held.name);
+pub(super) fn busy_lock_text(held: &HeldInfo) -> String {
+    let name = sanitize(&held.name);
     let queue = match held.waiters {
         0 => String::new(),
         count => format!("; {count} queued"),
@@ -70,6 +70,6 @@ pub(super) fn held_text(held: &HeldInfo) -> String {
     let Some(Holder { owner, token, left_ms, .. }) = held.holders.first() else {
         return format!("{name} was not acquired{delay}{queue}");
     };
-    let (owner, left) = (printable(owner), format_duration_ms(*left_ms));
+    let (owner, left) = (sanitize(owner), format_duration_ms(*left_ms));
     format!("{name} is held by {owner} (token {token}, {left} left){others}{by_self}{delay}{queue}")
 }

@@ -62,7 +62,7 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
 /// Prints successive pages as a single list.
 enum Printer {
     Table {
-        columns: StreamingTable,
+        table: StreamingTable,
         /// Indexes into [`HEADER`] of the columns to print.
         visible_columns: Vec<usize>,
     },
@@ -80,8 +80,8 @@ impl Printer {
                     _ => true,
                 };
                 let visible_columns: Vec<usize> = (0..HEADER.len()).filter(is_shown).collect();
-                let columns = StreamingTable::with_header(visible_columns.iter().map(|at| HEADER[*at]));
-                Self::Table { columns, visible_columns }
+                let table = StreamingTable::with_header(visible_columns.iter().map(|at| HEADER[*at]));
+                Self::Table { table, visible_columns }
             }
             Format::Json => Self::Json(false),
         }
@@ -90,12 +90,12 @@ impl Printer {
     /// Returns whether stdout still has a reader.
     fn print(&mut self, locks: &[LockInfo], is_last: bool) -> Result<bool, Failure> {
         let has_printed_lock = match self {
-            Self::Table { columns, visible_columns } => {
+            Self::Table { table, visible_columns } => {
                 if locks.iter().flat_map(|lock| &lock.holders).all(|holder| holder.principal.is_empty()) {
-                    columns.hide_column_title("PRINCIPAL");
+                    table.hide_column_title("PRINCIPAL");
                 }
                 let cells = |row: [String; 9]| visible_columns.iter().map(move |at| row[*at].clone());
-                return Ok(columns.print(locks.iter().map(full_row).map(cells)));
+                return Ok(table.print(locks.iter().map(full_row).map(cells)));
             }
             Self::Json(has_printed_lock) => has_printed_lock,
         };

@@ -25,15 +25,15 @@ pub(crate) struct ManArgs {
     dir: Option<PathBuf>,
 }
 
-pub(super) fn completions(args: &CompletionsArgs) -> Result<Exit, Failure> {
+pub(super) fn print_completions(args: &CompletionsArgs) -> Result<Exit, Failure> {
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut public_command(), "leasehold", &mut script);
+    clap_complete::generate(args.shell, &mut public_cli(), "leasehold", &mut script);
     output::print_bytes(&script);
     Ok(Exit::Ok)
 }
 
 /// Returns the CLI definition without hidden subcommands, which completions would otherwise offer.
-fn public_command() -> clap::Command {
+fn public_cli() -> clap::Command {
     let full = Cli::command();
     let shown = full.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).cloned();
     let mut public = clap::Command::new("leasehold").version(env!("CARGO_PKG_VERSION")).subcommands(shown);
@@ -43,7 +43,7 @@ fn public_command() -> clap::Command {
     public
 }
 
-pub(super) fn man(args: &ManArgs) -> Result<Exit, Failure> {
+pub(super) fn generate_man_pages(args: &ManArgs) -> Result<Exit, Failure> {
     let mut pages = Vec::new();
     let mut command = Cli::command();
     command.build();

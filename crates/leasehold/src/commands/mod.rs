@@ -71,7 +71,7 @@ async fn run_with_signal_handling(subcommand: CliCommand) -> Result<Exit, Failur
                 matches!(subcommand, CliCommand::Watch(_) | CliCommand::Observe(_) | CliCommand::Ls(_));
             tokio::select! {
                 biased;
-                exit = Box::pin(signals::exit_on_signal_if_init(dispatch(subcommand))) => exit,
+                exit = Box::pin(signals::run_with_pid1_signals(dispatch(subcommand))) => exit,
                 // A closed pipe, as with `| head`, is not an error.
                 () = broken_pipe::wait_for_stdout_closed(), if is_output_only => Ok(Exit::Ok),
             }
@@ -111,11 +111,11 @@ async fn dispatch(subcommand: CliCommand) -> Result<Exit, Failure> {
         CliCommand::Access(AccessCommand::Revoke(args)) => access::revoke(args).await,
         CliCommand::Access(AccessCommand::Rotate(args)) => access::rotate(args).await,
         CliCommand::Access(AccessCommand::Require(args)) => access::require(args).await,
-        CliCommand::Debug(DebugCommand::Log(args)) => debug::log(&args),
+        CliCommand::Debug(DebugCommand::Log(args)) => debug::print_log(&args),
         CliCommand::Debug(DebugCommand::Bundle(args)) => bundle::run(*args).await,
         CliCommand::Secret(args) => secret::run(&args),
-        CliCommand::Completions(args) => manual::completions(&args),
-        CliCommand::Man(args) => manual::man(&args),
+        CliCommand::Completions(args) => manual::print_completions(&args),
+        CliCommand::Man(args) => manual::generate_man_pages(&args),
         _ => Err(Failure::internal("internal error: no handler for this command")),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_value, printable};
+use leasehold_cli::output::{self, Format, format_value, sanitize};
 use leasehold_client::Leader;
 use leasehold_json::ValueJson;
 use serde::Serialize;
@@ -46,11 +46,11 @@ pub(super) async fn run(args: ObserveArgs) -> Result<Exit, Failure> {
     let mut left = args.events;
     let mut monitor = OutageMonitor::new(&args.client.connection, IDLE_TIMEOUT);
     while left != Some(0) {
-        let Some(leader) = monitor.next(leaders.next()).await? else { break };
+        let Some(leader) = monitor.wait_for_item(leaders.next()).await? else { break };
         let leader = leader?;
         let has_reader = match args.output.output {
             Format::Json => output::print_json(&leader_json(&args.name, &leader))?,
-            Format::Table => output::print_data(&leader_line(&args.name, &leader)),
+            Format::Table => output::print_output(&leader_line(&args.name, &leader)),
         };
         if !has_reader {
             break;
@@ -68,6 +68,6 @@ fn leader_json<'a>(name: &'a str, leader: &'a Leader) -> LeaderJson<'a> {
 
 fn leader_line(name: &str, leader: &Leader) -> String {
     let Leader { token, owner, value, version, .. } = leader;
-    let (name, owner, value) = (printable(name), printable(owner), printable(&format_value(value)));
+    let (name, owner, value) = (sanitize(name), sanitize(owner), sanitize(&format_value(value)));
     format!("{name}  leader {owner}  token {token}  version {version}  {value}").trim_end().to_owned()
 }

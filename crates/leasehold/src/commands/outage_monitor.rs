@@ -16,18 +16,18 @@ pub(super) struct OutageMonitor {
     idle_timeout: Duration,
     /// Whether the cluster has been available at any point since the stream started.
     was_available: bool,
-    outage: Option<String>,
+    outage_reason: Option<String>,
 }
 
 impl OutageMonitor {
     /// `idle_timeout` is the longest expected gap between two items from a healthy cluster.
     pub(super) fn new(connection: &ConnectionArgs, idle_timeout: Duration) -> Self {
-        Self { idle_timeout: idle_timeout.max(connection.timeout()), was_available: false, outage: None }
+        Self { idle_timeout: idle_timeout.max(connection.timeout()), was_available: false, outage_reason: None }
     }
 
     /// Waits for the next item. Fails if the cluster is unavailable from the start. A later outage is reported on
     /// stderr, and the wait continues.
-    pub(super) async fn next<T>(&mut self, next_item: impl Future<Output = T>) -> Result<T, Failure> {
+    pub(super) async fn wait_for_item<T>(&mut self, next_item: impl Future<Output = T>) -> Result<T, Failure> {
         let mut next_item = pin!(next_item);
         loop {
             if let Ok(item) = tokio::time::timeout(self.idle_timeout, &mut next_item).await {
@@ -46,13 +46,13 @@ impl OutageMonitor {
 
     /// Records the current outage, and prints a message if it has changed.
     fn update_outage(&mut self, outage: Option<String>) {
-        match (&self.outage, &outage) {
-            (_, Some(outage)) if self.outage.as_ref() != Some(outage) => {
+        match (&self.outage_reason, &outage) {
+            (_, Some(outage)) if self.outage_reason.as_ref() != Some(outage) => {
                 print_notice(&format!("leasehold: the cluster is unavailable: {outage}. Still waiting for events"));
             }
             (Some(_), None) => print_notice("leasehold: the cluster is available again"),
             _ => {}
         }
-        self.outage = outage;
+        self.outage_reason = outage;
     }
 }

@@ -3,7 +3,7 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, print_notice, printable};
+use leasehold_cli::output::{self, Format, print_notice, sanitize};
 use leasehold_client::{ReleasedLock, Token};
 use leasehold_json::reason_name;
 use serde::Serialize;
@@ -61,7 +61,7 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
         locks => client.release_all(locks, args.all_or_nothing).await?,
     };
     for lock in results.iter().filter(|lock| !lock.released) {
-        let (name, token) = (printable(&lock.name), lock.token);
+        let (name, token) = (sanitize(&lock.name), lock.token);
         print_notice(&match lock.still_held {
             true => format!(
                 "leasehold: {name} is still held with token {token}: nothing was released because another listed \
@@ -90,7 +90,7 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
 }
 
 /// Parses the arguments as `NAME TOKEN` pairs.
-fn parse_lock_pairs(words: &[String]) -> Result<Vec<(String, Token)>, Failure> {
+fn parse_lock_pairs(args: &[String]) -> Result<Vec<(String, Token)>, Failure> {
     let pair = |pair: &[String]| match pair {
         [name, token] => Ok((name.clone(), Token(token.parse().map_err(|_| invalid_token_failure(token))?))),
         unpaired => Err(Failure::usage(format!(
@@ -98,7 +98,7 @@ fn parse_lock_pairs(words: &[String]) -> Result<Vec<(String, Token)>, Failure> {
             unpaired.join(" ")
         ))),
     };
-    words.chunks(2).map(pair).collect()
+    args.chunks(2).map(pair).collect()
 }
 
 #[cfg(test)]

@@ -13,21 +13,21 @@ pub(crate) struct RemoveArgs {
     #[arg(value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 #[derive(Debug, Serialize)]
-struct RemovedJson {
+struct RemoveJson {
     #[serde(rename = "removed")]
-    removed: u64,
+    removed_node: u64,
 }
 
 pub(super) async fn run(args: RemoveArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     diagnose(&options, leasehold_client::remove_node(&options, args.node).await).await?;
-    let json = RemovedJson { removed: args.node };
+    let json = RemoveJson { removed_node: args.node };
     print_result(args.output.output, &json, || output::print_table(["REMOVED"], [[args.node.to_string()]]))?;
     Ok(Exit::Ok)
 }

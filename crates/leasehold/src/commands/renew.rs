@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_cli::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, printable};
+use leasehold_cli::output::{self, sanitize};
 use leasehold_client::{Client, LeaseId, Renewed};
 use serde::Serialize;
 
@@ -63,5 +63,5 @@ async fn lease_of(client: &Client, name: &str, token: &str) -> Result<LeaseId, F
     }
     let lost = lock.loss.as_ref().filter(|loss| loss.token == number).map(loss_text);
     let loss_suffix = lost.map_or(String::new(), |lost| format!("; {lost}"));
-    Err(Failure::new(Exit::Rejected, format!("{} is not held with token {number}{loss_suffix}", printable(name))))
+    Err(Failure::new(Exit::Rejected, format!("{} is not held with token {number}{loss_suffix}", sanitize(name))))
 }

@@ -11,7 +11,7 @@ use leasehold_platform::tls::{ClusterSecret, ca_certificates_pem, parse_secrets}
 #[derive(Debug, clap::Args)]
 pub(crate) struct SecretArgs {
     #[command(subcommand)]
-    verb: Option<SecretCommand>,
+    subcommand: Option<SecretCommand>,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -24,9 +24,9 @@ enum SecretCommand {
 }
 
 pub(super) fn run(args: &SecretArgs) -> Result<Exit, Failure> {
-    let Some(SecretCommand::Ca { file }) = &args.verb else {
+    let Some(SecretCommand::Ca { file }) = &args.subcommand else {
         let secret = ClusterSecret::generate().map_err(Failure::internal)?;
-        output::print_data(&secret.line());
+        output::print_output(&secret.line());
         return Ok(Exit::Ok);
     };
     let (name, text) = match file {
@@ -40,6 +40,6 @@ pub(super) fn run(args: &SecretArgs) -> Result<Exit, Failure> {
     };
     let secrets = text.and_then(|text| parse_secrets(&text));
     let secrets = secrets.map_err(|reason| Failure::usage(format!("{name} {reason}")))?;
-    output::print_data(ca_certificates_pem(&secrets).map_err(Failure::internal)?.trim_end());
+    output::print_output(ca_certificates_pem(&secrets).map_err(Failure::internal)?.trim_end());
     Ok(Exit::Ok)
 }

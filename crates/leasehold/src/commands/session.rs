@@ -108,9 +108,9 @@ fn strip_pid(owner: &str) -> &str {
     owner.strip_suffix(&format!(":{}", std::process::id())).unwrap_or(owner)
 }
 
-fn print_open_session(id: SessionId, left: Duration, format: Format) -> Result<(), Failure> {
-    let json = OpenSessionJson { session: id.to_string(), ttl_ms: to_millis(left) };
-    let row = [id.to_string(), output::format_duration(left)];
+fn print_open_session(id: SessionId, ttl_left: Duration, format: Format) -> Result<(), Failure> {
+    let json = OpenSessionJson { session: id.to_string(), ttl_ms: to_millis(ttl_left) };
+    let row = [id.to_string(), output::format_duration(ttl_left)];
     print_result(format, &json, || output::print_table(["SESSION", "TTL"], [row]))
 }
 
@@ -120,7 +120,7 @@ pub(super) async fn keep_alive(args: KeepAliveArgs) -> Result<Exit, Failure> {
     if once {
         return match client.renew(&LeaseId::from(id), None).await? {
             Renewed::Alive { ttl } => print_open_session(id, ttl, output.output).map(|()| Exit::Ok),
-            Renewed::Ended { reason } => Err(not_open_failure(id, &reason_suffix(reason))),
+            Renewed::Ended { reason } => Err(no_session_failure(id, &reason_suffix(reason))),
         };
     }
     let session = client.attach_session(id).await?;
@@ -130,7 +130,7 @@ pub(super) async fn keep_alive(args: KeepAliveArgs) -> Result<Exit, Failure> {
     Err(Failure::new(Exit::LockLost, format!("session {id} was lost: {}", loss_reason_text(&loss))))
 }
 
-fn not_open_failure(id: SessionId, reason_suffix: &str) -> Failure {
+fn no_session_failure(id: SessionId, reason_suffix: &str) -> Failure {
     Failure::new(Exit::Rejected, format!("session {id} is not open{reason_suffix}"))
 }
 
@@ -164,7 +164,7 @@ fn print_table(sessions: &[SessionInfo]) {
         [session.clone(), owner.clone(), ttl, left, open, locks, waits, metadata.clone()]
     };
     let header = ["SESSION", "OWNER", "TTL", "LEFT", "OPEN", "LOCKS", "WAITS", "METADATA"];
-    output::print_table_omitting_empty_columns(7, header, sessions.iter().map(row));
+    output::print_compact_table(7, header, sessions.iter().map(row));
 }
 
 pub(super) async fn get(args: SessionArgs) -> Result<Exit, Failure> {
@@ -176,13 +176,13 @@ pub(super) async fn get(args: SessionArgs) -> Result<Exit, Failure> {
         if output.output == Format::Json {
             output::print_json(&SessionNotOpenJson { session: None, reason: reason.clone() })?;
         }
-        return Err(not_open_failure(id, &reason_suffix(reason.map(|_| response.reason()))));
+        return Err(no_session_failure(id, &reason_suffix(reason.map(|_| response.reason()))));
     };
     print_result(output.output, &SessionJson::from(info), || {
         print_table(std::slice::from_ref(info));
         if !info.grants.is_empty() {
             let grants: Vec<GrantInfo> = info.grants.iter().map(Into::into).collect();
-            output::print_data("");
+            output::print_output("");
             let row = |grant: &GrantInfo| [grant.name.clone(), lock_mode_text(grant.mode), grant.token.to_string()];
             output::print_table(["LOCK", "MODE", "TOKEN"], grants.iter().map(row));
         }

@@ -3,7 +3,7 @@
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, printable};
+use leasehold_cli::output::{self, print_notice, sanitize};
 use leasehold_client::{Token, ValueSet};
 use leasehold_json::reason_name;
 use serde::Serialize;
@@ -31,7 +31,7 @@ pub(crate) struct SetValueArgs {
 #[derive(Debug, Serialize)]
 struct SetValueJson {
     #[serde(rename = "set")]
-    set: bool,
+    was_set: bool,
     /// The current version, or `None` if the grant has ended.
     version: Option<u64>,
     reason: Option<String>,
@@ -46,23 +46,23 @@ pub(super) async fn run(args: SetValueArgs) -> Result<Exit, Failure> {
         let message = message.strip_prefix("--value").map(|rest| format!("VALUE{rest}")).unwrap_or(message);
         Failure { exit, message, outcome_unknown }
     })?;
-    let shown = printable(&name);
+    let shown = sanitize(&name);
     let json = match response {
-        ValueSet::Set { version } => SetValueJson { set: true, version: Some(version), reason: None },
+        ValueSet::Set { version } => SetValueJson { was_set: true, version: Some(version), reason: None },
         ValueSet::Conflict { version: current } => {
             print_notice(&format!(
                 "leasehold: version conflict on {shown}: its value is at version {current}, not {version}"
             ));
-            SetValueJson { set: false, version: Some(current), reason: None }
+            SetValueJson { was_set: false, version: Some(current), reason: None }
         }
         ValueSet::NotHeld { reason } => {
             print_notice(&format!("leasehold: {shown} is not held with token {token}{}", reason_suffix(reason)));
-            SetValueJson { set: false, version: None, reason: reason.and_then(reason_name) }
+            SetValueJson { was_set: false, version: None, reason: reason.and_then(reason_name) }
         }
     };
     print_result(output.output, &json, || {
         let version = json.version.map_or(String::new(), |version| version.to_string());
-        output::print_table(["LOCK", "SET", "VERSION"], [[name, json.set.to_string(), version]]);
+        output::print_table(["LOCK", "SET", "VERSION"], [[name, json.was_set.to_string(), version]]);
     })?;
-    Ok(if json.set { Exit::Ok } else { Exit::Rejected })
+    Ok(if json.was_set { Exit::Ok } else { Exit::Rejected })
 }

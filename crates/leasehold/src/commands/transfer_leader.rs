@@ -13,7 +13,7 @@ pub(crate) struct TransferLeaderArgs {
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     node: Option<u64>,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -25,7 +25,7 @@ struct LeaderTransferJson {
 }
 
 pub(super) async fn run(args: TransferLeaderArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let transferred = diagnose(&options, leasehold_client::transfer_leader(&options, args.node).await).await?;
     let (leader, leader_before) = (transferred.leader, transferred.leader_before);
     if leader == leader_before {

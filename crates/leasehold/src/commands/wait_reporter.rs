@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use leasehold_cli::broken_pipe;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{print_notice, printable};
+use leasehold_cli::output::{print_notice, sanitize};
 use leasehold_client::{Client, HeldInfo, LockMode, LockSpec, Mode};
 use leasehold_platform::settings;
 
 use super::acquisition::to_held_info;
-use super::lock_format::held_text;
+use super::lock_format::busy_lock_text;
 
 /// Shorter waits are not reported.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub(super) struct WaitReporter<'a> {
 
 impl WaitReporter<'_> {
     /// Awaits `request`. If that takes longer than `REPORT_DELAY`, prints who holds the lock.
-    pub(super) async fn report_during<T>(self, request: impl Future<Output = T>) -> T {
+    pub(super) async fn report_while_waiting<T>(self, request: impl Future<Output = T>) -> T {
         let report = async {
             tokio::time::sleep(REPORT_DELAY).await;
             if !self.is_quiet
@@ -37,7 +37,7 @@ impl WaitReporter<'_> {
             {
                 print_notice(&format!("leasehold: waiting: {text} (use --try to fail instead)"));
             }
-            broken_pipe::mark_wait_reported();
+            broken_pipe::record_wait_notice();
             std::future::pending().await
         };
         tokio::select! {
@@ -57,7 +57,7 @@ impl WaitReporter<'_> {
             }
             let position = position.map_or(String::new(), |position| format!("; position {position} in the queue"));
             // Omit the waiter count, because it includes this request.
-            return Some(held_text(&HeldInfo { waiters: 0, ..to_held_info(found) }) + &position);
+            return Some(busy_lock_text(&HeldInfo { waiters: 0, ..to_held_info(found) }) + &position);
         }
         None
     }
@@ -73,7 +73,7 @@ impl WaitReporter<'_> {
             if is_shared || matches!(lock.mode, LockMode::Permits { .. }) {
                 continue;
             }
-            let (name, token) = (printable(&lock.name), holder.token);
+            let (name, token) = (sanitize(&lock.name), holder.token);
             let message = format!(
                 "{name} is already held by the enclosing `leasehold lock` (token {token}), so waiting would \
                      deadlock: acquire it in either the outer or the inner command, not both"

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_value, print_notice, printable};
+use leasehold_cli::output::{self, Format, format_value, print_notice, sanitize};
 use leasehold_client::{SessionId, WatchEvent, WatchItem, WatchTarget};
 use leasehold_json::{EventJson, RevisionText, WatchControlJson, event_name, reason_name};
 
@@ -57,7 +57,7 @@ pub(super) async fn run(args: WatchArgs) -> Result<Exit, Failure> {
     let mut left = args.events;
     let mut monitor = OutageMonitor::new(&args.client.connection, PROGRESS_TIMEOUT);
     while left != Some(0) {
-        let Some(item) = monitor.next(watch.next()).await? else { break };
+        let Some(item) = monitor.wait_for_item(watch.next()).await? else { break };
         let item = item?;
         let has_reader = match args.output.output {
             Format::Json => print_json(&item, args.progress)?,
@@ -74,10 +74,10 @@ pub(super) async fn run(args: WatchArgs) -> Result<Exit, Failure> {
 }
 
 /// Returns whether stdout still has a reader.
-fn print_json(item: &WatchItem, progress: bool) -> Result<bool, Failure> {
+fn print_json(item: &WatchItem, show_progress: bool) -> Result<bool, Failure> {
     output::print_json(&match item {
         WatchItem::Event(event) => return output::print_json(&EventJson::from(event)),
-        WatchItem::Progress(_) if !progress => return Ok(true),
+        WatchItem::Progress(_) if !show_progress => return Ok(true),
         WatchItem::Started { from } => WatchControlJson::started(*from),
         WatchItem::Gap { after, from } => WatchControlJson::gap(*after, *from),
         WatchItem::Progress(revision) => WatchControlJson::progress(*revision),
@@ -85,9 +85,9 @@ fn print_json(item: &WatchItem, progress: bool) -> Result<bool, Failure> {
 }
 
 /// Returns whether stdout still has a reader.
-fn print_line(item: &WatchItem, progress: bool) -> bool {
+fn print_line(item: &WatchItem, show_progress: bool) -> bool {
     match item {
-        WatchItem::Event(event) => return output::print_data(&event_line(event)),
+        WatchItem::Event(event) => return output::print_output(&event_line(event)),
         WatchItem::Started { from } => {
             print_notice(&format!("leasehold: watching after revision {}", RevisionText(*from)))
         }
@@ -102,7 +102,7 @@ fn print_line(item: &WatchItem, progress: bool) -> bool {
             RevisionText(*after),
             RevisionText(*from)
         )),
-        WatchItem::Progress(revision) if progress => {
+        WatchItem::Progress(revision) if show_progress => {
             print_notice(&format!("leasehold: no new events as of revision {}", RevisionText(*revision)))
         }
         WatchItem::Progress(_) => {}
@@ -115,7 +115,7 @@ fn event_line(event: &WatchEvent) -> String {
     let revision = RevisionText(event.revision.unwrap_or_default()).to_string();
     let mut words = vec![format!("{revision:<8}"), format!("{:<14}", event_name(event.r#type()))];
     if !event.name.is_empty() {
-        words.push(printable(&event.name));
+        words.push(sanitize(&event.name));
     }
     if event.mode() != leasehold_client::Mode::Unspecified {
         words.push(mode_text(event.mode(), event.permits, event.limit));
@@ -127,19 +127,19 @@ fn event_line(event: &WatchEvent) -> String {
         words.push(format!("instead of {}", event.replaced));
     }
     if !event.owner.is_empty() {
-        words.push(format!("by {}", printable(&event.owner)));
+        words.push(format!("by {}", sanitize(&event.owner)));
     }
     if !event.lease.is_empty() {
         words.push(format!("lease {}", event.lease));
     }
     if event.r#type() == leasehold_client::EventType::ValueSet {
-        words.push(format!("version {}: {}", event.version, printable(&format_value(&event.value))));
+        words.push(format!("version {}: {}", event.version, sanitize(&format_value(&event.value))));
     }
     if let Some(reason) = reason_name(event.reason()) {
         words.push(reason.replace('_', " "));
     }
     if !event.note.is_empty() {
-        words.push(format!("({})", printable(&event.note)));
+        words.push(format!("({})", sanitize(&event.note)));
     }
     words.join("  ")
 }

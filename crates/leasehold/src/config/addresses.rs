@@ -60,10 +60,10 @@ pub(super) fn connectable_address(listen: &str) -> String {
 
 /// Returns the address to advertise for a listener bound to `bound`. A wildcard host is replaced by the host of
 /// `peer_address`.
-pub(crate) fn client_address(bound: SocketAddr, peer_address: &str) -> String {
+pub(crate) fn client_address(bound_address: SocketAddr, peer_address: &str) -> String {
     match peer_address.rsplit_once(':') {
-        Some((host, _)) if bound.ip().is_unspecified() => format!("{host}:{}", bound.port()),
-        _ => bound.to_string(),
+        Some((host, _)) if bound_address.ip().is_unspecified() => format!("{host}:{}", bound_address.port()),
+        _ => bound_address.to_string(),
     }
 }
 

@@ -6,7 +6,7 @@ use leasehold_frontend::{DaprListener, DaprOptions, DaprOptionsError, DaprStore,
 use leasehold_platform::settings::{Secret, display_path};
 use serde::Deserialize;
 
-use super::file::clean_name;
+use super::file::trim_name;
 use super::{ConfigError, parse_address};
 
 /// The name of the Dapr lock store that `dev` and `demo` provide.
@@ -81,7 +81,7 @@ impl FileDapr {
         for (i, file) in self.stores.into_iter().enumerate() {
             stores.push(file.resolve(i, warnings)?);
         }
-        stores.extend(store.map(|store| DaprStore::with_dev_defaults(clean_name("dapr-store", store, warnings))));
+        stores.extend(store.map(|store| DaprStore::with_dev_defaults(trim_name("dapr-store", store, warnings))));
         let mut tokens = Vec::with_capacity(self.tokens.len());
         let mut cleaned_tokens = Vec::new();
         for (i, token) in self.tokens.into_iter().enumerate() {
@@ -122,14 +122,14 @@ impl FileStore {
         if let Some(warning) = self.key_prefix.as_deref().and_then(key_prefix_warning) {
             warnings.push(format!("dapr.stores[{i}].key-prefix: {warning}"));
         }
-        let mut clean = |field: &str, text| clean_name(&format!("dapr.stores[{i}].{field}"), text, warnings);
+        let mut clean = |field: &str, text| trim_name(&format!("dapr.stores[{i}].{field}"), text, warnings);
         Ok(DaprStore {
             name: clean("name", self.name),
             namespace: self.namespace.map_or_else(|| NAMESPACE_DEFAULT.into(), |text| clean("namespace", text)),
             // Do not trim: a Dapr sidecar keeps the whitespace, so trimming would produce lock names that differ from
             // the sidecar's.
             key_prefix: self.key_prefix.map_or_else(KeyPrefix::default, KeyPrefix::from),
-            app_id_from: from?.unwrap_or_default(),
+            app_id_source: from?.unwrap_or_default(),
             app_id: self.app_id.map(|text| clean("app-id", text)),
         })
     }
@@ -169,7 +169,7 @@ impl FileToken {
             }
         };
         let Secret { raw, cleaned } = secret;
-        let app_id = self.app_id.map(|text| clean_name(&format!("dapr.tokens[{i}].app-id"), text, warnings));
+        let app_id = self.app_id.map(|text| trim_name(&format!("dapr.tokens[{i}].app-id"), text, warnings));
         let token = |token| DaprToken { token, app_id: app_id.clone() };
         Ok(match cleaned {
             // A token with whitespace or non-ASCII characters cannot be sent in a header, so only the cleaned form is
@@ -206,10 +206,10 @@ mod tests {
         let options = parse_options(&text).unwrap();
         assert_eq!(options.stores[0].namespace, "default");
         assert_eq!(
-            (&options.stores[0].key_prefix, options.stores[0].app_id_from),
+            (&options.stores[0].key_prefix, options.stores[0].app_id_source),
             (&KeyPrefix::AppId, AppIdSource::Header)
         );
-        assert_eq!(options.stores[1].key_prefix, KeyPrefix::Text("shared".into()));
+        assert_eq!(options.stores[1].key_prefix, KeyPrefix::Literal("shared".into()));
         assert_eq!((options.tokens[0].app_id.as_deref(), options.tokens[1].token.as_str()), (Some("orders"), "hush"));
         assert_eq!(options.listeners[0].app_id.as_deref(), Some("billing"));
     }

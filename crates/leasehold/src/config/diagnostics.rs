@@ -57,7 +57,7 @@ pub(super) fn syntax_hint(text: &str, span: Option<Range<usize>>) -> Option<Stri
     let line = text.lines().nth(number - 1)?;
     let suspicious = |c: &char| !c.is_ascii() && (c.is_whitespace() || "“”„‘’".contains(*c));
     let Some(suspicious) = line.chars().find(suspicious).or_else(|| find_invisible_char(line)) else {
-        return foreign_syntax_hint(line).map(|advice| format!("line {number}: {advice}"));
+        return non_toml_hint(line).map(|advice| format!("line {number}: {advice}"));
     };
     let code = u32::from(suspicious);
     let advice = if suspicious.is_whitespace() {
@@ -71,7 +71,7 @@ pub(super) fn syntax_hint(text: &str, span: Option<Range<usize>>) -> Option<Stri
 }
 
 /// Suggests the TOML equivalent of a line written in another config format.
-fn foreign_syntax_hint(line: &str) -> Option<String> {
+fn non_toml_hint(line: &str) -> Option<String> {
     let line = line.trim();
     if line.starts_with(';') || line.starts_with("//") {
         return Some("comments start with #".to_owned());
@@ -141,9 +141,9 @@ mod tests {
             ("heartbeat = 5s # slow", "use heartbeat = \"5s\", with the quotes"),
             ("log-format = json", "use log-format = \"json\", with the quotes"),
         ] {
-            assert_eq!(foreign_syntax_hint(line).as_deref(), Some(advice), "{line}");
+            assert_eq!(non_toml_hint(line).as_deref(), Some(advice), "{line}");
         }
-        assert_eq!(foreign_syntax_hint("node-id = 1"), None);
+        assert_eq!(non_toml_hint("node-id = 1"), None);
         let message = "unknown field `Node_Id`, expected one of `data-dir`, `node-id`";
         assert_eq!(key_spelling_hint(message).as_deref(), Some("did you mean node-id?"));
         assert_eq!(key_spelling_hint("unknown field `nodes`, expected `peers`"), None);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
 use leasehold_consensus::is_data_dir;
-use leasehold_platform::net::{Plaintext, Security, is_loopback};
+use leasehold_platform::net::{PlaintextMode, TlsPolicy, is_loopback};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{CertificateFiles, NodeTls, read_secrets};
 use serde::Deserialize;
@@ -48,11 +48,11 @@ pub(super) enum PlaintextPolicy {
     /// Accept both plaintext and TLS connections
     #[serde(rename = "allow", alias = "taken")]
     #[value(name = "allow", alias = "taken")]
-    Taken,
+    Allow,
     /// Reject plaintext connections with an error; /livez, /readyz, /metrics and /version still respond
     #[serde(rename = "deny", alias = "refused")]
     #[value(name = "deny", alias = "refused")]
-    Refused,
+    Deny,
 }
 
 impl EncryptionArgs {
@@ -65,7 +65,7 @@ impl EncryptionArgs {
         listen: &[&String],
         advertised: Option<&str>,
         warnings: &mut Vec<String>,
-    ) -> Result<Option<Security>, ConfigError> {
+    ) -> Result<Option<TlsPolicy>, ConfigError> {
         let names = self.tls_names.or(file.tls_names).unwrap_or_default();
         let names =
             names.split([',', ';', ' ']).map(settings::trim_quotes_and_whitespace).filter(|name| !name.is_empty());
@@ -83,10 +83,10 @@ impl EncryptionArgs {
                 let invalid = |reason| ConfigError::new("secret-file", format!("{} {reason}", display_path(&path)));
                 read_secrets(&path).map_err(invalid)?;
                 let names = names.map(str::to_owned).collect();
-                NodeTls::of_secret_file(&path, names).map_err(|reason| ConfigError::new("tls-names", reason))?
+                NodeTls::from_secret_file(&path, names).map_err(|reason| ConfigError::new("tls-names", reason))?
             }
             (None, [(_, Some(certificate)), (_, Some(key)), (_, Some(authority))]) => {
-                NodeTls::of_files(CertificateFiles { certificate, key, authority })
+                NodeTls::from_files(CertificateFiles { certificate, key, authority })
                     .map_err(|reason| ConfigError::new("tls-cert", reason))?
             }
             (None, [(_, None), (_, None), _]) => {
@@ -98,7 +98,7 @@ impl EncryptionArgs {
                      the network is trusted"
                     ));
                 }
-                if self.plaintext.or(file.plaintext) == Some(PlaintextPolicy::Refused) {
+                if self.plaintext.or(file.plaintext) == Some(PlaintextPolicy::Deny) {
                     let problem = "\"deny\" requires TLS: set --secret-file";
                     return Err(ConfigError::new("plaintext", problem));
                 }
@@ -120,30 +120,30 @@ impl EncryptionArgs {
         };
         let denies_plaintext_by_default = !is_data_dir(data_dir) || data_dir.join(TLS_ONLY_MARKER_FILE).exists();
         let plaintext = match self.plaintext.or(file.plaintext) {
-            Some(PlaintextPolicy::Taken) => Plaintext::Taken,
-            Some(PlaintextPolicy::Refused) => Plaintext::Refused,
-            None if denies_plaintext_by_default => Plaintext::Refused,
-            None => Plaintext::Taken,
+            Some(PlaintextPolicy::Allow) => PlaintextMode::Allowed,
+            Some(PlaintextPolicy::Deny) => PlaintextMode::Rejected,
+            None if denies_plaintext_by_default => PlaintextMode::Rejected,
+            None => PlaintextMode::Allowed,
         };
-        if plaintext == Plaintext::Taken {
+        if plaintext == PlaintextMode::Allowed {
             warnings.push(
                 "plaintext connections are still allowed: once all nodes and clients use TLS, set --plaintext deny"
                     .to_owned(),
             );
         }
-        Ok(Some(Security::new(tls, plaintext)))
+        Ok(Some(TlsPolicy::new(tls, plaintext)))
     }
 }
 
 /// Returns whether any of `ports` is reachable from other machines and accepts plaintext.
-pub(super) fn is_exposed_in_plaintext(security: Option<&Security>, listen_addresses: &[&String]) -> bool {
-    let allows_plaintext = security.is_none_or(|security| security.plaintext == Plaintext::Taken);
+pub(super) fn is_exposed_in_plaintext(security: Option<&TlsPolicy>, listen_addresses: &[&String]) -> bool {
+    let allows_plaintext = security.is_none_or(|security| security.plaintext == PlaintextMode::Allowed);
     allows_plaintext && listen_addresses.iter().any(|address| !is_loopback(address))
 }
 
 /// Marks a new data directory as TLS-only if the node denies plaintext, so that later starts deny it by default.
-pub(crate) fn write_tls_only_marker(data_dir: &Path, security: Option<&Security>) -> std::io::Result<()> {
-    let denies_plaintext = security.is_some_and(|security| security.plaintext == Plaintext::Refused);
+pub(crate) fn write_tls_only_marker(data_dir: &Path, security: Option<&TlsPolicy>) -> std::io::Result<()> {
+    let denies_plaintext = security.is_some_and(|security| security.plaintext == PlaintextMode::Rejected);
     if denies_plaintext && !is_data_dir(data_dir) {
         std::fs::write(data_dir.join(TLS_ONLY_MARKER_FILE), "")?;
     }

@@ -94,7 +94,7 @@ pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
 }
 
 /// Trims whitespace from a name, and adds a warning if the name looks mistyped.
-pub(super) fn clean_name(setting: &str, text: String, warnings: &mut Vec<String>) -> String {
+pub(super) fn trim_name(setting: &str, text: String, warnings: &mut Vec<String>) -> String {
     warnings.extend(name_warning(setting, &text));
     settings::trim_whitespace(&text).to_owned()
 }

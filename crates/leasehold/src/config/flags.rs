@@ -104,5 +104,5 @@ pub(crate) struct ServeArgs {
     pub(super) encryption: EncryptionArgs,
     /// Which of these settings came from a flag, and which from a variable
     #[arg(skip)]
-    pub(crate) given: SettingSources,
+    pub(crate) sources: SettingSources,
 }

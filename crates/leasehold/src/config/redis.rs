@@ -9,7 +9,7 @@ use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetW
 use leasehold_platform::settings::{self, Secret, display_path};
 use serde::Deserialize;
 
-use super::file::clean_name;
+use super::file::trim_name;
 use super::{ConfigError, lenient};
 
 /// The keys of the `[redis]` table. Durations are strings, such as "1h".
@@ -24,13 +24,13 @@ pub(super) struct FileRedis {
     passwords: Vec<FilePassword>,
     /// Policy for locks without a TTL: `refuse`, `cap` or `allow` (default: `refuse`)
     #[serde(default, deserialize_with = "lenient::keyword")]
-    set_without_ttl: Option<Policy>,
+    set_without_ttl: Option<CommandPolicy>,
     /// The TTL that the policy `cap` assigns
     #[serde(default, deserialize_with = "lenient::duration")]
     set_without_ttl_cap: Option<String>,
     /// Policy for deletions that do not check the owner: `refuse` or `allow` (default: `refuse`)
     #[serde(default, deserialize_with = "lenient::keyword")]
-    del_without_owner_check: Option<Policy>,
+    del_without_owner_check: Option<CommandPolicy>,
     /// Maximum number of Redis client connections (default: 10000)
     #[serde(default, deserialize_with = "lenient::number")]
     connections_max: Option<usize>,
@@ -58,7 +58,7 @@ impl std::fmt::Debug for FilePassword {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum Policy {
+enum CommandPolicy {
     Refuse,
     Cap,
     Allow,
@@ -83,16 +83,16 @@ impl FileRedis {
         }
         let del_without_owner_check = match self.del_without_owner_check {
             None => default.del_without_owner_check,
-            Some(Policy::Refuse) => DelWithoutOwnerCheck::Reject,
-            Some(Policy::Allow) => DelWithoutOwnerCheck::Allow,
-            Some(Policy::Cap) => {
+            Some(CommandPolicy::Refuse) => DelWithoutOwnerCheck::Reject,
+            Some(CommandPolicy::Allow) => DelWithoutOwnerCheck::Allow,
+            Some(CommandPolicy::Cap) => {
                 let problem = "\"cap\" does not apply to deletions: use \"refuse\" or \"allow\"";
                 return config_error("redis.del-without-owner-check", problem);
             }
         };
         let options = RedisOptions {
-            advertise: self.advertise,
-            namespace: self.namespace.map_or(default.namespace, |text| clean_name("redis.namespace", text, warnings)),
+            advertise_address: self.advertise,
+            namespace: self.namespace.map_or(default.namespace, |text| trim_name("redis.namespace", text, warnings)),
             passwords: resolve_passwords(self.passwords, warnings)?,
             set_without_ttl,
             del_without_owner_check,
@@ -108,16 +108,16 @@ impl FileRedis {
         let parse = |text| parse_duration(text).or_else(|error| config_error(field, format!("{text:?}: {error}")));
         let cap = self.set_without_ttl_cap.as_deref().map(parse).transpose()?;
         match (self.set_without_ttl, cap) {
-            (Some(Policy::Cap), None) => {
+            (Some(CommandPolicy::Cap), None) => {
                 config_error(field, "required with set-without-ttl = \"cap\": specify the TTL to apply, such as \"1h\"")
             }
-            (Some(Policy::Cap), Some(cap)) if cap < Duration::from_millis(1) => {
+            (Some(CommandPolicy::Cap), Some(cap)) if cap < Duration::from_millis(1) => {
                 config_error(field, "must be at least 1ms")
             }
-            (Some(Policy::Cap), Some(cap)) => Ok(SetWithoutTtl::Cap(cap)),
+            (Some(CommandPolicy::Cap), Some(cap)) => Ok(SetWithoutTtl::Cap(cap)),
             (_, Some(_)) => config_error(field, "only applies with set-without-ttl = \"cap\""),
-            (None | Some(Policy::Refuse), None) => Ok(SetWithoutTtl::Reject),
-            (Some(Policy::Allow), None) => Ok(SetWithoutTtl::Allow),
+            (None | Some(CommandPolicy::Refuse), None) => Ok(SetWithoutTtl::Reject),
+            (Some(CommandPolicy::Allow), None) => Ok(SetWithoutTtl::Allow),
         }
     }
 }
@@ -183,7 +183,7 @@ impl FilePassword {
                 ));
             }
         }
-        let namespace = self.namespace.map(|text| clean_name(&format!("{entry}.namespace"), text, warnings));
+        let namespace = self.namespace.map(|text| trim_name(&format!("{entry}.namespace"), text, warnings));
         Ok((RedisPassword { password: secret.raw, user: self.user, namespace }, secret.cleaned))
     }
 }

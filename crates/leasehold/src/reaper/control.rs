@@ -44,7 +44,7 @@ pub(crate) enum Report {
     /// The command was stopped by this signal.
     Stopped(Signal),
     /// The lease is about to expire, so the reaper is terminating all processes.
-    Expiring,
+    LeaseExpiring,
     /// The command exited with this code.
     Exited(u8),
     /// The command was killed by this signal.
@@ -80,7 +80,7 @@ impl fmt::Display for Report {
         match self {
             Self::Started(pid) => write!(f, "started {}", pid.as_raw_nonzero()),
             Self::Stopped(signal) => write!(f, "stopped {}", signal.as_raw()),
-            Self::Expiring => f.write_str("expiring"),
+            Self::LeaseExpiring => f.write_str("expiring"),
             Self::Exited(code) => write!(f, "exited {code}"),
             Self::Killed(signal) => write!(f, "killed {}", signal.as_raw()),
         }
@@ -94,7 +94,7 @@ impl FromStr for Report {
         let report = match split_message(line) {
             ("started", Some(number)) => i32::try_from(number).ok().and_then(Pid::from_raw).map(Self::Started),
             ("stopped", Some(number)) => signal_from_number(number).map(Self::Stopped),
-            ("expiring", None) => Some(Self::Expiring),
+            ("expiring", None) => Some(Self::LeaseExpiring),
             ("exited", Some(number)) => u8::try_from(number).ok().map(Self::Exited),
             ("killed", Some(number)) => signal_from_number(number).map(Self::Killed),
             _ => None,
@@ -185,21 +185,21 @@ impl MessageSender {
 pub(crate) struct ControlChannel {
     pub(crate) instructions: MessageSender,
     pub(crate) reports: MessageReceiver,
-    pub(crate) reaper_ends: ReaperEnds,
+    pub(crate) reaper_pipes: ReaperPipes,
 }
 
 /// The reaper's ends of the pipes. They must stay open until the reaper has opened its own copies.
 #[derive(Debug)]
-pub(crate) struct ReaperEnds {
+pub(crate) struct ReaperPipes {
     instructions: io::PipeReader,
     reports: io::PipeWriter,
     connection: io::PipeReader,
 }
 
-impl ReaperEnds {
+impl ReaperPipes {
     /// Returns the reaper's `--pipe` arguments: three `/proc` paths, or the name of a socket from which to receive the
     /// pipes.
-    pub(crate) fn locations(&self) -> io::Result<Vec<String>> {
+    pub(crate) fn pipe_args(&self) -> io::Result<Vec<String>> {
         // The kernel denies access to these `/proc` files if the user cannot read the executable.
         if File::open(PROC_SELF_EXE).is_ok() {
             let fds = [self.instructions.as_raw_fd(), self.reports.as_raw_fd(), self.connection.as_raw_fd()];
@@ -213,8 +213,8 @@ impl ReaperEnds {
     }
 }
 
-/// Opens the pipes named by [`ReaperEnds::locations`]. Also returns the serialized connection settings.
-pub(crate) fn open(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
+/// Opens the pipes named by [`ReaperPipes::locations`]. Also returns the serialized connection settings.
+pub(crate) fn open_pipes(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
     let [instructions, reports, connection] = match locations {
         [instructions, reports, connection] => {
             [File::open(instructions)?, File::options().write(true).open(reports)?, File::open(connection)?]
@@ -239,7 +239,7 @@ impl ControlChannel {
         Ok(Self {
             instructions: MessageSender::new(instructions.into())?,
             reports: MessageReceiver::new(pipe::Receiver::from_owned_fd(reports.into())?),
-            reaper_ends: ReaperEnds { instructions: reaper_instructions, reports: reaper_reports, connection },
+            reaper_pipes: ReaperPipes { instructions: reaper_instructions, reports: reaper_reports, connection },
         })
     }
 }
@@ -262,7 +262,7 @@ mod tests {
         for report in [
             Report::Started(pid),
             Report::Stopped(Signal::TTIN),
-            Report::Expiring,
+            Report::LeaseExpiring,
             Report::Exited(255),
             Report::Killed(Signal::INT),
         ] {

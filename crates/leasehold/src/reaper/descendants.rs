@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::time::Duration;
 
-use leasehold_cli::output::printable;
+use leasehold_cli::output::sanitize;
 use rustix::io::Errno;
 use rustix::process::{
     Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, getpid, kill_process, pidfd_open, pidfd_send_signal, wait,
@@ -69,11 +69,11 @@ impl Process {
     pub(crate) fn display_name(self) -> String {
         let pid = self.pid.as_raw_nonzero();
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-        format!("{} ({pid})", printable(name.trim_end()))
+        format!("{} ({pid})", sanitize(name.trim_end()))
     }
 
     /// Signals this process, but never a later one that reuses its pid. Does nothing if the process has exited.
-    pub(crate) fn signal(self, signal: Signal) -> Result<(), Errno> {
+    pub(crate) fn send_signal(self, signal: Signal) -> Result<(), Errno> {
         let ignore_exited = |errno| if errno == Errno::SRCH { Ok(()) } else { Err(errno) };
         let process = match pidfd_open(self.pid, PidfdFlags::empty()) {
             Ok(process) => Some(process),
@@ -98,20 +98,20 @@ pub(crate) fn send_sigterm_to_all() {
     for process in list() {
         for signal in [Signal::TERM, Signal::CONT] {
             // Permission errors are reported later, when SIGKILL fails too.
-            let _ = process.signal(signal);
+            let _ = process.send_signal(signal);
         }
     }
 }
 
 /// Sends SIGKILL to all current descendants. Returns the pids of those that could not be signaled.
 pub(crate) fn send_sigkill_to_all() -> Vec<Pid> {
-    let failed_pid = |process: Process| process.signal(Signal::KILL).err().map(|_| process.pid);
+    let failed_pid = |process: Process| process.send_signal(Signal::KILL).err().map(|_| process.pid);
     list().into_iter().filter_map(failed_pid).collect()
 }
 
 pub(crate) enum ReapOutcome {
     /// This child has exited or stopped.
-    Child(Pid, WaitStatus),
+    ChildChanged(Pid, WaitStatus),
     /// Children exist, but none has changed state.
     Unchanged,
     /// No children remain. For a subreaper, this means that no descendants remain either.
@@ -121,7 +121,7 @@ pub(crate) enum ReapOutcome {
 /// Polls for one child that has exited or stopped, without blocking.
 pub(crate) fn reap() -> ReapOutcome {
     match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-        Ok(Some((pid, status))) => ReapOutcome::Child(pid, status),
+        Ok(Some((pid, status))) => ReapOutcome::ChildChanged(pid, status),
         Ok(None) | Err(Errno::INTR) => ReapOutcome::Unchanged,
         Err(_) => ReapOutcome::NoChildren,
     }
@@ -129,14 +129,14 @@ pub(crate) fn reap() -> ReapOutcome {
 
 /// Kills and reaps descendants until none is left or `time_limit` elapses. Returns whether none is left. The calling
 /// process must be a subreaper.
-pub(crate) async fn kill_until_none_left(time_limit: Duration) -> bool {
+pub(crate) async fn kill_and_reap_all(time_limit: Duration) -> bool {
     let mut backoff = KillBackoff::new();
     let killing = async {
         loop {
             send_sigkill_to_all();
             loop {
                 match reap() {
-                    ReapOutcome::Child(..) => {}
+                    ReapOutcome::ChildChanged(..) => {}
                     ReapOutcome::Unchanged => break,
                     ReapOutcome::NoChildren => return,
                 }
@@ -184,10 +184,10 @@ mod tests {
         let pid = Pid::from_child(&child);
         let found = list().into_iter().find(|process| process.pid == pid).unwrap();
         let same_pid_process = Process { start_time: found.start_time + 1, ..found };
-        same_pid_process.signal(Signal::KILL).unwrap();
+        same_pid_process.send_signal(Signal::KILL).unwrap();
         assert!(child.try_wait().unwrap().is_none(), "a reused pid must not be signaled");
-        found.signal(Signal::KILL).unwrap();
+        found.send_signal(Signal::KILL).unwrap();
         child.wait().unwrap();
-        found.signal(Signal::KILL).unwrap();
+        found.send_signal(Signal::KILL).unwrap();
     }
 }

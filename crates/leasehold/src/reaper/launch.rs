@@ -77,7 +77,7 @@ pub(crate) fn run(args: &LaunchArgs) -> ExitCode {
     }
     let environment = env::vars_os().filter_map(|variable| rewrite_pid_variable(args.instead_of, variable));
     let Err(error) = exec_command(&args.command, environment, args.without_sigpipe);
-    Exit::Code(report_exec_failure(program, &error)).into()
+    Exit::Custom(report_exec_failure(program, &error)).into()
 }
 
 /// Adapts an environment variable for the command. A systemd variable that holds `wrapper_pid` is changed to the pid of

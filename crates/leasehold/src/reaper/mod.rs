@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure, report};
+use leasehold_cli::exit::{Exit, Failure, report_result};
 use leasehold_cli::output::print_notice;
 use leasehold_cli::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
@@ -50,7 +50,7 @@ const LEFTOVER_TERM_DELAY: Duration = Duration::from_millis(200);
 /// The delay between SIGTERM and SIGKILL for leftover processes.
 const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of leftover processes listed in the warning.
-const LEFTOVERS_REPORTED_MAX: usize = 5;
+const REPORTED_PROCESSES_MAX: usize = 5;
 /// The maximum length of a single sleep. Timers do not advance while the machine is suspended, but leases do expire.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of SIGKILL rounds after which processes that cannot be killed are reported.
@@ -88,7 +88,7 @@ pub(crate) struct ReaperArgs {
 impl ReaperArgs {
     /// Builds the command that runs `leasehold reaper`.
     pub(crate) fn command(
-        reaper_ends: &control::ReaperEnds,
+        reaper_pipes: &control::ReaperPipes,
         deadline: Moment,
         margins: SignalMargins,
         wrapper_group: Option<Pid>,
@@ -96,11 +96,11 @@ impl ReaperArgs {
     ) -> std::io::Result<tokio::process::Command> {
         let mut reaper = tokio::process::Command::new(current_exe());
         reaper.arg0("leasehold").args(["reaper", "--parent", &std::process::id().to_string()]);
-        let pipes = reaper_ends.locations()?;
+        let pipes = reaper_pipes.pipe_args()?;
         reaper.args(pipes.iter().flat_map(|location| ["--pipe", location.as_str()]));
         reaper.args(["--until", &control::moment_to_nanos(deadline).to_string()]);
-        reaper.args(["--term-ms", &margins.term.as_millis().to_string()]);
-        reaper.args(["--kill-ms", &margins.kill.as_millis().to_string()]);
+        reaper.args(["--term-ms", &margins.sigterm.as_millis().to_string()]);
+        reaper.args(["--kill-ms", &margins.sigkill.as_millis().to_string()]);
         if let Some(wrapper_group) = wrapper_group {
             reaper.args(["--home", &wrapper_group.as_raw_nonzero().to_string()]);
         }
@@ -124,7 +124,7 @@ fn current_exe() -> PathBuf {
 /// spawned them exits.
 pub(crate) fn run(args: ReaperArgs) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    report(match runtime {
+    report_result(match runtime {
         Ok(runtime) => runtime.block_on(run_reaper(args)),
         Err(error) => Err(Failure::internal(format!("cannot start the runtime: {error}"))),
     })
@@ -134,32 +134,34 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     let failed = |resource, error| Failure::internal(format!("the reaper cannot set up its {resource}: {error}"));
     // `systemctl stop` and similar tools signal the reaper too. Ignore these signals so that the command has time to
     // shut down.
-    let _ignored_signals = (Signals::listen_for_termination()?, Signals::listen_for_forwarded()?);
+    let _ignored_signals = (Signals::for_termination()?, Signals::for_forwarding()?);
     // SIGCHLD reports both state changes of children and, as the parent-death signal, the death of the parent.
     let mut child_signals = signal(SignalKind::child()).map_err(|error| failed("signals", error))?;
     // Some containers do not permit these calls. The instruction pipe then still reveals the parent's death, but
     // processes that leave the command's group may outlive the command.
     let _best_effort = (set_parent_process_death_signal(Some(Signal::CHILD)), set_child_subreaper(Some(getpid())));
-    let (mut instructions, reports, connection) = control::open(&args.pipe).map_err(|error| failed("pipes", error))?;
+    let (mut instructions, reports, connection) =
+        control::open_pipes(&args.pipe).map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
     if getppid() != parent {
         return Err(Failure::internal("`leasehold reaper` is internal: only `leasehold lock` can start it"));
     }
     let started = spawn_command(&args);
     // Leave the command as the only holder of its stdin and stdout, so that closing them takes effect.
-    release_standard_streams();
-    let command = match started {
-        Ok(command) => command,
+    detach_stdio();
+    let command_pid = match started {
+        Ok(command_pid) => command_pid,
         Err(code) => {
             reports.send(&Report::Exited(code));
             return Ok(Exit::Ok);
         }
     };
-    reports.send(&Report::Started(command));
+    reports.send(&Report::Started(command_pid));
     let margins =
-        SignalMargins { term: Duration::from_millis(args.term_ms), kill: Duration::from_millis(args.kill_ms) };
+        SignalMargins { sigterm: Duration::from_millis(args.term_ms), sigkill: Duration::from_millis(args.kill_ms) };
     let deadline = control::moment_from_nanos(args.until);
-    let mut reaper = Reaper { command, has_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
+    let mut reaper =
+        Reaper { command_pid, has_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
     // A dying parent closes its pipes first. Under load, `getppid` can still return its pid after all descendants have
     // been killed.
     let mut is_control_pipe_closed = false;
@@ -194,7 +196,7 @@ fn spawn_command(args: &ReaperArgs) -> Result<Pid, u8> {
 
 /// Redirects stdin and stdout, which this process does not use, to `/dev/null`. Otherwise the other processes in a
 /// pipeline would keep waiting after the command has closed them.
-pub(crate) fn release_standard_streams() {
+pub(crate) fn detach_stdio() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _released = (dup2_stdin(&null), dup2_stdout(&null));
     }
@@ -210,7 +212,7 @@ fn report_exec_failure(program: &OsStr, error: &std::io::Error) -> u8 {
 
 struct Reaper {
     /// The command's pid, which is also its process group id.
-    command: Pid,
+    command_pid: Pid,
     has_exited: bool,
     deadline: Moment,
     margins: SignalMargins,
@@ -236,8 +238,8 @@ impl Reaper {
     fn reap_children(&mut self) -> bool {
         loop {
             match descendants::reap() {
-                ReapOutcome::Child(pid, status) if pid == self.command => self.handle_command_status(status),
-                ReapOutcome::Child(..) => {}
+                ReapOutcome::ChildChanged(pid, status) if pid == self.command_pid => self.handle_command_status(status),
+                ReapOutcome::ChildChanged(..) => {}
                 ReapOutcome::Unchanged => return true,
                 ReapOutcome::NoChildren => return false,
             }
@@ -265,7 +267,7 @@ impl Reaper {
             // The pid cannot be reused until the command has been reaped.
             Instruction::Signal(signal) if !self.has_exited => {
                 // This fails harmlessly if the group no longer exists.
-                let _ = kill_process_group(self.command, signal);
+                let _ = kill_process_group(self.command_pid, signal);
             }
             Instruction::Signal(_) => {}
             Instruction::Terminate(grace) => self.terminate(grace),
@@ -294,24 +296,24 @@ impl Reaper {
         let now = self.clock.now();
         let left = self.deadline.since(now);
         match &self.phase {
-            Phase::Running | Phase::Draining(_) if left <= self.margins.term => {
-                self.reports.send(&Report::Expiring);
-                self.terminate(self.margins.term);
+            Phase::Running | Phase::Draining(_) if left <= self.margins.sigterm => {
+                self.reports.send(&Report::LeaseExpiring);
+                self.terminate(self.margins.sigterm);
             }
             Phase::Draining(at) if now >= *at => {
-                report_leftovers();
+                report_leftover_processes();
                 self.terminate(LEFTOVER_KILL_DELAY);
             }
             Phase::Terminating(at) if now >= *at => self.kill(),
             _ => {}
         }
-        if left <= self.margins.kill {
+        if left <= self.margins.sigkill {
             self.kill();
         }
         if let Phase::Killing { rounds_done, .. } = &mut self.phase {
             if !self.has_exited {
                 // Kill at least the command's process group, in case `/proc` cannot be read.
-                let _ = kill_process_group(self.command, Signal::KILL);
+                let _ = kill_process_group(self.command_pid, Signal::KILL);
             }
             let unkillable = descendants::send_sigkill_to_all();
             *rounds_done += 1;
@@ -327,9 +329,9 @@ impl Reaper {
         let now = self.clock.now();
         let left = self.deadline.since(now);
         let delay = match &mut self.phase {
-            Phase::Running => left.saturating_sub(self.margins.term),
-            Phase::Draining(at) => at.since(now).min(left.saturating_sub(self.margins.term)),
-            Phase::Terminating(at) => at.since(now).min(left.saturating_sub(self.margins.kill)),
+            Phase::Running => left.saturating_sub(self.margins.sigterm),
+            Phase::Draining(at) => at.since(now).min(left.saturating_sub(self.margins.sigterm)),
+            Phase::Terminating(at) => at.since(now).min(left.saturating_sub(self.margins.sigkill)),
             Phase::Killing { backoff, .. } => backoff.next_delay(),
         };
         // tokio rounds timers up to whole milliseconds, but a zero timer would not wait at all.
@@ -339,10 +341,10 @@ impl Reaper {
 
 /// Prints the processes that the command left behind, so that the user can see why a service that a script started in
 /// the background is being stopped.
-fn report_leftovers() {
+fn report_leftover_processes() {
     let leftovers = descendants::list();
     let mut names: Vec<String> =
-        leftovers.iter().take(LEFTOVERS_REPORTED_MAX).map(|process| process.display_name()).collect();
+        leftovers.iter().take(REPORTED_PROCESSES_MAX).map(|process| process.display_name()).collect();
     if leftovers.len() > names.len() {
         names.push(format!("{} more", leftovers.len() - names.len()));
     }

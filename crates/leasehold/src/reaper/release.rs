@@ -9,7 +9,7 @@ use leasehold_client::{Client, ClientOptions, Error, Token};
 /// have exited. `connection` is a serialized [`ConnectionSettings`].
 pub(super) async fn release_locks(connection: &[u8]) {
     let released = match serde_json::from_slice::<ConnectionSettings>(connection) {
-        Ok(connection) => release(connection.options()).await.map_err(|error| error.to_string()),
+        Ok(connection) => connect_and_release(connection.client_options()).await.map_err(|error| error.to_string()),
         Err(_) => Err("did not receive the connection settings".to_owned()),
     };
     if let Err(reason) = released {
@@ -19,7 +19,7 @@ pub(super) async fn release_locks(connection: &[u8]) {
     }
 }
 
-async fn release(options: ClientOptions) -> Result<(), Error> {
+async fn connect_and_release(options: ClientOptions) -> Result<(), Error> {
     let variable = |name| std::env::var(name).unwrap_or_default();
     let client = Client::connect(ClientOptions { namespace: variable("LEASEHOLD_NAMESPACE"), ..options }).await?;
     // A lock whose grant has already ended is reported in the response, not as an error.

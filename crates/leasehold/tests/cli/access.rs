@@ -276,13 +276,13 @@ fn password_survives_restore_without_its_hash_in_backup_or_dump() {
     eventually("both passwords are registered", || tokens(&cluster) == [1, 1]);
     let [hash, old] = ["redis\0default\0default\0sesame", "redis\0gone\0default\0old"]
         .map(|text| TokenHash::from_token(text.as_bytes()));
-    let revoked = cluster.run(["access", "revoke", &format!("redis:gone@default{}", old.name_suffix())]);
+    let revoked = cluster.run(["access", "revoke", &format!("redis:gone@default{}", old.password_name_suffix())]);
     assert_eq!(revoked.code, 0, "{revoked:?}");
     let backup = cluster.run(["cluster", "backup"]).stdout;
     assert_eq!(cluster.stop_first_node(), 0);
     let [offline_backup, dump] = [["cluster", "backup"], ["debug", "log"]]
         .map(|subcommand| run(leasehold().args(subcommand).args(["--data-dir", &cluster.data_dir()])).stdout);
-    assert!(dump.contains(&format!("redis:default@default{}", hash.name_suffix())), "{dump}");
+    assert!(dump.contains(&format!("redis:default@default{}", hash.password_name_suffix())), "{dump}");
     for text in [&backup, &offline_backup, &dump] {
         assert!(text.contains("redis:gone@") && ![hash, old].iter().any(|it| text.contains(&it.to_string())), "{text}");
     }

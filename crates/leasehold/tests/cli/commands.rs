@@ -31,7 +31,7 @@ fn lock_lifecycle_from_acquire_to_release() {
     assert_eq!((&denied["reason"], &denied["name"]), (&json!("held"), &json!("orders")));
     assert_eq!((&denied["holder"]["owner"], &denied["holder"]["token"]), (&json!("alice"), &json!(token)));
 
-    let lock = cluster.get("orders");
+    let lock = cluster.get_lock("orders");
     let holder = &lock["holders"][0];
     for key in ["held_ms", "lease", "left_ms", "metadata", "mode", "owner", "token", "value", "version"] {
         assert!(sorted_keys(holder).contains(&key), "{key} in {holder}");
@@ -153,7 +153,7 @@ fn convert_changes_mode_without_releasing_lock() {
     assert_eq!((late.code, &late.json()["reason"]), (75, &json!("timed_out")), "{late:?}");
     let waiting =
         BackgroundProcess::start(&mut cluster.command(["convert", "a", shared, "--to", "exclusive", "-o", "json"]));
-    eventually("the upgrade in the queue", || cluster.get("a")["waiters"][0]["converts"] == shared);
+    eventually("the upgrade in the queue", || cluster.get_lock("a")["waiters"][0]["converts"] == shared);
     let table = cluster.run(["get", "a"]).stdout;
     assert!(table.contains("waiter 1"), "{table}");
 
@@ -181,7 +181,7 @@ fn force_release_records_reason_and_applies_lock_delay() {
     let again = cluster.run(["force-release", "a", token, "--reason", "host is gone", "-o", "json"]);
     assert_eq!((again.code, again.json()), (0, json!({ "released": false, "reason": "forced" })));
 
-    let lock = cluster.get("a");
+    let lock = cluster.get_lock("a");
     assert!(lock["delay_left_ms"].as_u64().unwrap() > 50_000, "{lock}");
     let lost = &lock["last_lost"];
     assert_eq!(
@@ -223,7 +223,7 @@ fn set_value_requires_current_version() {
     let token = acquired["token"].as_str().unwrap();
     let set = cluster.run(["set-value", "a", token, "second", "--version", "0", "-o", "json"]);
     assert_eq!((set.code, set.json()), (0, json!({ "set": true, "version": 1, "reason": null })));
-    let holder = cluster.get("a")["holders"][0].clone();
+    let holder = cluster.get_lock("a")["holders"][0].clone();
     assert_eq!(
         (&holder["value"], &holder["version"], &holder["metadata"]),
         (&json!("second"), &json!(1), &json!("host=h"))
@@ -251,7 +251,7 @@ fn waiting_acquire_times_out_with_75_or_is_granted() {
 
     let waiting = BackgroundProcess::start(&mut cluster.command(["acquire", "a", "--metadata", "me", "-o", "json"]));
     eventually("the queue", || cluster.waiter_count("a") == 1);
-    let waiter = cluster.get("a")["waiters"][0].clone();
+    let waiter = cluster.get_lock("a")["waiters"][0].clone();
     assert_eq!(
         (&waiter["position"], &waiter["mode"], &waiter["metadata"]),
         (&json!(1), &json!("exclusive"), &json!("me"))

@@ -6,11 +6,11 @@ use serde_json::json;
 use crate::support::{Cluster, run};
 
 /// Asserts exit code 64, an empty stdout, and an error message that contains all of `words`.
-fn assert_usage_error(cluster: &Cluster, arguments: &[&str], words: &[&str]) {
+fn assert_usage_error(cluster: &Cluster, arguments: &[&str], fragments: &[&str]) {
     let run = run(cluster.command([]).args(arguments));
     assert_eq!(run.code, 64, "{arguments:?}: {run:?}");
     assert!(run.stdout.is_empty(), "{arguments:?}: {run:?}");
-    for word in words {
+    for word in fragments {
         assert!(run.stderr.contains(word), "{arguments:?} does not mention {word}: {run:?}");
     }
 }

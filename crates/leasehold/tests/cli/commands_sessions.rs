@@ -58,7 +58,7 @@ fn session_lifecycle_from_open_to_close() {
     assert_eq!((listed.as_array().unwrap().len(), &listed[0]["session"]), (1, &json!(id)));
     assert!(cluster.run(["session", "ls"]).stdout.contains("alice"));
     assert!(cluster.run(["session", "get", id]).stdout.contains("exclusive"));
-    assert_eq!(cluster.get("a")["holders"][0]["lease"], id);
+    assert_eq!(cluster.get_lock("a")["holders"][0]["lease"], id);
 
     let renewed = cluster.run(["session", "keep-alive", id, "--once", "-o", "json"]);
     assert_eq!((renewed.code, renewed.json()), (0, json!({ "session": id, "ttl_ms": 20_000 })));
@@ -102,7 +102,7 @@ fn sigterm_cancels_queued_acquire_and_convert() {
     let shared = cluster.run(["acquire", "b", "--shared", "-o", "json"]).json();
     assert_eq!(cluster.run(["acquire", "b", "--shared"]).code, 0);
     let (shared, waits) =
-        (shared["token"].as_str().unwrap().to_owned(), |name: &str| cluster.get(name)["waiter_count"] == 1);
+        (shared["token"].as_str().unwrap().to_owned(), |name: &str| cluster.get_lock(name)["waiter_count"] == 1);
     let acquiring = BackgroundProcess::start(&mut cluster.command(["acquire", "a", "--session", &id]));
     let converting = BackgroundProcess::start(&mut cluster.command(["convert", "b", &shared, "--to", "exclusive"]));
     for (name, process) in [("a", acquiring), ("b", converting)] {
@@ -124,7 +124,7 @@ fn session_without_renewal_expires_with_all_its_locks() {
     cluster.run(["acquire", "a", "b", "--session", id]);
     eventually("the end of the session", || cluster.run(["session", "get", id]).code == 65);
     for name in ["a", "b"] {
-        let lock = cluster.get(name);
+        let lock = cluster.get_lock(name);
         assert_eq!(
             (lock["holders"].as_array().unwrap().len(), &lock["last_lost"]["reason"]),
             (0, &json!("expired")),
@@ -153,7 +153,7 @@ fn deadlocking_acquire_reports_wait_cycle() {
     assert_eq!((lock_run.code, lock_run.stdout.as_str()), (75, ""), "{lock_run:?}");
     assert!(lock_run.stderr.contains("deadlock"), "{lock_run:?}");
     // Releasing `b` unblocks alice's request, which is still queued.
-    let token = cluster.get("b")["holders"][0]["token"].as_str().unwrap().to_owned();
+    let token = cluster.get_lock("b")["holders"][0]["token"].as_str().unwrap().to_owned();
     assert_eq!(cluster.run(["release", "b", &token]).code, 0);
     assert_eq!(waiting.wait().code, 0);
 }

@@ -8,15 +8,15 @@ use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, 
 use crate::support::certificates::CertificateAuthority;
 use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, mock_server, run};
 
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
+const DATA_FRAME: u8 = 0;
+const HEADERS_FRAME: u8 = 1;
+const RST_STREAM_FRAME: u8 = 3;
+const SETTINGS_FRAME: u8 = 4;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 /// Asserts that `cause` is reported for each kind of call: a streamed request, a status call and an admin call.
-fn assert_reported(endpoint: &str, flags: &[&str], cause: &str) {
+fn assert_error_cause(endpoint: &str, flags: &[&str], cause: &str) {
     let running = [["get", "a"], ["cluster", "status"], ["cluster", "raise-level"]].map(|subcommand| {
         BackgroundProcess::start(
             leasehold().args(subcommand).args(["--endpoints", endpoint, "--timeout", "2s"]).args(flags),
@@ -28,24 +28,24 @@ fn assert_reported(endpoint: &str, flags: &[&str], cause: &str) {
 }
 
 /// Builds an HTTP/2 frame for the client's first stream or, for SETTINGS, for the connection.
-fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
-    let stream = u8::from(kind != SETTINGS);
+fn http2_frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+    let stream = u8::from(kind != SETTINGS_FRAME);
     [&[0, 0, u8::try_from(payload.len()).unwrap(), kind, flags, 0, 0, 0, stream], payload].concat()
 }
 
 fn http2_response(status: &str, body: &str) -> Vec<u8> {
     // A literal value for the name at index 8 of the static table, which is `:status`.
     let status = [&[8, 3], status.as_bytes()].concat();
-    [frame(HEADERS, END_HEADERS, &status), frame(DATA, END_STREAM, body.as_bytes())].concat()
+    [http2_frame(HEADERS_FRAME, END_HEADERS, &status), http2_frame(DATA_FRAME, END_STREAM, body.as_bytes())].concat()
 }
 
 /// Starts an HTTP/2 server that sends these frames once it has received a request.
 fn http2_server(response: Vec<u8>) -> String {
     let respond = move |mut stream: &TcpStream| -> io::Result<()> {
-        stream.write_all(&frame(SETTINGS, 0, &[]))?;
+        stream.write_all(&http2_frame(SETTINGS_FRAME, 0, &[]))?;
         stream.read_exact(&mut [0; 24])?;
         let mut header = [0; 9];
-        while header[3] != HEADERS {
+        while header[3] != HEADERS_FRAME {
             stream.read_exact(&mut header)?;
             stream.read_exact(&mut vec![0; u16::from_be_bytes([header[1], header[2]]).into()])?;
         }
@@ -74,20 +74,20 @@ fn errors_identify_proxies_and_closed_connections() {
         (fixed_response_server(&[0x15, 3, 3, 0, 2, 2, 120]), &tls, "does not offer HTTP/2"),
         (http2_server(http2_response("502", "<html>")), &[], "a proxy responded with HTTP 502 Bad Gateway"),
         (http2_server(http2_response("403", "")), &[], "a proxy rejected the request with HTTP 403"),
-        (http2_server(frame(RST_STREAM, 0, &[0, 0, 0, 2])), &[], "a proxy reset the request"),
+        (http2_server(http2_frame(RST_STREAM_FRAME, 0, &[0, 0, 0, 2])), &[], "a proxy reset the request"),
         (http2_server(Vec::new()), &[], "a proxy closed the connection"),
     ];
     std::thread::scope(|scope| {
         for (endpoint, flags, cause) in &cases {
-            scope.spawn(move || assert_reported(endpoint, flags, cause));
+            scope.spawn(move || assert_error_cause(endpoint, flags, cause));
         }
     });
 }
 
 #[test]
 fn errors_explain_invalid_server_certificates() {
-    type Change = fn(&mut CertificateParams);
-    let cases: [(Change, &str); 6] = [
+    type EditCertificate = fn(&mut CertificateParams);
+    let cases: [(EditCertificate, &str); 6] = [
         (|params| params.not_after = date_time_ymd(2000, 1, 1), " days ago: renew it"),
         (|params| params.not_before = date_time_ymd(3000, 1, 1), "is not valid for another "),
         (|params| params.subject_alt_names.truncate(1), "is not valid for \"127.0.0.1\" (it has node-1)"),
@@ -102,7 +102,7 @@ fn errors_explain_invalid_server_certificates() {
                 let flags = ca.issue("node", change);
                 let cluster = Cluster::start_subset(1, 1, &flags.each_ref().map(String::as_str));
                 let trusted = if cause.contains("unknown CA") { &other } else { &ca };
-                assert_reported(&cluster.endpoints, &["--tls-ca", &trusted.pem_path()], cause);
+                assert_error_cause(&cluster.endpoints, &["--tls-ca", &trusted.pem_path()], cause);
             });
         }
     });
@@ -135,5 +135,5 @@ fn denial_reports_expired_or_missing_client_certificate() {
         );
     }
     let peer_port = cluster.listen_addresses()[1];
-    assert_reported(peer_port, &["--tls-ca", &ca.pem_path()], "requires a client certificate");
+    assert_error_cause(peer_port, &["--tls-ca", &ca.pem_path()], "requires a client certificate");
 }

@@ -14,7 +14,7 @@ fn find_limit<'a>(response: &'a Value, name: &str) -> &'a Value {
 }
 
 /// Returns the value of a limit as reported by one node.
-fn limit_value_at(endpoint: &str, name: &str) -> Value {
+fn limit_on_node(endpoint: &str, name: &str) -> Value {
     let output = run(leasehold().args(["limits", "get", "-o", "json", "--endpoints", endpoint]));
     assert_eq!(output.code, 0, "{output:?}");
     find_limit(&output.json(), name)["value"].clone()
@@ -37,8 +37,8 @@ fn concurrent_limit_changes_on_different_nodes_survive_restart() {
     }
     let assert_all_nodes_agree = || {
         for endpoint in &endpoints {
-            assert_eq!(limit_value_at(endpoint, "leases_max"), 100_000, "{endpoint}");
-            assert_eq!(limit_value_at(endpoint, "ttl_ms_max"), 3_600_000, "{endpoint}");
+            assert_eq!(limit_on_node(endpoint, "leases_max"), 100_000, "{endpoint}");
+            assert_eq!(limit_on_node(endpoint, "ttl_ms_max"), 3_600_000, "{endpoint}");
         }
     };
     assert_all_nodes_agree();
@@ -72,7 +72,7 @@ fn limit_below_current_usage_warns_and_keeps_existing_holders() {
 
     let for_all = run(cluster.command(["limits", "set", "leases-max=9"]).env("LEASEHOLD_NAMESPACE", "billing"));
     assert!(for_all.code == 0 && for_all.stderr.contains("applies to all namespaces"), "{for_all:?}");
-    assert_eq!(limit_value_at(&cluster.endpoints, "leases_max"), 9);
+    assert_eq!(limit_on_node(&cluster.endpoints, "leases_max"), 9);
 }
 
 /// Simulates a cluster that was bootstrapped by an older build and has a held lock.
@@ -83,17 +83,17 @@ fn limits_can_be_changed_only_after_raising_format_level() {
     let rejected = run_limits(&old, &["set", "leases-max=5"]);
     assert_eq!(rejected.code, 65, "{rejected:?}");
     assert!(rejected.stderr.contains("run `leasehold cluster raise-level`"), "{rejected:?}");
-    assert_eq!(limit_value_at(&old.endpoints, "leases_max"), 4_000_000, "limits are visible at every level");
+    assert_eq!(limit_on_node(&old.endpoints, "leases_max"), 4_000_000, "limits are visible at every level");
 
     let cluster = old.restart(&[]);
     assert_eq!(run_limits(&cluster, &["set", "leases-max=5"]).code, 65, "an upgrade alone does not raise it");
     assert_eq!(cluster.run(["cluster", "raise-level"]).code, 0);
     let done = run_limits(&cluster, &["set", "leases-max=5"]);
     assert_eq!(done.code, 0, "{done:?}");
-    assert_eq!(limit_value_at(&cluster.endpoints, "leases_max"), 5);
+    assert_eq!(limit_on_node(&cluster.endpoints, "leases_max"), 5);
     assert_eq!(cluster.run(["check", "a", &token]).code, 0);
     let cluster = cluster.restart(&[]);
-    assert_eq!(limit_value_at(&cluster.endpoints, "leases_max"), 5);
+    assert_eq!(limit_on_node(&cluster.endpoints, "leases_max"), 5);
     assert_eq!(cluster.run(["check", "a", &token]).code, 0);
 }
 

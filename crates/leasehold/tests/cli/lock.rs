@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, path_with_binary};
+use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, search_path};
 
 /// Prints "ready", then runs until it is signaled, at which point it prints "told" and exits with 7.
-const GRACEFUL_SCRIPT: &str = "trap 'echo told; exit 7' TERM INT HUP; echo ready; while :; do sleep 0.02; done";
+const SIGNAL_TRAP_SCRIPT: &str = "trap 'echo told; exit 7' TERM INT HUP; echo ready; while :; do sleep 0.02; done";
 
 #[test]
 fn command_receives_lock_variables_and_determines_exit_code() {
@@ -31,8 +31,16 @@ fn command_receives_lock_variables_and_determines_exit_code() {
 #[test]
 fn lock_is_renewed_while_command_runs() {
     let cluster = Cluster::start();
-    let mut process =
-        BackgroundProcess::start(&mut cluster.command(["lock", "a", "--ttl", "3s", "--", "sh", "-c", GRACEFUL_SCRIPT]));
+    let mut process = BackgroundProcess::start(&mut cluster.command([
+        "lock",
+        "a",
+        "--ttl",
+        "3s",
+        "--",
+        "sh",
+        "-c",
+        SIGNAL_TRAP_SCRIPT,
+    ]));
     assert_eq!(process.read_line(), "ready");
     // Wait for longer than the TTL, so that the lease must have been renewed.
     eventually("more than a ttl", || process.elapsed() > Duration::from_secs(5));
@@ -56,7 +64,7 @@ fn consul_797_signals_are_forwarded_to_command() {
     let cluster = Cluster::start();
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
         let mut process =
-            BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", GRACEFUL_SCRIPT]));
+            BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", SIGNAL_TRAP_SCRIPT]));
         assert_eq!(process.read_line(), "ready");
         process.signal(signal);
         let run = process.wait();
@@ -124,7 +132,7 @@ fn ignored_signals_stay_ignored_in_wrapper_and_command() {
     let mut shell = std::process::Command::new("sh");
     shell
         .args(["-c", wrapper])
-        .env("PATH", path_with_binary())
+        .env("PATH", search_path())
         .env("SCRIPT", script)
         .env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
     let mut process = BackgroundProcess::start(shell.stdin(Stdio::piped()));
@@ -144,7 +152,7 @@ fn stdin_is_passed_through_unbuffered() {
     std::fs::write(&lines, "one\ntwo\n").unwrap();
     let script = "leasehold lock a -- sh -c 'read x; echo 1=$x'; read y; echo 2=$y";
     let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", script]).env("PATH", path_with_binary()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
+    shell.args(["-c", script]).env("PATH", search_path()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
     shell.stdin(std::fs::File::open(lines).unwrap());
     let run = crate::support::run(&mut shell);
     assert_eq!(run.stdout, "1=one\n2=two\n", "{run:?}");
@@ -189,12 +197,20 @@ fn leftover_processes_are_terminated_before_wrapper_exits() {
 #[test]
 fn command_can_exit_gracefully_when_lease_is_expiring() {
     let cluster = Cluster::start();
-    let mut process =
-        BackgroundProcess::start(&mut cluster.command(["lock", "a", "--ttl", "6s", "--", "sh", "-c", GRACEFUL_SCRIPT]));
+    let mut process = BackgroundProcess::start(&mut cluster.command([
+        "lock",
+        "a",
+        "--ttl",
+        "6s",
+        "--",
+        "sh",
+        "-c",
+        SIGNAL_TRAP_SCRIPT,
+    ]));
     assert_eq!(process.read_line(), "ready");
-    cluster.signal(Signal::STOP);
+    cluster.signal_all(Signal::STOP);
     assert_eq!(process.read_line(), "told");
-    cluster.signal(Signal::CONT);
+    cluster.signal_all(Signal::CONT);
     assert_eq!(process.wait().code, 76, "lock loss overrides the command's exit code");
 }
 

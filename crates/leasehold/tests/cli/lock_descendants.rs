@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
-use crate::support::processes::{HeartbeatProcess, children, processes_under_lock, run_heartbeat_if_requested, uptime};
+use crate::support::processes::{HeartbeatProcess, child_pids, pids_under_lock, run_heartbeat_if_requested, uptime};
 use crate::support::{BackgroundProcess, Cluster, eventually, report_skipped};
 
 /// The fraction of the TTL that a client relies on. The rest is the margin for clock drift.
@@ -45,14 +45,14 @@ impl Fixture {
     }
 
     fn reaper_pid(&self) -> Pid {
-        match children(self.wrapper.pid()).as_slice() {
+        match child_pids(self.wrapper.pid()).as_slice() {
             [reaper] => Pid::from_raw(*reaper).unwrap(),
             other => panic!("expected one child: {other:?}"),
         }
     }
 
     fn wait_until_all_processes_exit(&self) {
-        eventually("the end of everything", || processes_under_lock(&self.cluster.endpoints, &self.token).is_empty());
+        eventually("the end of everything", || pids_under_lock(&self.cluster.endpoints, &self.token).is_empty());
     }
 }
 
@@ -61,7 +61,7 @@ fn grandchild_in_own_session_is_killed_when_command_exits() {
     let fixture = Fixture::start(Cluster::start(), "30s", "exit 4");
     let (token, cluster) = (fixture.token, fixture.cluster);
     assert_eq!(fixture.wrapper.wait().code, 4);
-    assert!(processes_under_lock(&cluster.endpoints, &token).is_empty(), "no process outlives the wrapper");
+    assert!(pids_under_lock(&cluster.endpoints, &token).is_empty(), "no process outlives the wrapper");
     assert_eq!(cluster.holder_count("a"), 0, "the lock is free");
 }
 
@@ -75,9 +75,9 @@ fn lock_is_released_only_after_all_descendants_exit() {
     assert_eq!(next.code, 0, "{next:?}");
     let acquired_at = Duration::from_secs_f64(next.stdout.trim().parse().unwrap());
     assert!(
-        fixture.heartbeat.last_alive().unwrap() <= acquired_at,
+        fixture.heartbeat.last_heartbeat().unwrap() <= acquired_at,
         "{:?} {acquired_at:?}",
-        fixture.heartbeat.last_alive()
+        fixture.heartbeat.last_heartbeat()
     );
     assert_eq!(fixture.wrapper.wait().code, 0);
 }
@@ -89,13 +89,13 @@ fn lock_is_released_only_after_all_descendants_exit() {
 #[test]
 fn consul_2022_9788_cluster_outage_kills_descendants_before_lease_expires() {
     let fixture = Fixture::start(Cluster::start_three_nodes(), "6s", SIGNAL_IGNORING_SCRIPT);
-    fixture.cluster.signal(Signal::STOP);
+    fixture.cluster.signal_all(Signal::STOP);
     // An upper bound on the lease deadline, because no renewal can succeed from now on.
     let end = uptime() + Duration::from_secs(6).mul_f64(USABLE_TTL_FRACTION);
     fixture.wait_until_all_processes_exit();
-    let last = fixture.heartbeat.last_alive().unwrap();
+    let last = fixture.heartbeat.last_heartbeat().unwrap();
     assert!(last < end, "alive at {last:?}, but the lease ended by {end:?}");
-    fixture.cluster.signal(Signal::CONT);
+    fixture.cluster.signal_all(Signal::CONT);
     let run = fixture.wrapper.wait();
     assert_eq!(run.code, 76, "{run:?}");
     assert!(run.stderr.contains("its lease cannot be renewed"), "{run:?}");
@@ -156,12 +156,12 @@ fn lock_is_released_when_killed_wrapper_is_slow_to_exit() {
 fn wrapper_kills_descendants_and_releases_lock_when_reaper_is_killed() {
     let fixture = Fixture::start(Cluster::start(), "60s", SIGNAL_IGNORING_SCRIPT);
     // At least the reaper, the command and the heartbeat process.
-    assert!(processes_under_lock(&fixture.cluster.endpoints, &fixture.token).len() >= 3);
+    assert!(pids_under_lock(&fixture.cluster.endpoints, &fixture.token).len() >= 3);
     kill_process(fixture.reaper_pid(), Signal::KILL).unwrap();
     let run = fixture.wrapper.wait();
     assert_eq!(run.code, 70, "{run:?}");
     assert!(run.stderr.contains("reaper"), "{run:?}");
-    assert!(processes_under_lock(&fixture.cluster.endpoints, &fixture.token).is_empty());
+    assert!(pids_under_lock(&fixture.cluster.endpoints, &fixture.token).is_empty());
     assert_eq!(fixture.cluster.holder_count("a"), 0);
 }
 
@@ -173,13 +173,13 @@ fn command_dies_when_wrapper_and_reaper_are_both_killed() {
     let script = "echo $LEASEHOLD_TOKEN; trap '' TERM INT HUP; exec sleep 100";
     let mut wrapper = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", script]));
     let token = wrapper.read_line();
-    let reaper = children(wrapper.pid());
+    let reaper = child_pids(wrapper.pid());
     // Stop the wrapper first, so that neither process can react to the other's death.
     wrapper.signal(Signal::STOP);
     for process in reaper {
         kill_process(Pid::from_raw(process).unwrap(), Signal::KILL).unwrap();
     }
-    eventually("the end of the command", || processes_under_lock(&cluster.endpoints, &token).is_empty());
+    eventually("the end of the command", || pids_under_lock(&cluster.endpoints, &token).is_empty());
     wrapper.signal(Signal::KILL);
 }
 
@@ -202,7 +202,7 @@ fn reaper_kills_descendants_before_expiry_while_wrapper_is_stopped() {
     fixture.wrapper.signal(Signal::STOP);
     let end = uptime() + Duration::from_secs(3).mul_f64(USABLE_TTL_FRACTION);
     fixture.wait_until_all_processes_exit();
-    let last = fixture.heartbeat.last_alive().unwrap();
+    let last = fixture.heartbeat.last_heartbeat().unwrap();
     assert!(last < end, "alive at {last:?}, but the lease ended by {end:?}");
     fixture.wrapper.signal(Signal::CONT);
     assert_eq!(fixture.wrapper.wait().code, 76);
@@ -212,12 +212,12 @@ fn reaper_kills_descendants_before_expiry_while_wrapper_is_stopped() {
 fn wrapper_kills_descendants_before_expiry_while_reaper_is_stopped() {
     let fixture = Fixture::start(Cluster::start(), "3s", SIGNAL_IGNORING_SCRIPT);
     kill_process(fixture.reaper_pid(), Signal::STOP).unwrap();
-    fixture.cluster.signal(Signal::STOP);
+    fixture.cluster.signal_all(Signal::STOP);
     let end = uptime() + Duration::from_secs(3).mul_f64(USABLE_TTL_FRACTION);
     fixture.wait_until_all_processes_exit();
-    let last = fixture.heartbeat.last_alive().unwrap();
+    let last = fixture.heartbeat.last_heartbeat().unwrap();
     assert!(last < end, "alive at {last:?}, but the lease ended by {end:?}");
-    fixture.cluster.signal(Signal::CONT);
+    fixture.cluster.signal_all(Signal::CONT);
     assert_eq!(fixture.wrapper.wait().code, 76);
 }
 

@@ -8,8 +8,8 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use crate::support::certificates::CertificateAuthority;
-use crate::support::processes::children;
-use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, path_with_binary, run};
+use crate::support::processes::child_pids;
+use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, run, search_path};
 
 /// The lock's TTL exceeds the test's timeout, so only a release frees it.
 const LOCK_COMMAND: &str = "exec leasehold lock a --ttl 10m";
@@ -26,9 +26,9 @@ fn assert_released_after_kill(
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("{script} -- sh -c 'echo started; exec sleep 600'")]).current_dir(directory);
     let mut wrapper =
-        BackgroundProcess::start(shell.env("PATH", path_with_binary()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints));
+        BackgroundProcess::start(shell.env("PATH", search_path()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints));
     assert_eq!(wrapper.read_line(), "started", "{script}");
-    for child in children(wrapper.pid()) {
+    for child in child_pids(wrapper.pid()) {
         let arguments = fs::read_to_string(format!("/proc/{child}/cmdline")).unwrap_or_default();
         assert!(!arguments.contains("lht_") && !arguments.contains("leasehold_secret_"), "{arguments}");
     }

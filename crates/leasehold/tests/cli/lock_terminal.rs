@@ -1,7 +1,7 @@
 //! Tests for `leasehold lock` on a terminal with a real shell: input, keyboard signals and job control.
 
 use crate::support::pty::{Terminal, exec_shell_if_requested};
-use crate::support::{Cluster, eventually, path_with_binary};
+use crate::support::{Cluster, eventually, search_path};
 
 #[test]
 fn shell() {
@@ -9,7 +9,7 @@ fn shell() {
 }
 
 fn open_terminal(cluster: &Cluster) -> Terminal {
-    Terminal::open(&[("LEASEHOLD_ENDPOINTS", &cluster.endpoints), ("PATH", &path_with_binary())])
+    Terminal::open(&[("LEASEHOLD_ENDPOINTS", &cluster.endpoints), ("PATH", &search_path())])
 }
 
 /// Asserts that the shell reads and runs a command. The arithmetic distinguishes the output from the echoed input.
@@ -217,7 +217,7 @@ fn terminal_settings_are_restored_after_lock_loss() {
     let script = "trap \"\" TERM; stty -echo; echo go-$((1 + 1)); while :; do sleep 0.02; done";
     terminal.type_keys(&format!("leasehold lock a -- sh -c '{script}'\n"));
     terminal.expect("go-2");
-    let token = cluster.get("a")["holders"][0]["token"].as_str().unwrap().to_owned();
+    let token = cluster.get_lock("a")["holders"][0]["token"].as_str().unwrap().to_owned();
     assert_eq!(cluster.run(["force-release", "a", &token, "--reason", "test"]).code, 0);
     terminal.expect("leasehold: lost a");
     terminal.type_keys("echo code-$?\n");

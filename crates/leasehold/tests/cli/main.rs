@@ -20,7 +20,7 @@ mod lock_descendants;
 mod lock_killed;
 mod lock_modes;
 mod lock_terminal;
-mod lock_transparent;
+mod lock_transparency;
 mod serve;
 mod settings;
 mod shutdown;

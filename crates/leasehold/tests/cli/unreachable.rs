@@ -8,9 +8,9 @@ fn run_against(endpoint: &str, arguments: &[&str]) -> RunOutput {
     run(leasehold().args(arguments).args(["--endpoints", endpoint]))
 }
 
-fn assert_unavailable(run: &RunOutput, words: &[&str]) {
+fn assert_unavailable(run: &RunOutput, fragments: &[&str]) {
     assert!(run.code == 69 && run.stdout.is_empty(), "{run:?}");
-    for word in words {
+    for word in fragments {
         assert!(run.stderr.contains(word), "{word}: {run:?}");
     }
 }

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 #[cfg(target_os = "linux")]
-use super::glibc::resolve as files_and_dns;
+use super::glibc::resolve as resolve_without_libc;
 use super::{Resolve, ResolveError};
 
 /// The addresses of `localhost`, unless `/etc/hosts` lists it.
@@ -18,7 +18,7 @@ pub(super) struct SystemResolver;
 impl Resolve for SystemResolver {
     fn resolve(&self, host: String) -> BoxFuture<'static, Result<Vec<IpAddr>, ResolveError>> {
         async move {
-            let mut addresses = match files_and_dns(&host).await {
+            let mut addresses = match resolve_without_libc(&host).await {
                 // Skip the fallback after a timeout: the C library would block a thread on the same unresponsive
                 // servers.
                 Err(error) if error != ResolveError::Unanswered => resolve_with_libc(&host).await.ok_or(error)?,
@@ -33,7 +33,7 @@ impl Resolve for SystemResolver {
 
 /// Other systems store their DNS settings elsewhere, so lookups are left to their C library.
 #[cfg(not(target_os = "linux"))]
-async fn files_and_dns(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
+async fn resolve_without_libc(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     if super::is_localhost(host) { Ok(LOOPBACK_ADDRESSES.to_vec()) } else { Err(ResolveError::Unknown) }
 }
 

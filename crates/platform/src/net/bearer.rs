@@ -40,7 +40,7 @@ impl Dialer {
 
     /// Returns an error if the access token would be sent to `address` in plaintext. Loopback addresses are exempt.
     pub fn check_token_for(&self, address: &str) -> Result<(), String> {
-        let is_safe = || is_loopback(address) || self.dial.is_encrypted();
+        let is_safe = || is_loopback(address) || self.transport.is_encrypted();
         if self.token.is_none() || is_safe() {
             return Ok(());
         }

@@ -52,46 +52,46 @@ impl Diagnosis {
 impl Dialer {
     /// Like [`Self::connect`], but records the cause of a connection failure in `diagnosis`.
     pub async fn connect_diagnosed(&self, endpoint: &Endpoint, diagnosis: &Diagnosis) -> Result<Channel, Error> {
-        let dial = DiagnosedDial { dial: Arc::clone(&self.dial), diagnosis: diagnosis.clone() };
+        let dial = DiagnosticDial { dial: Arc::clone(&self.transport), diagnosis: diagnosis.clone() };
         endpoint.connect_with_connector(Connector(Arc::new(dial))).await
     }
 
     /// Returns whether a client's connections use TLS.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
-        self.dial.is_encrypted()
+        self.transport.is_encrypted()
     }
 }
 
-struct DiagnosedDial {
+struct DiagnosticDial {
     dial: Arc<dyn Dial>,
     diagnosis: Diagnosis,
 }
 
-impl Dial for DiagnosedDial {
+impl Dial for DiagnosticDial {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let pending = Some(self.diagnosis.clone());
-        let wrap = |stream| Box::new(DiagnosedStream { stream, pending }) as Box<dyn ByteStream>;
+        let pending_diagnosis = Some(self.diagnosis.clone());
+        let wrap = |stream| Box::new(DiagnosticStream { stream, pending_diagnosis }) as Box<dyn ByteStream>;
         self.dial.dial(address).map(|dialed| dialed.map(wrap)).boxed()
     }
 }
 
-struct DiagnosedStream {
+struct DiagnosticStream {
     stream: Box<dyn ByteStream>,
     /// `None` once the first read has completed.
-    pending: Option<Diagnosis>,
+    pending_diagnosis: Option<Diagnosis>,
 }
 
-impl DiagnosedStream {
-    fn record(&mut self, failure: Option<EarlyFailure>) {
-        if let Some(diagnosis) = self.pending.take() {
+impl DiagnosticStream {
+    fn record_failure(&mut self, failure: Option<EarlyFailure>) {
+        if let Some(diagnosis) = self.pending_diagnosis.take() {
             *diagnosis.0.lock() = failure;
         }
     }
 
     /// Reads the response after a failed write, because it may explain the failure and may not have been read yet.
     fn diagnose_failed_write<T>(&mut self, cx: &mut Context<'_>, written: IoPoll<T>) -> IoPoll<T> {
-        if self.pending.is_some() && matches!(written, Poll::Ready(Err(_))) {
+        if self.pending_diagnosis.is_some() && matches!(written, Poll::Ready(Err(_))) {
             let mut response = [0; STATUS_LINE_BYTES_MAX];
             // A broken socket is always readable, but the runtime may not have seen that yet.
             let _recorded = ready!(Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut response)));
@@ -114,12 +114,12 @@ fn classify_first_response(response: &[u8]) -> Option<EarlyFailure> {
     }
 }
 
-impl AsyncRead for DiagnosedStream {
+impl AsyncRead for DiagnosticStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> IoPoll<()> {
         let start = buf.filled().len();
         let read = ready!(Pin::new(&mut *self.stream).poll_read(cx, buf));
-        if self.pending.is_some() {
-            self.record(match &read {
+        if self.pending_diagnosis.is_some() {
+            self.record_failure(match &read {
                 Ok(()) => classify_first_response(&buf.filled()[start..]),
                 Err(error) => {
                     Some(as_tls_error(error).map(describe_tls_error).map_or(EarlyFailure::Closed, EarlyFailure::Tls))
@@ -130,7 +130,7 @@ impl AsyncRead for DiagnosedStream {
     }
 }
 
-impl AsyncWrite for DiagnosedStream {
+impl AsyncWrite for DiagnosticStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> IoPoll<usize> {
         let written = Pin::new(&mut *self.stream).poll_write(cx, buf);
         self.diagnose_failed_write(cx, written)

@@ -39,55 +39,56 @@ pub(super) const TLS_REQUIRED_MESSAGE: &str = "this port takes only TLS";
 
 /// The policy for unencrypted connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Plaintext {
+pub enum PlaintextMode {
     /// Serve them, and count them in a metric.
     #[default]
-    Taken,
+    Allowed,
     /// Reject them with a message that TLS is required.
-    Refused,
+    Rejected,
 }
 
 /// The TLS settings of a node's ports. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Security {
+pub struct TlsPolicy {
     /// The node's certificate and trust roots.
     pub tls: NodeTls,
-    pub plaintext: Plaintext,
-    /// See [`Self::shut_out_plain_peers`].
+    pub plaintext: PlaintextMode,
+    /// See [`Self::set_peers_require_tls`].
     peers_require_tls: Arc<AtomicBool>,
     plaintext_counts: Arc<Mutex<BTreeMap<&'static str, u64>>>,
 }
 
-impl PartialEq for Security {
+impl PartialEq for TlsPolicy {
     fn eq(&self, other: &Self) -> bool {
         (&self.tls, self.plaintext) == (&other.tls, other.plaintext)
     }
 }
 
-impl Eq for Security {}
+impl Eq for TlsPolicy {}
 
-impl Security {
+impl TlsPolicy {
     #[must_use]
-    pub fn new(tls: NodeTls, plaintext: Plaintext) -> Self {
+    pub fn new(tls: NodeTls, plaintext: PlaintextMode) -> Self {
         Self { tls, plaintext, peers_require_tls: Arc::default(), plaintext_counts: Arc::default() }
     }
 
     /// Sets whether peers must use TLS even if `plaintext` allows unencrypted connections. Open plaintext connections
     /// from peers fail on their next read or write. Returns whether the setting changed.
-    pub fn shut_out_plain_peers(&self, shut_out: bool) -> bool {
-        self.plaintext == Plaintext::Taken && self.peers_require_tls.swap(shut_out, Ordering::Relaxed) != shut_out
+    pub fn set_peers_require_tls(&self, is_required: bool) -> bool {
+        self.plaintext == PlaintextMode::Allowed
+            && self.peers_require_tls.swap(is_required, Ordering::Relaxed) != is_required
     }
 
     /// Returns whether peer connections may fall back to plaintext when one side has no TLS.
     pub(super) fn allows_plaintext_peers(&self) -> bool {
-        self.plaintext == Plaintext::Taken && !self.peers_require_tls.load(Ordering::Relaxed)
+        self.plaintext == PlaintextMode::Allowed && !self.peers_require_tls.load(Ordering::Relaxed)
     }
 
     /// Returns the settings for one port. `api` is its label in metrics.
     #[must_use]
-    pub fn port(&self, protocol: Protocol, api: &'static str) -> SecuredPort {
+    pub fn port(&self, protocol: Protocol, api: &'static str) -> TlsPort {
         self.plaintext_counts.lock().entry(api).or_default();
-        SecuredPort { security: self.clone(), protocol, api }
+        TlsPort { security: self.clone(), protocol, api }
     }
 
     /// Returns the number of plaintext connections received, per API.
@@ -99,21 +100,25 @@ impl Security {
 
 /// The TLS settings of one port.
 #[derive(Debug, Clone)]
-pub struct SecuredPort {
-    security: Security,
+pub struct TlsPort {
+    security: TlsPolicy,
     protocol: Protocol,
     api: &'static str,
 }
 
-impl SecuredPort {
+impl TlsPort {
     /// Detects whether the client uses TLS and, if so, performs the handshake. This relies on the client sending first,
     /// which it does in every protocol that a node serves.
-    pub async fn open(self, tcp: TcpStream) -> io::Result<Socket> {
-        self.open_as(tcp, |tcp| tcp).await
+    pub async fn handshake(self, tcp: TcpStream) -> io::Result<Socket> {
+        self.handshake_with(tcp, |tcp| tcp).await
     }
 
-    /// Like `open`, but wraps the TCP stream with `carrier`.
-    pub async fn open_as<S>(self, mut tcp: TcpStream, carrier: impl FnOnce(TcpStream) -> S) -> io::Result<Socket<S>>
+    /// Like `open`, but wraps the TCP stream with `transport`.
+    pub async fn handshake_with<S>(
+        self,
+        mut tcp: TcpStream,
+        transport: impl FnOnce(TcpStream) -> S,
+    ) -> io::Result<Socket<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -122,7 +127,7 @@ impl SecuredPort {
         if !is_eof && first == [TLS_HANDSHAKE_BYTE] {
             let address = tcp.local_addr().ok().map(|address| address.ip());
             let config = self.security.tls.configs().server_config(self.protocol, address);
-            let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(carrier(tcp))).await??;
+            let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(transport(tcp))).await??;
             return Ok(Socket::Encrypted(Box::new(stream)));
         }
         if !is_eof {
@@ -131,7 +136,7 @@ impl SecuredPort {
         // Probes and metrics scrapers have no certificates, so the HTTP port accepts plaintext here and decides per
         // request.
         if is_eof || self.allows_plaintext() {
-            return Ok(Socket::Plain(carrier(tcp)));
+            return Ok(Socket::Plain(transport(tcp)));
         }
         let rejection = tls_required_response(self.protocol);
         let send_rejection = async {
@@ -148,13 +153,13 @@ impl SecuredPort {
         match self.protocol {
             Protocol::Http => true,
             Protocol::Peers => self.security.allows_plaintext_peers(),
-            Protocol::Grpc | Protocol::Redis => self.security.plaintext == Plaintext::Taken,
+            Protocol::Grpc | Protocol::Redis => self.security.plaintext == PlaintextMode::Allowed,
         }
     }
 
     /// Returns whether the client presented node credentials: a certificate issued from the cluster secret, or one from
     /// the custom CA that names a node. Of the client ports, only gRPC requests a certificate.
-    pub fn proves_secret<S>(&self, socket: &Socket<S>) -> bool {
+    pub fn has_cluster_secret<S>(&self, socket: &Socket<S>) -> bool {
         self.verified_chain(socket).is_some()
     }
 
@@ -187,9 +192,9 @@ pub enum Socket<S = TcpStream> {
 impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Returns the underlying transport.
     #[must_use]
-    pub fn carrier(&self) -> &S {
+    pub fn transport(&self) -> &S {
         match self {
-            Self::Plain(carrier) => carrier,
+            Self::Plain(transport) => transport,
             Self::Encrypted(stream) => stream.get_ref().0,
         }
     }
@@ -197,13 +202,13 @@ impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Returns the underlying TCP stream.
     #[must_use]
     pub fn tcp(&self) -> &TcpStream {
-        self.carrier().borrow()
+        self.transport().borrow()
     }
 
     /// Checks for unread input without consuming it. Returns `None` if there is none, `Some(0)` if the client has
     /// closed its sending side, and a positive count otherwise. With TLS, the pending bytes may not be application
     /// data.
-    pub fn unread(&mut self) -> io::Result<Option<usize>> {
+    pub fn peek_len(&mut self) -> io::Result<Option<usize>> {
         if let Self::Encrypted(stream) = self {
             let state = stream.get_mut().1.process_new_packets().map_err(io::Error::other)?;
             match state.plaintext_bytes_to_read() {
@@ -291,7 +296,7 @@ impl TlsStatus {
         self.0.is_encrypted.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the client proved that it has the cluster secret. See [`SecuredPort::proves_secret`].
+    /// Returns whether the client proved that it has the cluster secret. See [`TlsPort::has_cluster_secret`].
     #[must_use]
     pub fn has_cluster_secret(&self) -> bool {
         self.0.has_cluster_secret.load(Ordering::Relaxed)
@@ -309,30 +314,30 @@ impl TlsStatus {
 
 /// An accepted connection that performs its handshake on first use, in the task that serves it.
 pub(super) struct LazySocket {
-    port: SecuredPort,
+    port: TlsPort,
     state: HandshakeState,
 }
 
 enum HandshakeState {
-    Opening(BoxFuture<'static, io::Result<(Socket, Option<VerifiedChain>)>>),
+    InProgress(BoxFuture<'static, io::Result<(Socket, Option<VerifiedChain>)>>),
     /// The socket, and the client's certificate chain if it is that of a node.
-    Open(Socket, Option<VerifiedChain>),
+    Done(Socket, Option<VerifiedChain>),
 }
 
 impl LazySocket {
-    pub(super) fn new(port: SecuredPort, tcp: TcpStream, tls_status: TlsStatus) -> Self {
+    pub(super) fn new(port: TlsPort, tcp: TcpStream, tls_status: TlsStatus) -> Self {
         let opened = port.clone();
         let opening = async move {
-            let socket = opened.clone().open(tcp).await?;
+            let socket = opened.clone().handshake(tcp).await?;
             let verified_chain = opened.verified_chain(&socket);
             tls_status.record_handshake(&socket, verified_chain.is_some());
             Ok((socket, verified_chain))
         };
-        Self { port, state: HandshakeState::Opening(opening.boxed()) }
+        Self { port, state: HandshakeState::InProgress(opening.boxed()) }
     }
 
-    fn poll_open(&mut self, cx: &mut Context<'_>) -> IoPoll<Pin<&mut Socket>> {
-        if let HandshakeState::Opening(opening) = &mut self.state {
+    fn poll_handshake(&mut self, cx: &mut Context<'_>) -> IoPoll<Pin<&mut Socket>> {
+        if let HandshakeState::InProgress(opening) = &mut self.state {
             let (stream, verified_chain) = match ready!(opening.as_mut().poll(cx)) {
                 Ok(opened) => opened,
                 Err(error) => {
@@ -342,50 +347,50 @@ impl LazySocket {
                     return Poll::Ready(Err(error));
                 }
             };
-            self.state = HandshakeState::Open(stream, verified_chain);
+            self.state = HandshakeState::Done(stream, verified_chain);
         }
         match &mut self.state {
-            HandshakeState::Open(Socket::Plain(_), _) if !self.port.allows_plaintext() => {
+            HandshakeState::Done(Socket::Plain(_), _) if !self.port.allows_plaintext() => {
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::PermissionDenied, TLS_REQUIRED_MESSAGE)))
             }
-            HandshakeState::Open(stream, verified_chain) => {
+            HandshakeState::Done(stream, verified_chain) => {
                 ensure_still_trusted(&self.port.security.tls, verified_chain.as_mut())?;
                 Poll::Ready(Ok(Pin::new(stream)))
             }
-            HandshakeState::Opening(_) => Poll::Pending,
+            HandshakeState::InProgress(_) => Poll::Pending,
         }
     }
 }
 
 impl AsyncRead for LazySocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> IoPoll<()> {
-        ready!(self.poll_open(cx))?.poll_read(cx, buf)
+        ready!(self.poll_handshake(cx))?.poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for LazySocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> IoPoll<usize> {
-        ready!(self.poll_open(cx))?.poll_write(cx, buf)
+        ready!(self.poll_handshake(cx))?.poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         match &mut self.state {
-            HandshakeState::Open(stream, _) => Pin::new(stream).poll_flush(cx),
+            HandshakeState::Done(stream, _) => Pin::new(stream).poll_flush(cx),
             // Nothing has been written yet.
-            HandshakeState::Opening(_) => Poll::Ready(Ok(())),
+            HandshakeState::InProgress(_) => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> IoPoll<()> {
         match &mut self.state {
-            HandshakeState::Open(stream, _) => Pin::new(stream).poll_shutdown(cx),
+            HandshakeState::Done(stream, _) => Pin::new(stream).poll_shutdown(cx),
             // The connection has not been opened yet, so there is nothing to shut down gracefully.
-            HandshakeState::Opening(_) => Poll::Ready(Ok(())),
+            HandshakeState::InProgress(_) => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> IoPoll<usize> {
-        ready!(self.poll_open(cx))?.poll_write_vectored(cx, bufs)
+        ready!(self.poll_handshake(cx))?.poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -16,13 +16,13 @@ fn new_secret() -> ClusterSecret {
     ClusterSecret::generate().unwrap()
 }
 
-fn node_security(secret: &ClusterSecret, plaintext: Plaintext) -> Security {
-    Security::new(NodeTls::of_secrets(std::slice::from_ref(secret), Vec::new()).unwrap(), plaintext)
+fn tls_policy(secret: &ClusterSecret, plaintext: PlaintextMode) -> TlsPolicy {
+    TlsPolicy::new(NodeTls::from_secrets(std::slice::from_ref(secret), Vec::new()).unwrap(), plaintext)
 }
 
 /// Starts a server that echoes four bytes on each connection, and returns its address. Without TLS settings, it closes
 /// connections that do not start with `P` (as in `PRI`), like an HTTP/2 server.
-async fn start_echo_server(secured_port: Option<SecuredPort>) -> String {
+async fn start_echo_server(secured_port: Option<TlsPort>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -31,7 +31,7 @@ async fn start_echo_server(secured_port: Option<SecuredPort>) -> String {
             let secured_port = secured_port.clone();
             tokio::spawn(async move {
                 let mut stream = match secured_port {
-                    Some(secured_port) => secured_port.open(tcp).await?,
+                    Some(secured_port) => secured_port.handshake(tcp).await?,
                     None => {
                         let mut first = [0];
                         if tcp.peek(&mut first).await? == 0 || first != *b"P" {
@@ -53,7 +53,7 @@ async fn start_echo_server(secured_port: Option<SecuredPort>) -> String {
 
 /// Sends `PING` and returns the response or the error message.
 async fn ping(dialer: &Dialer, address: &str) -> Result<[u8; 4], String> {
-    let dial = dialer.dial.dial(address.to_owned());
+    let dial = dialer.transport.dial(address.to_owned());
     let round_trip = async {
         let mut stream = dial.await?;
         stream.write_all(b"PING").await?;
@@ -68,7 +68,7 @@ async fn ping(dialer: &Dialer, address: &str) -> Result<[u8; 4], String> {
 #[tokio::test]
 async fn only_nodes_and_clients_with_same_secret_can_connect() {
     let (ours, theirs) = (new_secret(), new_secret());
-    let security = node_security(&ours, Plaintext::Refused);
+    let security = tls_policy(&ours, PlaintextMode::Rejected);
     let clients = start_echo_server(Some(security.port(Protocol::Grpc, "grpc"))).await;
     let peers = start_echo_server(Some(security.port(Protocol::Peers, "peers"))).await;
     let client =
@@ -76,7 +76,7 @@ async fn only_nodes_and_clients_with_same_secret_can_connect() {
     assert_eq!(ping(&client(&ours), &clients).await.as_ref(), Ok(b"PING"));
     assert_eq!(ping(&Dialer::between_peers(&security), &peers).await.as_ref(), Ok(b"PING"));
 
-    for dialer in [client(&theirs), Dialer::between_peers(&node_security(&theirs, Plaintext::Taken))] {
+    for dialer in [client(&theirs), Dialer::between_peers(&tls_policy(&theirs, PlaintextMode::Allowed))] {
         for address in [&clients, &peers] {
             let error = ping(&dialer, address).await.unwrap_err();
             let both = error.contains(&ours.name()) && error.contains(&theirs.name());
@@ -89,8 +89,8 @@ async fn only_nodes_and_clients_with_same_secret_can_connect() {
 #[tokio::test]
 async fn tls_accepts_underscores_and_numeric_forms_in_host_names() {
     let secret = new_secret();
-    let tls = NodeTls::of_secrets(std::slice::from_ref(&secret), vec!["stack_locks.localhost".to_owned()]).unwrap();
-    let security = Security::new(tls, Plaintext::Refused);
+    let tls = NodeTls::from_secrets(std::slice::from_ref(&secret), vec!["stack_locks.localhost".to_owned()]).unwrap();
+    let security = TlsPolicy::new(tls, PlaintextMode::Rejected);
     let clients = start_echo_server(Some(security.port(Protocol::Grpc, "grpc"))).await;
     let peers = start_echo_server(Some(security.port(Protocol::Peers, "peers"))).await;
     for host in ["stack_locks.localhost", "stack_locks.localhost.", "127.1"] {
@@ -108,7 +108,7 @@ fn ca_only_dialer(secret: &ClusterSecret) -> Dialer {
 }
 
 /// Returns whether `port` recognizes a client that uses `dialer` as having the cluster secret.
-async fn is_authenticated_by_secret(port: SecuredPort, dialer: &Dialer) -> bool {
+async fn is_authenticated_by_secret(port: TlsPort, dialer: &Dialer) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let mut listener = Listener::from(listener).with_tls(port);
@@ -130,7 +130,7 @@ async fn is_authenticated_by_secret(port: SecuredPort, dialer: &Dialer) -> bool 
 async fn client_with_secret_is_authenticated_on_grpc_port_only() {
     let [old, new] = [new_secret(), new_secret()];
     let both = [old.clone(), new.clone()];
-    let nodes = Security::new(NodeTls::of_secrets(&both, Vec::new()).unwrap(), Plaintext::Refused);
+    let nodes = TlsPolicy::new(NodeTls::from_secrets(&both, Vec::new()).unwrap(), PlaintextMode::Rejected);
     let grpc = || nodes.port(Protocol::Grpc, "grpc");
     for secrets in [&both[..], &both[..1], &[new.clone(), old.clone()]] {
         let dialer = Dialer::tcp().encrypted(&ClientTls::of_secrets(secrets).unwrap());
@@ -148,7 +148,7 @@ async fn secret_rotation_connects_only_same_or_adjacent_stages() {
     let (old, new) = (new_secret(), new_secret());
     let node = |secrets: &[&ClusterSecret]| {
         let secrets: Vec<_> = secrets.iter().copied().cloned().collect();
-        Security::new(NodeTls::of_secrets(&secrets, Vec::new()).unwrap(), Plaintext::Refused)
+        TlsPolicy::new(NodeTls::from_secrets(&secrets, Vec::new()).unwrap(), PlaintextMode::Rejected)
     };
     let stages = [node(&[&old]), node(&[&old, &new]), node(&[&new, &old]), node(&[&new])];
     for (at, listening) in stages.iter().enumerate() {
@@ -163,7 +163,7 @@ async fn secret_rotation_connects_only_same_or_adjacent_stages() {
 #[tokio::test]
 async fn plaintext_is_accepted_if_allowed_else_rejected_with_reason() {
     let (ours, message) = (new_secret(), b"PRI ");
-    let open = node_security(&ours, Plaintext::Taken);
+    let open = tls_policy(&ours, PlaintextMode::Allowed);
     let send_plaintext = async |address: String| {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(message).await.unwrap();
@@ -177,7 +177,7 @@ async fn plaintext_is_accepted_if_allowed_else_rejected_with_reason() {
     );
     assert_eq!(open.plaintext_connections(), [("redis", 1)]);
 
-    let closed = node_security(&ours, Plaintext::Refused);
+    let closed = tls_policy(&ours, PlaintextMode::Rejected);
     for protocol in [Protocol::Grpc, Protocol::Peers, Protocol::Redis] {
         let reply = send_plaintext(start_echo_server(Some(closed.port(protocol, "x"))).await).await;
         assert!(reply.contains(port::TLS_REQUIRED_MESSAGE), "{protocol:?}: {reply}");
@@ -192,20 +192,23 @@ async fn plaintext_is_accepted_if_allowed_else_rejected_with_reason() {
 #[tokio::test]
 async fn node_without_tls_is_reachable_only_if_plaintext_is_allowed() {
     let (ours, old) = (new_secret(), start_echo_server(None).await);
-    assert_eq!(ping(&Dialer::between_peers(&node_security(&ours, Plaintext::Taken)), &old).await.as_ref(), Ok(b"PING"));
+    assert_eq!(
+        ping(&Dialer::between_peers(&tls_policy(&ours, PlaintextMode::Allowed)), &old).await.as_ref(),
+        Ok(b"PING")
+    );
     let client = Dialer::tcp().encrypted(&ClientTls::of_secrets(std::slice::from_ref(&ours)).unwrap());
-    for dialer in [Dialer::between_peers(&node_security(&ours, Plaintext::Refused)), client] {
+    for dialer in [Dialer::between_peers(&tls_policy(&ours, PlaintextMode::Rejected)), client] {
         let error = ping(&dialer, &old).await.unwrap_err();
         assert!(error.contains("does not use TLS"), "{error}");
     }
     let gone = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
-    let dial = Dialer::between_peers(&node_security(&ours, Plaintext::Taken)).dial.dial(gone).await;
+    let dial = Dialer::between_peers(&tls_policy(&ours, PlaintextMode::Allowed)).transport.dial(gone).await;
     assert!(is_connection_refused(&dial.err().unwrap()), "followers use this to detect a dead leader");
 }
 
 #[tokio::test]
 async fn plaintext_peers_can_be_rejected_without_affecting_clients() {
-    let security = node_security(&new_secret(), Plaintext::Taken);
+    let security = tls_policy(&new_secret(), PlaintextMode::Allowed);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let mut listener = Listener::from(listener).with_tls(security.port(Protocol::Peers, "peers"));
@@ -216,7 +219,7 @@ async fn plaintext_peers_can_be_rejected_without_affecting_clients() {
     let old = start_echo_server(None).await;
     assert_eq!(ping(&Dialer::between_peers(&security), &old).await.as_ref(), Ok(b"PING"));
 
-    assert!(security.shut_out_plain_peers(true) && !security.shut_out_plain_peers(true));
+    assert!(security.set_peers_require_tls(true) && !security.set_peers_require_tls(true));
     let ended = open.read_exact(&mut message).await.unwrap_err();
     assert_eq!(ended.kind(), io::ErrorKind::PermissionDenied, "open connections too");
     for (protocol, is_accepted) in [(Protocol::Peers, false), (Protocol::Grpc, true), (Protocol::Redis, true)] {
@@ -227,7 +230,7 @@ async fn plaintext_peers_can_be_rejected_without_affecting_clients() {
     }
     let error = ping(&Dialer::between_peers(&security), &old).await.unwrap_err();
     assert!(error.contains("does not use TLS"), "{error}");
-    assert!(security.shut_out_plain_peers(false));
+    assert!(security.set_peers_require_tls(false));
     assert_eq!(ping(&Dialer::between_peers(&security), &old).await.as_ref(), Ok(b"PING"));
 }
 
@@ -266,8 +269,9 @@ impl TestCa {
 #[test]
 fn self_check_detects_expired_misnamed_or_untrusted_certificate() {
     let (ca, dir) = (TestCa::new(), tempfile::tempdir().unwrap());
-    let check_error =
-        |files: &CertificateFiles| NodeTls::of_files(files.clone()).unwrap().check().err().unwrap_or_default();
+    let check_error = |files: &CertificateFiles| {
+        NodeTls::from_files(files.clone()).unwrap().check_certificate().err().unwrap_or_default()
+    };
     assert_eq!(check_error(&ca.issue_certificate(dir.path(), "node-3", 2100)), "");
     assert!(check_error(&ca.issue_certificate(dir.path(), "node-3", 2000)).contains("has expired"));
     assert!(check_error(&ca.issue_certificate(dir.path(), "printer-3", 2100)).contains("does not identify a node"));
@@ -279,8 +283,8 @@ fn self_check_detects_expired_misnamed_or_untrusted_certificate() {
 #[tokio::test]
 async fn valid_node_certificate_authenticates_client_like_secret() {
     let (ca, dir) = (TestCa::new(), tempfile::tempdir().unwrap());
-    let nodes = NodeTls::of_files(ca.issue_certificate(dir.path(), "node-1", 2100)).unwrap();
-    let nodes = Security::new(nodes, Plaintext::Refused);
+    let nodes = NodeTls::from_files(ca.issue_certificate(dir.path(), "node-1", 2100)).unwrap();
+    let nodes = TlsPolicy::new(nodes, PlaintextMode::Rejected);
     let others = tempfile::tempdir().unwrap();
     for (name, expiry_year, has_secret) in [("node-3", 2100, true), ("node-3", 2000, false), ("printer-3", 2100, false)]
     {
@@ -299,19 +303,19 @@ async fn connection_fails_once_peer_secret_is_no_longer_trusted() {
     let (old, new, dir) = (new_secret(), new_secret(), tempfile::tempdir().unwrap());
     let file = dir.path().join("secret");
     std::fs::write(&file, old.line()).unwrap();
-    let security = Security::new(NodeTls::of_secret_file(&file, Vec::new()).unwrap(), Plaintext::Refused);
-    let peers = start_echo_server(Some(node_security(&old, Plaintext::Refused).port(Protocol::Peers, "peers"))).await;
-    let mut stream = Dialer::between_peers(&security).dial.dial(peers).await.unwrap();
+    let security = TlsPolicy::new(NodeTls::from_secret_file(&file, Vec::new()).unwrap(), PlaintextMode::Rejected);
+    let peers = start_echo_server(Some(tls_policy(&old, PlaintextMode::Rejected).port(Protocol::Peers, "peers"))).await;
+    let mut stream = Dialer::between_peers(&security).transport.dial(peers).await.unwrap();
     let is_denied =
         |written: io::Result<()>| written.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
     stream.write_all(b"PI").await.unwrap();
 
     // The old secret stays in effect while the file is partially written.
     std::fs::write(&file, "leasehold-").unwrap();
-    assert_eq!(security.tls.secrets(), [old.name()]);
+    assert_eq!(security.tls.secret_names(), [old.name()]);
     std::fs::write(&file, format!("{}\n{}\n", new.line(), old.line())).unwrap();
     let read = async |expected: &[String]| {
-        while security.tls.secrets() != expected {
+        while security.tls.secret_names() != expected {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -325,7 +329,7 @@ async fn connection_fails_once_peer_secret_is_no_longer_trusted() {
 #[tokio::test]
 async fn certificate_files_are_reloaded_and_must_identify_node() {
     let dir = tempfile::tempdir().unwrap();
-    let security = |files| Security::new(NodeTls::of_files(files).unwrap(), Plaintext::Refused);
+    let security = |files| TlsPolicy::new(NodeTls::from_files(files).unwrap(), PlaintextMode::Rejected);
     let nodes = security(TestCa::new().issue_certificate(dir.path(), "node-12", 2100));
     let peers = start_echo_server(Some(nodes.port(Protocol::Peers, "peers"))).await;
     assert_eq!(ping(&Dialer::between_peers(&nodes), &peers).await.as_ref(), Ok(b"PING"));

@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::port::{Plaintext, Security};
-use super::{ByteStream, Dial, Dialer, IoPoll, boxed_lookup, connect_tcp, host_of};
+use super::port::{PlaintextMode, TlsPolicy};
+use super::{ByteStream, Dial, Dialer, IoPoll, connect_tcp, host_of, lookup_future};
 use crate::names::{AddressCache, parse_ip_literal};
 use crate::tls::{ClientTls, NodeTls, VerifiedChain, describe_tls_error};
 
@@ -23,22 +23,26 @@ impl Dialer {
     /// Returns a dialer that uses TLS and only accepts nodes that `tls` trusts.
     #[must_use]
     pub fn encrypted(self, tls: &ClientTls) -> Self {
-        Self { dial: Arc::new(ClientTlsDial(tls.clone(), self.hosts.clone())), ..self }
+        Self { transport: Arc::new(ClientTlsDial(tls.clone(), self.hosts.clone())), ..self }
     }
 
     /// Returns a dialer that fails every connection with the given message.
     #[must_use]
     pub fn unusable(self, reason: String) -> Self {
-        Self { dial: Arc::new(FailingDial(reason)), ..self }
+        Self { transport: Arc::new(FailingDial(reason)), ..self }
     }
 
     /// Returns the dialer that a node uses for its peers. If plaintext is allowed, it falls back to plaintext for peers
     /// that do not use TLS yet.
     #[must_use]
-    pub fn between_peers(security: &Security) -> Self {
+    pub fn between_peers(security: &TlsPolicy) -> Self {
         let hosts = AddressCache::default();
-        let dial = PeerDial { security: security.clone(), hosts: hosts.clone(), secrets: security.tls.secrets() };
-        Self { dial: Arc::new(dial), hosts, ..Self::default() }
+        let dial = PeerDial {
+            security: security.clone(),
+            address_cache: hosts.clone(),
+            secret_names: security.tls.secret_names(),
+        };
+        Self { transport: Arc::new(dial), hosts, ..Self::default() }
     }
 }
 
@@ -56,7 +60,7 @@ impl Dial for ClientTlsDial {
     }
 
     fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
-        boxed_lookup(&self.1, address)
+        lookup_future(&self.1, address)
     }
 
     fn with_address_cache(&self, hosts: AddressCache) -> Option<Arc<dyn Dial>> {
@@ -85,14 +89,14 @@ impl Dial for FailingDial {
 
 /// Dials peers on behalf of a node.
 struct PeerDial {
-    security: Security,
-    hosts: AddressCache,
-    secrets: Vec<String>,
+    security: TlsPolicy,
+    address_cache: AddressCache,
+    secret_names: Vec<String>,
 }
 
 impl Dial for PeerDial {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let (security, hosts) = (self.security.clone(), self.hosts.clone());
+        let (security, hosts) = (self.security.clone(), self.address_cache.clone());
         async move {
             match handshake(Arc::clone(&security.tls.configs().peer_client), &hosts, &address).await? {
                 Err(error) if security.allows_plaintext_peers() && is_non_tls_server(&error) => {
@@ -107,17 +111,17 @@ impl Dial for PeerDial {
 
     fn encryption(&self) -> &'static str {
         match self.security.plaintext {
-            Plaintext::Taken => "optional",
-            Plaintext::Refused => "required",
+            PlaintextMode::Allowed => "optional",
+            PlaintextMode::Rejected => "required",
         }
     }
 
     fn secrets(&self) -> &[String] {
-        &self.secrets
+        &self.secret_names
     }
 
     fn present_secrets(&self) -> Vec<String> {
-        self.security.tls.secrets()
+        self.security.tls.secret_names()
     }
 }
 

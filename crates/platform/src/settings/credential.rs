@@ -32,7 +32,7 @@ impl CredentialKind {
 
     /// Returns the minimum number of characters after the prefix for text to count as a credential. This is less than
     /// the full length, so truncated credentials are detected too.
-    const fn body_chars_min(self) -> usize {
+    const fn suffix_chars_min(self) -> usize {
         match self {
             // Certificates contain the public key. Given that, the whole secret can be computed from a partial one.
             Self::Secret => 16,
@@ -49,7 +49,7 @@ impl CredentialKind {
         let is_base64_char = |c: &char| c.is_ascii_alphanumeric() || "-_".contains(*c);
         let is_present = |credential: &Self| {
             let mut after = text.split(credential.prefix()).skip(1);
-            after.any(|rest| rest.chars().take_while(is_base64_char).count() >= credential.body_chars_min())
+            after.any(|rest| rest.chars().take_while(is_base64_char).count() >= credential.suffix_chars_min())
         };
         [Self::Secret, Self::Token].into_iter().find(is_present)
     }

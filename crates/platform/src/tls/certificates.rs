@@ -207,9 +207,9 @@ mod tests {
             let certified = issuer.certificate_for("node.example.org", years_after_epoch(node)).unwrap();
             let [certificate] = certified.cert.as_slice() else { panic!("one certificate") };
             let accepts = |name_policy, fixed_time, name: &str, now| {
-                let (provider, roots, trusted_description) = (Arc::clone(&provider), Arc::clone(&roots), String::new());
+                let (provider, roots, roots_description) = (Arc::clone(&provider), Arc::clone(&roots), String::new());
                 let name = ServerName::try_from(name.to_owned()).unwrap();
-                let check = CertificateVerifier { provider, roots, trusted_description, name_policy, fixed_time };
+                let check = CertificateVerifier { provider, roots, roots_description, name_policy, fixed_time };
                 check.verify_server_cert(certificate, &[], &name, &[], now).is_ok()
             };
             for peer in [0, 57, 200] {

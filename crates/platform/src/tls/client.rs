@@ -63,7 +63,7 @@ impl ClientTls {
         let trusts_only_secrets = roots.roots.iter().all(|root| is_secret_ca(&root.subject));
         let verifier = CertificateVerifier {
             provider: Arc::clone(&provider),
-            trusted_description: describe_roots(&roots),
+            roots_description: describe_roots(&roots),
             roots: Arc::new(roots),
             name_policy: if trusts_only_secrets { NamePolicy::Unchecked } else { NamePolicy::DialedHost },
             fixed_time: None,

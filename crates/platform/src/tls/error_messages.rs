@@ -10,11 +10,11 @@ pub(crate) fn describe_tls_error(error: &Error) -> String {
         Error::InvalidCertificate(problem) => format!("peer certificate {}", describe_certificate_error(problem)),
         Error::AlertReceived(alert) => describe_alert(*alert),
         Error::PeerIncompatible(reason) => {
-            format!("the server's TLS settings are not supported ({})", variant_to_words(reason))
+            format!("the server's TLS settings are not supported ({})", humanize_variant(reason))
         }
-        Error::PeerMisbehaved(reason) => format!("the server violated the TLS protocol ({})", variant_to_words(reason)),
+        Error::PeerMisbehaved(reason) => format!("the server violated the TLS protocol ({})", humanize_variant(reason)),
         Error::InvalidMessage(reason) => {
-            format!("the server sent an invalid TLS message ({})", variant_to_words(reason))
+            format!("the server sent an invalid TLS message ({})", humanize_variant(reason))
         }
         other => format!("TLS error: {other}"),
     }
@@ -44,7 +44,7 @@ pub(super) fn describe_certificate_error(problem: &CertificateError) -> String {
             "lacks a required extended key usage: it needs both serverAuth and clientAuth".to_owned()
         }
         // rustls forwards these from webpki without dedicated variants.
-        CertificateError::Other(other) => match variant_to_words(&other.0).as_str() {
+        CertificateError::Other(other) => match humanize_variant(&other.0).as_str() {
             "ca used as end entity" => {
                 "is a CA certificate (CA:TRUE): use a certificate that this CA has issued for the node".to_owned()
             }
@@ -56,7 +56,7 @@ pub(super) fn describe_certificate_error(problem: &CertificateError) -> String {
             }
             reason => format!("cannot be used ({reason}): get a new certificate"),
         },
-        other => format!("cannot be used ({}): get a new certificate", variant_to_words(other)),
+        other => format!("cannot be used ({}): get a new certificate", humanize_variant(other)),
     }
 }
 
@@ -90,7 +90,7 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::UnrecognisedName => "the server or a proxy does not serve this host name: check the address",
         _ => "the server aborted the TLS connection: see its log",
     };
-    format!("{cause} (TLS alert: {})", variant_to_words(&alert))
+    format!("{cause} (TLS alert: {})", humanize_variant(&alert))
 }
 
 /// Turns `DnsName("a")` into `a`.
@@ -99,7 +99,7 @@ fn unwrap_debug_name(name: &str) -> &str {
 }
 
 /// Turns the name of an enum variant into lower-case words: `UnknownCA` becomes `unknown ca`.
-fn variant_to_words(variant: &impl std::fmt::Debug) -> String {
+fn humanize_variant(variant: &impl std::fmt::Debug) -> String {
     let mut words = String::new();
     let mut follows_lower_case = false;
     for c in format!("{variant:?}").chars().take_while(char::is_ascii_alphanumeric) {

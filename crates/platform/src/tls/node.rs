@@ -44,7 +44,7 @@ struct NodeTlsInner {
     source: CertificateSource,
     /// The names and addresses of load balancers.
     extra_names: Vec<String>,
-    loaded: Mutex<LoadedConfig>,
+    config: Mutex<LoadedConfig>,
     /// Incremented whenever the certificate or the trust roots change.
     generation: AtomicU64,
 }
@@ -80,7 +80,7 @@ pub(crate) struct TlsConfigs {
 
 impl fmt::Debug for NodeTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeTls").field("secrets", &self.secrets()).finish_non_exhaustive()
+        f.debug_struct("NodeTls").field("secrets", &self.secret_names()).finish_non_exhaustive()
     }
 }
 
@@ -95,32 +95,32 @@ impl Eq for NodeTls {}
 impl NodeTls {
     /// Issues certificates from the first secret and trusts all of them. `names` are added to every certificate, and
     /// are typically the names and addresses of load balancers.
-    pub fn of_secrets(secrets: &[ClusterSecret], names: Vec<String>) -> Result<Self, String> {
+    pub fn from_secrets(secrets: &[ClusterSecret], names: Vec<String>) -> Result<Self, String> {
         Self::new(CertificateSource::Static, KeyMaterial::Secrets(secrets.to_vec()), names)
     }
 
     /// Like `of_secrets`, but reads the secrets from a file, which is reloaded when it changes.
-    pub fn of_secret_file(path: &Path, names: Vec<String>) -> Result<Self, String> {
+    pub fn from_secret_file(path: &Path, names: Vec<String>) -> Result<Self, String> {
         let secrets = read_secrets(path)?;
         Self::new(CertificateSource::SecretFile(path.to_owned()), KeyMaterial::Secrets(secrets), names)
     }
 
     /// Uses the certificate in these files, which are reloaded when they change.
-    pub fn of_files(files: CertificateFiles) -> Result<Self, String> {
+    pub fn from_files(files: CertificateFiles) -> Result<Self, String> {
         let content = KeyMaterial::Files(files.read()?);
         Self::new(CertificateSource::Files(files), content, Vec::new())
     }
 
     fn new(source: CertificateSource, material: KeyMaterial, extra_names: Vec<String>) -> Result<Self, String> {
         let configs = Arc::new(source.build_configs(&material, &extra_names)?);
-        let loaded = Mutex::new(LoadedConfig { configs, material, last_read_secs: 0, last_error: None });
-        Ok(Self(Arc::new(NodeTlsInner { source, extra_names, loaded, generation: AtomicU64::new(0) })))
+        let config = Mutex::new(LoadedConfig { configs, material, last_read_secs: 0, last_error: None });
+        Ok(Self(Arc::new(NodeTlsInner { source, extra_names, config, generation: AtomicU64::new(0) })))
     }
 
     /// Returns the public names of the trusted secrets, starting with the one in use. With a custom CA, the only name
     /// is `own`.
     #[must_use]
-    pub fn secrets(&self) -> Vec<String> {
+    pub fn secret_names(&self) -> Vec<String> {
         self.reload_if_due().material.secret_names()
     }
 
@@ -131,7 +131,7 @@ impl NodeTls {
 
     /// Rereads the files, at most once per second.
     fn reload_if_due(&self) -> MutexGuard<'_, LoadedConfig> {
-        let mut loaded = self.0.loaded.lock();
+        let mut loaded = self.0.config.lock();
         let now = UnixTime::now().as_secs();
         if loaded.last_read_secs == now {
             return loaded;
@@ -146,7 +146,7 @@ impl NodeTls {
             Ok(None) => None,
             Ok(Some((configs, content))) => {
                 tracing::info!(trusted = content.secret_names().join(" "), "reloaded this node's certificate");
-                if let Err(why) = self.check() {
+                if let Err(why) = self.check_certificate() {
                     tracing::warn!(why, "other nodes and clients will reject the reloaded certificate");
                 }
                 (loaded.configs, loaded.material) = (Arc::new(configs), content);
@@ -178,14 +178,14 @@ impl NodeTls {
         let generation = self.0.generation.load(Ordering::Acquire);
         if chain.generation != generation {
             chain.generation = generation;
-            return self.0.loaded.lock().configs.node_verifier.is_node_chain(&chain.certificates);
+            return self.0.config.lock().configs.node_verifier.is_node_chain(&chain.certificates);
         }
         true
     }
 
     /// Checks that other nodes and clients will accept the certificate in the files. The error describes how to fix it.
     /// A certificate issued from a secret always passes.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check_certificate(&self) -> Result<(), String> {
         match &self.0.source {
             CertificateSource::Files(files) => files.check(UnixTime::now()),
             CertificateSource::Static | CertificateSource::SecretFile(_) => Ok(()),
@@ -237,7 +237,7 @@ impl TlsConfigs {
         let verifier = || CertificateVerifier {
             provider: Arc::clone(&provider),
             roots: Arc::clone(&roots),
-            trusted_description: trusted_description.clone(),
+            roots_description: trusted_description.clone(),
             name_policy,
             fixed_time,
         };

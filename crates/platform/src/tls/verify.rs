@@ -36,7 +36,7 @@ pub(super) struct CertificateVerifier {
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) roots: Arc<RootCertStore>,
     /// A description of the trust roots, for error messages.
-    pub(super) trusted_description: String,
+    pub(super) roots_description: String,
     pub(super) name_policy: NamePolicy,
     /// The time at which validity is checked, or `None` for the current time.
     pub(super) fixed_time: Option<UnixTime>,
@@ -59,14 +59,14 @@ impl CertificateVerifier {
         {
             return error;
         }
-        let trusted_description = &self.trusted_description;
+        let roots_description = &self.roots_description;
         Error::General(match find_secret_name(certificate) {
             Some(theirs) => format!(
-                "peer certificate was issued by secret {theirs}, but this side trusts {trusted_description}: give both sides the \
+                "peer certificate was issued by secret {theirs}, but this side trusts {roots_description}: give both sides the \
                  same secret file, or give the client the matching ca.pem"
             ),
             None => format!(
-                "peer certificate was issued by an unknown CA (this side trusts {trusted_description}): set --tls-ca to the CA of \
+                "peer certificate was issued by an unknown CA (this side trusts {roots_description}): set --tls-ca to the CA of \
                  the node, or of the proxy that terminates TLS. The peer must also send any intermediate certificates"
             ),
         })

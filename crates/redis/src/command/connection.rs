@@ -4,13 +4,13 @@ use bytes::Bytes;
 
 use super::{
     ClientCommand, Command, Hello,
-    parse::{unknown_subcommand, wrong_arity},
+    parse::{arity_error, unknown_subcommand},
 };
 use crate::{
     Protocol, Reply,
     operation::parse_integer,
     request::parse_canonical_integer,
-    text::{printable, printable_lowercase},
+    text::{to_printable, to_printable_lowercase},
 };
 
 pub(super) fn parse_hello(args: &[Bytes]) -> Result<Hello, Reply> {
@@ -24,7 +24,7 @@ pub(super) fn parse_hello(args: &[Bytes]) -> Result<Hello, Reply> {
         _ => return Err(Reply::Error("NOPROTO unsupported protocol version".into())),
     };
     while let Some((option, values)) = rest.split_first() {
-        rest = match (printable_lowercase(option).as_str(), values) {
+        rest = match (to_printable_lowercase(option).as_str(), values) {
             ("auth", [user, password, rest @ ..]) => {
                 hello.auth = Some((user.clone(), password.clone()));
                 rest
@@ -33,7 +33,7 @@ pub(super) fn parse_hello(args: &[Bytes]) -> Result<Hello, Reply> {
                 hello.name = Some(validate_name("Client names", name)?);
                 rest
             }
-            _ => return Err(Reply::err(format_args!("Syntax error in HELLO option '{}'", printable(option)))),
+            _ => return Err(Reply::err(format_args!("Syntax error in HELLO option '{}'", to_printable(option)))),
         };
     }
     Ok(hello)
@@ -60,11 +60,11 @@ pub(super) fn parse_select(args: &[Bytes]) -> Result<Command, Reply> {
 }
 
 pub(super) fn parse_client(args: &[Bytes]) -> Result<ClientCommand, Reply> {
-    let (subcommand, args) = args.split_first().ok_or_else(|| wrong_arity("client"))?;
-    let name = printable_lowercase(subcommand);
+    let (subcommand, args) = args.split_first().ok_or_else(|| arity_error("client"))?;
+    let name = to_printable_lowercase(subcommand);
     match (name.as_str(), args) {
         ("setinfo", [attribute, value]) => {
-            let attribute = printable_lowercase(attribute);
+            let attribute = to_printable_lowercase(attribute);
             if !matches!(attribute.as_str(), "lib-name" | "lib-ver") {
                 return Err(Reply::err(format_args!("Unrecognized option '{attribute}'")));
             }
@@ -75,7 +75,7 @@ pub(super) fn parse_client(args: &[Bytes]) -> Result<ClientCommand, Reply> {
         ("getname", []) => Ok(ClientCommand::GetName),
         ("id", []) => Ok(ClientCommand::Id),
         ("info", []) => Ok(ClientCommand::Info),
-        ("setinfo" | "setname" | "getname" | "id" | "info", _) => Err(wrong_arity(&format!("client|{name}"))),
+        ("setinfo" | "setname" | "getname" | "id" | "info", _) => Err(arity_error(&format!("client|{name}"))),
         _ => Err(unknown_subcommand("CLIENT", subcommand)),
     }
 }

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     Reply, Request, Sha1,
     operation::{ArgumentError, KeyOperation, parse_integer},
-    text::{printable, printable_lowercase},
+    text::{to_printable, to_printable_lowercase},
 };
 
 /// The maximum number of argument bytes echoed in an "unknown command" error.
@@ -18,10 +18,10 @@ const ECHOED_ARGS_BYTES_MAX: usize = 128;
 
 /// Parses a request. On failure, returns the error reply that Redis would send.
 pub fn parse(request: &Request) -> Result<Command, Reply> {
-    let Some((name, args)) = request.words.split_first() else { return Err(Reply::err("empty request")) };
+    let Some((name, args)) = request.argv.split_first() else { return Err(Reply::err("empty request")) };
     let spec = CommandSpec::find(name).ok_or_else(|| unknown_command(name, args))?;
-    if !spec.accepts_word_count(request.words.len()) {
-        return Err(wrong_arity(spec.name));
+    if !spec.accepts_argc(request.argv.len()) {
+        return Err(arity_error(spec.name));
     }
     match spec.name {
         "hello" => connection::parse_hello(args).map(Command::Hello),
@@ -30,11 +30,11 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
         "ping" => match args {
             [] => Ok(Command::Ping(None)),
             [text] => Ok(Command::Ping(Some(text.clone()))),
-            _ => Err(wrong_arity("ping")),
+            _ => Err(arity_error("ping")),
         },
         "echo" => Ok(Command::Echo(args[0].clone())),
         "client" => connection::parse_client(args).map(Command::Client),
-        "info" => Ok(Command::Info(args.iter().map(|section| printable_lowercase(section)).collect())),
+        "info" => Ok(Command::Info(args.iter().map(|section| to_printable_lowercase(section)).collect())),
         "command" => command_table_reply(args).map(Command::CommandTable),
         "quit" => Ok(Command::Quit),
         "reset" => Ok(Command::Reset),
@@ -43,7 +43,7 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
         "sentinel" => parse_sentinel(args).map(Command::Sentinel),
         "eval" => {
             let (keys, args) = split_keys_and_args(&args[1..])?;
-            Ok(Command::Eval { body: request.words[1].clone(), keys, args })
+            Ok(Command::Eval { body: request.argv[1].clone(), keys, args })
         }
         "evalsha" => {
             // As in Redis, check this before the other arguments, and report a malformed SHA-1 as an unknown script.
@@ -63,7 +63,7 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
             names: args.to_vec(),
         })),
         known => match KeyOperation::parse(known, args) {
-            Ok(call) => Ok(Command::Keys(KeyCommand::new(known, call))),
+            Ok(call) => Ok(Command::Keyspace(KeyCommand::new(known, call))),
             // Respond like Redis before 8.4, which has no `DELEX`, so that libraries fall back to their scripts.
             Err(ArgumentError::Unsupported(_)) if known == "delex" => Err(unknown_command(name, args)),
             Err(error) => Err(Reply::Error(error.into_message())),
@@ -72,13 +72,13 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
 }
 
 /// Returns the "wrong number of arguments" error. `name` is `command` or `command|subcommand`.
-pub(super) fn wrong_arity(name: &str) -> Reply {
+pub(super) fn arity_error(name: &str) -> Reply {
     Reply::err(format_args!("wrong number of arguments for '{name}' command"))
 }
 
 /// Returns the "unknown subcommand" error. `command` must be in upper case.
 pub(super) fn unknown_subcommand(command: &str, name: &[u8]) -> Reply {
-    Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", printable(name)))
+    Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", to_printable(name)))
 }
 
 fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {
@@ -88,30 +88,32 @@ fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {
             break;
         }
         let left = ECHOED_ARGS_BYTES_MAX - echoed.len();
-        echoed.push_str(&format!("'{}' ", printable(&arg[..arg.len().min(left)])));
+        echoed.push_str(&format!("'{}' ", to_printable(&arg[..arg.len().min(left)])));
     }
-    Reply::err(format_args!("unknown command '{}', with args beginning with: {echoed}", printable(name)))
+    Reply::err(format_args!("unknown command '{}', with args beginning with: {echoed}", to_printable(name)))
 }
 
 fn parse_script(args: &[Bytes]) -> Result<ScriptCommand, Reply> {
-    let (name, args) = args.split_first().ok_or_else(|| wrong_arity("script"))?;
-    match (printable_lowercase(name).as_str(), args) {
+    let (name, args) = args.split_first().ok_or_else(|| arity_error("script"))?;
+    match (to_printable_lowercase(name).as_str(), args) {
         ("load", [body]) => Ok(ScriptCommand::Load(body.clone())),
         ("exists", [_, ..]) => Ok(ScriptCommand::Exists(args.to_vec())),
         ("flush", []) => Ok(ScriptCommand::Flush),
-        ("flush", [mode]) if matches!(printable_lowercase(mode).as_str(), "sync" | "async") => Ok(ScriptCommand::Flush),
+        ("flush", [mode]) if matches!(to_printable_lowercase(mode).as_str(), "sync" | "async") => {
+            Ok(ScriptCommand::Flush)
+        }
         ("flush", _) => Err(Reply::err("SCRIPT FLUSH only support SYNC|ASYNC option")),
-        (name @ ("load" | "exists"), _) => Err(wrong_arity(&format!("script|{name}"))),
+        (name @ ("load" | "exists"), _) => Err(arity_error(&format!("script|{name}"))),
         _ => Err(unknown_subcommand("SCRIPT", name)),
     }
 }
 
 /// Splits the arguments after the script (`numkeys key… arg…`) into keys and other arguments.
-fn split_keys_and_args(words: &[Bytes]) -> Result<(Vec<Bytes>, Vec<Bytes>), Reply> {
-    let (count, words) = words.split_first().ok_or_else(|| wrong_arity("eval"))?;
+fn split_keys_and_args(argv: &[Bytes]) -> Result<(Vec<Bytes>, Vec<Bytes>), Reply> {
+    let (count, argv) = argv.split_first().ok_or_else(|| arity_error("eval"))?;
     let count = parse_integer(count).map_err(|error| Reply::Error(error.into_message()))?;
     let count = usize::try_from(count).map_err(|_| Reply::err("Number of keys can't be negative"))?;
     let too_many = || Reply::err("Number of keys can't be greater than number of args");
-    let (keys, args) = words.split_at_checked(count).ok_or_else(too_many)?;
+    let (keys, args) = argv.split_at_checked(count).ok_or_else(too_many)?;
     Ok((keys.to_vec(), args.to_vec()))
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::parse::{unknown_subcommand, wrong_arity};
-use crate::{Reply, text::printable_lowercase};
+use super::parse::{arity_error, unknown_subcommand};
+use crate::{Reply, text::to_printable_lowercase};
 
 /// A `SENTINEL` subcommand, with the master name if it takes one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,11 +23,11 @@ pub enum SentinelCommand {
 }
 
 pub(super) fn parse_sentinel(args: &[Bytes]) -> Result<SentinelCommand, Reply> {
-    let (subcommand, args) = args.split_first().ok_or_else(|| wrong_arity("sentinel"))?;
-    let name = printable_lowercase(subcommand);
+    let (subcommand, args) = args.split_first().ok_or_else(|| arity_error("sentinel"))?;
+    let name = to_printable_lowercase(subcommand);
     let constructor: fn(Bytes) -> SentinelCommand = match name.as_str() {
         "masters" if args.is_empty() => return Ok(SentinelCommand::Masters),
-        "masters" => return Err(wrong_arity("sentinel|masters")),
+        "masters" => return Err(arity_error("sentinel|masters")),
         "get-master-addr-by-name" => SentinelCommand::MasterAddress,
         "master" => SentinelCommand::Master,
         "replicas" | "slaves" => SentinelCommand::Replicas,
@@ -37,6 +37,6 @@ pub(super) fn parse_sentinel(args: &[Bytes]) -> Result<SentinelCommand, Reply> {
     };
     match args {
         [master] => Ok(constructor(master.clone())),
-        _ => Err(wrong_arity(&format!("sentinel|{name}"))),
+        _ => Err(arity_error(&format!("sentinel|{name}"))),
     }
 }

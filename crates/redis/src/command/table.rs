@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::parse::{unknown_subcommand, wrong_arity};
-use crate::{Reply, text::printable_lowercase};
+use super::parse::{arity_error, unknown_subcommand};
+use crate::{Reply, text::to_printable_lowercase};
 
 type Flags = &'static [&'static str];
 
@@ -33,8 +33,8 @@ const fn pubsub_command(name: &'static str, arity: i64, summary: &'static str) -
     CommandSpec { name, arity, flags: &["pubsub", "noscript"], key_positions: (0, 0, 0), summary }
 }
 
-const fn read_command(name: &'static str, arity: i64, last: i64, summary: &'static str) -> CommandSpec {
-    CommandSpec { name, arity, flags: &["readonly", "fast"], key_positions: (1, last, 1), summary }
+const fn read_command(name: &'static str, arity: i64, last_key: i64, summary: &'static str) -> CommandSpec {
+    CommandSpec { name, arity, flags: &["readonly", "fast"], key_positions: (1, last_key, 1), summary }
 }
 
 const fn write_command(name: &'static str, arity: i64, keys: (i64, i64, i64), summary: &'static str) -> CommandSpec {
@@ -105,9 +105,9 @@ impl CommandSpec {
     }
 
     /// Returns whether the arity allows this many words, including the name.
-    pub(crate) fn accepts_word_count(&self, words: usize) -> bool {
-        let words = i64::try_from(words).unwrap_or(i64::MAX);
-        if self.arity < 0 { words >= -self.arity } else { words == self.arity }
+    pub(crate) fn accepts_argc(&self, argc: usize) -> bool {
+        let argc = i64::try_from(argc).unwrap_or(i64::MAX);
+        if self.arity < 0 { argc >= -self.arity } else { argc == self.arity }
     }
 
     pub(crate) fn is_allowed_in_scripts(&self) -> bool {
@@ -143,9 +143,9 @@ pub(super) fn command_table_reply(args: &[Bytes]) -> Result<Reply, Reply> {
     let Some((subcommand, names)) = args.split_first() else {
         return Ok(Reply::Array(COMMANDS.iter().map(CommandSpec::info_reply).collect()));
     };
-    match (printable_lowercase(subcommand).as_str(), names) {
+    match (to_printable_lowercase(subcommand).as_str(), names) {
         ("count", []) => Ok(Reply::Integer(i64::try_from(COMMANDS.len()).unwrap_or(i64::MAX))),
-        ("count", _) => Err(wrong_arity("command|count")),
+        ("count", _) => Err(arity_error("command|count")),
         ("list", []) => Ok(Reply::Array(COMMANDS.iter().map(|spec| Reply::text(spec.name)).collect())),
         ("list", _) => Err(Reply::err("syntax error")),
         ("info", []) => Ok(Reply::Array(COMMANDS.iter().map(CommandSpec::info_reply).collect())),

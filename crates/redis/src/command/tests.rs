@@ -4,8 +4,8 @@ use super::{ClientCommand, Command, ScriptCommand, parse};
 use crate::{Protocol, Reply, Request, sha1};
 
 fn parse_line(line: &str) -> Result<Command, Reply> {
-    let words = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    parse(&Request { words })
+    let argv = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    parse(&Request { argv })
 }
 
 fn parse_ok(line: &str) -> Command {
@@ -64,7 +64,7 @@ fn unknown_command_and_arity_errors_match_redis() {
     assert_eq!(parse_error("GET"), "ERR wrong number of arguments for 'get' command");
     assert_eq!(parse_error("MSET a 1 b"), "ERR wrong number of arguments for 'mset' command");
     assert_eq!(parse_error("SCRIPT LOAD"), "ERR wrong number of arguments for 'script|load' command");
-    assert!(matches!(parse(&Request { words: vec![] }), Err(Reply::Error(_))));
+    assert!(matches!(parse(&Request { argv: vec![] }), Err(Reply::Error(_))));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn options_and_ttls_are_validated() {
     assert_eq!(parse_error("SET k v EX 9223372036854775807"), "ERR invalid expire time in 'set' command");
     assert_eq!(parse_error("EXPIRE k 9223372036854775807"), "ERR invalid expire time in 'expire' command");
     assert_eq!(parse_error("PEXPIRE k 5 NX GT"), "ERR NX and XX, GT or LT options at the same time are not compatible");
-    assert!(matches!(parse_ok("set k v nx px 5"), Command::Keys(_)));
+    assert!(matches!(parse_ok("set k v nx px 5"), Command::Keyspace(_)));
     for name in ["setex", "psetex"] {
         assert_eq!(parse_error(&format!("{name} k 0 v")), format!("ERR invalid expire time in '{name}' command"));
         assert_eq!(parse_error(&format!("{name} k -5 v")), format!("ERR invalid expire time in '{name}' command"));
@@ -114,7 +114,7 @@ fn ifeq_requires_value_and_excludes_nx_and_xx() {
         assert_eq!(parse_error(line), "ERR syntax error", "{line}");
     }
     for line in ["SET k v ifeq v px 5", "SET k v PX 5 IFEQ v GET", "SET k v NX GET", "DELEX k", "delex k ifeq v"] {
-        assert!(matches!(parse_ok(line), Command::Keys(_)), "{line}");
+        assert!(matches!(parse_ok(line), Command::Keyspace(_)), "{line}");
     }
     for line in ["DELEX", "DELEX k IFEQ", "DELEX k IFEQ v w"] {
         assert_eq!(parse_error(line), "ERR wrong number of arguments for 'delex' command", "{line}");
@@ -151,7 +151,7 @@ fn command_introspection_returns_command_table() {
 
 #[test]
 fn command_keys_are_deduplicated() {
-    let Command::Keys(command) = parse_ok("DEL a b a") else { panic!("not a key command") };
+    let Command::Keyspace(command) = parse_ok("DEL a b a") else { panic!("not a key command") };
     assert_eq!(command.keys(), [Bytes::from_static(b"a"), Bytes::from_static(b"b")]);
     assert_eq!(parse_ok("UNLINK a").name(), "unlink");
 }

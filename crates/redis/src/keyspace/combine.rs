@@ -22,8 +22,8 @@ impl Keyspace<'_> {
     }
 
     fn into_evaluation(self, reply: Reply, effect: Effect) -> Evaluation {
-        let observed_keys = (0..self.slots.len()).filter(|key| self.slots[*key].observed).collect();
-        Evaluation { reply, effect, observed_keys, ttl_observed: self.ttl_observed }
+        let observed_keys = (0..self.slots.len()).filter(|key| self.slots[*key].is_observed).collect();
+        Evaluation { reply, effect, observed_keys, depends_on_ttl: self.depends_on_ttl }
     }
 }
 
@@ -47,10 +47,10 @@ fn merge_change(effect: &mut Effect, key: usize, slot: &KeySlot<'_>) -> CommandR
         {
             return mismatch("is extended with a different TTL than the preceding locks");
         }
-        (Effect::Extend { keys, unchecked_keys, .. }, Change::Extended { unchecked, .. })
-        | (Effect::Release { keys, unchecked_keys }, Change::Released { unchecked }) => {
+        (Effect::Extend { keys, unchecked_keys, .. }, Change::Extended { skips_owner_check, .. })
+        | (Effect::Release { keys, unchecked_keys }, Change::Released { skips_owner_check }) => {
             keys.push(key);
-            unchecked_keys.extend(unchecked.then_some(key));
+            unchecked_keys.extend(skips_owner_check.then_some(key));
         }
         _ => return Err(slot.rejection("mixed_effects", MIXED_EFFECTS_MESSAGE)),
     }

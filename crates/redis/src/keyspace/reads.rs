@@ -40,9 +40,9 @@ impl Keyspace<'_> {
             KeyView::Absent => return Reply::Integer(-2),
             KeyView::String { remaining_ms: None, .. } => return Reply::Integer(-1),
             KeyView::String { remaining_ms: Some(remaining_ms), .. } => remaining_ms,
-            KeyView::WrongType => return wrong_type(),
+            KeyView::WrongType => return wrong_type_error(),
         };
-        self.ttl_observed = true;
+        self.depends_on_ttl = true;
         let left = if in_ms { remaining_ms } else { remaining_ms.saturating_add(500) / 1000 };
         Reply::Integer(i64::try_from(left).unwrap_or(i64::MAX))
     }
@@ -52,12 +52,12 @@ impl Keyspace<'_> {
         match self.observe(key) {
             KeyView::Absent => Ok(None),
             KeyView::String { owner, .. } => Ok(Some(owner.clone())),
-            KeyView::WrongType => Err(wrong_type()),
+            KeyView::WrongType => Err(wrong_type_error()),
         }
     }
 }
 
-fn wrong_type() -> Reply {
+fn wrong_type_error() -> Reply {
     let reason = "the lock is held in shared mode or as a semaphore through the native API";
     Reply::Error(format!("WRONGTYPE Operation against a key holding the wrong kind of value: {reason}"))
 }

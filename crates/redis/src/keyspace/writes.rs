@@ -71,11 +71,11 @@ impl Keyspace<'_> {
                 let Some(ttl_ms) = ttl_ms else {
                     return Err(slot.rejection("removes_ttl", "is held: its TTL can be set, but not removed"));
                 };
-                slot.owner_checked |= from_client;
+                slot.is_owner_checked |= from_client;
                 self.extend(key, Some(ttl_ms));
                 Ok(())
             }
-            _ => Err(self.unmodifiable_rejection(key)),
+            _ => Err(self.read_only_rejection(key)),
         }
     }
 
@@ -94,7 +94,7 @@ impl Keyspace<'_> {
     pub(super) fn delete_if_equal(&mut self, key: usize, expected: &Bytes, from_client: bool) -> CommandResult<Reply> {
         match self.string_value(key) {
             Ok(Some(owner)) if owner == expected => {
-                self.slots[key].owner_checked |= from_client;
+                self.slots[key].is_owner_checked |= from_client;
                 self.release(key)?;
                 Ok(integer_reply(1))
             }
@@ -107,9 +107,9 @@ impl Keyspace<'_> {
         let remaining_ms = match self.observe(key) {
             KeyView::Absent => return Ok(Reply::Integer(0)),
             KeyView::String { remaining_ms, .. } => remaining_ms,
-            KeyView::WrongType => return Err(self.unmodifiable_rejection(key)),
+            KeyView::WrongType => return Err(self.read_only_rejection(key)),
         };
-        self.ttl_observed |= condition.if_longer || condition.if_shorter;
+        self.depends_on_ttl |= condition.if_longer || condition.if_shorter;
         // A key without a TTL is treated as having an infinite one.
         let is_longer = remaining_ms.is_some_and(|left| i128::from(ms) > i128::from(left));
         let is_shorter = remaining_ms.is_none_or(|left| i128::from(ms) < i128::from(left));
@@ -142,7 +142,7 @@ impl Keyspace<'_> {
         match (&mut slot.change, slot.entry) {
             (Change::Acquired { ttl_ms, .. }, _) => *ttl_ms = remaining_ms,
             (_, Entry::Held(_)) => self.extend(key, remaining_ms),
-            _ => return Err(self.unmodifiable_rejection(key)),
+            _ => return Err(self.read_only_rejection(key)),
         }
         Ok(())
     }
@@ -150,15 +150,15 @@ impl Keyspace<'_> {
     /// Sets the TTL of a held key. `None` removes it.
     fn extend(&mut self, key: usize, ttl_ms: Option<u64>) {
         let slot = &mut self.slots[key];
-        let mut unchecked = false;
+        let mut skips_owner_check = false;
         if let Entry::Held(held) = slot.entry
-            && !slot.owner_checked
+            && !slot.is_owner_checked
         {
             // The policy applies only if the TTL is shortened, which depends on the current remaining TTL.
-            self.ttl_observed = true;
-            unchecked = ttl_ms.is_none_or(|ttl_ms| ttl_ms < held.remaining_ms);
+            self.depends_on_ttl = true;
+            skips_owner_check = ttl_ms.is_none_or(|ttl_ms| ttl_ms < held.remaining_ms);
         }
-        slot.change = Change::Extended { ttl_ms, unchecked };
+        slot.change = Change::Extended { ttl_ms, skips_owner_check };
     }
 
     /// Releases an existing key.
@@ -167,13 +167,13 @@ impl Keyspace<'_> {
         slot.change = match (&slot.change, slot.entry) {
             // The key was acquired earlier in this evaluation, so the two changes cancel out.
             (Change::Acquired { .. }, _) => Change::Unchanged,
-            (_, Entry::Held(_)) => Change::Released { unchecked: !slot.owner_checked },
-            _ => return Err(self.unmodifiable_rejection(key)),
+            (_, Entry::Held(_)) => Change::Released { skips_owner_check: !slot.is_owner_checked },
+            _ => return Err(self.read_only_rejection(key)),
         };
         Ok(())
     }
 
-    fn unmodifiable_rejection(&self, key: usize) -> CommandRejection {
+    fn read_only_rejection(&self, key: usize) -> CommandRejection {
         let slot = &self.slots[key];
         let (kind, text) = match slot.entry {
             Entry::InLockDelay { .. } => ("lock_delay", "cannot be changed or deleted until its lock delay ends"),

@@ -8,17 +8,17 @@ use super::{Decoder, ProtocolError};
 ///
 /// Rejects lines that start with `POST` or `Host:`. A web page can make a browser send an HTTP request to this port
 /// with commands in its body, and those must not be executed.
-pub(super) fn split_words(line: &[u8]) -> Result<Vec<Bytes>, ProtocolError> {
+pub(super) fn split_args(line: &[u8]) -> Result<Vec<Bytes>, ProtocolError> {
     let mut rest = LineCursor(line);
     let mut words = Vec::new();
-    while let Some(word) = rest.next_word()? {
-        if words.len() == Decoder::WORDS_MAX {
-            let max = Decoder::WORDS_MAX;
+    while let Some(arg) = rest.next_arg()? {
+        if words.len() == Decoder::ARGS_MAX {
+            let max = Decoder::ARGS_MAX;
             return Err(ProtocolError::new(format!("too many arguments in inline request (limit: {max})")));
         }
-        words.push(Bytes::from(word));
+        words.push(Bytes::from(arg));
     }
-    let is_http_keyword = |word: &Bytes| word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:");
+    let is_http_keyword = |arg: &Bytes| arg.eq_ignore_ascii_case(b"post") || arg.eq_ignore_ascii_case(b"host:");
     if words.first().is_some_and(is_http_keyword) {
         return Err(ProtocolError::new("this port speaks the Redis protocol, not HTTP"));
     }
@@ -33,7 +33,7 @@ impl LineCursor<'_> {
         self.0.split_off_first().copied()
     }
 
-    fn next_word(&mut self) -> Result<Option<Vec<u8>>, ProtocolError> {
+    fn next_arg(&mut self) -> Result<Option<Vec<u8>>, ProtocolError> {
         while let Some(first) = self.0.first()
             && is_whitespace(*first)
         {
@@ -42,37 +42,37 @@ impl LineCursor<'_> {
         if self.0.is_empty() {
             return Ok(None);
         }
-        let mut word = Vec::new();
+        let mut arg = Vec::new();
         while let Some(byte) = self.next_byte() {
             match byte {
-                b'"' => return self.read_double_quoted(word).map(Some),
-                b'\'' => return self.read_single_quoted(word).map(Some),
+                b'"' => return self.read_double_quoted(arg).map(Some),
+                b'\'' => return self.read_single_quoted(arg).map(Some),
                 _ if is_whitespace(byte) => break,
-                _ => word.push(byte),
+                _ => arg.push(byte),
             }
         }
-        Ok(Some(word))
+        Ok(Some(arg))
     }
 
-    fn read_double_quoted(&mut self, mut word: Vec<u8>) -> Result<Vec<u8>, ProtocolError> {
+    fn read_double_quoted(&mut self, mut arg: Vec<u8>) -> Result<Vec<u8>, ProtocolError> {
         loop {
             match self.next_byte().ok_or_else(unbalanced_quotes)? {
-                b'"' => return self.finish_quoted(word),
-                b'\\' => word.push(self.read_escape().ok_or_else(unbalanced_quotes)?),
-                byte => word.push(byte),
+                b'"' => return self.finish_quoted(arg),
+                b'\\' => arg.push(self.read_escape().ok_or_else(unbalanced_quotes)?),
+                byte => arg.push(byte),
             }
         }
     }
 
-    fn read_single_quoted(&mut self, mut word: Vec<u8>) -> Result<Vec<u8>, ProtocolError> {
+    fn read_single_quoted(&mut self, mut arg: Vec<u8>) -> Result<Vec<u8>, ProtocolError> {
         loop {
             match self.next_byte().ok_or_else(unbalanced_quotes)? {
-                b'\'' => return self.finish_quoted(word),
+                b'\'' => return self.finish_quoted(arg),
                 b'\\' if self.0.first() == Some(&b'\'') => {
                     self.next_byte();
-                    word.push(b'\'');
+                    arg.push(b'\'');
                 }
-                byte => word.push(byte),
+                byte => arg.push(byte),
             }
         }
     }
@@ -96,8 +96,8 @@ impl LineCursor<'_> {
     }
 
     /// Ends a word at its closing quote. Text right after the quote is an error.
-    fn finish_quoted(&self, word: Vec<u8>) -> Result<Vec<u8>, ProtocolError> {
-        if self.0.first().is_none_or(|byte| is_whitespace(*byte)) { Ok(word) } else { Err(unbalanced_quotes()) }
+    fn finish_quoted(&self, arg: Vec<u8>) -> Result<Vec<u8>, ProtocolError> {
+        if self.0.first().is_none_or(|byte| is_whitespace(*byte)) { Ok(arg) } else { Err(unbalanced_quotes()) }
     }
 }
 

@@ -7,8 +7,8 @@ fn decode(bytes: &[u8]) -> (Vec<Request>, Option<String>) {
     Decoder::decode_chunks([bytes])
 }
 
-fn request(words: &[&str]) -> Request {
-    Request { words: words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect() }
+fn request(argv: &[&str]) -> Request {
+    Request { argv: argv.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect() }
 }
 
 fn decode_error(bytes: &[u8]) -> String {
@@ -45,7 +45,7 @@ fn invalid_lengths_are_rejected_before_payload_arrives() {
     assert!(decode_error(b"*+1\r\n").starts_with("ERR Protocol error: invalid multibulk length"));
     assert!(decode_error(b"*00000000000000000000000000000001").contains("too big mbulk count string"));
     assert!(decode_error(b"*1\r\n$00000000000000000000000000000001").contains("too big bulk count string"));
-    let word = vec![b'x'; Decoder::WORD_BYTES_MAX];
+    let word = vec![b'x'; Decoder::ARG_BYTES_MAX];
     let mut bytes = b"*3\r\n$524288\r\n".to_vec();
     bytes.extend_from_slice(&word);
     bytes.extend_from_slice(b"\r\n$524288\r\n");
@@ -75,11 +75,11 @@ fn http_request_is_rejected_before_body_is_decoded() {
 #[test]
 fn word_of_maximum_length_is_accepted() {
     let mut bytes = b"*2\r\n$4\r\nECHO\r\n$524288\r\n".to_vec();
-    bytes.extend(vec![b'x'; Decoder::WORD_BYTES_MAX]);
+    bytes.extend(vec![b'x'; Decoder::ARG_BYTES_MAX]);
     bytes.extend_from_slice(b"\r\n");
     let (requests, error) = Decoder::decode_chunks(bytes.chunks(1000));
     assert_eq!(error, None);
-    assert_eq!(requests[0].words[1].len(), Decoder::WORD_BYTES_MAX);
+    assert_eq!(requests[0].argv[1].len(), Decoder::ARG_BYTES_MAX);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn unauthenticated_limits_allow_hello_but_reject_large_requests() {
         decoder.next(&mut BytesMut::from(bytes)).map_err(|error| error.to_string())
     };
     let hello = b"*7\r\n$5\r\nHELLO\r\n$1\r\n3\r\n$4\r\nAUTH\r\n$3\r\nann\r\n$3\r\ntwo\r\n$7\r\nSETNAME\r\n$1\r\nx\r\n";
-    assert_eq!(decode_unauthenticated(hello).unwrap().unwrap().words.len(), 7);
+    assert_eq!(decode_unauthenticated(hello).unwrap().unwrap().argv.len(), 7);
     assert_eq!(decode_unauthenticated(b"*10\r\n$16384\r\n"), Ok(None));
     assert_eq!(decode_unauthenticated(b"*17\r\n").unwrap_err(), "ERR Protocol error: unauthenticated multibulk length");
     assert_eq!(

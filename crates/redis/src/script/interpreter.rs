@@ -113,7 +113,7 @@ pub(crate) struct RunOutcome<'a> {
 #[derive(Debug)]
 struct Frame {
     slots: Vec<usize>,
-    captured: Vec<usize>,
+    upvalues: Vec<usize>,
 }
 
 /// The index of `KEYS` in `Interpreter::tables`.
@@ -216,8 +216,8 @@ impl Interpreter<'_> {
     }
 
     /// Returns a rejection for a construct on `line` that is outside the supported subset.
-    fn unsupported(&self, line: u32, construct: impl std::fmt::Display) -> Abort {
-        Abort::Rejected(super::unsupported(self.sha1, line, construct))
+    fn unsupported_error(&self, line: u32, construct: impl std::fmt::Display) -> Abort {
+        Abort::Rejected(super::unsupported_error(self.sha1, line, construct))
     }
 
     /// Returns a Lua runtime error, worded as in Redis.

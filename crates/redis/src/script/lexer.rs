@@ -123,7 +123,7 @@ impl<'a> Lexer<'a> {
         let text = &from[..from.len() - self.rest.len()];
         match number::parse(text) {
             Some(number) => Ok(Token::Number(number)),
-            None => self.error(format!("the number '{}'", crate::text::printable(text))),
+            None => self.error(format!("the number '{}'", crate::text::to_printable(text))),
         }
     }
 

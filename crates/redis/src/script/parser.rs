@@ -15,7 +15,7 @@ const NESTING_MAX: u32 = 40;
 
 /// Parses a script as the body of a function without parameters.
 pub(super) fn parse(body: &[u8]) -> Result<Function, ParseError> {
-    let mut parser = Parser { tokens: tokenize(body)?, position: 0, nesting: 0, scopes: Scopes::default() };
+    let mut parser = Parser { tokens: tokenize(body)?, position: 0, depth: 0, scopes: Scopes::default() };
     parser.scopes.begin_function();
     let body = parser.parse_block()?;
     parser.expect_end()?;
@@ -26,7 +26,7 @@ pub(super) fn parse(body: &[u8]) -> Result<Function, ParseError> {
 struct Parser {
     tokens: Vec<(Token, u32)>,
     position: usize,
-    nesting: u32,
+    depth: u32,
     scopes: Scopes,
 }
 
@@ -69,8 +69,8 @@ impl Parser {
     fn describe_token(&self) -> String {
         match self.peek() {
             Token::Reserved(reserved) => format!("'{reserved}'"),
-            Token::Name(name) => format!("'{}'", crate::text::printable(name.as_bytes())),
-            Token::String(text) => format!("the string '{}'", crate::text::printable(text)),
+            Token::Name(name) => format!("'{}'", crate::text::to_printable(name.as_bytes())),
+            Token::String(text) => format!("the string '{}'", crate::text::to_printable(text)),
             Token::Number(number) => format!("the number {number}"),
             Token::End => "end of script".into(),
         }
@@ -90,12 +90,12 @@ impl Parser {
 
     /// Calls `parse` one nesting level deeper, enforcing `NESTING_MAX`.
     fn parse_nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Result<T, ParseError>) -> Result<T, ParseError> {
-        if self.nesting == NESTING_MAX {
+        if self.depth == NESTING_MAX {
             return self.error(format!("more than {NESTING_MAX} levels of nesting"));
         }
-        self.nesting += 1;
+        self.depth += 1;
         let parsed = parse(self);
-        self.nesting -= 1;
+        self.depth -= 1;
         parsed
     }
 
@@ -203,19 +203,19 @@ impl Parser {
     fn parse_for(&mut self) -> Result<StatementKind, ParseError> {
         let mut names = vec![self.expect_name()?];
         if self.eat("=") {
-            let from = self.parse_expression()?;
+            let start = self.parse_expression()?;
             self.expect(",")?;
-            let to = self.parse_expression()?;
+            let limit = self.parse_expression()?;
             let step = if self.eat(",") { Some(self.parse_expression()?) } else { None };
             let (slots, body) = self.parse_loop_body(names)?;
             let slot = slots.first().copied().unwrap_or_default();
-            return Ok(StatementKind::NumericFor { slot, from, to, step, body });
+            return Ok(StatementKind::NumericFor { slot, start, limit, step, body });
         }
         while self.eat(",") {
             names.push(self.expect_name()?);
         }
         self.expect("in")?;
-        let iteration = match self.peek() {
+        let iterator = match self.peek() {
             Token::Name(name) if name == "ipairs" && self.scopes.is_global(name) => IteratorKind::Ipairs,
             Token::Name(name) if name == "pairs" && self.scopes.is_global(name) => IteratorKind::Pairs,
             _ => return self.error(format!("expected 'ipairs' or 'pairs', found {}", self.describe_token())),
@@ -225,7 +225,7 @@ impl Parser {
         let table = self.parse_expression()?;
         self.expect(")")?;
         let (slots, body) = self.parse_loop_body(names)?;
-        Ok(StatementKind::GenericFor { slots, table, iteration, body })
+        Ok(StatementKind::GenericFor { slots, table, iterator, body })
     }
 
     fn parse_loop_body(&mut self, names: Vec<String>) -> Result<(Vec<usize>, Block), ParseError> {

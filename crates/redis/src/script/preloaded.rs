@@ -9,7 +9,7 @@
 use super::{Script, Sha1};
 
 /// The SHA-1s of the scripts of `redis.lock.Lock`, each with our own equivalent implementation.
-const PRELOADED: [(&str, &str); 5] = [
+const PRELOADED_SCRIPTS: [(&str, &str); 5] = [
     (
         "c3f8721cbb97f72bc19e972846bd7aaf91901658",
         "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
@@ -57,6 +57,6 @@ impl Script {
             let script = Self::parse(body.as_bytes()).expect("a built-in script parses");
             Self { sha1, ..script }
         };
-        PRELOADED.map(script).into()
+        PRELOADED_SCRIPTS.map(script).into()
     }
 }

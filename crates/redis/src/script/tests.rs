@@ -8,19 +8,19 @@ use bytes::Bytes;
 use super::{Script, sha1};
 use crate::{CommandRejection, Effect, Entry, Evaluation, HeldKey, Reply};
 
-fn held(owner: &'static str) -> Entry {
+fn held_entry(owner: &'static str) -> Entry {
     Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000 })
 }
 
 /// Runs a script with one key per entry, named `k0`, `k1`, …
-fn run(body: &str, args: &[&str], entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
+fn run_script(body: &str, args: &[&str], entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
     let keys: Vec<_> = (0..entries.len()).map(|index| Bytes::from(format!("k{index}"))).collect();
     let args: Vec<_> = args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
     Script::parse(body.as_bytes())?.evaluate(&keys, &args, entries)
 }
 
 fn reply_and_effect(body: &str, args: &[&str], entries: &[Entry]) -> (Reply, Effect) {
-    let evaluation = run(body, args, entries).expect("rejected");
+    let evaluation = run_script(body, args, entries).expect("rejected");
     (evaluation.reply, evaluation.effect)
 }
 
@@ -30,7 +30,7 @@ fn script_reply(body: &str) -> Reply {
 }
 
 fn expect_rejection(body: &str, args: &[&str], entries: &[Entry]) -> CommandRejection {
-    run(body, args, entries).expect_err("refused")
+    run_script(body, args, entries).expect_err("refused")
 }
 
 const RELEASE_SCRIPT: &str = "
@@ -55,11 +55,11 @@ const ACQUIRE_ALL_SCRIPT: &str = "
 #[test]
 fn release_script_releases_only_for_owner() {
     assert_eq!(reply_and_effect(RELEASE_SCRIPT, &["me"], &[Entry::Absent]), (Reply::Integer(-1), Effect::None));
-    assert_eq!(reply_and_effect(RELEASE_SCRIPT, &["me"], &[held("you")]), (Reply::Integer(-2), Effect::None));
+    assert_eq!(reply_and_effect(RELEASE_SCRIPT, &["me"], &[held_entry("you")]), (Reply::Integer(-2), Effect::None));
     let release = Effect::Release { keys: vec![0], unchecked_keys: vec![] };
-    let evaluation = run(RELEASE_SCRIPT, &["me"], &[held("me")]).expect("rejected");
+    let evaluation = run_script(RELEASE_SCRIPT, &["me"], &[held_entry("me")]).expect("rejected");
     assert_eq!((evaluation.reply, evaluation.effect), (Reply::Integer(1), release));
-    assert_eq!((evaluation.observed_keys, evaluation.ttl_observed), (vec![0], false));
+    assert_eq!((evaluation.observed_keys, evaluation.depends_on_ttl), (vec![0], false));
 }
 
 /// Spring's `PUB_SUB_LOCK` releases this way. Clients that wait for the message retry on their own.
@@ -68,31 +68,34 @@ fn release_script_can_call_publish() {
     let body = "if redis.call('GET', KEYS[1]) ~= ARGV[1] or redis.call('UNLINK', KEYS[1]) ~= 1 then return false end
         return redis.call('PUBLISH', ARGV[2], KEYS[1]) == 0";
     let release = Effect::Release { keys: vec![0], unchecked_keys: vec![] };
-    assert_eq!(reply_and_effect(body, &["me", "channel"], &[held("me")]), (Reply::Integer(1), release));
-    assert_eq!(reply_and_effect(body, &["me", "channel"], &[held("you")]), (Reply::Nil, Effect::None));
+    assert_eq!(reply_and_effect(body, &["me", "channel"], &[held_entry("me")]), (Reply::Integer(1), release));
+    assert_eq!(reply_and_effect(body, &["me", "channel"], &[held_entry("you")]), (Reply::Nil, Effect::None));
 }
 
 #[test]
 fn ifeq_with_client_value_counts_as_owner_check() {
     let extend = "return redis.call('SET', KEYS[1], ARGV[1], 'IFEQ', ARGV[1], 'PX', 700)";
     let extended = Effect::Extend { keys: vec![0], ttl_ms: 700, unchecked_keys: vec![] };
-    assert_eq!(reply_and_effect(extend, &["me"], &[held("me")]), (Reply::ok(), extended));
+    assert_eq!(reply_and_effect(extend, &["me"], &[held_entry("me")]), (Reply::ok(), extended));
     let release = |unchecked: &[usize]| Effect::Release { keys: vec![0], unchecked_keys: unchecked.to_vec() };
     assert_eq!(
-        reply_and_effect("return redis.call('DELEX', KEYS[1], 'IFEQ', ARGV[1])", &["me"], &[held("me")]).1,
+        reply_and_effect("return redis.call('DELEX', KEYS[1], 'IFEQ', ARGV[1])", &["me"], &[held_entry("me")]).1,
         release(&[])
     );
     // Comparing the owner with itself proves nothing.
     let read = "return redis.call('DELEX', KEYS[1], 'IFEQ', redis.call('GET', KEYS[1]))";
-    assert_eq!(reply_and_effect(read, &[], &[held("me")]).1, release(&[0]));
+    assert_eq!(reply_and_effect(read, &[], &[held_entry("me")]).1, release(&[0]));
 }
 
 #[test]
 fn extend_script_lets_owner_lengthen_or_shorten_ttl() {
     let extend = |ttl_ms| Effect::Extend { keys: vec![0], ttl_ms, unchecked_keys: vec![] };
-    assert_eq!(reply_and_effect(EXTEND_SCRIPT, &["me", "30000"], &[held("me")]), (Reply::Integer(1), extend(30_000)));
-    assert_eq!(reply_and_effect(EXTEND_SCRIPT, &["me", "5"], &[held("me")]), (Reply::Integer(1), extend(5)));
-    assert_eq!(reply_and_effect(EXTEND_SCRIPT, &["me", "5"], &[held("you")]), (Reply::Integer(0), Effect::None));
+    assert_eq!(
+        reply_and_effect(EXTEND_SCRIPT, &["me", "30000"], &[held_entry("me")]),
+        (Reply::Integer(1), extend(30_000))
+    );
+    assert_eq!(reply_and_effect(EXTEND_SCRIPT, &["me", "5"], &[held_entry("me")]), (Reply::Integer(1), extend(5)));
+    assert_eq!(reply_and_effect(EXTEND_SCRIPT, &["me", "5"], &[held_entry("you")]), (Reply::Integer(0), Effect::None));
     assert_eq!(
         reply_and_effect(EXTEND_SCRIPT, &["me", "5"], &[Entry::InLockDelay { remaining_ms: 5 }]).1,
         Effect::None
@@ -105,10 +108,10 @@ fn adding_to_remaining_ttl_marks_ttl_observed() {
         if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
         redis.call('PEXPIRE', KEYS[1], ARGV[2] + left)
         return redis.call('PTTL', KEYS[1])";
-    let evaluation = run(body, &["me", "1000"], &[held("me")]).expect("rejected");
+    let evaluation = run_script(body, &["me", "1000"], &[held_entry("me")]).expect("rejected");
     assert_eq!(evaluation.reply, Reply::Integer(10_000));
     assert_eq!(evaluation.effect, Effect::Extend { keys: vec![0], ttl_ms: 10_000, unchecked_keys: vec![] });
-    assert!(evaluation.ttl_observed);
+    assert!(evaluation.depends_on_ttl);
 }
 
 /// Laravel refreshes its locks this way. A TTL of 0 removes the lock's TTL.
@@ -118,14 +121,14 @@ fn owner_can_remove_ttl_with_persist() {
         if tonumber(ARGV[2]) > 0 then return redis.call('expire', KEYS[1], ARGV[2]) end
         return {redis.call('persist', KEYS[1]), redis.call('persist', KEYS[1]), redis.call('ttl', KEYS[1])}";
     let extend = |ttl_ms| Effect::Extend { keys: vec![0], ttl_ms, unchecked_keys: vec![] };
-    assert_eq!(reply_and_effect(refresh, &["me", "60"], &[held("me")]), (Reply::Integer(1), extend(60_000)));
+    assert_eq!(reply_and_effect(refresh, &["me", "60"], &[held_entry("me")]), (Reply::Integer(1), extend(60_000)));
     // The second `PERSIST` has no TTL to remove, so it returns 0, as in Redis.
     let replies = [1, 0, -1].map(Reply::Integer).to_vec();
     assert_eq!(
-        reply_and_effect(refresh, &["me", "0"], &[held("me")]),
+        reply_and_effect(refresh, &["me", "0"], &[held_entry("me")]),
         (Reply::Array(replies), extend(Effect::INFINITE_TTL_MS))
     );
-    assert_eq!(reply_and_effect(refresh, &["me", "0"], &[held("you")]), (Reply::Integer(0), Effect::None));
+    assert_eq!(reply_and_effect(refresh, &["me", "0"], &[held_entry("you")]), (Reply::Integer(0), Effect::None));
     let taken = "redis.call('psetex', KEYS[1], 700, ARGV[1]) return redis.call('persist', KEYS[1])";
     let acquire = Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms: None };
     assert_eq!(reply_and_effect(taken, &["me"], &[Entry::Absent]), (Reply::Integer(1), acquire));
@@ -137,7 +140,7 @@ fn setex_after_exists_check_acquires_only_free_lock() {
     let add = "return redis.call('exists', KEYS[1]) == 0 and redis.call('setex', KEYS[1], ARGV[2], ARGV[1])";
     let acquire = Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms: Some(60_000) };
     assert_eq!(reply_and_effect(add, &["me", "60"], &[Entry::Absent]), (Reply::ok(), acquire));
-    assert_eq!(reply_and_effect(add, &["me", "60"], &[held("you")]), (Reply::Nil, Effect::None));
+    assert_eq!(reply_and_effect(add, &["me", "60"], &[held_entry("you")]), (Reply::Nil, Effect::None));
 }
 
 /// The redis-py 8 scripts never release the lock, whatever TTL is passed.
@@ -154,13 +157,13 @@ fn preloaded_extend_scripts_require_owner_and_never_release() {
     let no_effect = |reply| (Reply::Integer(reply), Effect::None);
     let extend = "f335028e570b0f7f958d558097d9857b8dd9b09b";
     let reacquire = "86adac77e1e4eac7090cbbe12386ad98a2b4124c";
-    assert_eq!(run(extend, &["me", "1000", "0"], held("me")), extended(10_000));
-    assert_eq!(run(extend, &["me", "1000", "1"], held("me")), extended(1000));
-    assert_eq!(run(extend, &["me", "-9000", "0"], held("me")), no_effect(1));
-    assert_eq!(run(extend, &["me", "0", "1"], held("me")), no_effect(1));
-    assert_eq!(run(reacquire, &["me", "1000"], held("me")), extended(1000));
-    assert_eq!(run(reacquire, &["me", "0"], held("me")), no_effect(1));
-    for entry in [held("you"), Entry::Absent] {
+    assert_eq!(run(extend, &["me", "1000", "0"], held_entry("me")), extended(10_000));
+    assert_eq!(run(extend, &["me", "1000", "1"], held_entry("me")), extended(1000));
+    assert_eq!(run(extend, &["me", "-9000", "0"], held_entry("me")), no_effect(1));
+    assert_eq!(run(extend, &["me", "0", "1"], held_entry("me")), no_effect(1));
+    assert_eq!(run(reacquire, &["me", "1000"], held_entry("me")), extended(1000));
+    assert_eq!(run(reacquire, &["me", "0"], held_entry("me")), no_effect(1));
+    for entry in [held_entry("you"), Entry::Absent] {
         assert_eq!(run(extend, &["me", "1000", "0"], entry.clone()), no_effect(0));
         assert_eq!(run(reacquire, &["me", "1000"], entry), no_effect(0));
     }
@@ -172,7 +175,8 @@ fn multiple_locks_are_acquired_atomically() {
     let acquire = Effect::Acquire { keys: vec![0, 1], value, ttl_ms: Some(5000) };
     let free = [Entry::Absent, Entry::Absent];
     assert_eq!(reply_and_effect(ACQUIRE_ALL_SCRIPT, &["me", "5000"], &free), (Reply::Integer(2), acquire));
-    let one_held = run(ACQUIRE_ALL_SCRIPT, &["me", "5000"], &[Entry::Absent, held("you")]).expect("rejected");
+    let one_held =
+        run_script(ACQUIRE_ALL_SCRIPT, &["me", "5000"], &[Entry::Absent, held_entry("you")]).expect("rejected");
     assert_eq!((one_held.reply, one_held.effect), (Reply::Integer(0), Effect::None));
     assert_eq!(one_held.observed_keys, [0, 1]);
 }
@@ -186,13 +190,16 @@ fn later_commands_see_earlier_writes() {
     assert_eq!(reply, Reply::Array(vec![Reply::text("me"), Reply::Integer(700), Reply::Nil]));
     let value = Bytes::from_static(b"me");
     assert_eq!(effect, Effect::Acquire { keys: vec![0, 1], value, ttl_ms: Some(700) });
-    assert_eq!(reply_and_effect(body, &["me"], &[Entry::Absent, held("you")]).0, Reply::Error("BUSY taken".into()));
+    assert_eq!(
+        reply_and_effect(body, &["me"], &[Entry::Absent, held_entry("you")]).0,
+        Reply::Error("BUSY taken".into())
+    );
 }
 
 #[test]
 fn acquire_then_release_has_no_effect() {
     let body = "redis.call('SET', KEYS[1], 'x', 'PX', 5) return redis.call('DEL', KEYS[1])";
-    let evaluation = run(body, &[], &[Entry::Absent]).expect("rejected");
+    let evaluation = run_script(body, &[], &[Entry::Absent]).expect("rejected");
     assert_eq!((evaluation.reply, evaluation.effect), (Reply::Integer(1), Effect::None));
     assert_eq!(evaluation.observed_keys, [0]);
 }
@@ -200,20 +207,20 @@ fn acquire_then_release_has_no_effect() {
 #[test]
 fn incompatible_effects_reject_whole_script() {
     let mixed = "redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[2], 'x', 'PX', 5)";
-    assert_eq!(expect_rejection(mixed, &[], &[held("x"), Entry::Absent]).kind, "mixed_effects");
+    assert_eq!(expect_rejection(mixed, &[], &[held_entry("x"), Entry::Absent]).kind, "mixed_effects");
     let again = "redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[1], 'x', 'PX', 5)";
-    assert_eq!(expect_rejection(again, &[], &[held("x")]).kind, "mixed_effects");
+    assert_eq!(expect_rejection(again, &[], &[held_entry("x")]).kind, "mixed_effects");
     let times = "redis.call('PEXPIRE', KEYS[1], 5) redis.call('PEXPIRE', KEYS[2], 6)";
-    assert_eq!(expect_rejection(times, &[], &[held("x"), held("x")]).kind, "different_values");
+    assert_eq!(expect_rejection(times, &[], &[held_entry("x"), held_entry("x")]).kind, "different_values");
     let owners = "redis.call('SET', KEYS[1], 'a', 'PX', 5) redis.call('SET', KEYS[2], 'b', 'PX', 5)";
     assert_eq!(expect_rejection(owners, &[], &[Entry::Absent, Entry::Absent]).kind, "different_values");
-    let other = expect_rejection("redis.pcall('SET', KEYS[1], 'a', 'PX', 5)", &[], &[held("x")]);
+    let other = expect_rejection("redis.pcall('SET', KEYS[1], 'a', 'PX', 5)", &[], &[held_entry("x")]);
     assert_eq!(other.kind, "changes_owner");
 }
 
 #[test]
 fn owner_check_requires_value_supplied_by_client() {
-    let unchecked_keys = |body: &str| match reply_and_effect(body, &["me"], &[held("me"), held("me")]).1 {
+    let unchecked_keys = |body: &str| match reply_and_effect(body, &["me"], &[held_entry("me"), held_entry("me")]).1 {
         Effect::Release { unchecked_keys, .. } | Effect::Extend { unchecked_keys, .. } => unchecked_keys,
         other => panic!("{other:?} has no checks"),
     };
@@ -248,7 +255,7 @@ fn owner_check_requires_value_supplied_by_client() {
 #[test]
 fn command_error_aborts_script_without_effect() {
     let body = "redis.call('DEL', KEYS[1])\nreturn redis.call('PEXPIRE', KEYS[2], 'soon')";
-    let (reply, effect) = reply_and_effect(body, &[], &[held("x"), held("x")]);
+    let (reply, effect) = reply_and_effect(body, &[], &[held_entry("x"), held_entry("x")]);
     let name = sha1(body.as_bytes());
     let text = format!("ERR value is not an integer or out of range script: {name}, on @user_script:2.");
     assert_eq!((reply, effect), (Reply::Error(text), Effect::None));
@@ -257,12 +264,12 @@ fn command_error_aborts_script_without_effect() {
 #[test]
 fn pcall_returns_error_as_value() {
     let body = "local r = redis.pcall('GET', KEYS[1]) if r.err then return {1, r.err} end return r";
-    let Reply::Array(items) = reply_and_effect(body, &[], &[Entry::OtherMode]).0 else { panic!("not an array") };
+    let Reply::Array(items) = reply_and_effect(body, &[], &[Entry::NonExclusive]).0 else { panic!("not an array") };
     assert!(matches!(&items[1], Reply::Bulk(text) if text.starts_with(b"WRONGTYPE ")));
     let whole = reply_and_effect(
         "redis.call('DEL', KEYS[2]) return redis.pcall('GET', KEYS[1])",
         &[],
-        &[Entry::OtherMode, held("x")],
+        &[Entry::NonExclusive, held_entry("x")],
     );
     assert!(matches!(whole.0, Reply::Error(text) if text.starts_with("WRONGTYPE ")));
     assert_eq!(whole.1, Effect::Release { keys: vec![1], unchecked_keys: vec![1] });

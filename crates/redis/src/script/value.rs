@@ -26,19 +26,19 @@ pub(super) enum Value {
 #[derive(Debug, Clone)]
 pub(super) struct LuaString {
     pub(super) bytes: Bytes,
-    pub(super) origin: Origin,
+    pub(super) origin: StringOrigin,
 }
 
 impl LuaString {
     pub(super) fn from_number(number: f64) -> Self {
-        Self { bytes: number::to_string(number, STRING_PRECISION).into(), origin: Origin::Client }
+        Self { bytes: number::to_string(number, STRING_PRECISION).into(), origin: StringOrigin::Client }
     }
 }
 
 /// The provenance of a string. An owner counts as checked only if it is compared with a string that was not itself read
 /// from a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum StringOrigin {
     /// A literal in the script, or one of its arguments.
     Client,
     /// The value of the key with this index, or a `GETRANGE` substring of it.
@@ -47,15 +47,15 @@ pub(super) enum Origin {
     Derived,
 }
 
-impl Origin {
+impl StringOrigin {
     /// Returns the origin of a string computed from one with this origin.
-    pub(super) fn derived(self) -> Self {
+    pub(super) fn to_derived(self) -> Self {
         if self == Self::Client { Self::Client } else { Self::Derived }
     }
 
     /// Returns the origin of a string computed from strings with both origins.
     pub(super) fn combine(self, other: Self) -> Self {
-        if other == Self::Client { self.derived() } else { Self::Derived }
+        if other == Self::Client { self.to_derived() } else { Self::Derived }
     }
 }
 
@@ -63,13 +63,13 @@ impl Origin {
 #[derive(Debug)]
 pub(super) struct Closure {
     pub(super) function: Arc<Function>,
-    pub(super) captured: Vec<usize>,
+    pub(super) captured_cells: Vec<usize>,
 }
 
 impl Value {
-    /// Creates a string with `Origin::Client`.
+    /// Creates a string with `StringOrigin::Client`.
     pub(super) fn client_string(bytes: impl Into<Bytes>) -> Self {
-        Self::String(LuaString { bytes: bytes.into(), origin: Origin::Client })
+        Self::String(LuaString { bytes: bytes.into(), origin: StringOrigin::Client })
     }
 
     pub(super) fn is_truthy(&self) -> bool {
@@ -138,7 +138,7 @@ impl TableKey {
         match self {
             Self::Boolean(boolean) => Value::Boolean(*boolean),
             Self::Number(bits) => Value::Number(f64::from_bits(*bits)),
-            Self::String(text) => Value::String(LuaString { bytes: text.clone(), origin: Origin::Derived }),
+            Self::String(text) => Value::String(LuaString { bytes: text.clone(), origin: StringOrigin::Derived }),
         }
     }
 }

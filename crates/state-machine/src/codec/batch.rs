@@ -21,12 +21,12 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
 
 /// Returns the lease ID if the command is a `CloseLease`. A command that is too long to be one is not decoded.
 #[must_use]
-pub fn lease_closed_by(command: &[u8]) -> Option<LeaseId> {
+pub fn peek_close_lease(command: &[u8]) -> Option<LeaseId> {
     // Version, principal flag, deadline, operation tag and lease ID.
-    const BYTES_MAX: usize = 1 + 1 + 10 + 1 + 17;
+    const CLOSE_LEASE_BYTES_MAX: usize = 1 + 1 + 10 + 1 + 17;
     // If the flag is set, a length-prefixed principal follows.
     let principal = if command.get(1) == Some(&1) { 1 + usize::from(*command.get(2)?) } else { 0 };
-    if command.len() > BYTES_MAX + principal {
+    if command.len() > CLOSE_LEASE_BYTES_MAX + principal {
         return None;
     }
     match decode_command(command).ok()?.operation {
@@ -60,7 +60,7 @@ pub fn encode_batch(at: LogTime, stamped_by: LeaderStamp, commands: &[Bytes]) ->
 /// Decodes the payload of a log entry.
 pub fn decode_batch(bytes: &[u8]) -> Result<Batch, DecodeError> {
     let mut input = ByteReader(strip_version(bytes, BATCH_BYTES_MAX)?);
-    let at = LogTime(input.read_u64()?);
+    let time = LogTime(input.read_u64()?);
     let stamped_by = LeaderStamp { term: input.read_u64()?, node: input.read_u64()? };
     let count = input.read_u32()? as usize;
     let mut commands = Vec::with_capacity(count.min(4096));
@@ -71,7 +71,7 @@ pub fn decode_batch(bytes: &[u8]) -> Result<Batch, DecodeError> {
     if !input.0.is_empty() {
         return Err(DecodeError::TrailingBytes(input.0.len()));
     }
-    Ok(Batch { at, stamped_by, commands })
+    Ok(Batch { time, stamped_by, commands })
 }
 
 struct ByteReader<'a>(&'a [u8]);

@@ -82,7 +82,7 @@ pub(crate) fn is_default<T: Default + PartialEq>(field: &T) -> bool {
 
 pub(crate) fn write_field<T: Default + PartialEq + Serialize>(out: &mut Vec<u8>, tag: u8, field: &T) {
     if !is_default(field) {
-        value::append(out, &(tag, field));
+        value::encode_into(out, &(tag, field));
     }
 }
 

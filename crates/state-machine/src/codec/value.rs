@@ -18,7 +18,7 @@ pub enum DecodeError {
     Empty,
     /// The input has an unsupported format version.
     #[error("unknown format version {found}: this build supports only version {VERSION}")]
-    Version { found: u8 },
+    UnsupportedVersion { found: u8 },
     /// The input is truncated or corrupt.
     #[error("malformed: {0}")]
     Malformed(String),
@@ -39,7 +39,7 @@ pub enum DecodeError {
 /// Large enough for most rows and commands, so that encoding allocates only once.
 const INITIAL_CAPACITY_BYTES: usize = 192;
 
-const fn config() -> Configuration<LittleEndian, Varint, Limit<VALUE_BYTES_MAX>> {
+const fn bincode_config() -> Configuration<LittleEndian, Varint, Limit<VALUE_BYTES_MAX>> {
     bincode::config::standard().with_limit::<VALUE_BYTES_MAX>()
 }
 
@@ -60,12 +60,12 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
 pub fn encode_with_capacity<T: Serialize>(value: &T, capacity: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(capacity);
     out.push(VERSION);
-    append(&mut out, value);
+    encode_into(&mut out, value);
     out
 }
 
-pub(super) fn append<T: Serialize>(out: &mut Vec<u8>, value: &T) {
-    bincode::serde::encode_into_writer(value, VecWriter(out), config()).expect("our own types serialize");
+pub(super) fn encode_into<T: Serialize>(out: &mut Vec<u8>, value: &T) {
+    bincode::serde::encode_into_writer(value, VecWriter(out), bincode_config()).expect("our own types serialize");
 }
 
 /// Appends directly to a `Vec`. bincode would otherwise go through `std::io::Write`, which costs an error check for
@@ -93,15 +93,15 @@ pub(super) fn strip_version(bytes: &[u8], max: usize) -> Result<&[u8], DecodeErr
         _ if bytes.len() > max => Err(DecodeError::TooLarge { found: bytes.len(), max }),
         None => Err(DecodeError::Empty),
         Some((&VERSION, rest)) => Ok(rest),
-        Some((&found, _)) => Err(DecodeError::Version { found }),
+        Some((&found, _)) => Err(DecodeError::UnsupportedVersion { found }),
     }
 }
 
 /// Decodes one value from the front of `input` and advances `input` past it.
 #[inline]
 pub(super) fn decode_prefix<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, DecodeError> {
-    let (value, used) =
-        bincode::serde::decode_from_slice(input, config()).map_err(|e| DecodeError::Malformed(e.to_string()))?;
+    let (value, used) = bincode::serde::decode_from_slice(input, bincode_config())
+        .map_err(|e| DecodeError::Malformed(e.to_string()))?;
     *input = &input[used..];
     Ok(value)
 }

@@ -1,7 +1,7 @@
 //! General-purpose containers, independent of the locking logic.
 
 pub(crate) mod interner;
-pub(crate) mod slots;
+pub(crate) mod slab;
 pub(crate) mod small_map;
 pub(crate) mod table;
 pub(crate) mod token_list;

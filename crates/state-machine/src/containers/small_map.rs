@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// Maximum length of the list. Up to this length, shifting entries is faster than a tree lookup.
 const LIST_LEN_MAX: usize = 256;
 /// Length at which the list starts to grow by a quarter instead of doubling.
-const SLOW_GROWTH_LEN_MIN: usize = 16;
+const SLOW_GROWTH_THRESHOLD: usize = 16;
 
 #[derive(Debug)]
 pub(crate) enum SmallMap<K, V = ()> {
@@ -30,7 +30,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
                 let index = if is_last { list.len() } else { list.partition_point(|(other, _)| *other < key) };
                 // Grow slowly, because doubling would leave a third of the memory unused. This matters because every
                 // ended hold has an entry in two of these lists.
-                if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_LEN_MIN {
+                if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_THRESHOLD {
                     list.reserve_exact(list.len() / 4);
                 }
                 list.insert(index, (key, value));

@@ -15,26 +15,26 @@ use foldhash::fast::FoldHasher;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-use super::slots::{SlotId, Slots};
+use super::slab::{Slab, SlotId};
 
 /// The hasher's initial state and its multipliers. If either operand of a multiplication becomes 0, the hash is 0
 /// regardless of the other. Both parts must therefore be secret, or clients could find thousands of IDs with the same
 /// hash.
-type Seed = (u64, SharedSeed);
+type HashSeed = (u64, SharedSeed);
 
-static SEED: OnceLock<Seed> = OnceLock::new();
+static HASH_SEED: OnceLock<HashSeed> = OnceLock::new();
 
 /// The seed used by tests and simulations.
 const DEFAULT_SEED: [u64; 2] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344];
 
-fn expand_seed([first, factors]: [u64; 2]) -> Seed {
+fn expand_seed([first, factors]: [u64; 2]) -> HashSeed {
     (first, SharedSeed::from_u64(factors))
 }
 
 /// Sets the process-wide hash seed, which should be secret. Has no effect once a key has been hashed. Tests do not need
 /// to call this. The seed affects neither the state machine's results nor its stored data.
 pub fn set_hash_seed(seed: [u64; 2]) {
-    let _already_set = SEED.set(expand_seed(seed));
+    let _already_set = HASH_SEED.set(expand_seed(seed));
 }
 
 pub(crate) trait Key: Clone + Ord + Hash + fmt::Debug {}
@@ -43,7 +43,7 @@ impl<K: Clone + Ord + Hash + fmt::Debug> Key for K {}
 
 /// Hashes a key with the process-wide seed.
 pub(crate) fn hash(key: &(impl Hash + ?Sized)) -> u32 {
-    let (first, factors) = SEED.get_or_init(|| expand_seed(DEFAULT_SEED));
+    let (first, factors) = HASH_SEED.get_or_init(|| expand_seed(DEFAULT_SEED));
     let mut hasher = FoldHasher::with_seed(*first, factors);
     key.hash(&mut hasher);
     hasher.finish() as u32
@@ -69,12 +69,12 @@ pub(crate) struct Row<K, V> {
 
 pub(crate) struct Table<K, V> {
     index: HashTable<IndexEntry>,
-    rows: Slots<Row<K, V>>,
+    rows: Slab<Row<K, V>>,
 }
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
-        Self { index: HashTable::new(), rows: Slots::default() }
+        Self { index: HashTable::new(), rows: Slab::default() }
     }
 }
 
@@ -214,17 +214,17 @@ mod tests {
     /// Clients choose session IDs and the instance part of request IDs.
     #[test]
     fn client_chosen_ids_rarely_collide() {
-        const IDS: u128 = 10_000;
+        const ID_COUNT: u128 = 10_000;
         let distinct = |hashes: Vec<u32>| hashes.into_iter().collect::<std::collections::BTreeSet<_>>().len();
         for shift in [0, 1, 16, 32, 48, 64, 96, 112] {
-            let leases = distinct((1..=IDS).map(|n| hash(&LeaseId(n << shift))).collect());
+            let leases = distinct((1..=ID_COUNT).map(|n| hash(&LeaseId(n << shift))).collect());
             // Collisions are rare among 10,000 random 32-bit numbers.
             assert!(leases >= 9_990, "{leases} hashes of 10,000 lease ids, multiples of 2^{shift}");
         }
         for shift in [0, 16, 32, 48] {
             let ids =
                 |n: u64| [RequestId { client: n << shift, counter: 0 }, RequestId { client: 0, counter: n << shift }];
-            let requests = distinct((1..=IDS as u64).flat_map(ids).map(|id| hash(&id)).collect());
+            let requests = distinct((1..=ID_COUNT as u64).flat_map(ids).map(|id| hash(&id)).collect());
             assert!(requests >= 19_980, "{requests} hashes of 20,000 request ids, multiples of 2^{shift}");
         }
     }

@@ -7,7 +7,7 @@ use crate::FencingToken;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum TokenList {
     #[default]
-    None,
+    Empty,
     One(FencingToken),
     /// Boxed to keep the other variants small.
     #[expect(clippy::box_collection, reason = "saves three words per lock and lease")]
@@ -17,7 +17,7 @@ pub(crate) enum TokenList {
 impl TokenList {
     pub(crate) fn as_slice(&self) -> &[FencingToken] {
         match self {
-            Self::None => &[],
+            Self::Empty => &[],
             Self::One(token) => std::slice::from_ref(token),
             Self::Many(tokens) => tokens,
         }
@@ -31,7 +31,7 @@ impl TokenList {
     pub(crate) fn push(&mut self, token: FencingToken) {
         assert!(self.as_slice().last().is_none_or(|last| *last < token), "tokens must increase");
         match self {
-            Self::None => *self = Self::One(token),
+            Self::Empty => *self = Self::One(token),
             Self::One(first) => *self = Self::Many(Box::new(vec![*first, token])),
             Self::Many(tokens) => tokens.push(token),
         }
@@ -39,16 +39,16 @@ impl TokenList {
 
     pub(crate) fn remove(&mut self, token: FencingToken) {
         match self {
-            Self::One(only) if *only == token => *self = Self::None,
+            Self::One(only) if *only == token => *self = Self::Empty,
             Self::Many(tokens) => {
                 if let Ok(index) = tokens.binary_search(&token) {
                     tokens.remove(index);
                 }
                 if tokens.is_empty() {
-                    *self = Self::None;
+                    *self = Self::Empty;
                 }
             }
-            Self::None | Self::One(_) => {}
+            Self::Empty | Self::One(_) => {}
         }
     }
 }

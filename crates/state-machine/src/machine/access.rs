@@ -3,7 +3,7 @@
 use super::state::{ClientIdentity, StateMachine};
 use crate::tables::access::entry_bytes;
 use crate::tables::owners::PrincipalId;
-use crate::validate::{self, invalid, limit_reached};
+use crate::validate::{self, invalid_field, limit_reached};
 use crate::{
     ACCESS_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, DenialReason, LossReason, Outcome, Rejection,
     Role, TokenHash,
@@ -35,26 +35,28 @@ impl StateMachine {
     }
 
     pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Result<Outcome, Rejection> {
-        if self.identity != ClientIdentity::Secret {
-            return Err(DenialReason::SecretNeeded.into());
+        if self.identity != ClientIdentity::ClusterSecret {
+            return Err(DenialReason::SecretRequired.into());
         }
         match change {
             ChangeAccess::Grant { name, token, role, namespaces } => {
                 self.register_principal(name, *token, *role, namespaces, false)?;
             }
-            ChangeAccess::Configured { name, token, namespaces } => self.register_password(name, *token, namespaces)?,
+            ChangeAccess::RegisterPassword { name, token, namespaces } => {
+                self.register_password(name, *token, namespaces)?
+            }
             ChangeAccess::Rotate { name, token } => {
                 let (principal_id, tokens) = self.active_principal(name)?;
                 if tokens.first() != Some(token) {
                     self.check_new_token(token)?;
                     if tokens.len() > 1 {
                         let problem = format!("{name} already has two tokens: revoke the older one with `--finish`");
-                        return Err(invalid("name", problem));
+                        return Err(invalid_field("name", problem));
                     }
                     self.tables.update_principal(principal_id, |entry| entry.tokens.insert(0, *token));
                 }
             }
-            ChangeAccess::DropOld { name } => {
+            ChangeAccess::FinishRotation { name } => {
                 let (principal_id, tokens) = self.active_principal(name)?;
                 if tokens.len() > 1 {
                     self.tables.update_principal(principal_id, |entry| entry.tokens.truncate(1));
@@ -71,9 +73,9 @@ impl StateMachine {
                 }
                 self.cancel_waits_of(principal_id);
             }
-            ChangeAccess::Require { on } => {
-                if *on != self.is_token_required() {
-                    self.tables.set_token_required(*on);
+            ChangeAccess::RequireToken { enabled } => {
+                if *enabled != self.is_token_required() {
+                    self.tables.set_token_required(*enabled);
                 }
             }
         }
@@ -98,7 +100,7 @@ impl StateMachine {
         namespaces: &[String],
         configured: bool,
     ) -> Result<(), Rejection> {
-        validate::principal(name, namespaces)?;
+        validate::check_principal(name, namespaces)?;
         if let Some(principal_id) = self.tables.access().find_by_name(name) {
             let existing = self.tables.access().expect_entry(principal_id);
             let problem =
@@ -109,7 +111,7 @@ impl StateMachine {
                 } else {
                     format!("principal {name} already exists: revoke it first, or rotate its token")
                 };
-            return Err(invalid("name", problem));
+            return Err(invalid_field("name", problem));
         }
         self.check_new_token(&token)?;
         let max = self.bounds.access_entries_max;
@@ -117,8 +119,8 @@ impl StateMachine {
             return Err(limit_reached("access_entries_max", max as u64));
         }
         self.check_access_capacity(entry_bytes(name, namespaces))?;
-        let (name, namespaces, since) = (name.to_owned(), namespaces.to_vec(), self.now());
-        self.tables.add_principal(AccessEntry { name, role, namespaces, tokens: vec![token], configured, since });
+        let (name, namespaces, created_at) = (name.to_owned(), namespaces.to_vec(), self.now());
+        self.tables.add_principal(AccessEntry { name, role, namespaces, tokens: vec![token], configured, created_at });
         Ok(())
     }
 
@@ -134,7 +136,7 @@ impl StateMachine {
         if !existing.configured || !existing.tokens.contains(&token) || new.is_empty() {
             return Ok(());
         }
-        validate::principal(name, namespaces)?;
+        validate::check_principal(name, namespaces)?;
         if existing.namespaces.len() + new.len() > ACCESS_PATTERNS_MAX {
             return Err(limit_reached("access_patterns_max", ACCESS_PATTERNS_MAX as u64));
         }
@@ -144,20 +146,20 @@ impl StateMachine {
     }
 
     fn check_access_capacity(&self, bytes: usize) -> Result<(), Rejection> {
-        let fits = self.tables.access().bytes() + bytes <= ACCESS_BYTES_MAX;
+        let fits = self.tables.access().size_bytes() + bytes <= ACCESS_BYTES_MAX;
         if fits { Ok(()) } else { Err(limit_reached("access_bytes_max", ACCESS_BYTES_MAX as u64)) }
     }
 
     pub(crate) fn principal_id(&self, name: &str) -> Result<PrincipalId, Rejection> {
         let found = self.tables.access().find_by_name(name);
-        found.ok_or_else(|| invalid("name", format!("unknown principal {name:?}: see `leasehold access ls`")))
+        found.ok_or_else(|| invalid_field("name", format!("unknown principal {name:?}: see `leasehold access ls`")))
     }
 
     /// Returns the id and token hashes of a principal. Fails if it is unknown or revoked.
     fn active_principal(&self, name: &str) -> Result<(PrincipalId, &[TokenHash]), Rejection> {
         let principal_id = self.principal_id(name)?;
         match self.tables.access().expect_entry(principal_id).tokens.as_slice() {
-            [] => Err(invalid("name", format!("{name} is a revoked password"))),
+            [] => Err(invalid_field("name", format!("{name} is a revoked password"))),
             tokens => Ok((principal_id, tokens)),
         }
     }
@@ -165,6 +167,6 @@ impl StateMachine {
     fn check_new_token(&self, token: &TokenHash) -> Result<(), Rejection> {
         let Some(principal_id) = self.tables.access().find_by_token(token) else { return Ok(()) };
         let owner = &self.tables.access().expect_entry(principal_id).name;
-        Err(invalid("token", format!("is already in use by principal {owner}")))
+        Err(invalid_field("token", format!("is already in use by principal {owner}")))
     }
 }

@@ -12,31 +12,31 @@ use crate::{
 
 impl StateMachine {
     pub(super) fn acquire(&mut self, acquire: &Acquire) -> Result<Outcome, Rejection> {
-        validate::request_and_attempt(acquire)?;
+        validate::check_id_and_attempt(acquire)?;
         let id = acquire.request;
         self.tables.set_current_client(id.client);
         self.expire_request_if_due(id);
         self.grant_freed_locks();
-        if let Some(mark) = self.covering_low_water_mark(id) {
-            return Err(Rejection::AlreadyAnswered { counter: id.counter, mark });
+        if let Some(low_water_mark) = self.low_water_mark_above(id) {
+            return Err(Rejection::BelowLowWaterMark { counter: id.counter, low_water_mark });
         }
         let body_hash = self.body_hash(acquire);
         match self.tables.requests().get(&id) {
             Some(existing) if !self.body_matches(existing, acquire, body_hash) => Err(Rejection::BodyMismatch),
             Some(existing) => {
                 let existing = existing.clone();
-                match self.acquire_resent(acquire, &existing)? {
+                match self.handle_resend(acquire, &existing)? {
                     Some(outcome) => Ok(outcome),
-                    None => self.acquire_new(acquire, body_hash),
+                    None => self.handle_new_acquire(acquire, body_hash),
                 }
             }
-            None => self.acquire_new(acquire, body_hash),
+            None => self.handle_new_acquire(acquire, body_hash),
         }
     }
 
     /// Returns the current state of a request id that was seen before. Returns `None` if the request has no lasting
     /// effect and this later attempt should be evaluated as a new request.
-    fn acquire_resent(&mut self, acquire: &Acquire, existing: &Request) -> Result<Option<Outcome>, Rejection> {
+    fn handle_resend(&mut self, acquire: &Acquire, existing: &Request) -> Result<Option<Outcome>, Rejection> {
         let id = acquire.request;
         let is_later_attempt = acquire.attempt > existing.attempt;
         if let RequestState::Ended { reason: LossReason::Cancelled, token, .. } = existing.state {
@@ -50,22 +50,24 @@ impl StateMachine {
             return Ok(Some(Outcome::Ended(EndedOutcome { reason, token: rows::to_fencing_token(token) })));
         }
         if acquire.attempt < existing.attempt {
-            return Err(Rejection::Superseded { attempt: acquire.attempt, by: existing.attempt });
+            return Err(Rejection::Superseded { attempt: acquire.attempt, latest_attempt: existing.attempt });
         }
         let outcome = match &existing.state {
             RequestState::Granted { .. } => {
-                let state = existing.state.clone().resent(self.tracks_resends());
+                let state = existing.state.clone().with_resent(self.tracks_resends());
                 self.record_request(acquire, Request { attempt: acquire.attempt, state, ..existing.clone() });
                 Outcome::Granted(self.current_grant_outcome(id).expect("a granted request has a grant"))
             }
             RequestState::Waiting { waiter, .. } => return self.rearm_wait(acquire, existing, *waiter).map(Some),
-            RequestState::Held { .. } | RequestState::Rejected { .. } | RequestState::Ended { token: None, .. }
+            RequestState::TryLockDenied { .. }
+            | RequestState::Rejected { .. }
+            | RequestState::Ended { token: None, .. }
                 if is_later_attempt =>
             {
                 return Ok(None);
             }
-            RequestState::Held { .. } => {
-                let state = RequestState::Held { until: self.retention_deadline() };
+            RequestState::TryLockDenied { .. } => {
+                let state = RequestState::TryLockDenied { until: self.retention_deadline() };
                 self.record_request(acquire, Request { state, ..existing.clone() });
                 Outcome::Held(self.held_outcome(acquire, &requested_locks(acquire)))
             }
@@ -86,20 +88,20 @@ impl StateMachine {
     /// is a try-lock, the request leaves the queue instead.
     fn rearm_wait(&mut self, acquire: &Acquire, existing: &Request, waiter: WaiterId) -> Result<Outcome, Rejection> {
         if acquire.attempt > existing.attempt {
-            validate::wait(acquire.wait, &self.tables.limits(&acquire.namespace))?;
+            validate::check_wait(acquire.wait, &self.tables.limits(&acquire.namespace))?;
             let Wait::For { wait_ms } = acquire.wait else {
                 return Ok(self.leave_queue(acquire, existing.body_hash, waiter));
             };
             self.tables.set_waiter_deadline(waiter, self.now().plus_ms(wait_ms));
             // The `Queued` event below ends the calls of earlier attempts, so this is the only call still waiting.
-            let state = existing.state.clone().resent(false);
+            let state = existing.state.clone().with_resent(false);
             self.record_request(acquire, Request { attempt: acquire.attempt, state, ..existing.clone() });
             // Skip the event for a hold: no call waits for it, and the client resends every few seconds.
             if !matches!(acquire.lease, LeaseRequest::Hold { .. }) {
                 self.emit_queued(acquire, waiter);
             }
         } else {
-            let state = existing.state.clone().resent(self.tracks_resends());
+            let state = existing.state.clone().with_resent(self.tracks_resends());
             self.record_request(acquire, Request { state, ..existing.clone() });
         }
         Ok(Outcome::Queued(self.queue_outcome(waiter)))
@@ -107,22 +109,22 @@ impl StateMachine {
 
     /// Evaluates a request that has had no effect so far. All checks run before any change is made. A rejection is
     /// recorded if a later evaluation could have a different result.
-    pub(super) fn acquire_new(&mut self, acquire: &Acquire, body_hash: BodyHash) -> Result<Outcome, Rejection> {
-        validate::new_acquire(acquire, &self.tables.limits(&acquire.namespace))?;
+    pub(super) fn handle_new_acquire(&mut self, acquire: &Acquire, body_hash: BodyHash) -> Result<Outcome, Rejection> {
+        validate::check_new_acquire(acquire, &self.tables.limits(&acquire.namespace))?;
         let requested = requested_locks(acquire);
         let session = match acquire.lease {
-            LeaseRequest::Convert { token } => return self.convert(acquire, requested, token, body_hash),
+            LeaseRequest::Convert { token } => return self.convert_grant(acquire, requested, token, body_hash),
             LeaseRequest::Session { session } => Some(session),
-            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => None,
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => None,
         };
         if let Some(session) = session {
             self.expire_lease_if_due(session);
-            // `expire_due_on_locks` returns early if nothing can be due. That check can differ between nodes, because a
+            // `expire_due_items_for` returns early if nothing can be due. That check can differ between nodes, because a
             // recently started node has a freshly built deadline index. Grant the locks that were just freed here, so
             // that all nodes behave identically.
             self.grant_freed_locks();
         }
-        self.expire_due_on_locks(&requested);
+        self.expire_due_items_for(&requested);
         self.check_request_capacity(acquire.request)?;
         if let Err(rejection) = self.check_not_in_grace_period() {
             return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Rejected(rejection));
@@ -149,7 +151,7 @@ impl StateMachine {
         }
         let claim = self.build_claim(acquire, requested);
         if is_grantable {
-            let granted = self.grant(claim, acquire.attempt, Some(body_hash), None);
+            let granted = self.grant_locks(claim, acquire.attempt, Some(body_hash), None);
             self.record_lease_owner(acquire.lease, granted.lease, self.acquiring_principal());
             // Do this after the grant so that the client always has at least one recorded request. Otherwise its entry
             // in the request table would be removed and recreated every time.
@@ -165,7 +167,10 @@ impl StateMachine {
         };
         let namespace = self.tables.namespace_of(lease);
         if **namespace != *acquire.namespace {
-            return Err(validate::invalid("session", format!("was opened in a different namespace ({namespace})")));
+            return Err(validate::invalid_field(
+                "session",
+                format!("was opened in a different namespace ({namespace})"),
+            ));
         }
         Ok(())
     }

@@ -12,14 +12,14 @@ use crate::{
 
 /// The results of applying one entry.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Effects {
+pub struct ApplyEffects {
     /// One outcome per command, in command order.
     pub outcomes: Vec<Outcome>,
     /// The events, in the order in which they occurred.
     pub events: Vec<Event>,
 }
 
-impl Effects {
+impl ApplyEffects {
     /// Returns the number of waits that ended, with or without a grant. Calls from earlier entries may be blocked on
     /// them. Undercounts if a command in this entry returned an existing grant.
     #[must_use]
@@ -37,27 +37,27 @@ impl StateMachine {
     /// # Panics
     ///
     /// Panics if the entry does not follow the last applied entry, or if a state invariant is violated.
-    pub fn apply(&mut self, entry: EntryId, batch: &Batch) -> Effects {
-        self.applying = true;
+    pub fn apply(&mut self, entry: EntryId, batch: &Batch) -> ApplyEffects {
+        self.is_applying = true;
         self.set_applied(entry);
         if batch.stamped_by == entry.leader {
-            self.tables.header_mut().now = self.tables.header().now.max(batch.at);
+            self.tables.header_mut().now = self.tables.header().now.max(batch.time);
         }
         self.deadlock_steps_left = DEADLOCK_STEPS_PER_ENTRY_MAX;
         self.holder_list_bytes_left = HOLDER_LIST_BYTES_PER_ENTRY_MAX;
         self.side_effects_left = self.bounds.side_effects_per_entry_max;
         self.apply_leading_raise_counters(&batch.commands);
-        self.expire_due(&batch.commands);
+        self.expire_due_items(&batch.commands);
         self.grant_freed_locks();
         // Most commands cause one or two events.
         self.events.reserve(2 * batch.commands.len());
         let outcomes = batch.commands.iter().map(|command| self.apply_command(command)).collect();
         // Refresh the deadline index so that `earliest_deadline` shows the leader whether more items are due.
-        self.tables.first_due(self.now());
+        self.tables.first_due_item(self.now());
         self.tables.hash_dirty_rows_if_needed();
-        self.applying = false;
+        self.is_applying = false;
         self.newest_event = self.events.last().map_or(self.newest_event, |event| event.revision);
-        Effects { outcomes, events: std::mem::take(&mut self.events) }
+        ApplyEffects { outcomes, events: std::mem::take(&mut self.events) }
     }
 
     /// Applies an entry that has no timestamp or commands, such as a new leader's first entry.
@@ -72,19 +72,19 @@ impl StateMachine {
     }
 
     fn set_applied(&mut self, entry: EntryId) {
-        let last = self.tables.header().applied;
+        let last = self.tables.header().last_applied;
         assert!(last.is_none_or(|last| last.index < entry.index), "entry {entry:?} follows {last:?}");
-        self.tables.header_mut().applied = Some(entry);
+        self.tables.header_mut().last_applied = Some(entry);
     }
 
     fn apply_command(&mut self, command: &Command) -> Outcome {
         let outcome = self.check_command(command).and_then(|()| match &command.operation {
-            Operation::Found(bootstrap) => Ok(self.bootstrap(bootstrap)),
+            Operation::Bootstrap(bootstrap) => Ok(self.bootstrap(bootstrap)),
             Operation::Acquire(acquire) => self.acquire(acquire),
-            Operation::CancelAcquire(cancel) => self.cancel(cancel),
+            Operation::CancelAcquire(cancel) => self.cancel_acquire(cancel),
             Operation::Release(release) => self.release(release),
             Operation::Renew(renew) => self.renew(renew, &[]),
-            Operation::RenewSeen(renew) => self.renew_conditionally(renew),
+            Operation::ConditionalRenew(renew) => self.renew_conditionally(renew),
             Operation::CloseLease(close) => Ok(self.close_lease(close)),
             Operation::Tick => Ok(Outcome::Done),
             Operation::SetLimits(set) => self.set_limits(set),
@@ -92,37 +92,37 @@ impl StateMachine {
             Operation::OpenSession(open) => self.open_session(open),
             Operation::SetValue(set) => self.set_value(set),
             Operation::ForceRelease(force) => self.force_release(force),
-            Operation::AbandonAcquire(abandon) => self.abandon(*abandon),
+            Operation::AbandonAcquire(abandon) => self.abandon_acquire(*abandon),
             Operation::ChangeLimits(change) => self.change_limits(change),
-            Operation::Refound(restore) => Ok(self.restore_cluster(restore)),
-            Operation::Open => self.end_grace_period(),
+            Operation::Restore(restore) => Ok(self.restore_cluster(restore)),
+            Operation::EndGracePeriod => self.end_grace_period(),
             Operation::ChangeAccess(change) => self.change_access(change),
-            Operation::Hold(hold) => self.hold(hold),
+            Operation::Hold(hold) => self.apply_hold(hold),
             Operation::EndHold(end) => self.end_hold(end),
             Operation::RaiseCounters(raise) => Ok(self.raise_counters(*raise)),
-            Operation::ShortenQuiet(shorten) => Ok(self.shorten_grace_period(shorten.until)),
+            Operation::ShortenGracePeriod(shorten) => Ok(self.shorten_grace_period(shorten.until)),
         });
         self.grant_freed_locks();
-        outcome.unwrap_or_else(Outcome::Refused)
+        outcome.unwrap_or_else(Outcome::Rejected)
     }
 
     /// Runs the checks common to all commands.
     fn check_command(&mut self, command: &Command) -> Result<(), Rejection> {
-        let is_bootstrap = matches!(command.operation, Operation::Found(_) | Operation::Refound(_));
+        let is_bootstrap = matches!(command.operation, Operation::Bootstrap(_) | Operation::Restore(_));
         let is_bootstrapped = self.tables.header().cluster.is_some();
         if !is_bootstrapped && !is_bootstrap {
-            return Err(Rejection::NotFounded);
+            return Err(Rejection::NotBootstrapped);
         }
         let now = self.now();
         if let Some(not_after) = command.not_after
             && now > not_after
         {
-            return Err(Rejection::TooLate { not_after, now });
+            return Err(Rejection::DeadlineExceeded { not_after, now });
         }
-        let (needed, level) = (command.operation.level(), self.level());
+        let (required, current) = (command.operation.required_level(), self.level());
         // There is no format level before the bootstrap.
-        if needed > level && is_bootstrapped {
-            return Err(Rejection::Level { needed, level });
+        if required > current && is_bootstrapped {
+            return Err(Rejection::FormatLevel { required, current });
         }
         self.authorize(command)
     }

@@ -29,15 +29,15 @@ impl StateMachine {
     /// Checks that a client currently has a role in a namespace, where `*` means the whole cluster. Unless access
     /// tokens are required, an anonymous client may do everything except manage access.
     pub fn check_access(&self, principal: Option<&Principal>, needed: Role, namespace: &str) -> Verdict {
-        self.check_role(self.identify(principal)?, needed, namespace)
+        self.check_role(self.identify_client(principal)?, needed, namespace)
     }
 
     /// Returns whether a client may see, and thus use, the id of a lease or session. Once access tokens are required,
     /// only the owner and admins may. The id of an ended lease is useless, so it is always visible.
     #[must_use]
-    pub fn may_see_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
+    pub fn may_read_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
         let Some(found) = self.tables.leases().get(&lease).filter(|_| self.is_token_required()) else { return true };
-        let Ok(identity) = self.identify(principal) else { return false };
+        let Ok(identity) = self.identify_client(principal) else { return false };
         matches!(identity, ClientIdentity::Principal(id) if self.tables.owners().lease_owner(lease) == Some(id))
             || self.check_role(identity, Role::Admin, self.tables.namespace_of(found)).is_ok()
     }
@@ -45,7 +45,7 @@ impl StateMachine {
     /// Returns whether a principal may read the namespace in which the hold actor `actor` is waiting for the lock
     /// `name`. Returns false if there is no such wait.
     #[must_use]
-    pub fn may_see_wait(&self, principal: Option<&Principal>, actor: &str, name: &str) -> bool {
+    pub fn may_read_wait(&self, principal: Option<&Principal>, actor: &str, name: &str) -> bool {
         let Some(usage) = self.tables.actors().get(&(HOLD_ACTOR_SCOPE, actor.into())) else { return false };
         let claims = usage.waits.iter().filter_map(|id| self.tables.waiters().get(id)).map(|waiter| &waiter.claim);
         let mut claims = claims.filter(|claim| claim.locks.iter().any(|wanted| wanted.lock.name() == name)).peekable();
@@ -60,15 +60,18 @@ impl StateMachine {
         self.tables.owners().lease_owner(lease).is_none()
     }
 
-    pub(super) fn identify(&self, principal: Option<&Principal>) -> Result<ClientIdentity, DenialReason> {
+    pub(super) fn identify_client(&self, principal: Option<&Principal>) -> Result<ClientIdentity, DenialReason> {
         match principal {
             _ if self.level() < LEVEL_ACCESS => Ok(ClientIdentity::Anonymous),
             None if self.is_token_required() => Ok(ClientIdentity::Unauthenticated),
             None => Ok(ClientIdentity::Anonymous),
-            Some(Principal::Secret) => Ok(ClientIdentity::Secret),
-            Some(Principal::Token(token)) => {
-                self.tables.access().find_by_token(token).map(ClientIdentity::Principal).ok_or(DenialReason::Unknown)
-            }
+            Some(Principal::ClusterSecret) => Ok(ClientIdentity::ClusterSecret),
+            Some(Principal::Token(token)) => self
+                .tables
+                .access()
+                .find_by_token(token)
+                .map(ClientIdentity::Principal)
+                .ok_or(DenialReason::UnknownToken),
         }
     }
 
@@ -86,11 +89,11 @@ impl StateMachine {
     fn authorize_slow_path(&mut self, command: &Command) -> Result<(), Rejection> {
         let principal = match &command.principal {
             Some(text) if self.level() >= LEVEL_ACCESS => {
-                Some(Principal::from_text(text).ok_or(DenialReason::Unknown)?)
+                Some(Principal::from_text(text).ok_or(DenialReason::UnknownToken)?)
             }
             _ => None,
         };
-        self.identity = self.identify(principal.as_ref())?;
+        self.identity = self.identify_client(principal.as_ref())?;
         Ok(self.check_operation(self.identity, &command.operation)?)
     }
 
@@ -99,7 +102,7 @@ impl StateMachine {
             Operation::Acquire(acquire) => {
                 self.check_role(identity, Role::Use, &acquire.namespace)?;
                 match acquire.lease {
-                    LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => Ok(()),
+                    LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => Ok(()),
                     LeaseRequest::Session { session } => self.check_lease_owner(identity, session, OwnerAction::Modify),
                     LeaseRequest::Convert { token } => self.check_grant_owner(identity, token, OwnerAction::Modify),
                 }
@@ -120,32 +123,32 @@ impl StateMachine {
                 self.check_role(identity, Role::Admin, namespace.as_deref().unwrap_or("*"))
             }
             // Each lease is authorized separately, because a node batches the renewals of many calls into one command.
-            Operation::Renew(_) | Operation::RenewSeen(_) => Ok(()),
+            Operation::Renew(_) | Operation::ConditionalRenew(_) => Ok(()),
             // `change_access` checks for the cluster secret itself.
             Operation::ChangeAccess(_) => Ok(()),
             // These commands are issued by nodes, not by clients.
-            Operation::Found(_)
-            | Operation::Refound(_)
-            | Operation::Open
+            Operation::Bootstrap(_)
+            | Operation::Restore(_)
+            | Operation::EndGracePeriod
             | Operation::Tick
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)
-            | Operation::ShortenQuiet(_)
+            | Operation::ShortenGracePeriod(_)
             | Operation::AbandonAcquire(_) => Ok(()),
         }
     }
 
     fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Verdict {
         let principal_id = match identity {
-            ClientIdentity::Anonymous | ClientIdentity::Secret => return Ok(()),
-            ClientIdentity::Unauthenticated => return Err(DenialReason::Unnamed),
+            ClientIdentity::Anonymous | ClientIdentity::ClusterSecret => return Ok(()),
+            ClientIdentity::Unauthenticated => return Err(DenialReason::TokenRequired),
             ClientIdentity::Principal(principal_id) => principal_id,
         };
         let entry = self.tables.access().expect_entry(principal_id);
-        if entry.role >= needed && entry.covers(namespace) {
+        if entry.role >= needed && entry.covers_namespace(namespace) {
             return Ok(());
         }
-        Err(DenialReason::Role { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
+        Err(DenialReason::MissingRole { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
     }
 
     /// Checks that the client may perform `action` on a resource that belongs to `owner`.
@@ -201,7 +204,7 @@ impl StateMachine {
     /// Authorizes a cancel. A cancel without a principal comes from a node that is cleaning up after an aborted call.
     fn check_cancel(&self, identity: ClientIdentity, request: RequestId) -> Verdict {
         let ClientIdentity::Principal(principal_id) = identity else { return Ok(()) };
-        if let Some(lease) = self.granted_lease_of(request) {
+        if let Some(lease) = self.lease_of_request(request) {
             return self.check_lease_owner(identity, lease, OwnerAction::RenewOrRelease);
         }
         if let Some(record) = self.tables.requests().get(&request)
@@ -212,11 +215,11 @@ impl StateMachine {
             return self.check_owner(identity, owner, &waiting.claim.namespace, OwnerAction::RenewOrRelease);
         }
         // The cancel is recorded under its request id, which consumes capacity.
-        self.check_use_in_any_namespace(principal_id)
+        self.check_may_acquire_any(principal_id)
     }
 
     /// Checks that a principal may acquire locks in at least one namespace.
-    pub(super) fn check_use_in_any_namespace(&self, principal_id: PrincipalId) -> Verdict {
+    pub(super) fn check_may_acquire_any(&self, principal_id: PrincipalId) -> Verdict {
         let pattern = self.tables.access().expect_entry(principal_id).namespaces.first().map_or("*", String::as_str);
         self.check_role(ClientIdentity::Principal(principal_id), Role::Use, pattern)
     }
@@ -227,7 +230,7 @@ impl StateMachine {
             ClientIdentity::Anonymous | ClientIdentity::Unauthenticated => None,
             // Record the owner only if access control is in use. Otherwise every lock would cost an extra row in a
             // cluster that shares its secret with all clients.
-            ClientIdentity::Secret => self.tables.access().is_enabled().then_some(SECRET_PRINCIPAL_ID),
+            ClientIdentity::ClusterSecret => self.tables.access().is_enabled().then_some(SECRET_PRINCIPAL_ID),
             ClientIdentity::Principal(principal_id) => Some(principal_id),
         }
     }
@@ -238,7 +241,7 @@ impl StateMachine {
     pub(super) fn body_hash_salt(&self) -> Option<PrincipalId> {
         match self.identity {
             ClientIdentity::Principal(principal_id) => Some(principal_id),
-            ClientIdentity::Anonymous | ClientIdentity::Unauthenticated | ClientIdentity::Secret => None,
+            ClientIdentity::Anonymous | ClientIdentity::Unauthenticated | ClientIdentity::ClusterSecret => None,
         }
     }
 

@@ -20,22 +20,23 @@ impl StateMachine {
             header.next_lease = command.counter_start.max(1);
             header.limits = command.limits.clone();
         }
-        Outcome::Founded
+        Outcome::Bootstrapped
     }
 
     /// Bootstraps the cluster from the backup of a lost one. Has no effect if the cluster is already bootstrapped.
     pub(super) fn restore_cluster(&mut self, command: &RestoreCluster) -> Outcome {
         if self.cluster().is_none() {
-            self.bootstrap(&command.found);
+            self.bootstrap(&command.bootstrap);
             let tables = &mut self.tables;
             tables.header_mut().level = tables.header().level.max(LEVEL_RESTORE);
-            for (namespace, overrides) in command.own_limits.iter().filter(|(_, overrides)| !overrides.is_empty()) {
+            for (namespace, overrides) in command.limit_overrides.iter().filter(|(_, overrides)| !overrides.is_empty())
+            {
                 tables.set_limit_overrides(namespace, Some(LimitOverrides::Partial(overrides.clone())));
             }
-            tables.import_access_entries(&command.access, command.access_required);
-            tables.set_restore_record(tables.now().plus_ms(command.quiet_ms), command.replaced.clone());
+            tables.import_access_entries(&command.access_entries, command.token_required);
+            tables.set_restore_record(tables.now().plus_ms(command.grace_period_ms), command.replaced_clusters.clone());
         }
-        Outcome::Founded
+        Outcome::Bootstrapped
     }
 
     /// Opens the cluster if the grace period has elapsed. Idempotent.
@@ -43,7 +44,7 @@ impl StateMachine {
         match self.grace_period_left_ms() {
             None => {}
             Some(0) => self.tables.set_grace_period_end(None),
-            Some(left_ms) => return Err(Rejection::Quiet { left_ms }),
+            Some(left_ms) => return Err(Rejection::GracePeriod { left_ms }),
         }
         Ok(Outcome::Done)
     }
@@ -70,7 +71,7 @@ impl StateMachine {
 
     /// Fails during the grace period, when no lock or session may be granted.
     pub(super) fn check_not_in_grace_period(&self) -> Result<(), Rejection> {
-        self.grace_period_left_ms().map_or(Ok(()), |left_ms| Err(Rejection::Quiet { left_ms }))
+        self.grace_period_left_ms().map_or(Ok(()), |left_ms| Err(Rejection::GracePeriod { left_ms }))
     }
 
     /// Returns the lost clusters that this cluster replaced.

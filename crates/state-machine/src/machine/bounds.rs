@@ -1,10 +1,10 @@
 //! Bounds on the work per entry and on table sizes.
 
 use crate::{
-    ACCESS_ENTRIES_MAX, Command, END_RECORDS_MAX, EXPIRIES_PER_COMMAND, EXPIRIES_PER_ENTRY_MAX,
-    EXPIRIES_WITH_COMMANDS_MAX, EXPIRIES_WITH_MANY_COMMANDS_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LEASES_MAX,
-    LEGACY_EXPIRIES_WITH_MANY_COMMANDS_MAX, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX, LOCK_DELAYS_MAX,
-    Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX,
+    ACCESS_ENTRIES_MAX, COMMAND_ENTRY_EXPIRIES_MAX, Command, END_RECORDS_MAX, EXPIRIES_PER_COMMAND,
+    EXPIRIES_PER_ENTRY_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LARGE_ENTRY_EXPIRIES_MAX, LEASES_MAX,
+    LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX, LOCK_DELAYS_MAX, Operation,
+    PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX,
 };
 
 /// Table capacities and work bounds. These are fixed at build time; only tests override them.
@@ -12,8 +12,8 @@ use crate::{
 pub struct Bounds {
     /// See [`EXPIRIES_PER_ENTRY_MAX`].
     pub expiries_per_entry_max: usize,
-    /// See [`EXPIRIES_WITH_COMMANDS_MAX`]. Capped at `expiries_per_entry_max`.
-    pub expiries_with_commands_max: usize,
+    /// See [`COMMAND_ENTRY_EXPIRIES_MAX`]. Capped at `expiries_per_entry_max`.
+    pub command_entry_expiries_max: usize,
     /// See [`EXPIRIES_PER_COMMAND`].
     pub expiries_per_command: usize,
     /// See [`SIDE_EFFECTS_PER_ENTRY_MAX`].
@@ -42,7 +42,7 @@ impl Default for Bounds {
     fn default() -> Self {
         Self {
             expiries_per_entry_max: EXPIRIES_PER_ENTRY_MAX,
-            expiries_with_commands_max: EXPIRIES_WITH_COMMANDS_MAX,
+            command_entry_expiries_max: COMMAND_ENTRY_EXPIRIES_MAX,
             expiries_per_command: EXPIRIES_PER_COMMAND,
             side_effects_per_entry_max: SIDE_EFFECTS_PER_ENTRY_MAX,
             expiry_checks_per_lock_max: EXPIRY_CHECKS_PER_LOCK_MAX,
@@ -60,10 +60,10 @@ impl Default for Bounds {
 
 impl Bounds {
     /// Returns the maximum number of due items that an entry with these commands expires.
-    pub(super) fn expiries_max(&self, commands: &[Command], level: u32) -> usize {
+    pub(super) fn expiry_budget(&self, commands: &[Command], level: u32) -> usize {
         let is_legacy = level < LEVEL_REDUCED_ENTRY_WORK;
-        let upper = if is_legacy { LEGACY_EXPIRIES_WITH_MANY_COMMANDS_MAX } else { EXPIRIES_WITH_MANY_COMMANDS_MAX };
-        let lower = self.expiries_per_entry_max.min(self.expiries_with_commands_max);
+        let upper = if is_legacy { LEGACY_LARGE_ENTRY_EXPIRIES_MAX } else { LARGE_ENTRY_EXPIRIES_MAX };
+        let lower = self.expiries_per_entry_max.min(self.command_entry_expiries_max);
         let counts = commands.iter().map(|command| match &command.operation {
             Operation::Acquire(acquire) => acquire.locks.len().max(1),
             _ => 1,

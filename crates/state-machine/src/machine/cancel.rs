@@ -6,7 +6,7 @@
 use super::state::StateMachine;
 use crate::tables::change_tracker::BodyHash;
 use crate::tables::rows::{self, Request, RequestState};
-use crate::validate::{self, invalid};
+use crate::validate::{self, invalid_field};
 use crate::{AbandonAcquire, CancelAcquire, CancelOutcome, FencingToken, LossReason, Outcome, Rejection, RequestId};
 
 impl StateMachine {
@@ -14,16 +14,16 @@ impl StateMachine {
     /// attempt has no effect. If a later attempt was already applied, the cancel does nothing; if one arrives
     /// afterward, it is evaluated as a new request. A client that retried through another node therefore gets its lock
     /// in either order.
-    pub(super) fn cancel(&mut self, cancel: &CancelAcquire) -> Result<Outcome, Rejection> {
+    pub(super) fn cancel_acquire(&mut self, cancel: &CancelAcquire) -> Result<Outcome, Rejection> {
         let id = cancel.request;
-        validate::request_id(id)?;
+        validate::check_request_id(id)?;
         if cancel.attempt == 0 {
-            return Err(invalid("attempt", "must be at least 1"));
+            return Err(invalid_field("attempt", "must be at least 1"));
         }
         self.expire_request_if_due(id);
         self.grant_freed_locks();
         let Some(existing) = self.tables.requests().get(&id).cloned() else {
-            if self.covering_low_water_mark(id).is_none() {
+            if self.low_water_mark_above(id).is_none() {
                 self.check_request_capacity(id)?;
                 self.insert_tombstone(id, cancel.attempt, None, LossReason::Cancelled, None);
             }
@@ -40,7 +40,9 @@ impl StateMachine {
                 CancelOutcome::LeftQueue
             }
             // Keep the grant if the lock was held before this request or the lease has been renewed since.
-            RequestState::Granted { converted, .. } if converted || (cancel.unless_renewed && self.is_renewed(id)) => {
+            RequestState::Granted { converted, .. }
+                if converted || (cancel.unless_renewed && self.has_renewed_lease(id)) =>
+            {
                 let kept =
                     self.live_grants(id).next().map(|(token, grant)| CancelOutcome::Kept { token, mode: grant.mode });
                 return Ok(Outcome::Cancelled(kept.expect("a granted request has a grant")));
@@ -50,9 +52,9 @@ impl StateMachine {
                 for token in tokens {
                     self.end_grant(token, LossReason::Cancelled, "");
                 }
-                CancelOutcome::UndidGrant
+                CancelOutcome::GrantReleased
             }
-            RequestState::Held { .. } | RequestState::Rejected { .. } | RequestState::Ended { .. } => {
+            RequestState::TryLockDenied { .. } | RequestState::Rejected { .. } | RequestState::Ended { .. } => {
                 CancelOutcome::NotFound
             }
         };
@@ -63,7 +65,7 @@ impl StateMachine {
     /// Cleans up after the aborted call of one attempt. Does nothing if the request was also sent in another call,
     /// which may have returned the grant to the client or may still be waiting for it. An unused grant then simply
     /// expires.
-    pub(super) fn abandon(&mut self, abandon: AbandonAcquire) -> Result<Outcome, Rejection> {
+    pub(super) fn abandon_acquire(&mut self, abandon: AbandonAcquire) -> Result<Outcome, Rejection> {
         let AbandonAcquire { request, attempt } = abandon;
         self.expire_request_if_due(request);
         self.grant_freed_locks();
@@ -73,27 +75,27 @@ impl StateMachine {
             Some(existing) if existing.attempt != attempt || existing.was_resent() => {
                 Ok(Outcome::Cancelled(CancelOutcome::Superseded))
             }
-            Some(_) => self.cancel(&CancelAcquire { request, attempt, unless_renewed: true }),
+            Some(_) => self.cancel_acquire(&CancelAcquire { request, attempt, unless_renewed: true }),
         }
     }
 
     /// Returns whether the request's grant has its own lease and that lease has been renewed.
-    fn is_renewed(&self, id: RequestId) -> bool {
+    fn has_renewed_lease(&self, id: RequestId) -> bool {
         let lease = self.live_grants(id).next().map(|(_, grant)| self.tables.lease_of(grant));
         lease.is_some_and(|lease| lease.value.session.is_none() && lease.value.renewal_state.renewal_count() > 0)
     }
 
     /// Records a tombstone for the cancelled attempt. If the grant had already ended, the original reason is preserved.
-    fn record_cancellation(&mut self, cancel: &CancelAcquire, body_hash: Option<BodyHash>, before: &RequestState) {
+    fn record_cancellation(&mut self, cancel: &CancelAcquire, body_hash: Option<BodyHash>, old_state: &RequestState) {
         let id = cancel.request;
-        if self.covering_low_water_mark(id).is_some() {
+        if self.low_water_mark_above(id).is_some() {
             return;
         }
-        let (reason, token) = match *before {
+        let (reason, token) = match *old_state {
             RequestState::Ended { reason, token: Some(token), .. } => (reason, rows::to_fencing_token(Some(token))),
             RequestState::Granted { first_token, .. } => (LossReason::Cancelled, Some(first_token)),
             RequestState::Ended { token: None, .. }
-            | RequestState::Held { .. }
+            | RequestState::TryLockDenied { .. }
             | RequestState::Rejected { .. }
             | RequestState::Waiting { .. } => (LossReason::Cancelled, None),
         };

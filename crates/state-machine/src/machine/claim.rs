@@ -3,11 +3,11 @@
 use super::state::{ClientIdentity, StateMachine};
 use crate::codec::tail::Tail as _;
 use crate::tables::change_tracker::{BodyHash, salted_body_hash};
-use crate::tables::details::Details;
+use crate::tables::details::GrantDetails;
 use crate::tables::keys::LockKey;
 use crate::tables::rows::{Claim, Request, RequestedLock};
 use crate::{
-    Acquire, LEVEL_GRANT_PRINCIPALS, LEVEL_HOLD_ORDER, LEVEL_SHARED_DETAILS, LeaseRequest, LockRequest, codec,
+    Acquire, LEVEL_GRANT_PRINCIPALS, LEVEL_HOLD_SEND_ORDER, LEVEL_SHARED_DETAILS, LeaseRequest, LockRequest, codec,
 };
 
 impl StateMachine {
@@ -20,7 +20,7 @@ impl StateMachine {
                 owner = session.map(|session| session.owner.clone());
             }
             LeaseRequest::Convert { token } if actor.is_none() => {
-                actor = self.tables.grants().get(&token).and_then(|grant| grant.extras.actor());
+                actor = self.tables.grants().get(&token).and_then(|grant| grant.details.actor());
             }
             _ => {}
         }
@@ -31,7 +31,7 @@ impl StateMachine {
             _ => String::new(),
         };
         let is_worth_sharing = locks.len() > 1 && !(acquire.metadata.is_empty() && acquire.value.is_empty());
-        let details = Details {
+        let details = GrantDetails {
             metadata: acquire.metadata.clone(),
             actor: actor.map(Into::into),
             lock_delay_ms: acquire.lock_delay_ms,
@@ -46,7 +46,7 @@ impl StateMachine {
             locks,
             lease: acquire.lease,
             owner: owner.unwrap_or_else(|| self.tables.intern_owner(&acquire.owner)),
-            extras: details.into(),
+            details: details.into(),
         }
     }
 
@@ -58,7 +58,7 @@ impl StateMachine {
     pub(super) fn body_hash(&self, acquire: &Acquire) -> BodyHash {
         let Acquire { namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value, .. } = acquire;
         if let LeaseRequest::Hold { .. } = lease {
-            return self.hold_body_hash(acquire, self.level() >= LEVEL_HOLD_ORDER);
+            return self.hold_body_hash(acquire, self.level() >= LEVEL_HOLD_SEND_ORDER);
         }
         let body = codec::encode(&(namespace, locks, owner, metadata, lease, actor, lock_delay_ms, value));
         self.hash_encoded_body(body, acquire)
@@ -80,7 +80,7 @@ impl StateMachine {
     }
 
     /// Returns whether an acquire with this body hash matches the recorded request. A hold that began below
-    /// [`LEVEL_HOLD_ORDER`] was hashed with its locks unsorted.
+    /// [`LEVEL_HOLD_SEND_ORDER`] was hashed with its locks unsorted.
     pub(super) fn body_matches(&self, existing: &Request, acquire: &Acquire, body: BodyHash) -> bool {
         let is_hold = matches!(acquire.lease, LeaseRequest::Hold { .. });
         existing.body_hash.is_none_or(|hash| hash == body || (is_hold && hash == self.hold_body_hash(acquire, false)))

@@ -5,7 +5,7 @@ impl StateMachine {
     /// Returns the number of grants and waits that closing `lease` would end, not counting the first.
     #[must_use]
     pub fn close_lease_cost(&self, lease: LeaseId) -> usize {
-        self.tables.extra_dependent_count(lease)
+        self.tables.close_lease_cost(lease)
     }
 
     /// Ends a lease with all its grants and waits. The outcome reports whether the lease existed.
@@ -13,6 +13,6 @@ impl StateMachine {
         self.expire_lease_if_due(close.lease);
         let closed = self.tables.leases().contains_key(&close.lease);
         let grants_ended = self.end_lease(close.lease, LossReason::LeaseClosed);
-        Outcome::Closed(CloseLeaseOutcome { closed, grants_ended })
+        Outcome::LeaseClosed(CloseLeaseOutcome { closed, grants_ended })
     }
 }

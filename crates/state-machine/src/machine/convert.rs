@@ -5,13 +5,13 @@ use super::state::StateMachine;
 use crate::tables::change_tracker::BodyHash;
 use crate::tables::keys::LockKey;
 use crate::tables::rows::{RecordedRejection, RequestedLock};
-use crate::validate::invalid;
+use crate::validate::invalid_field;
 use crate::{Acquire, Deadlock, DeadlockStep, FencingToken, Mode, Outcome, Rejection, Wait};
 
 impl StateMachine {
     /// Converts a grant. A downgrade succeeds immediately. An upgrade waits only for the other holders, ahead of the
     /// queue.
-    pub(super) fn convert(
+    pub(super) fn convert_grant(
         &mut self,
         acquire: &Acquire,
         requested: Box<[RequestedLock]>,
@@ -25,17 +25,17 @@ impl StateMachine {
             (Mode::Shared, Mode::Exclusive) | (Mode::Exclusive, Mode::Shared) => {}
             (Mode::Permits { .. }, _) => {
                 let problem = "semaphore permits cannot be converted, only shared and exclusive locks";
-                return Err(invalid("locks[0].mode", problem));
+                return Err(invalid_field("locks[0].mode", problem));
             }
-            _ => return Err(invalid("locks[0].mode", "the lock is already held in this mode")),
+            _ => return Err(invalid_field("locks[0].mode", "the lock is already held in this mode")),
         }
         // Changing the actor would move the grant within the wait-for graph, and no search would detect a resulting
         // cycle.
-        if acquire.actor.is_some() && acquire.actor.as_deref() != grant.extras.actor() {
-            let actor = grant.extras.actor().unwrap_or("none");
-            return Err(invalid("actor", format!("must be omitted or match the grant's actor ({actor})")));
+        if acquire.actor.is_some() && acquire.actor.as_deref() != grant.details.actor() {
+            let actor = grant.details.actor().unwrap_or("none");
+            return Err(invalid_field("actor", format!("must be omitted or match the grant's actor ({actor})")));
         }
-        self.expire_due_on_locks(&requested);
+        self.expire_due_items_for(&requested);
         self.check_request_capacity(acquire.request)?;
         // Check again: the expiries above may have allowed another upgrade of this token to be granted.
         self.check_held(&key, token)?;
@@ -48,7 +48,7 @@ impl StateMachine {
         if acquire.wait == Wait::Try {
             return Ok(self.deny_try_lock(acquire, &requested, body_hash));
         }
-        if let Some(deadlock) = self.upgrade_deadlock(acquire, &requested[0], token) {
+        if let Some(deadlock) = self.find_upgrade_deadlock(acquire, &requested[0], token) {
             return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Deadlock(deadlock));
         }
         let claim = self.build_claim(acquire, requested);
@@ -64,16 +64,22 @@ impl StateMachine {
 
     /// Returns a deadlock if another upgrade of the lock is already waiting. Two shared holders that both upgrade wait
     /// for each other, whether or not they name actors.
-    fn upgrade_deadlock(&self, acquire: &Acquire, requested: &RequestedLock, token: FencingToken) -> Option<Deadlock> {
+    fn find_upgrade_deadlock(
+        &self,
+        acquire: &Acquire,
+        requested: &RequestedLock,
+        token: FencingToken,
+    ) -> Option<Deadlock> {
         let first = self.tables.locks().get(&requested.lock)?.pending_upgrade()?;
         let first = &self.tables.waiters().get(&first)?.claim;
         let step = |token: FencingToken, actor: Option<&str>| {
             let grant = self.tables.grants().get(&token)?;
-            let actor = actor.or_else(|| grant.extras.actor()).unwrap_or_default().to_owned();
+            let actor = actor.or_else(|| grant.details.actor()).unwrap_or_default().to_owned();
             let (owner, name) = (grant.owner.to_string(), self.tables.lock_of(grant).name().to_owned());
             Some(DeadlockStep { lease: self.tables.lease_of(grant).key, actor, owner, name })
         };
-        let cycle = vec![step(token, acquire.actor.as_deref())?, step(first.converted_token()?, first.extras.actor())?];
+        let cycle =
+            vec![step(token, acquire.actor.as_deref())?, step(first.converted_token()?, first.details.actor())?];
         Some(Deadlock { cycle, more: 0 })
     }
 }

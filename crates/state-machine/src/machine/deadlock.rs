@@ -22,7 +22,7 @@ use crate::tables::keys::{LockKey, WaiterId};
 use crate::tables::rows::{Claim, Grant, HOLD_ACTOR_SCOPE, RequestedLock, Waiter};
 use crate::tables::schema::{Actor, Tables};
 use crate::{
-    DEADLOCK_CYCLE_MAX, DEADLOCK_STEPS_PER_SEARCH_MAX, DEADLOCK_STEPS_PER_SEARCH_MIN, Deadlock, DeadlockStep,
+    DEADLOCK_CYCLE_LEN_MAX, DEADLOCK_STEPS_PER_SEARCH_MAX, DEADLOCK_STEPS_PER_SEARCH_MIN, Deadlock, DeadlockStep,
     FencingToken, LEVEL_REDUCED_ENTRY_WORK, LeaseId, Mode,
 };
 
@@ -36,10 +36,10 @@ type ActorRef<'a> = (LeaseId, &'a str);
 type WaitEdge<'a> = (&'a Claim, &'a LockKey);
 
 /// A record of how the search reached an actor.
-struct Visit<'a> {
+struct VisitedActor<'a> {
     /// The actor that waits for the visited actor.
     parent: ActorRef<'a>,
-    wait: WaitEdge<'a>,
+    edge: WaitEdge<'a>,
     depth: usize,
 }
 
@@ -49,11 +49,11 @@ struct CycleSearch<'a> {
     root: ActorRef<'a>,
     /// For an upgrade, the lock whose queue it would jump.
     upgraded_lock: Option<&'a LockKey>,
-    visited: BTreeMap<ActorRef<'a>, Visit<'a>>,
+    visited: BTreeMap<ActorRef<'a>, VisitedActor<'a>>,
     frontier: VecDeque<ActorRef<'a>>,
     /// The maximum number of locks, holders and waiters to examine.
     steps_max: usize,
-    steps: usize,
+    step_count: usize,
 }
 
 impl Tables {
@@ -62,7 +62,7 @@ impl Tables {
     /// still examine.
     pub(super) fn find_deadlock(&self, claim: &Claim, steps_left: &mut usize) -> Option<Deadlock> {
         let root = self.actor_ref_of(claim)?;
-        if claim.converted_token().is_none() && !self.is_waited_for(root, claim) {
+        if claim.converted_token().is_none() && !self.may_have_waiters(root, claim) {
             return None;
         }
         let mut search = CycleSearch {
@@ -72,17 +72,17 @@ impl Tables {
             visited: BTreeMap::new(),
             frontier: VecDeque::new(),
             steps_max: DEADLOCK_STEPS_PER_SEARCH_MAX.min(*steps_left).max(DEADLOCK_STEPS_PER_SEARCH_MIN),
-            steps: 0,
+            step_count: 0,
         };
         let found = search.run(claim);
-        *steps_left = steps_left.saturating_sub(search.steps);
+        *steps_left = steps_left.saturating_sub(search.step_count);
         found
     }
 
     /// Returns whether any request may be waiting for this actor, because of a lock that it holds or another of its
     /// waits. This includes `claim` itself if it requests a lock that the actor holds. If not, the actor cannot be in a
     /// cycle.
-    fn is_waited_for(&self, (session, name): ActorRef<'_>, claim: &Claim) -> bool {
+    fn may_have_waiters(&self, (session, name): ActorRef<'_>, claim: &Claim) -> bool {
         let Some(usage) = self.actors().get(&(session, name.into())) else { return false };
         let Some(lease) = self.leases().get(&session).filter(|_| usage.waits.is_empty()) else { return true };
         let grants = lease.grants.as_slice();
@@ -91,7 +91,7 @@ impl Tables {
         if self.header().level < LEVEL_REDUCED_ENTRY_WORK || grants.len() > GRANTS_EXAMINED_MAX {
             return true;
         }
-        let belongs_to_actor = |grant: &&Grant| grant.extras.actor() == Some(name);
+        let belongs_to_actor = |grant: &&Grant| grant.details.actor() == Some(name);
         grants.iter().filter_map(|token| self.grants().get(token)).filter(belongs_to_actor).any(|grant| {
             let lock = self.lock_of(grant);
             let is_contended = self.locks().lock_at(grant.slots.lock).waiter_count() > 0;
@@ -103,7 +103,7 @@ impl Tables {
 impl<'a> CycleSearch<'a> {
     fn run(&mut self, claim: &'a Claim) -> Option<Deadlock> {
         let root = self.root;
-        if let Some(last) = self.expand(root, claim, None, 1) {
+        if let Some(last) = self.expand_wait(root, claim, None, 1) {
             return Some(Deadlock { cycle: vec![self.describe_step(root, last)], more: 0 });
         }
         if self.upgraded_lock.is_some() {
@@ -112,7 +112,7 @@ impl<'a> CycleSearch<'a> {
         }
         while let Some(actor) = self.frontier.pop_front() {
             let depth = self.visited.get(&actor).map_or(0, |visit| visit.depth) + 1;
-            if depth > DEADLOCK_CYCLE_MAX || self.steps > self.steps_max {
+            if depth > DEADLOCK_CYCLE_LEN_MAX || self.step_count > self.steps_max {
                 return None;
             }
             let tables = self.tables;
@@ -120,7 +120,7 @@ impl<'a> CycleSearch<'a> {
             let waits = tables.actors().get(&actor_key).map(|found| &found.waits).into_iter().flatten();
             for waiter in waits {
                 let Some(found) = tables.live_waiter(*waiter) else { continue };
-                if let Some(last) = self.expand(actor, &found.claim, Some(*waiter), depth) {
+                if let Some(last) = self.expand_wait(actor, &found.claim, Some(*waiter), depth) {
                     return Some(self.build_cycle(actor, last));
                 }
             }
@@ -130,7 +130,7 @@ impl<'a> CycleSearch<'a> {
 
     /// Visits everything that one request waits for. Returns the edge that closes the cycle if it leads back to the
     /// root actor.
-    fn expand(
+    fn expand_wait(
         &mut self,
         parent: ActorRef<'a>,
         claim: &'a Claim,
@@ -140,11 +140,11 @@ impl<'a> CycleSearch<'a> {
         let tables = self.tables;
         for RequestedLock { lock: key, mode } in &claim.locks {
             // A lock without holders also costs a step, because a request may wait for many of them.
-            self.steps += 1;
+            self.step_count += 1;
             let Some(lock) = tables.locks().get(key) else { continue };
-            let wait = (claim, key);
+            let edge = (claim, key);
             if waiter.is_some() && self.upgraded_lock == Some(key) {
-                return Some(wait);
+                return Some(edge);
             }
             let converted_token = claim.converted_token();
             let holders = lock.holders().iter().filter(|token| Some(**token) != converted_token);
@@ -165,17 +165,17 @@ impl<'a> CycleSearch<'a> {
             });
             for actor in holders.chain(ahead) {
                 // Holders and waiters that do not block also cost a step, because there can be many of them.
-                self.steps += 1;
+                self.step_count += 1;
                 if actor == Some(self.root) {
-                    return Some(wait);
+                    return Some(edge);
                 }
                 if let Some(actor) = actor
                     && let Entry::Vacant(new) = self.visited.entry(actor)
                 {
-                    new.insert(Visit { parent, wait, depth });
+                    new.insert(VisitedActor { parent, edge, depth });
                     self.frontier.push_back(actor);
                 }
-                if self.steps > self.steps_max {
+                if self.step_count > self.steps_max {
                     return None;
                 }
             }
@@ -189,7 +189,7 @@ impl<'a> CycleSearch<'a> {
         let mut actor = end;
         while actor != self.root {
             let visit = self.visited.get(&actor).expect("every actor but the first has a predecessor");
-            cycle.push(self.describe_step(visit.parent, visit.wait));
+            cycle.push(self.describe_step(visit.parent, visit.edge));
             actor = visit.parent;
         }
         cycle.reverse();
@@ -210,7 +210,7 @@ impl Tables {
             return None;
         }
         let lease = self.lease_of(grant);
-        let actor = grant.extras.actor().filter(|_| !self.is_due(lease.value.deadline))?;
+        let actor = grant.details.actor().filter(|_| !self.is_due(lease.value.deadline))?;
         Some((lease.value.actor_scope(lease.key), actor))
     }
 

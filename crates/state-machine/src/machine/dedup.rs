@@ -13,7 +13,7 @@
 //! before that use is rejected because its `not_after` has passed.
 
 use super::state::StateMachine;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::tables::change_tracker::BodyHash;
 use crate::tables::rows::{Grant, Request, RequestState};
 use crate::validate::limit_reached;
@@ -65,7 +65,7 @@ impl StateMachine {
         if to - from <= POINT_LOOKUPS_MAX {
             for counter in from..to {
                 let existing = self.tables.requests().find(&RequestId { client, counter });
-                if let Some(slot) = existing.filter(|slot| self.has_ended(*slot)) {
+                if let Some(slot) = existing.filter(|slot| self.has_request_ended(*slot)) {
                     self.tables.remove_request(slot);
                 }
             }
@@ -73,26 +73,26 @@ impl StateMachine {
         }
         let candidates =
             self.tables.requests().slots_in_range(client, from, to).take(self.bounds.pruned_requests_per_command_max);
-        let ended: Vec<SlotId> = candidates.filter(|slot| self.has_ended(*slot)).collect();
+        let ended: Vec<SlotId> = candidates.filter(|slot| self.has_request_ended(*slot)).collect();
         ended.into_iter().for_each(|slot| self.tables.remove_request(slot));
     }
 
-    fn has_ended(&self, slot: SlotId) -> bool {
+    fn has_request_ended(&self, slot: SlotId) -> bool {
         self.tables.requests().row(slot).value.retention_deadline().is_some()
     }
 
     /// Returns the client instance's low-water mark if `id` is below it, meaning that the client already has a
     /// response.
-    pub(super) fn covering_low_water_mark(&self, id: RequestId) -> Option<u64> {
+    pub(super) fn low_water_mark_above(&self, id: RequestId) -> Option<u64> {
         let instance = self.tables.instances().value_at(self.tables.find_instance(id.client)?);
-        (id.counter < instance.low_water_mark && self.now() <= instance.until).then_some(instance.low_water_mark)
+        (id.counter < instance.low_water_mark && self.now() <= instance.retain_until).then_some(instance.low_water_mark)
     }
 
     /// Records that a wait or grant has ended. If the id is below the low-water mark, removes the record instead.
     pub(super) fn end_request(&mut self, slot: SlotId, reason: LossReason, token: Option<FencingToken>) {
         let row = self.tables.requests().row(slot);
         let (id, &Request { attempt, body_hash, .. }) = (row.key, &row.value);
-        if self.covering_low_water_mark(id).is_some() {
+        if self.low_water_mark_above(id).is_some() {
             self.tables.remove_request(slot);
         } else {
             let state = RequestState::ended(reason, token, self.retention_deadline());
@@ -127,7 +127,7 @@ impl StateMachine {
     }
 
     /// Returns the lease to which a request's grants are attached.
-    pub(super) fn granted_lease_of(&self, id: RequestId) -> Option<LeaseId> {
+    pub(super) fn lease_of_request(&self, id: RequestId) -> Option<LeaseId> {
         self.live_grants(id).next().map(|(_, grant)| self.tables.lease_of(grant).key)
     }
 

@@ -7,7 +7,7 @@ use crate::tables::rows::RequestState;
 use crate::{Acquire, Denial, DenialReason, FencingToken, LeaseId, LeaseRequest, Operation, Principal, RequestId};
 
 /// A namespace and a lock name.
-type Target<'a> = (Option<&'a str>, Option<&'a str>);
+type DenialTarget<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl StateMachine {
     /// Checks whether a node should submit an operation on behalf of a client. Denies everything that `apply` would
@@ -17,11 +17,11 @@ impl StateMachine {
         if principal.is_none() && !self.is_token_required() {
             return Ok(());
         }
-        let identity = self.identify(principal)?;
+        let identity = self.identify_client(principal)?;
         if let ClientIdentity::Principal(principal_id) = identity
-            && matches!(operation, Operation::Renew(_) | Operation::RenewSeen(_) | Operation::CloseLease(_))
+            && matches!(operation, Operation::Renew(_) | Operation::ConditionalRenew(_) | Operation::CloseLease(_))
         {
-            self.check_use_in_any_namespace(principal_id)?;
+            self.check_may_acquire_any(principal_id)?;
         }
         self.check_operation(identity, operation)?;
         let may_renew_or_release = |lease| {
@@ -34,26 +34,31 @@ impl StateMachine {
                 release.locks.iter().any(|held| self.tables.grants().contains_key(&held.token))
             }
             Operation::CloseLease(close) => may_renew_or_release(close.lease),
-            Operation::Renew(renew) | Operation::RenewSeen(crate::ConditionalRenew { renew, .. }) => {
+            Operation::Renew(renew) | Operation::ConditionalRenew(crate::ConditionalRenew { renew, .. }) => {
                 renew.leases.iter().any(|renewal| may_renew_or_release(renewal.lease))
             }
             _ => true,
         };
-        if targets_own_lease { Ok(()) } else { Err(DenialReason::Unnamed) }
+        if targets_own_lease { Ok(()) } else { Err(DenialReason::TokenRequired) }
     }
 
     /// Returns the name under which a principal appears in the audit log.
     #[must_use]
     pub fn principal_name(&self, principal: &Principal) -> &str {
         match principal {
-            Principal::Secret => "the secret",
+            Principal::ClusterSecret => "the secret",
             Principal::Token(token) => self.access_entry(token).map_or("an unknown token", |entry| &entry.name),
         }
     }
 
     /// Describes a denied request for a namespace or a lock.
     #[must_use]
-    pub fn denial(&self, principal: Option<&Principal>, reason: DenialReason, (namespace, lock): Target<'_>) -> Denial {
+    pub fn lock_denial(
+        &self,
+        principal: Option<&Principal>,
+        reason: DenialReason,
+        (namespace, lock): DenialTarget<'_>,
+    ) -> Denial {
         let principal = principal.map(|principal| self.principal_name(principal).to_owned());
         Denial { reason, principal, namespace: namespace.map(str::to_owned), lock: lock.map(str::to_owned) }
     }
@@ -61,7 +66,7 @@ impl StateMachine {
     /// Describes a denied request for a lease.
     #[must_use]
     pub fn lease_denial(&self, principal: Option<&Principal>, reason: DenialReason, lease: LeaseId) -> Denial {
-        self.denial(principal, reason, self.lease_target(lease))
+        self.lock_denial(principal, reason, self.lease_target(lease))
     }
 
     /// Describes a denied operation.
@@ -69,7 +74,7 @@ impl StateMachine {
     pub fn operation_denial(&self, sender: Option<&Principal>, reason: DenialReason, operation: &Operation) -> Denial {
         // A client can send any lock name with a fencing token, so report the grant's actual lock.
         let foreign_grant_target = |token: FencingToken| {
-            self.check_grant_owner(self.identify(sender).ok()?, token, OwnerAction::RenewOrRelease).err()?;
+            self.check_grant_owner(self.identify_client(sender).ok()?, token, OwnerAction::RenewOrRelease).err()?;
             self.tables.grants().get(&token).map(|grant| lock_target(self.tables.lock_of(grant)))
         };
         let target = match operation {
@@ -94,16 +99,16 @@ impl StateMachine {
             Operation::EndHold(end) => self.request_target(end.request),
             _ => (None, None),
         };
-        self.denial(sender, reason, target)
+        self.lock_denial(sender, reason, target)
     }
 
-    fn lease_target(&self, lease: LeaseId) -> Target<'_> {
+    fn lease_target(&self, lease: LeaseId) -> DenialTarget<'_> {
         let Some(lease) = self.tables.leases().get(&lease) else { return (None, None) };
         let grant = lease.grants.as_slice().first().and_then(|token| self.tables.grants().get(token));
         (Some(self.tables.namespace_of(lease)), grant.map(|grant| self.tables.lock_of(grant).name()))
     }
 
-    fn request_target(&self, request: RequestId) -> Target<'_> {
+    fn request_target(&self, request: RequestId) -> DenialTarget<'_> {
         let lock = match self.tables.requests().get(&request).map(|record| &record.state) {
             Some(RequestState::Waiting { waiter, .. }) => {
                 self.tables.waiters().get(waiter).map(|waiter| &waiter.claim.locks[0].lock)
@@ -114,10 +119,10 @@ impl StateMachine {
     }
 }
 
-fn acquire_target(acquire: &Acquire) -> Target<'_> {
+fn acquire_target(acquire: &Acquire) -> DenialTarget<'_> {
     (Some(&acquire.namespace), acquire.locks.first().map(|lock| &*lock.name))
 }
 
-fn lock_target(lock: &LockKey) -> Target<'_> {
+fn lock_target(lock: &LockKey) -> DenialTarget<'_> {
     (Some(lock.namespace()), Some(lock.name()))
 }

@@ -30,12 +30,12 @@ impl StateMachine {
             requested.lock = self.tables.intern_lock(requested.lock.clone());
         }
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try-lock never queues") };
-        let since = self.now();
-        let deadline = since.plus_ms(wait_ms);
+        let queued_at = self.now();
+        let deadline = queued_at.plus_ms(wait_ms);
         let ahead = if claim.converted_token().is_some() { 0 } else { self.longest_queue_len(&claim.locks) };
         let id = WaiterId(self.tables.header().next_waiter);
         self.tables.header_mut().next_waiter += 1;
-        self.tables.insert_waiter(id, Waiter { claim, since, deadline, dirty_state: DirtyState::default() });
+        self.tables.insert_waiter(id, Waiter { claim, queued_at, deadline, dirty_state: DirtyState::default() });
         if let Some(principal_id) = self.acquiring_principal() {
             self.tables.set_waiter_owner(id, principal_id);
         }
@@ -49,7 +49,7 @@ impl StateMachine {
     pub(super) fn leave_queue(&mut self, acquire: &Acquire, body_hash: Option<BodyHash>, waiter: WaiterId) -> Outcome {
         self.end_waiter(waiter, LossReason::Cancelled, false);
         self.grant_freed_locks();
-        let state = RequestState::Held { until: self.retention_deadline() };
+        let state = RequestState::TryLockDenied { until: self.retention_deadline() };
         self.record_request(acquire, Request::new(acquire.attempt, body_hash, state));
         Outcome::Held(self.held_outcome(acquire, &requested_locks(acquire)))
     }
@@ -66,6 +66,6 @@ impl StateMachine {
         let (owner, lease) = (self.tables.owner_of(claim), self.tables.lease_of_claim(claim));
         let kind = EventKind::Queued { request: acquire.request, attempt: acquire.attempt, locks, owner, lease };
         let namespace = claim.namespace.clone();
-        self.emit(namespace, kind);
+        self.emit_event(namespace, kind);
     }
 }

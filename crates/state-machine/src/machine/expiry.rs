@@ -18,15 +18,15 @@ use crate::{Command, FencingToken, LeaseId, LogTime, LossReason, RequestId};
 impl StateMachine {
     /// Expires due items in order of deadline and id, up to the budget for an entry with these commands. A lease is
     /// charged for all its grants and waits, and the last lease may exceed the budget. Freed locks are not granted yet.
-    pub(super) fn expire_due(&mut self, commands: &[Command]) {
-        let mut budget = self.bounds.expiries_max(commands, self.level());
+    pub(super) fn expire_due_items(&mut self, commands: &[Command]) {
+        let mut budget = self.bounds.expiry_budget(commands, self.level());
         while budget > 0 {
-            let Some(item) = self.tables.first_due(self.now()) else { return };
+            let Some(item) = self.tables.first_due_item(self.now()) else { return };
             budget -= 1;
             match item {
                 ExpiryItem::Lease(high, low) => {
                     let lease = LeaseId(u128::from(high) << 64 | u128::from(low));
-                    budget = budget.saturating_sub(self.tables.extra_dependent_count(lease));
+                    budget = budget.saturating_sub(self.tables.close_lease_cost(lease));
                     self.end_lease(lease, LossReason::Expired);
                 }
                 ExpiryItem::Waiter(waiter) => self.end_waiter(waiter, LossReason::Expired, true),
@@ -34,8 +34,8 @@ impl StateMachine {
                     let request = self.tables.requests().find(&request).expect("a request with a deadline exists");
                     self.tables.remove_request(request);
                 }
-                ExpiryItem::Instance(client) => self.tables.remove_instance(client),
-                ExpiryItem::Delay(number) => {
+                ExpiryItem::ClientInstance(client) => self.tables.remove_instance(client),
+                ExpiryItem::LockDelay(number) => {
                     let lock = self.tables.delays_by_number().get(&number).expect("a lock-delay has a lock").clone();
                     self.end_delay(&lock);
                 }
@@ -48,12 +48,12 @@ impl StateMachine {
         self.tables.deadlines().earliest().is_none_or(|earliest| !self.tables.is_due(earliest))
     }
 
-    /// Expires a lease if it is due, without waiting for `expire_due` to reach it.
+    /// Expires a lease if it is due, without waiting for `expire_due_items` to reach it.
     pub(super) fn expire_lease_if_due(&mut self, lease: LeaseId) {
         if !self.is_nothing_due()
             && self.tables.leases().get(&lease).is_some_and(|lease| self.tables.is_due(lease.deadline))
         {
-            self.consume_side_effect_budget(1 + self.tables.extra_dependent_count(lease));
+            self.consume_side_effect_budget(1 + self.tables.close_lease_cost(lease));
             self.end_lease(lease, LossReason::Expired);
         }
     }
@@ -100,7 +100,7 @@ impl StateMachine {
         if self.is_nothing_due() {
             return;
         }
-        if self.tables.instances().get(&id.client).is_some_and(|instance| self.tables.is_due(instance.until)) {
+        if self.tables.instances().get(&id.client).is_some_and(|instance| self.tables.is_due(instance.retain_until)) {
             self.tables.remove_instance(id.client);
         }
         let Some(slot) = self.tables.requests().find(&id) else { return };
@@ -109,11 +109,13 @@ impl StateMachine {
                 self.check_waiter_alive(*waiter);
             }
             RequestState::Granted { .. } => {
-                if let Some(lease) = self.granted_lease_of(id) {
+                if let Some(lease) = self.lease_of_request(id) {
                     self.expire_lease_if_due(lease);
                 }
             }
-            RequestState::Held { until } | RequestState::Rejected { until, .. } | RequestState::Ended { until, .. } => {
+            RequestState::TryLockDenied { until }
+            | RequestState::Rejected { until, .. }
+            | RequestState::Ended { until, .. } => {
                 if self.tables.is_due(*until) {
                     self.tables.remove_request(slot);
                 }

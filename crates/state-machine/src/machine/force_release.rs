@@ -6,8 +6,8 @@ use crate::{ForceRelease, LossReason, Outcome, Rejection, ReleaseOutcome};
 impl StateMachine {
     /// Ends the grant with this token and starts its lock delay. A later grant of the lock is not affected.
     pub(super) fn force_release(&mut self, force: &ForceRelease) -> Result<Outcome, Rejection> {
-        validate::existing_lock(&force.namespace, &force.name)?;
-        validate::force_release_reason(&force.reason, &self.tables.limits(&force.namespace))?;
+        validate::check_existing_lock(&force.namespace, &force.name)?;
+        validate::check_reason(&force.reason, &self.tables.limits(&force.namespace))?;
         let released = match self.resolve_grant(&force.namespace, &force.name, force.token)? {
             GrantStatus::Ended(reason) => ReleaseOutcome { released: false, reason, still_held: false },
             GrantStatus::Held => {

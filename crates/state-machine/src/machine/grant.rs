@@ -3,26 +3,26 @@
 use std::sync::Arc;
 
 use super::state::StateMachine;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::tables::change_tracker::{BodyHash, DirtyState};
 use crate::tables::owners::PrincipalId;
 use crate::tables::rows::{Claim, Grant, GrantSlots, Lease, RenewalState, Request, RequestState, RequestedLock};
 use crate::{
-    Attempt, EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_ORDER, LeaseId, LeaseRequest, LogTime,
+    Attempt, EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LeaseId, LeaseRequest, LogTime,
     LossReason, RequestId,
 };
 
 impl StateMachine {
     /// Records the principal that owns a lease created by an acquire. A session already has an owner.
     pub(super) fn record_lease_owner(&mut self, request: LeaseRequest, lease: LeaseId, owner: Option<PrincipalId>) {
-        if let (Some(owner), LeaseRequest::Own { .. } | LeaseRequest::Hold { .. }) = (owner, request) {
+        if let (Some(owner), LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. }) = (owner, request) {
             self.tables.set_lease_owner(lease, owner);
         }
     }
 
     /// Creates a grant for each lock, a lease if the request has no session, and the request record. If the request was
     /// queued, `queued_until` is the deadline of its wait.
-    pub(super) fn grant(
+    pub(super) fn grant_locks(
         &mut self,
         claim: Claim,
         attempt: Attempt,
@@ -33,15 +33,15 @@ impl StateMachine {
         let first = FencingToken(self.tables.header().next_token);
         self.tables.header_mut().next_token += claim.locks.len() as u64;
         let lease = match claim.lease {
-            LeaseRequest::Own { ttl_ms } => {
+            LeaseRequest::Dedicated { ttl_ms } => {
                 let renewal_state = if waited { RenewalState::UNCONFIRMED } else { RenewalState::CONFIRMED };
                 self.create_lease(&claim, ttl_ms, None, renewal_state)
             }
             LeaseRequest::Hold { ttl_ms } => {
                 // The client may be gone, so cap the lease at the wait's deadline. If the client is alive, its next
                 // request extends the lease to the full TTL.
-                let deadline_max = queued_until.filter(|_| self.level() >= LEVEL_HOLD_ORDER);
-                self.create_lease(&claim, ttl_ms, deadline_max, RenewalState::HOLD_FLAG)
+                let deadline_max = queued_until.filter(|_| self.level() >= LEVEL_HOLD_SEND_ORDER);
+                self.create_lease(&claim, ttl_ms, deadline_max, RenewalState::HOLD_BIT)
             }
             LeaseRequest::Session { session } => {
                 self.tables.leases().find(&session).expect("a claim's session is open")
@@ -59,16 +59,16 @@ impl StateMachine {
             let grant = Grant {
                 slots: GrantSlots { lease, request, ..GrantSlots::default() },
                 mode: requested.mode,
-                since: self.now(),
+                granted_at: self.now(),
                 owner: claim.owner.clone(),
-                extras: claim.extras.clone(),
+                details: claim.details.clone(),
                 dirty_state: DirtyState::default(),
             };
             self.tables.insert_grant(token, &requested.lock, grant);
         }
         let granted = self.grant_outcome(lease, grants);
-        let kind = EventKind::Granted { request: claim.request, attempt, granted: granted.clone(), owner: claim.owner };
-        self.emit(claim.namespace, kind);
+        let kind = EventKind::Granted { request: claim.request, attempt, grant: granted.clone(), owner: claim.owner };
+        self.emit_event(claim.namespace, kind);
         granted
     }
 
@@ -79,7 +79,7 @@ impl StateMachine {
         let live_grant_count = lock_count;
         let state =
             RequestState::Granted { first_token: first, lock_count, converted, live_grant_count, resent: false };
-        self.tables.upsert_granted_request(claim.request, Request::new(attempt, hash, state), &claim.extras)
+        self.tables.upsert_granted_request(claim.request, Request::new(attempt, hash, state), &claim.details)
     }
 
     /// Creates a lease for the grants of one request. Its initial deadline is capped at `latest`.
@@ -108,18 +108,18 @@ impl StateMachine {
         let (id, lease) = (row.key, &row.value);
         let confirm = lease.renewal_state == RenewalState::UNCONFIRMED;
         let left_ms = if confirm { 0 } else { self.now().ms_until(lease.deadline) };
-        GrantOutcome { lease: id, grants, left_ms, confirm, forced: lease.forced_releases.into() }
+        GrantOutcome { lease: id, grants, left_ms, confirm, forced: lease.force_release_count.into() }
     }
 
     /// Replaces a grant with a new one on the same lease. The lock is never free in between.
     pub(super) fn replace_grant(
         &mut self,
-        replaced: FencingToken,
+        old_token: FencingToken,
         claim: &Claim,
         attempt: Attempt,
         body_hash: Option<BodyHash>,
     ) -> GrantOutcome {
-        let replaced_slot = self.tables.grants().find(&replaced).expect("the converted grant exists");
+        let replaced_slot = self.tables.grants().find(&old_token).expect("the converted grant exists");
         let lock = self.tables.lock_of(self.tables.grants().value_at(replaced_slot)).clone();
         let old = self.tables.remove_grant(replaced_slot);
         self.record_lost_grant(old.slots.request, LossReason::Converted);
@@ -129,24 +129,24 @@ impl StateMachine {
         let grant = Grant {
             slots: GrantSlots { request, ..old.slots },
             mode: claim.locks[0].mode,
-            since: self.now(),
+            granted_at: self.now(),
             dirty_state: DirtyState::default(),
-            extras: old.extras.into_unshared(),
+            details: old.details.into_unshared(),
             ..old
         };
         let name = lock.name().to_owned();
         let lease = self.tables.lease_of(&grant).key;
         let owner = grant.owner.clone();
-        let kind = EventKind::Converted { name: name.clone(), replaced, token, mode: grant.mode, lease, owner };
-        self.emit(claim.namespace.clone(), kind);
+        let kind = EventKind::Converted { name: name.clone(), old_token, token, mode: grant.mode, lease, owner };
+        self.emit_event(claim.namespace.clone(), kind);
         // A downgrade may unblock waiters.
         self.freed_locks.insert(lock.clone());
         let (owner, lease) = (grant.owner.clone(), grant.slots.lease);
         let converted = GrantedLock { name, mode: grant.mode, token };
         self.tables.insert_grant(token, &lock, grant);
         let granted = self.grant_outcome(lease, [converted].into());
-        let kind = EventKind::Granted { request: claim.request, attempt, granted: granted.clone(), owner };
-        self.emit(claim.namespace.clone(), kind);
+        let kind = EventKind::Granted { request: claim.request, attempt, grant: granted.clone(), owner };
+        self.emit_event(claim.namespace.clone(), kind);
         granted
     }
 }

@@ -57,7 +57,7 @@ impl StateMachine {
         }
         let owner = self.tables.owners().waiter_owner(id);
         let Some(waiter) = self.tables.remove_waiter(id) else { return };
-        self.stats.record_wait(waiter.since.ms_until(self.now()));
+        self.stats.record_wait(waiter.queued_at.ms_until(self.now()));
         self.consume_side_effect_budget(waiter.claim.locks.len());
         let request = waiter.claim.request;
         let Some(existing) = self.tables.requests().get(&request) else { return };
@@ -65,31 +65,31 @@ impl StateMachine {
         let lease_request = waiter.claim.lease;
         let granted = match waiter.claim.converted_token() {
             Some(token) => self.replace_grant(token, &waiter.claim, attempt, body_hash),
-            None => self.grant(waiter.claim, attempt, body_hash, Some(waiter.deadline)),
+            None => self.grant_locks(waiter.claim, attempt, body_hash, Some(waiter.deadline)),
         };
         self.record_lease_owner(lease_request, granted.lease, owner);
         if resent {
             let granted = self.tables.requests().get(&request).expect("it was just granted").clone();
-            let state = granted.state.clone().resent(true);
+            let state = granted.state.clone().with_resent(true);
             self.tables.upsert_request(request, Request { state, ..granted });
         }
     }
 
     /// Expires the due holders, waiters and lock delays of these locks, and grants any freed locks to waiters. Once the
     /// entry's side-effect budget is exhausted, the remaining items count as alive until a later entry expires them.
-    pub(super) fn expire_due_on_locks(&mut self, requested: &[RequestedLock]) {
+    pub(super) fn expire_due_items_for(&mut self, requested: &[RequestedLock]) {
         // Fast path; a lock can have a very large number of holders.
         if self.is_nothing_due() {
             return;
         }
-        let entry = self.tables.header().applied.map_or(0, |entry| entry.index);
+        let entry = self.tables.header().last_applied.map_or(0, |entry| entry.index);
         let max = self.bounds.expiry_checks_per_lock_max;
         for requested in requested {
             if self.side_effects_left > 0 {
                 self.expire_delay_if_due(&requested.lock);
             }
             let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
-            for token in lock.holders_to_check(entry, max) {
+            for token in lock.next_holders_to_scan(entry, max) {
                 if self.side_effects_left > 0 {
                     self.expire_grant_if_due(token);
                 }
@@ -98,7 +98,8 @@ impl StateMachine {
             // pending upgrade always matters, because it blocks another upgrade.
             let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
             let upgrade = lock.pending_upgrade();
-            let queued = if lock.excludes(requested.mode) { Vec::new() } else { lock.waiters_to_check(entry, max) };
+            let queued =
+                if lock.blocks_mode(requested.mode) { Vec::new() } else { lock.next_waiters_to_scan(entry, max) };
             for waiter in upgrade.into_iter().chain(queued) {
                 // Check a pending upgrade regardless of the budget, because it causes a second upgrade to be rejected.
                 if self.side_effects_left > 0 || upgrade == Some(waiter) {

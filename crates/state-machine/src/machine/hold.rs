@@ -8,10 +8,10 @@ use std::borrow::Cow;
 use super::state::StateMachine;
 use crate::tables::change_tracker::BodyHash;
 use crate::tables::rows::{self, Request, RequestState};
-use crate::validate::{self, invalid};
+use crate::validate::{self, invalid_field};
 use crate::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_ORDER, LeaseRequest, LogTime, LossReason, Outcome, Rejection, ReleaseOutcome,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LeaseRequest, LogTime, LossReason, Outcome, Rejection, ReleaseOutcome,
     RenewLease, RenewOutcome, RequestId, Wait,
 };
 
@@ -21,10 +21,10 @@ const FINAL_ATTEMPT: Attempt = Attempt::MAX;
 impl StateMachine {
     /// Renews the lease if the hold has its locks. Otherwise treats the command as the next attempt of the acquire,
     /// unless the client held the locks before.
-    pub(super) fn hold(&mut self, hold: &Hold) -> Result<Outcome, Rejection> {
+    pub(super) fn apply_hold(&mut self, hold: &Hold) -> Result<Outcome, Rejection> {
         let acquire = &hold.acquire;
         let LeaseRequest::Hold { ttl_ms } = acquire.lease else {
-            return Err(invalid("lease", "must be a hold lease"));
+            return Err(invalid_field("lease", "must be a hold lease"));
         };
         let id = acquire.request;
         self.tables.set_current_client(id.client);
@@ -44,8 +44,8 @@ impl StateMachine {
                 Ok(Outcome::Ended(ended))
             }
             _ if hold.token.is_some() => Err(self.not_held_rejection(hold)),
-            Some(_) if self.level() >= LEVEL_HOLD_ORDER => self.resend_hold(acquire),
-            // Below `LEVEL_HOLD_ORDER`, requests take effect in arrival order.
+            Some(_) if self.level() >= LEVEL_HOLD_SEND_ORDER => self.handle_hold_resend(acquire),
+            // Below `LEVEL_HOLD_SEND_ORDER`, requests take effect in arrival order.
             Some((attempt, ..)) if acquire.attempt == 0 || acquire.wait != Wait::Try => {
                 self.acquire(&*with_attempt(acquire, (attempt + 1).min(FINAL_ATTEMPT - 1))?)
             }
@@ -55,14 +55,14 @@ impl StateMachine {
 
     /// Handles a resend of a hold that has not been granted. The request with the greatest `send` determines whether
     /// the hold waits, and with which TTL. A request with no `send` or an equal one counts as the newest.
-    fn resend_hold(&mut self, sent: &Acquire) -> Result<Outcome, Rejection> {
+    fn handle_hold_resend(&mut self, sent: &Acquire) -> Result<Outcome, Rejection> {
         let existing = self.tables.requests().get(&sent.request).expect("the hold exists").clone();
         let is_late = (1..existing.attempt).contains(&sent.attempt);
         let is_same_try = sent.attempt == existing.attempt && sent.wait == Wait::Try;
         let acquire = with_attempt(sent, sent.attempt.max(existing.attempt))?;
         match existing.state {
             RequestState::Waiting { waiter, .. } => {
-                validate::new_acquire(&acquire, &self.tables.limits(&acquire.namespace))?;
+                validate::check_new_acquire(&acquire, &self.tables.limits(&acquire.namespace))?;
                 match acquire.wait {
                     Wait::Try if !is_late => return Ok(self.leave_queue(&acquire, existing.body_hash, waiter)),
                     Wait::Try => {}
@@ -79,18 +79,18 @@ impl StateMachine {
                 Ok(Outcome::Queued(self.queue_outcome(waiter)))
             }
             // Repeat the rejection. A duplicate must not acquire a lock that its client has given up on.
-            RequestState::Held { .. } | RequestState::Rejected { .. } if is_late || is_same_try => {
+            RequestState::TryLockDenied { .. } | RequestState::Rejected { .. } if is_late || is_same_try => {
                 self.acquire(&acquire)
             }
-            _ if is_late => Err(Rejection::Superseded { attempt: sent.attempt, by: existing.attempt }),
-            _ => self.acquire_new(&acquire, self.body_hash(&acquire)),
+            _ if is_late => Err(Rejection::Superseded { attempt: sent.attempt, latest_attempt: existing.attempt }),
+            _ => self.handle_new_acquire(&acquire, self.body_hash(&acquire)),
         }
     }
 
     /// Renews the lease of a granted hold. A delayed earlier attempt also renews it, which is harmless.
     fn renew_hold(&mut self, id: RequestId, ttl_ms: u64) -> Result<Outcome, Rejection> {
-        let lease = self.granted_lease_of(id).expect("a granted request has a grant");
-        match self.validate_renewal(&RenewLease { lease, ttl_ms: Some(ttl_ms), exact: None }, false) {
+        let lease = self.lease_of_request(id).expect("a granted request has a grant");
+        match self.validate_renewal(&RenewLease { lease, ttl_ms: Some(ttl_ms), exact_for_token: None }, false) {
             Ok(renewal) => self.apply_renewal(&renewal),
             Err(RenewOutcome::TtlOutOfRange { min_ms, max_ms }) => {
                 return Err(validate::ttl_out_of_range(ttl_ms, min_ms, max_ms));
@@ -111,7 +111,7 @@ impl StateMachine {
     /// Ends a hold permanently; later attempts have no effect. A repeated command returns the same outcome.
     pub(super) fn end_hold(&mut self, end: &EndHold) -> Result<Outcome, Rejection> {
         let id = end.request;
-        validate::request_id(id)?;
+        validate::check_request_id(id)?;
         self.tables.set_current_client(id.client);
         self.expire_request_if_due(id);
         self.grant_freed_locks();
@@ -133,21 +133,21 @@ impl StateMachine {
                 }
                 (LossReason::Released, Some(first_token))
             }
-            Some(RequestState::Held { .. } | RequestState::Rejected { .. }) => (LossReason::Released, None),
+            Some(RequestState::TryLockDenied { .. } | RequestState::Rejected { .. }) => (LossReason::Released, None),
             Some(RequestState::Ended { reason, token: Some(token), .. }) => (reason, Some(FencingToken(token.get()))),
             Some(RequestState::Ended { .. }) => (LossReason::Released, None),
         };
         self.record_hold_end(id, body_hash, EndedOutcome { reason, token });
         let reason = (reason != LossReason::Released).then_some(reason);
         // An unknown id may belong to a hold that expired long ago.
-        let is_unknown = body_hash.is_none() && self.level() >= LEVEL_HOLD_ORDER;
+        let is_unknown = body_hash.is_none() && self.level() >= LEVEL_HOLD_SEND_ORDER;
         let released = reason.is_none() && !is_unknown;
         Ok(Outcome::Released(vec![ReleaseOutcome { released, reason, still_held: false }]))
     }
 
     /// Records the end of a hold under `FINAL_ATTEMPT`.
     fn record_hold_end(&mut self, id: RequestId, body_hash: Option<BodyHash>, ended: EndedOutcome) {
-        if self.covering_low_water_mark(id).is_none() {
+        if self.low_water_mark_above(id).is_none() {
             let until =
                 if body_hash.is_none() { self.early_release_retention_deadline(id) } else { self.retention_deadline() };
             let state = RequestState::ended(ended.reason, ended.token, until);
@@ -158,7 +158,7 @@ impl StateMachine {
 
     /// Returns the retention deadline for a hold id that was released before any of its requests arrived.
     fn early_release_retention_deadline(&self, id: RequestId) -> LogTime {
-        if self.level() < LEVEL_HOLD_ORDER {
+        if self.level() < LEVEL_HOLD_SEND_ORDER {
             return self.retention_deadline();
         }
         if self.tables.requests().len() < self.bounds.requests_max / EARLY_RELEASE_CAPACITY_DIVISOR {
@@ -172,7 +172,7 @@ impl StateMachine {
 /// Returns `acquire` with its attempt number set to `attempt`.
 fn with_attempt(acquire: &Acquire, attempt: Attempt) -> Result<Cow<'_, Acquire>, Rejection> {
     match attempt {
-        FINAL_ATTEMPT => Err(invalid("send", format!("must be at most {}", FINAL_ATTEMPT - 1))),
+        FINAL_ATTEMPT => Err(invalid_field("send", format!("must be at most {}", FINAL_ATTEMPT - 1))),
         _ if attempt == acquire.attempt => Ok(Cow::Borrowed(acquire)),
         _ => Ok(Cow::Owned(Acquire { attempt, ..acquire.clone() })),
     }

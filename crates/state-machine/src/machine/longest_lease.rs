@@ -36,7 +36,7 @@ impl LongestLeaseScan {
         if let Some(waiters) = tables.waiters().iter_chunk(self.next_waiter_chunk) {
             self.next_waiter_chunk += 1;
             let requested_ttls = waiters.map(|(_, waiter)| match waiter.claim.lease {
-                LeaseRequest::Own { ttl_ms } | LeaseRequest::Hold { ttl_ms } => ttl_ms,
+                LeaseRequest::Dedicated { ttl_ms } | LeaseRequest::Hold { ttl_ms } => ttl_ms,
                 LeaseRequest::Session { .. } | LeaseRequest::Convert { .. } => 0,
             });
             self.longest_ms = requested_ttls.fold(self.longest_ms, u64::max);

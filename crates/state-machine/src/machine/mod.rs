@@ -11,7 +11,7 @@ mod bounds;
 mod cancel;
 mod claim;
 mod close_lease;
-mod contended;
+mod contention;
 mod convert;
 mod deadlock;
 mod dedup;
@@ -40,7 +40,7 @@ mod try_lock_precheck;
 mod usage;
 mod views;
 
-pub use apply::Effects;
+pub use apply::ApplyEffects;
 pub use bounds::Bounds;
 pub use longest_lease::LongestLeaseScan;
 pub use persist::{Changes, RowChange, UnsortedChanges};

@@ -2,7 +2,7 @@ use super::state::StateMachine;
 use crate::tables::change_tracker::salted_body_hash;
 use crate::tables::rows::{Lease, RenewalState, Session};
 use crate::{EventKind, OpenSession, OpenSessionOutcome, Outcome, Rejection, codec};
-use crate::{validate, validate::invalid, validate::limit_reached};
+use crate::{validate, validate::invalid_field, validate::limit_reached};
 
 impl StateMachine {
     /// Opens a session. A repeated command returns the remaining TTL without renewing the session. The id of an ended
@@ -10,14 +10,14 @@ impl StateMachine {
     pub(super) fn open_session(&mut self, open: &OpenSession) -> Result<Outcome, Rejection> {
         let session = open.session;
         if !session.is_session() {
-            return Err(invalid("session", "ids whose first 64 bits are zero are reserved"));
+            return Err(invalid_field("session", "ids whose first 64 bits are zero are reserved"));
         }
         self.expire_lease_if_due(session);
         let body_hash = salted_body_hash(codec::encode(open), self.body_hash_salt());
         if let Some(lease) = self.tables.leases().get(&session) {
             return match &lease.session {
                 Some(existing) if existing.body_hash == body_hash => {
-                    Ok(Outcome::Opened(OpenSessionOutcome { left_ms: self.now().ms_until(lease.deadline) }))
+                    Ok(Outcome::SessionOpened(OpenSessionOutcome { left_ms: self.now().ms_until(lease.deadline) }))
                 }
                 _ => Err(Rejection::BodyMismatch),
             };
@@ -26,7 +26,7 @@ impl StateMachine {
             return Err(Rejection::NoSession { session, reason: Some(reason) });
         }
         let limits = self.tables.limits(&open.namespace);
-        validate::open_session(open, &limits)?;
+        validate::check_open_session(open, &limits)?;
         self.check_not_in_grace_period()?;
         if self.tables.lease_count_in(&open.namespace) >= limits.leases_max {
             return Err(limit_reached("leases_max", limits.leases_max));
@@ -41,7 +41,7 @@ impl StateMachine {
         lease.session = Some(Box::new(Session {
             owner: open.owner.as_str().into(),
             metadata: open.metadata.as_str().into(),
-            since: now,
+            opened_at: now,
             body_hash,
             waits: std::collections::BTreeSet::new(),
             queued_lock_count: 0,
@@ -50,7 +50,7 @@ impl StateMachine {
         if let Some(principal_id) = self.acquiring_principal() {
             self.tables.set_lease_owner(session, principal_id);
         }
-        self.emit(namespace, EventKind::SessionOpened { lease: session, owner: open.owner.as_str().into() });
-        Ok(Outcome::Opened(OpenSessionOutcome { left_ms: open.ttl_ms }))
+        self.emit_event(namespace, EventKind::SessionOpened { lease: session, owner: open.owner.as_str().into() });
+        Ok(Outcome::SessionOpened(OpenSessionOutcome { left_ms: open.ttl_ms }))
     }
 }

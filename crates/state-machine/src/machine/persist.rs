@@ -22,7 +22,7 @@ pub struct Changes {
     /// The rows, sorted by key.
     pub rows: Vec<RowChange>,
     /// The last applied entry reflected in these rows.
-    pub applied: Option<EntryId>,
+    pub last_applied: Option<EntryId>,
     /// See [`StateMachine::newest_event`].
     pub newest_event: Revision,
     /// See [`StateMachine::stored_bytes`].
@@ -33,7 +33,7 @@ impl Changes {
     /// Returns the number of changed requests that are the only changed row on their checkpoint page. These are
     /// expensive to write. Hold requests are scattered in this way because their ids are random.
     #[must_use]
-    pub fn scattered_request_count(&self) -> usize {
+    pub fn lone_request_row_count(&self) -> usize {
         let same_page = |one: &RowChange, next: &RowChange| request_page(&one.key) == request_page(&next.key);
         self.rows.chunk_by(same_page).filter(|rows| rows.len() == 1 && request_page(&rows[0].key).is_some()).count()
     }
@@ -44,7 +44,7 @@ impl Changes {
 pub struct UnsortedChanges {
     header: Vec<u8>,
     rows: ChangedRows,
-    applied: Option<EntryId>,
+    last_applied: Option<EntryId>,
     newest_event: Revision,
     stored_bytes: u64,
 }
@@ -56,8 +56,8 @@ impl UnsortedChanges {
         let header = RowChange { key: HEADER_KEY.to_vec(), value: Some(self.header) };
         let rows = self.rows.into_rows().map(|(key, value)| RowChange { key, value });
         let rows = std::iter::once(header).chain(rows).collect();
-        let Self { applied, newest_event, stored_bytes, .. } = self;
-        Changes { rows, applied, newest_event, stored_bytes }
+        let Self { last_applied, newest_event, stored_bytes, .. } = self;
+        Changes { rows, last_applied, newest_event, stored_bytes }
     }
 }
 
@@ -72,7 +72,13 @@ impl StateMachine {
         let rows = self.tables.take_changed_rows();
         let header = self.tables.header_row();
         let stored_bytes = self.stored_bytes();
-        UnsortedChanges { header, rows, applied: self.applied(), newest_event: self.newest_event, stored_bytes }
+        UnsortedChanges {
+            header,
+            rows,
+            last_applied: self.last_applied(),
+            newest_event: self.newest_event,
+            stored_bytes,
+        }
     }
 
     /// Returns the number of rows changed since the last [`Self::take_changes`], excluding the header and rows that
@@ -91,7 +97,7 @@ impl StateMachine {
 
     /// Returns all rows in snapshot order, header first.
     #[must_use]
-    pub fn rows(&mut self) -> Vec<(Vec<u8>, Vec<u8>)> {
+    pub fn to_rows(&mut self) -> Vec<(Vec<u8>, Vec<u8>)> {
         self.iter_rows().collect()
     }
 
@@ -104,7 +110,7 @@ impl StateMachine {
     pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Self, RestoreError> {
         let tables = Tables::from_rows(rows)?;
         let last_revision_of = |entry: EntryId| Revision { index: entry.index, ordinal: u32::MAX };
-        let newest_event = tables.header().applied.map(last_revision_of).unwrap_or_default();
+        let newest_event = tables.header().last_applied.map(last_revision_of).unwrap_or_default();
         Ok(Self { tables, newest_event, ..Self::default() })
     }
 

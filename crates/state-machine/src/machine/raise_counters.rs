@@ -4,7 +4,7 @@ use crate::{Outcome, RAISED_COUNTER_MAX, RaiseCounters};
 impl StateMachine {
     /// Raises the token and lease counters. Never lowers them.
     pub(super) fn raise_counters(&mut self, raise: RaiseCounters) -> Outcome {
-        let (header, to) = (self.tables.header_mut(), raise.to.min(RAISED_COUNTER_MAX));
+        let (header, to) = (self.tables.header_mut(), raise.minimum.min(RAISED_COUNTER_MAX));
         header.next_token = header.next_token.max(to);
         header.next_lease = header.next_lease.max(to);
         Outcome::Done

@@ -13,7 +13,7 @@ impl StateMachine {
         requested: &[RequestedLock],
         body_hash: BodyHash,
     ) -> Outcome {
-        let state = RequestState::Held { until: self.retention_deadline() };
+        let state = RequestState::TryLockDenied { until: self.retention_deadline() };
         self.record_request(acquire, Request::new(acquire.attempt, Some(body_hash), state));
         Outcome::Held(self.held_outcome(acquire, requested))
     }
@@ -43,9 +43,9 @@ impl StateMachine {
     pub(super) fn permit_limit_conflict(&self, requested: &[RequestedLock]) -> Option<Rejection> {
         requested.iter().find_map(|requested| {
             let asked = requested.mode.permit_limit()?;
-            let limit = self.tables.locks().get(&requested.lock)?.conflicting_limit(requested.mode)?;
+            let limit = self.tables.locks().get(&requested.lock)?.conflicting_permit_limit(requested.mode)?;
             let name = requested.lock.name().to_owned();
-            Some(Rejection::LimitConflict { name, limit, asked })
+            Some(Rejection::PermitLimitConflict { name, limit, requested: asked })
         })
     }
 
@@ -60,7 +60,7 @@ impl StateMachine {
     }
 
     pub(super) fn describe_holders(&self, acquire: &Acquire, requested: &[RequestedLock], max: usize) -> HeldOutcome {
-        let requester_lease = self.tables.lease_of_lease_request(acquire.lease);
+        let requester_lease = self.tables.resolve_lease(acquire.lease);
         let blocked = |requested: &&RequestedLock| {
             self.tables.locks().get(&requested.lock).is_some_and(|lock| !lock.admits_new_request(requested.mode))
         };
@@ -72,8 +72,8 @@ impl StateMachine {
         HeldOutcome {
             name: key.name().to_owned(),
             holders: holders.map(|holder| HolderView { principal: String::new(), ..holder }).collect(),
-            waiters: u32::try_from(waiters).unwrap_or(u32::MAX),
-            by_self: requester_lease.is_some_and(|lease| self.tables.is_held_under(lease, key)),
+            waiter_count: u32::try_from(waiters).unwrap_or(u32::MAX),
+            by_self: requester_lease.is_some_and(|lease| self.tables.is_held_by_lease(lease, key)),
             delay_left_ms: self.delay_left_ms(key),
         }
     }

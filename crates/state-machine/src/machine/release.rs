@@ -8,11 +8,11 @@ impl StateMachine {
     /// an error, and the outcome includes the reason if it is still recorded. The whole command is rejected if a token
     /// belongs to another lock or was never issued.
     pub(super) fn release(&mut self, release: &Release) -> Result<Outcome, Rejection> {
-        validate::release(release)?;
+        validate::check_release(release)?;
         // Fast path: a single lock needs no intermediate list.
         if let [held] = release.locks.as_slice() {
             let status = self.resolve_grant(&release.namespace, &held.name, held.token)?;
-            return Ok(Outcome::Released(vec![self.release_one(held.token, status)]));
+            return Ok(Outcome::Released(vec![self.release_grant(held.token, status)]));
         }
         let mut status = Vec::with_capacity(release.locks.len());
         for held in &release.locks {
@@ -23,13 +23,13 @@ impl StateMachine {
         for (held, status) in release.locks.iter().zip(status) {
             released.push(match status {
                 GrantStatus::Held if skip_all => ReleaseOutcome { released: false, reason: None, still_held: true },
-                status => self.release_one(held.token, status),
+                status => self.release_grant(held.token, status),
             });
         }
         Ok(Outcome::Released(released))
     }
 
-    fn release_one(&mut self, token: FencingToken, status: GrantStatus) -> ReleaseOutcome {
+    fn release_grant(&mut self, token: FencingToken, status: GrantStatus) -> ReleaseOutcome {
         match status {
             GrantStatus::Ended(reason) => ReleaseOutcome { released: false, reason, still_held: false },
             GrantStatus::Held => {

@@ -6,7 +6,7 @@
 //! fetches its session when the count increases, or when a delayed response has a lower count than it has already seen.
 
 use super::state::StateMachine;
-use crate::validate::{self, invalid};
+use crate::validate::{self, invalid_field};
 use crate::{ConditionalRenew, FencingToken, LeaseId, LossReason, Outcome, Rejection, Renew, RenewLease, RenewOutcome};
 
 /// A renewal that has passed validation and can be applied.
@@ -14,7 +14,7 @@ pub(super) struct ValidatedRenewal {
     lease: LeaseId,
     ttl_ms: u64,
     /// Whether the deadline may move earlier.
-    exact: bool,
+    may_shorten: bool,
 }
 
 impl StateMachine {
@@ -23,7 +23,7 @@ impl StateMachine {
     /// renewed in the meantime; missing elements count as false.
     pub(super) fn renew(&mut self, renew: &Renew, stale: &[bool]) -> Result<Outcome, Rejection> {
         if !renew.leases.is_empty() {
-            validate::renewals(&renew.leases)?;
+            validate::check_renewals(&renew.leases)?;
         }
         let stale = stale.iter().copied().chain(std::iter::repeat(false));
         let renewals = renew.leases.iter().zip(stale);
@@ -39,7 +39,7 @@ impl StateMachine {
         let skip_all = validated.iter().any(Result::is_err);
         let outcome = |validated: Result<ValidatedRenewal, RenewOutcome>| match validated {
             Err(outcome) => outcome,
-            Ok(_) if skip_all => RenewOutcome::Untouched,
+            Ok(_) if skip_all => RenewOutcome::Skipped,
             Ok(renewal) => self.apply_renewal(&renewal),
         };
         Ok(Outcome::Renewed(validated.into_iter().map(outcome).collect()))
@@ -47,23 +47,26 @@ impl StateMachine {
 
     /// Like `renew`, but an exact renewal has no effect if the lease's renewal count no longer matches `seen`.
     pub(super) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Result<Outcome, Rejection> {
-        let ConditionalRenew { renew, seen } = command;
-        if seen.len() != renew.leases.len() {
-            return Err(invalid("seen", format!("has {} entries for {} leases", seen.len(), renew.leases.len())));
+        let ConditionalRenew { renew, renewal_counts } = command;
+        if renewal_counts.len() != renew.leases.len() {
+            return Err(invalid_field(
+                "seen",
+                format!("has {} entries for {} leases", renewal_counts.len(), renew.leases.len()),
+            ));
         }
         // Compare all counts before renewing anything, because a lease may be listed twice.
-        let is_stale = |(renewal, seen): (&RenewLease, &u32)| {
-            renewal.exact.is_some() && self.renewal_count(renewal.lease) != *seen
+        let is_stale = |(renewal, renewal_counts): (&RenewLease, &u32)| {
+            renewal.exact_for_token.is_some() && self.renewal_count(renewal.lease) != *renewal_counts
         };
-        let stale: Vec<bool> = renew.leases.iter().zip(seen).map(is_stale).collect();
+        let stale: Vec<bool> = renew.leases.iter().zip(renewal_counts).map(is_stale).collect();
         self.renew(renew, &stale)
     }
 
     pub(super) fn apply_renewal(&mut self, renewal: &ValidatedRenewal) -> RenewOutcome {
         let lease = self.tables.leases().get(&renewal.lease).expect("a renewable lease exists");
-        let (before, forced) = (lease.deadline, lease.forced_releases);
+        let (before, forced) = (lease.deadline, lease.force_release_count);
         let requested_deadline = self.now().plus_ms(renewal.ttl_ms);
-        let deadline = if renewal.exact { requested_deadline } else { requested_deadline.max(before) };
+        let deadline = if renewal.may_shorten { requested_deadline } else { requested_deadline.max(before) };
         self.tables.renew_lease(renewal.lease, renewal.ttl_ms, deadline);
         RenewOutcome::Alive { left_ms: self.now().ms_until(deadline), forced: forced.into() }
     }
@@ -89,14 +92,14 @@ impl StateMachine {
         if !self.may_renew(id) {
             return Err(RenewOutcome::Denied);
         }
-        if let Some(token) = renewal.exact
+        if let Some(token) = renewal.exact_for_token
             && !self.is_attached_to(token, id)
         {
             let lost = self.tables.losses().get_by_token(token);
             return Err(RenewOutcome::Gone { reason: lost.map(|(_, loss)| loss.reason) });
         }
         if stale {
-            return Err(RenewOutcome::Untouched);
+            return Err(RenewOutcome::Skipped);
         }
         let ttl_ms = renewal.ttl_ms.unwrap_or(lease.ttl_ms);
         // The lease's existing TTL remains valid even if the limits have been lowered.
@@ -106,7 +109,7 @@ impl StateMachine {
                 return Err(RenewOutcome::TtlOutOfRange { min_ms: limits.ttl_ms_min, max_ms: limits.ttl_ms_max });
             }
         }
-        Ok(ValidatedRenewal { lease: id, ttl_ms, exact: renewal.exact.is_some() })
+        Ok(ValidatedRenewal { lease: id, ttl_ms, may_shorten: renewal.exact_for_token.is_some() })
     }
 
     fn is_attached_to(&self, token: FencingToken, lease: LeaseId) -> bool {

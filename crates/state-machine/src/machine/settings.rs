@@ -13,9 +13,9 @@ impl StateMachine {
         match &set.namespace {
             None => self.tables.header_mut().limits = set.limits.clone(),
             Some(namespace) => {
-                validate::namespace(namespace)?;
+                validate::check_namespace(namespace)?;
                 self.check_override_capacity(namespace)?;
-                self.tables.set_limit_overrides(namespace, Some(LimitOverrides::All(Box::new(set.limits.clone()))));
+                self.tables.set_limit_overrides(namespace, Some(LimitOverrides::Full(Box::new(set.limits.clone()))));
             }
         }
         self.tables.bump_limits_version();
@@ -35,7 +35,7 @@ impl StateMachine {
                 }
             }
             Some(namespace) => {
-                validate::namespace(namespace)?;
+                validate::check_namespace(namespace)?;
                 let mut overrides = self.tables.limit_overrides_of(namespace);
                 for LimitChange { limit, value } in &change.changes {
                     match value {
@@ -52,7 +52,8 @@ impl StateMachine {
         }
         self.tables.bump_limits_version();
         let now = self.limits_of(change.namespace.as_deref());
-        let changed = |limit: Limit| LimitChangeOutcome { limit, before: limit.get(&before), now: limit.get(&now) };
+        let changed =
+            |limit: Limit| LimitChangeOutcome { limit, old_value: limit.get(&before), new_value: limit.get(&now) };
         Ok(Outcome::LimitsChanged(change.changes.iter().map(|requested| changed(requested.limit)).collect()))
     }
 
@@ -70,9 +71,9 @@ impl StateMachine {
     }
 
     pub(super) fn set_level(&mut self, set: &SetLevel) -> Result<Outcome, Rejection> {
-        let level = self.tables.header().level;
-        if set.level < level {
-            return Err(Rejection::Level { needed: set.level, level });
+        let current = self.tables.header().level;
+        if set.level < current {
+            return Err(Rejection::FormatLevel { required: set.level, current });
         }
         self.tables.header_mut().level = set.level;
         Ok(Outcome::Done)
@@ -81,11 +82,11 @@ impl StateMachine {
 
 fn check_limits(limits: &Limits) -> Result<(), Rejection> {
     if limits.ttl_ms_min == 0 {
-        return Err(validate::invalid("limits.ttl_ms_min", "must be at least 1"));
+        return Err(validate::invalid_field("limits.ttl_ms_min", "must be at least 1"));
     }
     if limits.ttl_ms_max < limits.ttl_ms_min {
         let problem = format!("must be at least ttl_ms_min, which is {}", limits.ttl_ms_min);
-        return Err(validate::invalid("limits.ttl_ms_max", problem));
+        return Err(validate::invalid_field("limits.ttl_ms_max", problem));
     }
     Ok(())
 }
@@ -94,17 +95,17 @@ fn check_changes(change: &ChangeLimits) -> Result<(), Rejection> {
     let count = change.changes.len();
     if !(1..=Limit::ALL.len()).contains(&count) {
         let problem = format!("must name 1 to {} limits, not {count}", Limit::ALL.len());
-        return Err(validate::invalid("changes", problem));
+        return Err(validate::invalid_field("changes", problem));
     }
     for (index, LimitChange { limit, value }) in change.changes.iter().enumerate() {
-        let (name, LimitRange { lowest, highest, .. }) = (limit.name(), limit.range());
+        let (name, LimitRange { min, max, .. }) = (limit.name(), limit.range());
         let problem = match value {
-            Some(value) if (lowest..=highest).contains(value) => continue,
+            Some(value) if (min..=max).contains(value) => continue,
             None if change.namespace.is_some() => continue,
-            Some(value) => format!("{name} must be between {lowest} and {highest}, not {value}"),
+            Some(value) => format!("{name} must be between {min} and {max}, not {value}"),
             None => format!("{name} cannot be unset cluster-wide: specify a value"),
         };
-        return Err(validate::invalid(format!("changes[{index}].value"), problem));
+        return Err(validate::invalid_field(format!("changes[{index}].value"), problem));
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ pub(super) enum ClientIdentity {
     Anonymous,
     /// A client without an access token while tokens are required.
     Unauthenticated,
-    Secret,
+    ClusterSecret,
     Principal(PrincipalId),
 }
 
@@ -39,7 +39,7 @@ pub struct StateMachine {
     /// The events emitted so far by the current entry.
     pub(super) events: Vec<Event>,
     /// True while an entry is being applied. Remains true if `apply` panics.
-    pub(super) applying: bool,
+    pub(super) is_applying: bool,
     /// Used only for metrics.
     pub(super) stats: ApplyStats,
     /// See [`Self::newest_event`]. Not part of the replicated state, because a node that installed a snapshot has only
@@ -65,7 +65,7 @@ impl StateMachine {
     /// persisted or sent.
     #[must_use]
     pub fn is_consistent(&self) -> bool {
-        !self.applying
+        !self.is_applying
     }
 
     /// Sets whether subsequent entries are counted in [`Self::stats`].
@@ -81,8 +81,8 @@ impl StateMachine {
 
     /// Returns the last applied entry.
     #[must_use]
-    pub fn applied(&self) -> Option<EntryId> {
-        self.tables.header().applied
+    pub fn last_applied(&self) -> Option<EntryId> {
+        self.tables.header().last_applied
     }
 
     /// Returns an upper bound on the revisions of all events up to the last applied entry. This is the revision of the
@@ -132,11 +132,11 @@ impl StateMachine {
         self.side_effects_left = self.side_effects_left.saturating_sub(count);
     }
 
-    pub(super) fn emit(&mut self, namespace: Arc<str>, kind: EventKind) {
-        let index = self.tables.header().applied.map_or(0, |entry| entry.index);
+    pub(super) fn emit_event(&mut self, namespace: Arc<str>, kind: EventKind) {
+        let index = self.tables.header().last_applied.map_or(0, |entry| entry.index);
         let ordinal = u32::try_from(self.events.len()).expect("an entry has fewer than 2^32 events");
         let revision = Revision { index, ordinal };
-        self.events.push(Event { revision, at: self.now(), namespace, kind });
+        self.events.push(Event { revision, time: self.now(), namespace, kind });
     }
 }
 

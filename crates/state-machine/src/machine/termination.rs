@@ -1,7 +1,7 @@
 //! Ends grants, leases and waits, regardless of the cause.
 
 use super::state::StateMachine;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::containers::table::Row;
 use crate::tables::keys::WaiterId;
 use crate::tables::queue::Lock;
@@ -13,7 +13,7 @@ impl StateMachine {
     /// does.
     pub(super) fn end_grant(&mut self, token: FencingToken, reason: LossReason, note: &str) {
         let Some(slot) = self.tables.grants().find(&token) else { return };
-        let grant = self.terminate_grant(slot, reason, note);
+        let grant = self.end_grant_keep_lease(slot, reason, note);
         let Row { key: id, value: lease } = self.tables.leases().row(grant.slots.lease);
         if lease.session.is_none() && lease.grants.is_empty() {
             self.close_empty_lease(grant.slots.lease, reason);
@@ -30,7 +30,7 @@ impl StateMachine {
         let waits = session.as_ref().map(|session| session.waits.clone());
         for token in &tokens {
             let grant = self.tables.grants().find(token).expect("a lease's grants exist");
-            self.terminate_grant(grant, reason, "");
+            self.end_grant_keep_lease(grant, reason, "");
         }
         for waiter in waits.into_iter().flatten() {
             self.end_waiter(waiter, reason, false);
@@ -54,11 +54,11 @@ impl StateMachine {
         let attempt = self.tables.requests().row(slot).value.attempt;
         let names = waiter.claim.locks.iter().map(|requested| requested.lock.name().to_owned()).collect();
         let kind = EventKind::WaitEnded { request, attempt, reason, timed_out, names, owner, lease };
-        self.emit(waiter.claim.namespace, kind);
+        self.emit_event(waiter.claim.namespace, kind);
         self.end_request(slot, reason, None);
     }
 
-    fn terminate_grant(&mut self, slot: SlotId, reason: LossReason, note: &str) -> Grant {
+    fn end_grant_keep_lease(&mut self, slot: SlotId, reason: LossReason, note: &str) -> Grant {
         let row = self.tables.grants().row(slot);
         let (token, grant) = (row.key, &row.value);
         let (slots, lock) = (grant.slots, self.tables.lock_of(grant).clone());
@@ -66,9 +66,9 @@ impl StateMachine {
         let name = lock.name().to_owned();
         let lease = self.tables.lease_of(grant).key;
         let owner = grant.owner.clone();
-        let kind = EventKind::Lost { name, token, mode: grant.mode, lease, owner, reason, note: note.to_owned() };
-        let upgrade = if has_waiters { self.tables.upgrade_of(token) } else { None };
-        self.emit(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)).clone(), kind);
+        let kind = EventKind::GrantEnded { name, token, mode: grant.mode, lease, owner, reason, note: note.to_owned() };
+        let upgrade = if has_waiters { self.tables.pending_upgrade_of(token) } else { None };
+        self.emit_event(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)).clone(), kind);
         if let Some(upgrade) = upgrade {
             // A pending upgrade ends with its grant. End it first, because its event is built from the grant.
             self.end_waiter(upgrade, reason, false);
@@ -80,7 +80,7 @@ impl StateMachine {
         if reason == LossReason::Forced {
             self.tables.record_force_release(slots.lease);
         }
-        let delay_ms = grant.extras.lock_delay_ms;
+        let delay_ms = grant.details.lock_delay_ms;
         if delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
             self.tables.start_or_extend_delay(lock.clone(), self.now().plus_ms(delay_ms));
         }
@@ -101,7 +101,7 @@ impl StateMachine {
         let id = *id;
         if let Some(session) = &lease.session {
             let (namespace, owner) = (self.tables.namespace_of(lease).clone(), session.owner.clone());
-            self.emit(namespace, EventKind::SessionEnded { lease: id, owner, reason });
+            self.emit_event(namespace, EventKind::SessionEnded { lease: id, owner, reason });
         }
         self.tables.remove_lease(slot);
         self.stats.record_lease_end(reason);

@@ -26,9 +26,9 @@ impl StateMachine {
         let is_first_attempt = acquire.wait == Wait::Try
             && acquire.attempt <= 1
             && !self.tables.requests().contains_key(&acquire.request)
-            && self.covering_low_water_mark(acquire.request).is_none();
+            && self.low_water_mark_above(acquire.request).is_none();
         let is_eligible = match acquire.lease {
-            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => true,
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => true,
             // A request with an unusable session must be rejected through the log.
             LeaseRequest::Session { session } => self.tables.leases().get(&session).is_some_and(|lease| {
                 lease.session.is_some()

@@ -29,7 +29,7 @@ impl StateMachine {
     /// Returns a number greater than every fencing token and lease number issued so far. Used only by tests and
     /// backups.
     #[must_use]
-    pub fn highest_counter(&self) -> u64 {
+    pub fn counter_upper_bound(&self) -> u64 {
         self.tables.header().next_token.max(self.tables.header().next_lease)
     }
 
@@ -57,9 +57,9 @@ impl StateMachine {
     /// from 0. This lets a reader scan a million namespaces while others access the state in between.
     #[must_use]
     pub fn namespaces_in_chunk(&self, chunk_index: usize) -> Option<Vec<NamespaceUsage>> {
-        let usage = |(namespace, leases): (&Arc<str>, u64)| NamespaceUsage {
+        let usage = |(namespace, lease_count): (&Arc<str>, u64)| NamespaceUsage {
             namespace: namespace.clone(),
-            leases,
+            lease_count,
             leases_max: self.tables.limits(namespace).leases_max,
         };
         let rows = self.tables.namespaces().iter_chunk(chunk_index)?;

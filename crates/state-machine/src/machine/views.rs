@@ -19,7 +19,7 @@ use crate::{
 
 impl StateMachine {
     #[must_use]
-    pub fn sizes(&self) -> TableSizes {
+    pub fn table_sizes(&self) -> TableSizes {
         let tables = &self.tables;
         TableSizes {
             grants: tables.grants().len(),
@@ -49,13 +49,13 @@ impl StateMachine {
     /// Returns a lock with all its holders and waiters, or `None` if it has no holder, waiter, lock delay or recorded
     /// loss.
     #[must_use]
-    pub fn lock(&self, namespace: &str, name: &str) -> Option<LockView> {
-        self.lock_truncated(namespace, name, usize::MAX)
+    pub fn get_lock(&self, namespace: &str, name: &str) -> Option<LockView> {
+        self.get_lock_truncated(namespace, name, usize::MAX)
     }
 
     /// Like `lock`, but lists at most `listed_max` holders and `listed_max` waiters.
     #[must_use]
-    pub fn lock_truncated(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
+    pub fn get_lock_truncated(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
         let key = LockKey::new(namespace, name);
         let lock = self.tables.locks().get(&key);
         (lock.is_some() || self.tables.losses().get_by_lock(&key).is_some())
@@ -66,12 +66,12 @@ impl StateMachine {
     pub fn holder_summary(&self, namespace: &str, name: &str) -> HolderSummary {
         let key = LockKey::new(namespace, name);
         let Some(lock) = self.tables.locks().get(&key) else { return HolderSummary::Free };
-        let non_exclusive = |holders| HolderSummary::NonExclusive { holders };
+        let non_exclusive = |holder_count| HolderSummary::NonExclusive { holder_count };
         match lock.holders() {
             [] if lock.is_delayed() => HolderSummary::Delayed { left_ms: self.delay_left_ms(&key) },
             [] => HolderSummary::Free,
             [token] => self.exclusive_holder(*token).map_or(non_exclusive(1), HolderSummary::Exclusive),
-            holders => non_exclusive(holders.len()),
+            holder_count => non_exclusive(holder_count.len()),
         }
     }
 
@@ -97,7 +97,7 @@ impl StateMachine {
     /// Lists the locks that have a holder, waiter or lock delay and whose name starts with `prefix`, in name order
     /// starting after `after`. Each view lists at most [`LISTED_MAX`] holders and as many waiters.
     #[must_use]
-    pub fn locks(&self, namespace: &str, prefix: &str, after: Option<&str>, max: usize) -> Vec<LockView> {
+    pub fn list_locks(&self, namespace: &str, prefix: &str, after: Option<&str>, max: usize) -> Vec<LockView> {
         let first = LockKey::new(namespace, prefix);
         let from = match after.map(|after| LockKey::new(namespace, after)) {
             Some(after) if after >= first => Bound::Excluded(after),
@@ -147,7 +147,7 @@ impl StateMachine {
 
     /// Returns a session, or `None` if it is not open.
     #[must_use]
-    pub fn session(&self, session: LeaseId) -> Option<SessionView> {
+    pub fn get_session(&self, session: LeaseId) -> Option<SessionView> {
         let lease = self.tables.leases().get(&session)?;
         let session_row = lease.session.as_ref()?;
         let grant = |token: &FencingToken| {
@@ -155,7 +155,7 @@ impl StateMachine {
             let name = self.tables.lock_of(grant).name().to_owned();
             Some(SessionGrantView { name, mode: grant.mode, token: *token })
         };
-        let upgrades = lease.grants.as_slice().iter().filter(|token| self.tables.upgrade_of(**token).is_some());
+        let upgrades = lease.grants.as_slice().iter().filter(|token| self.tables.pending_upgrade_of(**token).is_some());
         Some(SessionView {
             session,
             namespace: self.tables.namespace_of(lease).to_string(),
@@ -163,44 +163,44 @@ impl StateMachine {
             metadata: session_row.metadata.to_string(),
             ttl_ms: lease.ttl_ms,
             left_ms: self.now().ms_until(lease.deadline),
-            open_ms: session_row.since.ms_until(self.now()),
+            open_ms: session_row.opened_at.ms_until(self.now()),
             grants: lease.grants.as_slice().iter().take(LISTED_MAX).filter_map(grant).collect(),
             grant_count: lease.grants.as_slice().len(),
-            waits: session_row.waits.len() + upgrades.count(),
-            forced: lease.forced_releases.into(),
+            wait_count: session_row.waits.len() + upgrades.count(),
+            forced: lease.force_release_count.into(),
         })
     }
 
     /// Lists the open sessions of a namespace in id order, starting after `after`.
     #[must_use]
-    pub fn sessions(&self, namespace: &str, after: Option<LeaseId>, max: usize) -> Vec<SessionView> {
+    pub fn list_sessions(&self, namespace: &str, after: Option<LeaseId>, max: usize) -> Vec<SessionView> {
         let Some(found) = self.tables.namespace(namespace) else { return Vec::new() };
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let ids = found.sessions.range((from, Bound::Unbounded)).take(max);
-        ids.filter_map(|session| self.session(*session)).collect()
+        ids.filter_map(|session| self.get_session(*session)).collect()
     }
 
     /// Returns the status of a request. A rejected request had no effect, so it is reported as unknown.
     #[must_use]
-    pub fn request(&self, request: RequestId) -> RequestView {
+    pub fn request_status(&self, request: RequestId) -> RequestView {
         let Some(record) = self.tables.requests().get(&request) else { return RequestView::Unknown };
         let attempt = record.attempt;
         match record.state {
             RequestState::Waiting { .. } => RequestView::Waiting { attempt },
             RequestState::Granted { .. } => match self.current_grant_outcome(request) {
-                Some(granted) => RequestView::Granted { attempt, granted },
+                Some(grant) => RequestView::Granted { attempt, grant },
                 None => RequestView::Unknown,
             },
-            RequestState::Held { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
+            RequestState::TryLockDenied { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
             RequestState::Ended { reason, token, .. } => {
-                RequestView::Ended { attempt, ended: EndedOutcome { reason, token: rows::to_fencing_token(token) } }
+                RequestView::Ended { attempt, outcome: EndedOutcome { reason, token: rows::to_fencing_token(token) } }
             }
         }
     }
 
     /// Returns the number of waiters ahead of a request, or `None` if it is not queued.
     #[must_use]
-    pub fn waiters_ahead_of(&self, request: RequestId) -> Option<u32> {
+    pub fn count_waiters_ahead(&self, request: RequestId) -> Option<u32> {
         let RequestState::Waiting { waiter, .. } = self.tables.requests().get(&request)?.state else { return None };
         Some(self.queue_outcome(waiter).ahead)
     }
@@ -213,13 +213,13 @@ impl StateMachine {
             owner: grant.owner.to_string(),
             lease: *id,
             mode: grant.mode,
-            held_ms: grant.since.ms_until(self.now()),
+            held_ms: grant.granted_at.ms_until(self.now()),
             left_ms: self.now().ms_until(lease.deadline),
-            metadata: grant.extras.metadata.clone(),
-            actor: grant.extras.actor().unwrap_or_default().to_owned(),
-            version: grant.extras.version,
-            value: Bytes::copy_from_slice(&grant.extras.value),
-            principal: grant.extras.principal.clone(),
+            metadata: grant.details.metadata.clone(),
+            actor: grant.details.actor().unwrap_or_default().to_owned(),
+            version: grant.details.version,
+            value: Bytes::copy_from_slice(&grant.details.value),
+            principal: grant.details.principal.clone(),
         })
     }
 
@@ -231,7 +231,7 @@ impl StateMachine {
 
     fn loss_view(&self, loss: &LossRecord) -> LossView {
         let note = loss.note.as_deref().unwrap_or_default().to_owned();
-        LossView { token: loss.token, reason: loss.reason, note, ago_ms: loss.at.ms_until(self.now()) }
+        LossView { token: loss.token, reason: loss.reason, note, ago_ms: loss.lost_at.ms_until(self.now()) }
     }
 
     fn lock_view(&self, key: &LockKey, lock: Option<&Lock>, listed_max: usize) -> LockView {
@@ -258,11 +258,11 @@ impl StateMachine {
                 request: claim.request,
                 owner: self.tables.owner_of(claim).to_string(),
                 mode,
-                waited_ms: waiter.since.ms_until(self.now()),
+                waited_ms: waiter.queued_at.ms_until(self.now()),
                 left_ms: self.now().ms_until(waiter.deadline),
                 lease: self.tables.lease_of_claim(claim),
-                actor: claim.extras.actor().unwrap_or_default().to_owned(),
-                metadata: held.map_or(&claim.extras, |grant| &grant.extras).metadata.clone(),
+                actor: claim.details.actor().unwrap_or_default().to_owned(),
+                metadata: held.map_or(&claim.details, |grant| &grant.details).metadata.clone(),
                 converted_token: claim.converted_token(),
             }
         };
@@ -273,7 +273,7 @@ impl StateMachine {
     pub(super) fn queue_outcome(&self, id: WaiterId) -> QueueOutcome {
         let Waiter { claim, deadline, .. } = self.tables.waiters().get(&id).expect("a waiting request has a waiter");
         let ahead = |requested: &RequestedLock| {
-            self.tables.locks().get(&requested.lock).map_or(0, |lock| lock.count_ahead_of(id))
+            self.tables.locks().get(&requested.lock).map_or(0, |lock| lock.count_waiters_ahead(id))
         };
         let ahead = claim.locks.iter().map(ahead).max().unwrap_or(0);
         QueueOutcome { ahead: u32::try_from(ahead).unwrap_or(u32::MAX), deadline: *deadline }

@@ -12,15 +12,15 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::packed_changes::{MergedChanges, PackedChanges, Packer};
+use super::packed_changes::{ChangePacker, MergedChanges, PackedChanges};
 use super::snapshot::io_error;
 use super::snapshot_format::assert_row_size;
-use super::{SnapshotError, removal};
+use super::{SnapshotError, file_removal};
 use crate::Changes;
 
 /// Backlog size at which a snapshot is needed, unless the state is more than twice as large. This is enough for the
 /// changes of about 450,000 holds.
-const FULL_THRESHOLD_BYTES_MIN: usize = 64 << 20;
+const CAPACITY_BYTES_MIN: usize = 64 << 20;
 
 /// The snapshot that a backlog's changes are relative to. It stays readable if its file is removed.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ pub(super) struct BaseSnapshot {
 
 impl BaseSnapshot {
     pub(super) fn open(path: &Path) -> Result<Self, SnapshotError> {
-        let file = removal::open_shared(path).map_err(io_error(path))?;
+        let file = file_removal::open_shared(path).map_err(io_error(path))?;
         Ok(Self { path: path.to_owned(), file: Arc::new(file) })
     }
 }
@@ -62,8 +62,8 @@ impl BacklogState {
         self.change_lists[self.lists_being_read..].iter().map(PackedChanges::size_bytes).sum()
     }
 
-    fn full_threshold_bytes(&self) -> usize {
-        FULL_THRESHOLD_BYTES_MIN.max(self.stored_bytes / 2)
+    fn capacity_bytes(&self) -> usize {
+        CAPACITY_BYTES_MIN.max(self.stored_bytes / 2)
     }
 }
 
@@ -80,11 +80,11 @@ impl Backlog {
 
     pub(super) fn is_full(&self) -> bool {
         let state = self.state();
-        state.unread_bytes() > state.full_threshold_bytes()
+        state.unread_bytes() > state.capacity_bytes()
     }
 
     pub(super) fn push(&self, changes: Changes) {
-        let mut packer = Packer::default();
+        let mut packer = ChangePacker::default();
         for row in changes.rows {
             assert_row_size(&row.key, row.value.as_deref().unwrap_or_default());
             packer.push(&row.key, row.value.as_deref());
@@ -92,7 +92,7 @@ impl Backlog {
         let mut state = self.state();
         state.change_lists.push(packer.finish());
         state.stored_bytes = usize::try_from(changes.stored_bytes).unwrap_or(usize::MAX);
-        let needs_compaction = state.unread_bytes() / 2 > state.full_threshold_bytes().max(state.compacted_bytes);
+        let needs_compaction = state.unread_bytes() / 2 > state.capacity_bytes().max(state.compacted_bytes);
         drop(state);
         if needs_compaction {
             self.compact();
@@ -121,7 +121,7 @@ impl Backlog {
         let exclusive = self.read_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.state();
         state.lists_being_read = state.change_lists.len();
-        let guard = BacklogReadGuard { backlog: self, _exclusive: exclusive };
+        let guard = BacklogReadGuard { backlog: self, _guard: exclusive };
         (guard, state.base.clone(), MergedChanges::new(&state.change_lists))
     }
 }
@@ -135,7 +135,7 @@ impl fmt::Debug for Backlog {
 /// A read of the backlog in progress. If it is dropped without calling [`Self::rebase`], the backlog keeps all changes.
 pub(super) struct BacklogReadGuard<'a> {
     backlog: &'a Backlog,
-    _exclusive: MutexGuard<'a, ()>,
+    _guard: MutexGuard<'a, ()>,
 }
 
 impl BacklogReadGuard<'_> {
@@ -159,12 +159,12 @@ mod tests {
     use super::*;
     use crate::RowChange;
 
-    fn push(backlog: &Backlog, fill: u8) {
-        let rows = vec![RowChange { key: vec![1], value: Some(vec![fill; FULL_THRESHOLD_BYTES_MIN / 8]) }];
+    fn push_filled_row(backlog: &Backlog, fill: u8) {
+        let rows = vec![RowChange { key: vec![1], value: Some(vec![fill; CAPACITY_BYTES_MIN / 8]) }];
         backlog.push(Changes { rows, ..Changes::default() });
     }
 
-    fn fill_bytes(backlog: &Backlog) -> Vec<u8> {
+    fn fill_byte_per_list(backlog: &Backlog) -> Vec<u8> {
         let fill = |list: &PackedChanges| MergedChanges::new(std::slice::from_ref(list)).peek().unwrap().1.unwrap()[0];
         backlog.state().change_lists.iter().map(fill).collect()
     }
@@ -172,22 +172,22 @@ mod tests {
     #[test]
     fn oversized_backlog_drops_superseded_changes() {
         let backlog = Backlog::default();
-        (1..8).for_each(|fill| push(&backlog, fill));
+        (1..8).for_each(|fill| push_filled_row(&backlog, fill));
         assert!(!backlog.is_full());
-        push(&backlog, 8);
+        push_filled_row(&backlog, 8);
         assert!(backlog.is_full());
-        (9..=16).for_each(|fill| push(&backlog, fill));
-        assert_eq!(fill_bytes(&backlog), [16]);
+        (9..=16).for_each(|fill| push_filled_row(&backlog, fill));
+        assert_eq!(fill_byte_per_list(&backlog), [16]);
     }
 
     #[test]
     fn changes_pushed_during_read_survive_rebase() {
         let backlog = Backlog::default();
-        push(&backlog, 1);
+        push_filled_row(&backlog, 1);
         let (guard, ..) = backlog.begin_read();
-        push(&backlog, 2);
+        push_filled_row(&backlog, 2);
         backlog.compact();
         guard.rebase(None);
-        assert_eq!(fill_bytes(&backlog), [2]);
+        assert_eq!(fill_byte_per_list(&backlog), [2]);
     }
 }

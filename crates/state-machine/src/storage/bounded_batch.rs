@@ -3,8 +3,8 @@
 use super::{CheckpointError, RowBatch, RowStore};
 
 /// Row and byte limits for each batch while the whole checkpoint is being replaced.
-const REPLACE_BATCH_ROWS: usize = 1_000;
-const REPLACE_BATCH_BYTES: usize = 1 << 20;
+const BATCH_ROWS_MAX: usize = 1_000;
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Applies changes in order, in batches of bounded size.
 pub(super) struct BoundedBatch<'a> {
@@ -18,11 +18,11 @@ pub(super) struct BoundedBatch<'a> {
 impl<'a> BoundedBatch<'a> {
     pub(super) fn new(store: &'a dyn RowStore) -> Self {
         let batch = RowBatch::default();
-        Self { store, batch, bytes: 0, rows_max: REPLACE_BATCH_ROWS, bytes_max: REPLACE_BATCH_BYTES }
+        Self { store, batch, bytes: 0, rows_max: BATCH_ROWS_MAX, bytes_max: BATCH_BYTES_MAX }
     }
 
     /// Creates a single unbounded batch, which is applied atomically.
-    pub(super) fn atomic(store: &'a dyn RowStore) -> Self {
+    pub(super) fn unbounded(store: &'a dyn RowStore) -> Self {
         Self { rows_max: usize::MAX, bytes_max: usize::MAX, ..Self::new(store) }
     }
 

@@ -18,9 +18,9 @@ use leasehold_failpoints::failpoint;
 
 use super::backlog::{Backlog, BaseSnapshot};
 use super::bounded_batch::BoundedBatch;
-use super::gate::Gate;
 use super::merged_rows::MergedRows;
-use super::pages::{IntoPages, Page};
+use super::pages::{Page, PageIter};
+use super::pin_lock::PinLock;
 use super::sled_store::{SledStore, io_error};
 use super::snapshot_format::{StoredSnapshotHeader, assert_row_size};
 use super::{CheckpointError, RowScan, RowStore, SnapshotError, SnapshotFile};
@@ -36,13 +36,13 @@ const VERSION: u8 = 3;
 // All data is in one tree. Keys of rows and pages start with `ROW_PREFIX`, and this module's metadata keys sort before
 // them.
 const ROW_PREFIX: u8 = b'r';
-const KEY_VERSION: &[u8] = b"m/version";
+const VERSION_KEY: &[u8] = b"m/version";
 /// Present while the checkpoint is being replaced, or while a write is split into batches. The stored rows are then a
 /// mix of the old and the new state.
-const KEY_REPLACING: &[u8] = b"m/replacing";
+const REPLACE_MARKER_KEY: &[u8] = b"m/replacing";
 /// The revision of the newest event, and the last applied entry at the time it was written. Older builds update the
 /// rows without updating this key, so the value is valid only for that entry.
-const KEY_NEWEST_EVENT: &[u8] = b"m/newest-event";
+const NEWEST_EVENT_KEY: &[u8] = b"m/newest-event";
 
 /// An encoded key and value.
 type RawRow = (Vec<u8>, Vec<u8>);
@@ -50,17 +50,17 @@ type RawRow = (Vec<u8>, Vec<u8>);
 /// A handle to the checkpoint's sled directory. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Checkpoint {
-    inner: Arc<Inner>,
+    inner: Arc<CheckpointInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct CheckpointInner {
     dir: PathBuf,
     store: Box<dyn RowStore>,
-    gate: Gate,
+    pin_lock: PinLock,
     backlog: Backlog,
-    /// Whether [`KEY_REPLACING`] exists.
-    replacing: AtomicBool,
+    /// Whether [`REPLACE_MARKER_KEY`] exists.
+    is_replacing: AtomicBool,
 }
 
 impl Checkpoint {
@@ -74,27 +74,31 @@ impl Checkpoint {
     pub fn with_store(store: Box<dyn RowStore>, dir: &Path) -> Result<Self, CheckpointError> {
         let _marker = store.create_open_marker()?;
         if store.is_empty()? {
-            store.insert(KEY_VERSION, &[VERSION])?;
+            store.insert(VERSION_KEY, &[VERSION])?;
         }
-        let version = store.get(KEY_VERSION)?;
+        let version = store.get(VERSION_KEY)?;
         match version.as_deref() {
             Some([VERSION]) => {}
             Some([found]) => {
-                return Err(CheckpointError::Version { path: dir.to_owned(), found: *found, supported: VERSION });
+                return Err(CheckpointError::UnsupportedVersion {
+                    path: dir.to_owned(),
+                    found: *found,
+                    supported: VERSION,
+                });
             }
             _ => {
                 let source = RestoreError::Inconsistent("the format version is missing".to_owned());
-                return Err(CheckpointError::Restore { path: dir.to_owned(), source });
+                return Err(CheckpointError::InvalidState { path: dir.to_owned(), source });
             }
         }
-        let replacing = store.get(KEY_REPLACING)?.is_some();
+        let replacing = store.get(REPLACE_MARKER_KEY)?.is_some();
         Ok(Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(CheckpointInner {
                 dir: dir.to_owned(),
                 store,
-                gate: Gate::default(),
+                pin_lock: PinLock::default(),
                 backlog: Backlog::default(),
-                replacing: AtomicBool::new(replacing),
+                is_replacing: AtomicBool::new(replacing),
             }),
         })
     }
@@ -125,9 +129,9 @@ impl Checkpoint {
         let mut state = self.load_state()?;
         // A value that cannot be decoded was written by another build. Ignoring it only narrows the range of revisions
         // from which watches can resume.
-        let hint = self.inner.store.get(KEY_NEWEST_EVENT)?;
+        let hint = self.inner.store.get(NEWEST_EVENT_KEY)?;
         let hint = hint.and_then(|hint| codec::decode::<(EntryId, Revision)>(&hint).ok());
-        if let Some((_, newest)) = hint.filter(|(applied, _)| Some(*applied) == state.applied()) {
+        if let Some((_, newest)) = hint.filter(|(applied, _)| Some(*applied) == state.last_applied()) {
             state.set_newest_event(newest);
         }
         Ok(Some(state))
@@ -145,7 +149,7 @@ impl Checkpoint {
             return Ok(None);
         }
         let Some(row) = self.inner.store.get(&row_key(HEADER_KEY))? else { return Ok(None) };
-        let undecodable = |source| self.restore_error(RestoreError::Row { key: HEADER_KEY.to_vec(), source });
+        let undecodable = |source| self.restore_error(RestoreError::InvalidRow { key: HEADER_KEY.to_vec(), source });
         decode_header(&row).map(Some).map_err(undecodable)
     }
 
@@ -164,20 +168,20 @@ impl Checkpoint {
     /// Panics if a key or value is too large for a snapshot.
     pub fn write(&self, changes: Changes) -> Result<(), CheckpointError> {
         if self.has_backlog() {
-            self.defer(changes);
+            self.defer_write(changes);
             return Ok(());
         }
-        let _guard = self.inner.gate.write();
+        let _guard = self.inner.pin_lock.write();
         if self.is_replacing() {
-            return Err(CheckpointError::Replacing { path: self.inner.dir.clone() });
+            return Err(CheckpointError::ReplaceIncomplete { path: self.inner.dir.clone() });
         }
         let store = &*self.inner.store;
         let is_split = changes.rows.len() > ATOMIC_WRITE_ROWS_MAX;
         let mut batch = if is_split {
-            self.begin_replacing()?;
+            self.begin_replace()?;
             BoundedBatch::new(store)
         } else {
-            BoundedBatch::atomic(store)
+            BoundedBatch::unbounded(store)
         };
         let mut current_page: Option<(Vec<u8>, Page)> = None;
         for row in changes.rows {
@@ -202,10 +206,10 @@ impl Checkpoint {
         if let Some((key, page)) = current_page {
             batch.insert_or_remove(row_key(&key), page.encode())?;
         }
-        if let Some(applied) = changes.applied {
-            batch.insert(KEY_NEWEST_EVENT.into(), codec::encode(&(applied, changes.newest_event)))?;
+        if let Some(applied) = changes.last_applied {
+            batch.insert(NEWEST_EVENT_KEY.into(), codec::encode(&(applied, changes.newest_event)))?;
         }
-        if is_split { self.end_replacing(batch) } else { batch.apply() }?;
+        if is_split { self.finish_replace(batch) } else { batch.apply() }?;
         self.inner.store.compact(changes.stored_bytes)
     }
 
@@ -214,14 +218,14 @@ impl Checkpoint {
     ///
     /// # Panics
     /// Panics if the rows are not in key order or are too large for a snapshot.
-    pub fn defer(&self, changes: Changes) {
+    pub fn defer_write(&self, changes: Changes) {
         self.inner.backlog.push(changes);
     }
 
     /// Like [`Self::install`], but only starts a backlog on top of the snapshot, which must be durable.
     pub fn defer_install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
         let base = BaseSnapshot::open(&snapshot.path)?;
-        let _guard = self.inner.gate.write();
+        let _guard = self.inner.pin_lock.write();
         self.inner.backlog.reset(Some(base));
         Ok(())
     }
@@ -241,10 +245,10 @@ impl Checkpoint {
     /// Writes the backlog to the checkpoint. This reads the whole state, and a crash has the same effect as in
     /// [`Self::replace`]. On error, the backlog is unchanged.
     pub fn flush_backlog(&self) -> Result<(), SnapshotError> {
-        let _guard = self.inner.gate.write();
+        let _guard = self.inner.pin_lock.write();
         if self.has_backlog() {
             let (guard, base, changes) = self.inner.backlog.begin_read();
-            self.overwrite(MergedRows::new(self, base, changes)?.into_rows())?;
+            self.replace_locked(MergedRows::new(self, base, changes)?.into_rows())?;
             guard.rebase(None);
         }
         Ok(())
@@ -264,22 +268,22 @@ impl Checkpoint {
         self.restore_error(RestoreError::Inconsistent(format!("the value at {key:02x?} is not a page of rows")))
     }
 
-    /// Sets the replacement marker. Until [`Self::end_replacing`], a crash leaves no checkpoint.
-    fn begin_replacing(&self) -> Result<(), CheckpointError> {
+    /// Sets the replacement marker. Until [`Self::finish_replace`], a crash leaves no checkpoint.
+    fn begin_replace(&self) -> Result<(), CheckpointError> {
         let store = &*self.inner.store;
         failpoint!("checkpoint::replace::before").map_err(|e| io_error(&self.inner.dir, e))?;
-        self.inner.replacing.store(true, Ordering::Release);
-        store.insert(KEY_REPLACING, &[1])?;
+        self.inner.is_replacing.store(true, Ordering::Release);
+        store.insert(REPLACE_MARKER_KEY, &[1])?;
         store.flush()?;
         failpoint!("checkpoint::replacing::after").map_err(|e| io_error(&self.inner.dir, e))
     }
 
-    fn end_replacing(&self, mut batch: BoundedBatch<'_>) -> Result<(), CheckpointError> {
+    fn finish_replace(&self, mut batch: BoundedBatch<'_>) -> Result<(), CheckpointError> {
         failpoint!("checkpoint::replaced::before").map_err(|e| io_error(&self.inner.dir, e))?;
-        batch.remove(KEY_REPLACING.into())?;
+        batch.remove(REPLACE_MARKER_KEY.into())?;
         batch.apply()?;
         self.inner.store.flush()?;
-        self.inner.replacing.store(false, Ordering::Release);
+        self.inner.is_replacing.store(false, Ordering::Release);
         failpoint!("checkpoint::replace::after").map_err(|e| io_error(&self.inner.dir, e))
     }
 
@@ -289,7 +293,7 @@ impl Checkpoint {
     /// # Panics
     /// Panics if the rows are not in key order or are too large for a snapshot.
     pub fn replace(&self, rows: impl IntoIterator<Item = RawRow>) -> Result<(), CheckpointError> {
-        self.replace_all(rows.into_iter().map(Ok::<_, CheckpointError>))
+        self.try_replace(rows.into_iter().map(Ok::<_, CheckpointError>))
     }
 
     /// Makes all previous writes durable.
@@ -300,34 +304,34 @@ impl Checkpoint {
     /// Blocks writes to the checkpoint until the returned guard is dropped. Waits for a write in progress to finish.
     #[must_use]
     pub fn pin(&self) -> CheckpointPin {
-        self.inner.gate.pin();
+        self.inner.pin_lock.pin();
         CheckpointPin { checkpoint: self.clone() }
     }
 
     #[must_use]
     pub fn is_pinned(&self) -> bool {
-        self.inner.gate.is_pinned()
+        self.inner.pin_lock.is_pinned()
     }
 
     /// Returns whether the checkpoint is pinned and either more than [`super::PIN_CHANGED_ROWS_MAX`] rows have changed
-    /// since the last checkpoint, or a write has waited longer than [`super::PIN_MS_MAX`]. The applier then throttles
+    /// since the last checkpoint, or a write has waited longer than [`super::PIN_WAIT_MS_MAX`]. The applier then throttles
     /// itself by calling [`Self::wait_until_unpinned`] between entries.
     #[must_use]
     pub fn is_pin_limit_exceeded(&self, changed_rows: usize) -> bool {
-        self.inner.gate.is_pin_limit_exceeded(changed_rows)
+        self.inner.pin_lock.is_pin_limit_exceeded(changed_rows)
     }
 
     /// Waits until the checkpoint is no longer pinned. Returns false on timeout.
     #[must_use]
     pub fn wait_until_unpinned(&self, timeout: Duration) -> bool {
-        self.inner.gate.wait_until_unpinned(timeout)
+        self.inner.pin_lock.wait_until_unpinned(timeout)
     }
 
     /// Returns whether a replacement or a split write was started but not finished. Only a full replacement recovers
     /// from that.
     #[must_use]
     pub fn is_replacing(&self) -> bool {
-        self.inner.replacing.load(Ordering::Acquire)
+        self.inner.is_replacing.load(Ordering::Acquire)
     }
 
     fn is_empty(&self) -> Result<bool, CheckpointError> {
@@ -345,7 +349,7 @@ impl Checkpoint {
     }
 
     pub(super) fn restore_error(&self, source: RestoreError) -> CheckpointError {
-        CheckpointError::Restore { path: self.inner.dir.clone(), source }
+        CheckpointError::InvalidState { path: self.inner.dir.clone(), source }
     }
 
     pub(super) fn load_rows(&self) -> Result<CheckpointRows<'_>, CheckpointError> {
@@ -354,21 +358,21 @@ impl Checkpoint {
     }
 
     /// Replaces all rows with `rows` and drops the backlog.
-    pub(super) fn replace_all<E: From<CheckpointError>>(
+    pub(super) fn try_replace<E: From<CheckpointError>>(
         &self,
         rows: impl Iterator<Item = Result<RawRow, E>>,
     ) -> Result<(), E> {
-        let _guard = self.inner.gate.write();
-        self.overwrite(rows)?;
+        let _guard = self.inner.pin_lock.write();
+        self.replace_locked(rows)?;
         self.inner.backlog.reset(None);
         Ok(())
     }
 
     /// Replaces all rows. The caller must hold the gate's write guard. Unchanged rows are skipped, because a lagging
     /// follower already has most rows of the snapshot it receives.
-    fn overwrite<E: From<CheckpointError>>(&self, rows: impl Iterator<Item = Result<RawRow, E>>) -> Result<(), E> {
+    fn replace_locked<E: From<CheckpointError>>(&self, rows: impl Iterator<Item = Result<RawRow, E>>) -> Result<(), E> {
         let store = &*self.inner.store;
-        self.begin_replacing()?;
+        self.begin_replace()?;
 
         let mut previous = None;
         let rows = rows.inspect(|row| {
@@ -380,7 +384,7 @@ impl Checkpoint {
         let mut old = store.scan(&[ROW_PREFIX])?;
         let mut next_old = old.next().transpose()?;
         let mut batch = BoundedBatch::new(store);
-        for stored in IntoPages::new(rows) {
+        for stored in PageIter::new(rows) {
             let (key, value) = stored?;
             let key = row_key(&key);
             while let Some((old_key, _)) = next_old.take_if(|(old_key, _)| *old_key < key) {
@@ -399,7 +403,7 @@ impl Checkpoint {
             batch.remove(old_key)?;
             next_old = old.next().transpose()?;
         }
-        self.end_replacing(batch).map_err(E::from)
+        self.finish_replace(batch).map_err(E::from)
     }
 }
 
@@ -422,7 +426,7 @@ impl CheckpointPin {
 
 impl Drop for CheckpointPin {
     fn drop(&mut self) {
-        self.checkpoint.inner.gate.unpin();
+        self.checkpoint.inner.pin_lock.unpin();
     }
 }
 

@@ -15,7 +15,7 @@ pub enum CheckpointError {
     Panicked { path: PathBuf, message: String },
     /// A previous process exited while reading the directory, possibly because the directory is corrupt.
     #[error("checkpoint {path}: a previous process exited while opening it")]
-    Interrupted { path: PathBuf },
+    OpenInterrupted { path: PathBuf },
     /// Another process has the checkpoint open. It is not corrupt and must not be removed.
     #[error(
         "checkpoint {path} is in use by another process. Stop that process, or give this node its own data directory"
@@ -24,13 +24,13 @@ pub enum CheckpointError {
     /// A replacement was started but not finished. Recover with [`Checkpoint::replace`](super::Checkpoint::replace) or
     /// [`Checkpoint::install`](super::Checkpoint::install).
     #[error("checkpoint {path} cannot be updated: its replacement is incomplete")]
-    Replacing { path: PathBuf },
+    ReplaceIncomplete { path: PathBuf },
     /// The rows are not a valid state: they cannot be decoded, do not match the hash, or are inconsistent.
     #[error("checkpoint {path}: {source}")]
-    Restore { path: PathBuf, source: RestoreError },
+    InvalidState { path: PathBuf, source: RestoreError },
     /// The checkpoint has an unsupported format version.
     #[error("checkpoint {path} has format version {found}, but this build supports only version {supported}")]
-    Version { path: PathBuf, found: u8, supported: u8 },
+    UnsupportedVersion { path: PathBuf, found: u8, supported: u8 },
 }
 
 impl CheckpointError {
@@ -50,10 +50,10 @@ impl CheckpointError {
         match self {
             Self::Sled { .. }
             | Self::Panicked { .. }
-            | Self::Interrupted { .. }
-            | Self::Restore { .. }
-            | Self::Version { .. } => true,
-            Self::InUse { .. } | Self::Replacing { .. } => false,
+            | Self::OpenInterrupted { .. }
+            | Self::InvalidState { .. }
+            | Self::UnsupportedVersion { .. } => true,
+            Self::InUse { .. } | Self::ReplaceIncomplete { .. } => false,
         }
     }
 }

@@ -9,28 +9,28 @@ use std::path::{Path, PathBuf};
 
 use leasehold_failpoints::failpoint;
 
+use super::file_removal;
 use super::files::{ignore_not_found, sync_dir, sync_parent, with_suffix};
-use super::removal;
 use super::temporary_file::remove_if_exists;
 
 /// The file in which sled stores almost all of its data.
 pub(super) const DB_FILE: &str = "db";
 
 /// Returns the path where the compacted copy is written.
-pub(super) fn new_dir(dir: &Path) -> PathBuf {
+pub(super) fn new_dir_path(dir: &Path) -> PathBuf {
     with_suffix(dir, ".new")
 }
 
-fn old_dir(dir: &Path) -> PathBuf {
+fn old_dir_path(dir: &Path) -> PathBuf {
     with_suffix(dir, ".old")
 }
 
 /// Replaces `dir` with the compacted copy.
-pub(super) fn swap(dir: &Path) -> io::Result<()> {
-    let new = new_dir(dir);
+pub(super) fn swap_dirs(dir: &Path) -> io::Result<()> {
+    let new = new_dir_path(dir);
     sync_dir(&new)?;
     failpoint!("checkpoint::swap::before")?;
-    std::fs::rename(dir, old_dir(dir))?;
+    std::fs::rename(dir, old_dir_path(dir))?;
     sync_parent(dir)?;
     failpoint!("checkpoint::set_aside::after")?;
     std::fs::rename(new, dir)?;
@@ -40,18 +40,18 @@ pub(super) fn swap(dir: &Path) -> io::Result<()> {
 
 /// Completes a swap that was interrupted by a crash, and removes leftover directories.
 pub(super) fn finish_swap(dir: &Path) -> io::Result<()> {
-    let new = new_dir(dir);
+    let new = new_dir_path(dir);
     if new.exists() && !dir.exists() {
         std::fs::rename(&new, dir)?;
         sync_parent(dir)?;
     }
     remove_sled_dir(&new)?;
-    remove_sled_dir(&old_dir(dir))
+    remove_sled_dir(&old_dir_path(dir))
 }
 
 /// Removes a sled directory if it exists.
 pub(super) fn remove_sled_dir(dir: &Path) -> io::Result<()> {
-    removal::remove(&dir.join(DB_FILE))?;
+    file_removal::remove(&dir.join(DB_FILE))?;
     remove_if_exists(&open_marker_path(dir))?;
     ignore_not_found(std::fs::remove_dir_all(dir)).map(drop)
 }

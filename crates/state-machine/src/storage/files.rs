@@ -26,7 +26,7 @@ pub enum RecordError {
         "file {path} has format version {found}, but this build supports only version {supported}: run the \
          Leasehold release that wrote it"
     )]
-    Version { path: PathBuf, found: u8, supported: u8 },
+    UnsupportedVersion { path: PathBuf, found: u8, supported: u8 },
     /// The file is truncated, too long, or fails its checksum.
     #[error("file {path} is corrupt: {problem}")]
     Corrupt { path: PathBuf, problem: String },
@@ -116,7 +116,7 @@ pub fn read_record(path: &Path, magic: [u8; 8], version: u8) -> Result<Option<Ve
     let rest = content.strip_prefix(&magic).ok_or_else(|| RecordError::BadMagic { path: path.to_owned() })?;
     let (&found, rest) = rest.split_first().ok_or_else(|| corrupt("truncated after the magic number".to_owned()))?;
     if found != version {
-        return Err(RecordError::Version { path: path.to_owned(), found, supported: version });
+        return Err(RecordError::UnsupportedVersion { path: path.to_owned(), found, supported: version });
     }
     let truncated = || corrupt("truncated header".to_owned());
     let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(truncated)?;

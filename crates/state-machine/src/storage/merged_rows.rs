@@ -13,13 +13,13 @@ use crate::RestoreError;
 /// Every failure to read a base snapshot is reported as [`SnapshotError::Corrupt`].
 pub(super) struct MergedRows<'a> {
     checkpoint: &'a Checkpoint,
-    source: Source<'a>,
+    source: RowSource<'a>,
     changes: MergedChanges,
     /// The next row of the source, or `None` once the source is exhausted.
     next_row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-enum Source<'a> {
+enum RowSource<'a> {
     Checkpoint(CheckpointRows<'a>),
     Snapshot(Box<SnapshotReader>),
 }
@@ -31,9 +31,9 @@ impl<'a> MergedRows<'a> {
         changes: MergedChanges,
     ) -> Result<Self, SnapshotError> {
         let source = match base {
-            None => Source::Checkpoint(checkpoint.load_rows()?),
+            None => RowSource::Checkpoint(checkpoint.load_rows()?),
             Some(BaseSnapshot { path, file }) => {
-                Source::Snapshot(Box::new(SnapshotReader::from_file(&path, file).map_err(into_corrupt_error)?.0))
+                RowSource::Snapshot(Box::new(SnapshotReader::from_file(&path, file).map_err(into_corrupt_error)?.0))
             }
         };
         let mut rows = Self { checkpoint, source, changes, next_row: Some(Default::default()) };
@@ -84,16 +84,16 @@ impl<'a> MergedRows<'a> {
     /// Builds the error for rows that are not a valid state, attributing it to the base.
     pub(super) fn invalid_state_error(&self, error: RestoreError) -> SnapshotError {
         match &self.source {
-            Source::Checkpoint(_) => self.checkpoint.restore_error(error).into(),
-            Source::Snapshot(reader) => reader.corrupt_error(error.to_string()),
+            RowSource::Checkpoint(_) => self.checkpoint.restore_error(error).into(),
+            RowSource::Snapshot(reader) => reader.corrupt_error(error.to_string()),
         }
     }
 
     fn advance_source(&mut self) -> Result<(), SnapshotError> {
         match (&mut self.source, &mut self.next_row) {
             (_, None) => {}
-            (Source::Checkpoint(rows), next) => *next = rows.next().transpose()?,
-            (Source::Snapshot(reader), Some((key, value))) => {
+            (RowSource::Checkpoint(rows), next) => *next = rows.next().transpose()?,
+            (RowSource::Snapshot(reader), Some((key, value))) => {
                 if !reader.read_row(key, value).map_err(into_corrupt_error)? {
                     self.next_row = None;
                 }
@@ -107,7 +107,9 @@ fn into_corrupt_error(error: SnapshotError) -> SnapshotError {
     let corrupt = |path, problem| SnapshotError::Corrupt { path, problem };
     match error {
         SnapshotError::Io { path, source } => corrupt(path, source.to_string()),
-        SnapshotError::Version { path, found, .. } => corrupt(path, format!("unexpected format version {found}")),
+        SnapshotError::UnsupportedVersion { path, found, .. } => {
+            corrupt(path, format!("unexpected format version {found}"))
+        }
         other => other,
     }
 }

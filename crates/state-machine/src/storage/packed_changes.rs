@@ -21,12 +21,12 @@ impl PackedChanges {
 }
 
 #[derive(Default)]
-pub(super) struct Packer {
+pub(super) struct ChangePacker {
     bytes: Vec<u8>,
     last_key: Vec<u8>,
 }
 
-impl Packer {
+impl ChangePacker {
     /// Appends a change. Keys must ascend. A value of `None` removes the row.
     pub(super) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
         assert!(self.bytes.is_empty() || *self.last_key < *key, "rows must be sorted");
@@ -58,7 +58,7 @@ impl Packer {
 /// Iterates over several lists in key order, returning only the newest change to each row.
 pub(super) struct MergedChanges {
     /// Boxed, so that the heap moves only pointers.
-    cursors: BinaryHeap<Box<Cursor>>,
+    cursors: BinaryHeap<Box<ChangeCursor>>,
     last_key: Vec<u8>,
 }
 
@@ -66,7 +66,7 @@ impl MergedChanges {
     /// `lists` are ordered from oldest to newest.
     pub(super) fn new(lists: &[PackedChanges]) -> Self {
         let start = |(sequence, list): (usize, &PackedChanges)| {
-            let mut cursor = Cursor { bytes: list.0.clone(), sequence, offset: 0, key: Vec::new(), value: None };
+            let mut cursor = ChangeCursor { bytes: list.0.clone(), sequence, offset: 0, key: Vec::new(), value: None };
             cursor.advance().then(|| Box::new(cursor))
         };
         Self { cursors: lists.iter().enumerate().filter_map(start).collect(), last_key: Vec::new() }
@@ -90,7 +90,7 @@ impl MergedChanges {
     }
 
     pub(super) fn pack(mut self) -> PackedChanges {
-        let mut packer = Packer::default();
+        let mut packer = ChangePacker::default();
         while let Some((key, value)) = self.peek() {
             packer.push(key, value);
             self.advance();
@@ -100,7 +100,7 @@ impl MergedChanges {
 }
 
 /// Points to the current change in one list.
-struct Cursor {
+struct ChangeCursor {
     bytes: Bytes,
     /// Newer lists have greater numbers.
     sequence: usize,
@@ -110,7 +110,7 @@ struct Cursor {
     value: Option<Range<usize>>,
 }
 
-impl Cursor {
+impl ChangeCursor {
     /// Returns false at the end of the list.
     fn advance(&mut self) -> bool {
         if self.offset == self.bytes.len() {
@@ -140,25 +140,25 @@ impl Cursor {
 }
 
 /// Orders the heap by smallest key first, and by newest change among equal keys.
-impl Ord for Cursor {
+impl Ord for ChangeCursor {
     fn cmp(&self, other: &Self) -> Ordering {
         other.key.cmp(&self.key).then(self.sequence.cmp(&other.sequence))
     }
 }
 
-impl PartialOrd for Cursor {
+impl PartialOrd for ChangeCursor {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Cursor {
+impl PartialEq for ChangeCursor {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Cursor {}
+impl Eq for ChangeCursor {}
 
 #[cfg(test)]
 mod tests {
@@ -177,7 +177,7 @@ mod tests {
             lists in vec(btree_map(vec(0..3_u8, 0..4), prop::option::of(vec(any::<u8>(), 0..200)), 0..20), 0..6)
         ) {
             let pack = |list: &BTreeMap<Vec<u8>, Option<Vec<u8>>>| {
-                let mut packer = Packer::default();
+                let mut packer = ChangePacker::default();
                 list.iter().for_each(|(key, value)| packer.push(key, value.as_deref()));
                 packer.finish()
             };

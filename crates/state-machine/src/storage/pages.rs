@@ -60,7 +60,7 @@ impl Page {
 }
 
 /// Converts rows in key order to the store's entries (pages and unpaged rows), also in key order.
-pub(super) struct IntoPages<I> {
+pub(super) struct PageIter<I> {
     rows: I,
     /// The page being filled.
     current_page: Option<(Vec<u8>, Page)>,
@@ -68,7 +68,7 @@ pub(super) struct IntoPages<I> {
     pending_row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl<I> IntoPages<I> {
+impl<I> PageIter<I> {
     pub(super) fn new(rows: I) -> Self {
         Self { rows, current_page: None, pending_row: None }
     }
@@ -79,7 +79,7 @@ impl<I> IntoPages<I> {
     }
 }
 
-impl<I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>, E> Iterator for IntoPages<I> {
+impl<I: Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>, E> Iterator for PageIter<I> {
     type Item = I::Item;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -161,7 +161,7 @@ mod tests {
         fn rows_round_trip_through_pages(
             rows in prop::collection::btree_map(key_strategy(), prop::collection::vec(any::<u8>(), 0..20), 0..60)
         ) {
-            let stored = IntoPages::new(rows.clone().into_iter().map(Ok::<_, Infallible>));
+            let stored = PageIter::new(rows.clone().into_iter().map(Ok::<_, Infallible>));
             let stored: Vec<_> = stored.map(Result::unwrap).collect();
             prop_assert!(stored.is_sorted_by(|one, next| one.0 < next.0), "in the order of keys");
             let mut out = Vec::new();

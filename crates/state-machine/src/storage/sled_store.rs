@@ -23,7 +23,7 @@ use super::{CheckpointError, RowBatch, RowScan, RowStore, disk_space};
 /// memory.
 const CACHE_BYTES: u64 = 128 << 20;
 /// A key that is never written, used for dummy lookups.
-const UNUSED_KEY: &[u8] = b"";
+const DUMMY_KEY: &[u8] = b"";
 /// A dropped sled handle keeps its file lock until its last background write completes, so locking is retried.
 const LOCK_ATTEMPTS: u32 = 100;
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -41,7 +41,7 @@ pub(super) struct SledStore {
     db: RwLock<Option<OpenDb>>,
     write_buffer: Mutex<WriteBuffer>,
     /// Set after a panic or an I/O error in sled. The database is not used again.
-    broken: AtomicBool,
+    is_poisoned: AtomicBool,
     writes_until_compaction: AtomicU32,
 }
 
@@ -57,8 +57,8 @@ impl SledStore {
         failpoint!("checkpoint::open::before").map_err(|e| io_error(dir, e))?;
         compaction::finish_swap(dir).map_err(|e| io_error(dir, e))?;
         let db = RwLock::new(Some(Self::open_sled(dir)?));
-        let (write_buffer, broken, writes_until_compaction) = Default::default();
-        Ok(Self { dir: dir.to_owned(), db, write_buffer, broken, writes_until_compaction })
+        let (write_buffer, is_poisoned, writes_until_compaction) = Default::default();
+        Ok(Self { dir: dir.to_owned(), db, write_buffer, is_poisoned, writes_until_compaction })
     }
 
     fn open_sled(dir: &Path) -> Result<OpenDb, CheckpointError> {
@@ -67,7 +67,7 @@ impl SledStore {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            match catch_unwind(|| config(dir).open()) {
+            match catch_unwind(|| sled_config(dir).open()) {
                 Ok(Ok(db)) => {
                     failpoint!("checkpoint::open::after").map_err(|e| io_error(dir, e))?;
                     let file = File::open(dir.join(DB_FILE)).map_err(|e| io_error(dir, e))?;
@@ -124,7 +124,7 @@ impl SledStore {
     /// Closes sled and waits for it to release its file lock.
     fn close(&self, opened: OpenDb) -> io::Result<()> {
         let OpenDb { db, file } = opened;
-        if self.broken.load(Ordering::Acquire) {
+        if self.is_poisoned.load(Ordering::Acquire) {
             // Leak the handle. Dropping it would flush and wait forever for work that a panic or a failed write left
             // unfinished.
             std::mem::forget(db);
@@ -146,7 +146,7 @@ impl SledStore {
     /// Runs `work` on the database and converts panics to errors. Fails immediately after an earlier panic or I/O
     /// error.
     fn with_db<T>(&self, work: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, CheckpointError> {
-        if self.broken.load(Ordering::Acquire) {
+        if self.is_poisoned.load(Ordering::Acquire) {
             return Err(CheckpointError::Panicked { path: self.dir.clone(), message: "it failed earlier".to_owned() });
         }
         let opened = self.db();
@@ -157,7 +157,7 @@ impl SledStore {
             Err(panic) => panic_error(&self.dir, panic.as_ref()),
         };
         if matches!(error, CheckpointError::Panicked { .. }) || error.as_io_error().is_some() {
-            self.broken.store(true, Ordering::Release);
+            self.is_poisoned.store(true, Ordering::Release);
         }
         Err(error)
     }
@@ -188,7 +188,7 @@ impl SledStore {
             // memory grows without bound: 700 MB after 400,000 rows of 200 bytes. One cheap call per row keeps it at 60
             // MB.
             for _ in 0..rows {
-                db.contains_key(UNUSED_KEY)?;
+                db.contains_key(DUMMY_KEY)?;
             }
             Ok(())
         })?;
@@ -253,7 +253,7 @@ impl RowStore for SledStore {
         let length = self.db().as_ref().and_then(|opened| is_due(&opened.file));
         let Some(length) = length.filter(|_| writes_left == 0) else { return Ok(()) };
         self.writes_until_compaction.store(COMPACTION_INTERVAL_WRITES, Ordering::Relaxed);
-        let new = compaction::new_dir(&self.dir);
+        let new = compaction::new_dir_path(&self.dir);
         // Anything that cannot be removed now is removed by the next compaction or on the next start.
         let clean_up = || drop(compaction::finish_swap(&self.dir));
         if let Err(error) = self.copy_to(&new) {
@@ -262,9 +262,10 @@ impl RowStore for SledStore {
             return Ok(());
         }
         let mut opened = self.db.write().unwrap_or_else(PoisonError::into_inner);
-        let replaced = opened.take().map_or(Ok(()), |old| self.close(old)).and_then(|()| compaction::swap(&self.dir));
+        let replaced =
+            opened.take().map_or(Ok(()), |old| self.close(old)).and_then(|()| compaction::swap_dirs(&self.dir));
         let replaced = replaced.map_err(|e| io_error(&self.dir, e)).and_then(|()| Self::open_sled(&self.dir));
-        *opened = Some(replaced.inspect_err(|_| self.broken.store(true, Ordering::Release))?);
+        *opened = Some(replaced.inspect_err(|_| self.is_poisoned.store(true, Ordering::Release))?);
         drop(opened);
         clean_up();
         tracing::info!(length, bytes, "compacted the checkpoint, because most of its file was free space");
@@ -281,7 +282,7 @@ impl std::fmt::Debug for SledStore {
 
 impl Drop for SledStore {
     fn drop(&mut self) {
-        if !self.broken.load(Ordering::Acquire)
+        if !self.is_poisoned.load(Ordering::Acquire)
             && let Err(error) = self.drain_write_buffer()
         {
             tracing::warn!(%error, "cannot flush the checkpoint: recent changes remain in the Raft log");
@@ -307,7 +308,7 @@ impl Iterator for SledScan<'_> {
         let next = self.store.with_db(|_| rows.next().transpose()).transpose();
         if !matches!(next, Some(Ok(_))) {
             let rows = self.rows.take();
-            if self.store.broken.load(Ordering::Acquire) {
+            if self.store.is_poisoned.load(Ordering::Acquire) {
                 std::mem::forget(rows);
             }
         }
@@ -335,7 +336,7 @@ impl OpenMarker {
             Err(error) => return Err(io_error(dir, error)),
         };
         match file.try_lock() {
-            Ok(()) if is_stale => Err(CheckpointError::Interrupted { path: dir.to_owned() }),
+            Ok(()) if is_stale => Err(CheckpointError::OpenInterrupted { path: dir.to_owned() }),
             Ok(()) => Ok(Self { path, _file: file }),
             Err(TryLockError::WouldBlock) => Err(CheckpointError::InUse { path: dir.to_owned() }),
             Err(TryLockError::Error(error)) => Err(io_error(dir, error)),
@@ -352,7 +353,7 @@ impl Drop for OpenMarker {
     }
 }
 
-fn config(dir: &Path) -> sled::Config {
+fn sled_config(dir: &Path) -> sled::Config {
     // Disable the flusher thread. Each batch pushes the previous one out of the buffer, and snapshots and clean
     // shutdowns flush explicitly. The thread would add fsyncs that compete with the Raft log's, and if it panicked,
     // closing sled would hang forever.

@@ -12,7 +12,7 @@ use super::files::ignore_not_found;
 use super::merged_rows::MergedRows;
 use super::snapshot_format::{RowResult, SnapshotReader, SnapshotWriter, StoredSnapshotHeader};
 use super::temporary_file::TemporaryFile;
-use super::{Checkpoint, SnapshotError, SnapshotHeader, removal};
+use super::{Checkpoint, SnapshotError, SnapshotHeader, file_removal};
 use crate::{ClusterId, EntryId, HEADER_KEY, HashVerifier, RestoreError, StateHeader, StateMachine, decode_header};
 
 /// Snapshot file names have the log index and term between this prefix and the suffix, so they sort by log position.
@@ -25,17 +25,17 @@ pub struct SnapshotFile {
     pub path: PathBuf,
     pub header: SnapshotHeader,
     /// Size in bytes.
-    pub bytes: u64,
+    pub size_bytes: u64,
     /// Set for a received snapshot that has not been persisted yet.
-    pub(super) temporary: Option<Arc<TemporaryFile>>,
+    pub(super) temp_file: Option<Arc<TemporaryFile>>,
 }
 
 impl Checkpoint {
     /// Replaces the checkpoint by streaming the rows of a snapshot file. A crash has the same effect as in
     /// [`Self::replace`].
     pub fn install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
-        let (_, rows) = snapshot.rows()?;
-        self.replace_all(rows)
+        let (_, rows) = snapshot.read_rows()?;
+        self.try_replace(rows)
     }
 }
 
@@ -48,11 +48,11 @@ impl SnapshotFile {
     /// failure cannot leave it older than the snapshot. Older snapshots remain until [`Self::remove_older`].
     ///
     /// The snapshot includes the backlog. [`SnapshotError::Corrupt`] means that the backlog's base snapshot cannot be
-    /// read; recover with [`Self::write_state`] and [`Checkpoint::defer_install`].
+    /// read; recover with [`Self::write_from_state`] and [`Checkpoint::defer_install`].
     pub fn write(dir: &Path, checkpoint: &Checkpoint) -> Result<Option<Self>, SnapshotError> {
         let pin = checkpoint.pin();
         if checkpoint.has_backlog() {
-            return Self::write_backlog(dir, checkpoint).map(Some);
+            return Self::write_from_backlog(dir, checkpoint).map(Some);
         }
         let Some(header) = pin.header()? else { return Ok(None) };
         let mut builder = SnapshotBuilder::create(dir, header)?;
@@ -70,7 +70,7 @@ impl SnapshotFile {
     }
 
     /// Merges the backlog with its base and makes the result the new base. The caller must have pinned the checkpoint.
-    fn write_backlog(dir: &Path, checkpoint: &Checkpoint) -> Result<Self, SnapshotError> {
+    fn write_from_backlog(dir: &Path, checkpoint: &Checkpoint) -> Result<Self, SnapshotError> {
         let (guard, base, changes) = checkpoint.backlog().begin_read();
         let mut rows = MergedRows::new(checkpoint, base, changes)?;
         let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -78,7 +78,7 @@ impl SnapshotFile {
             return Err(rows.invalid_state_error(RestoreError::MissingHeader));
         }
         let header = decode_header(&value)
-            .map_err(|source| rows.invalid_state_error(RestoreError::Row { key: key.clone(), source }))?;
+            .map_err(|source| rows.invalid_state_error(RestoreError::InvalidRow { key: key.clone(), source }))?;
         let mut builder = SnapshotBuilder::create(dir, header.into())?;
         let mut verifier = HashVerifier::default();
         loop {
@@ -99,7 +99,7 @@ impl SnapshotFile {
     }
 
     /// Writes a snapshot of the in-memory state.
-    pub fn write_state(dir: &Path, state: &mut StateMachine) -> Result<Self, SnapshotError> {
+    pub fn write_from_state(dir: &Path, state: &mut StateMachine) -> Result<Self, SnapshotError> {
         let mut builder = SnapshotBuilder::create(dir, StoredSnapshotHeader::from_state(state))?;
         for (key, value) in state.iter_rows() {
             builder.write_row(&key, &value)?;
@@ -112,21 +112,21 @@ impl SnapshotFile {
         let (mut reader, header) = SnapshotReader::open(path)?;
         let (mut key, mut value) = (Vec::new(), Vec::new());
         while reader.read_row(&mut key, &mut value)? {}
-        let header = header.with_row_count(reader.rows);
-        Ok(Self { path: path.to_owned(), header, bytes: reader.bytes, temporary: None })
+        let header = header.with_row_count(reader.row_count);
+        Ok(Self { path: path.to_owned(), header, size_bytes: reader.bytes_read, temp_file: None })
     }
 
     /// Returns the newest valid snapshot in `dir`, if any, and removes files left by interrupted writes.
     ///
     /// Corrupt snapshots are logged and skipped; they cause an error only if no valid one remains. The caller must
     /// check that its log reaches back to the returned snapshot. An unsupported format version is an error.
-    pub fn newest(dir: &Path) -> Result<Option<Self>, SnapshotError> {
+    pub fn open_newest(dir: &Path) -> Result<Option<Self>, SnapshotError> {
         let mut files = list_snapshots(dir)?;
         ignore_not_found(TemporaryFile::remove_stale(dir, FILE_PREFIX)).map_err(io_error(dir))?;
         files.sort_unstable();
         let mut corrupt = None;
         for (position, path) in files.into_iter().rev() {
-            match Self::open_and_check_position(position, &path) {
+            match Self::open_expecting(position, &path) {
                 Ok(snapshot) => return Ok(Some(snapshot)),
                 Err(error @ SnapshotError::Corrupt { .. }) => {
                     tracing::warn!(path = %path.display(), %error, "ignoring a snapshot");
@@ -141,7 +141,7 @@ impl SnapshotFile {
     /// Durably renames a received snapshot to its final name. Otherwise the file is removed when the last clone of
     /// `self` is dropped.
     pub fn persist(mut self) -> Result<Self, SnapshotError> {
-        if let Some(temporary) = self.temporary.take() {
+        if let Some(temporary) = self.temp_file.take() {
             let path = self.path.with_file_name(file_name(self.header.last_entry));
             temporary.rename(&path).map_err(io_error(&path))?;
             self.path = path;
@@ -152,7 +152,7 @@ impl SnapshotFile {
     /// Loads the state from the snapshot.
     pub fn load(&self) -> Result<StateMachine, SnapshotError> {
         failpoint!("snapshot::load::before").map_err(|error| io_error(&self.path)(error))?;
-        let (header, rows) = self.rows()?;
+        let (header, rows) = self.read_rows()?;
         let mut failed = None;
         let state = StateMachine::from_rows(rows.map_while(|row| row.map_err(|error| failed = Some(error)).ok()));
         if let Some(error) = failed {
@@ -169,7 +169,7 @@ impl SnapshotFile {
     /// Reads only the header row, because this build may not support the format of the others.
     pub fn state_header(&self) -> Result<StateHeader, SnapshotError> {
         let corrupt = |problem| SnapshotError::Corrupt { path: self.path.clone(), problem };
-        let (_, mut rows) = self.rows()?;
+        let (_, mut rows) = self.read_rows()?;
         match rows.next().transpose()? {
             Some((key, value)) if key == HEADER_KEY => {
                 decode_header(&value).map_err(|error| corrupt(format!("its header row: {error}")))
@@ -188,16 +188,16 @@ impl SnapshotFile {
 
     /// Opens the file for sending. It stays fully readable even if it is removed concurrently.
     pub fn open_reader(&self) -> Result<File, SnapshotError> {
-        removal::open_shared(&self.path).map_err(io_error(&self.path))
+        file_removal::open_shared(&self.path).map_err(io_error(&self.path))
     }
 
     /// Removes all snapshots in `dir` that are older than `self`, including corrupt ones.
     pub fn remove_older(&self, dir: &Path) -> Result<(), SnapshotError> {
-        let own_position = position(self.header.last_entry);
+        let own_position = snapshot_position(self.header.last_entry);
         for (position, path) in list_snapshots(dir)? {
             if position < own_position {
                 failpoint!("snapshot::remove::before").map_err(|error| io_error(&path)(error))?;
-                removal::remove(&path).map_err(io_error(&path))?;
+                file_removal::remove(&path).map_err(io_error(&path))?;
                 failpoint!("snapshot::remove::after").map_err(|error| io_error(&path)(error))?;
             }
         }
@@ -207,23 +207,23 @@ impl SnapshotFile {
     /// Removes all snapshots in `dir`.
     pub fn remove_all(dir: &Path) -> Result<(), SnapshotError> {
         for (_, path) in list_snapshots(dir)? {
-            removal::remove(&path).map_err(io_error(&path))?;
+            file_removal::remove(&path).map_err(io_error(&path))?;
         }
         Ok(())
     }
 
     /// Returns the header and the rows. The file is only known to be intact once the iterator has finished without an
     /// error.
-    pub(super) fn rows(
+    pub(super) fn read_rows(
         &self,
     ) -> Result<(StoredSnapshotHeader, impl Iterator<Item = RowResult> + use<>), SnapshotError> {
         let (reader, header) = SnapshotReader::open(&self.path)?;
         Ok((header, reader.into_rows()))
     }
 
-    fn open_and_check_position(expected: SnapshotPosition, path: &Path) -> Result<Self, SnapshotError> {
+    fn open_expecting(expected: SnapshotPosition, path: &Path) -> Result<Self, SnapshotError> {
         let snapshot = Self::open(path)?;
-        let (index, term) = position(snapshot.header.last_entry);
+        let (index, term) = snapshot_position(snapshot.header.last_entry);
         if (index, term) != expected {
             let problem = format!("its last log entry (index {index}, term {term}) does not match its file name");
             return Err(SnapshotError::Corrupt { path: path.to_owned(), problem });
@@ -236,41 +236,41 @@ pub(super) struct SnapshotBuilder {
     dir: PathBuf,
     header: StoredSnapshotHeader,
     writer: SnapshotWriter,
-    temporary: TemporaryFile,
+    temp_file: TemporaryFile,
 }
 
 impl SnapshotBuilder {
     pub(super) fn create(dir: &Path, header: StoredSnapshotHeader) -> Result<Self, SnapshotError> {
-        let (temporary, file) = TemporaryFile::create(dir, FILE_PREFIX).map_err(io_error(dir))?;
-        let writer = SnapshotWriter::new(file, &header).map_err(io_error(temporary.path()))?;
-        Ok(Self { dir: dir.to_owned(), header, writer, temporary })
+        let (temp_file, file) = TemporaryFile::create(dir, FILE_PREFIX).map_err(io_error(dir))?;
+        let writer = SnapshotWriter::new(file, &header).map_err(io_error(temp_file.path()))?;
+        Ok(Self { dir: dir.to_owned(), header, writer, temp_file })
     }
 
     pub(super) fn write_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), SnapshotError> {
         let written = failpoint!("snapshot::row::before").and_then(|()| self.writer.write_row(key, value));
-        written.map_err(io_error(self.temporary.path()))
+        written.map_err(io_error(self.temp_file.path()))
     }
 
     pub(super) fn finish(self) -> Result<SnapshotFile, SnapshotError> {
-        let Self { dir, header, writer, temporary } = self;
+        let Self { dir, header, writer, temp_file } = self;
         let finished = failpoint!("snapshot::end::before").and_then(|()| writer.finish());
-        let (file, rows, bytes) = finished.map_err(io_error(temporary.path()))?;
+        let (file, rows, size_bytes) = finished.map_err(io_error(temp_file.path()))?;
         drop(file);
         let path = dir.join(file_name(header.last_entry));
-        temporary.sync().and_then(|()| temporary.rename(&path)).map_err(io_error(&path))?;
-        Ok(SnapshotFile { path, header: header.with_row_count(rows), bytes, temporary: None })
+        temp_file.sync().and_then(|()| temp_file.rename(&path)).map_err(io_error(&path))?;
+        Ok(SnapshotFile { path, header: header.with_row_count(rows), size_bytes, temp_file: None })
     }
 }
 
 /// Log index and term, by which snapshots are ordered.
 type SnapshotPosition = (u64, u64);
 
-fn position(last: Option<EntryId>) -> SnapshotPosition {
+fn snapshot_position(last: Option<EntryId>) -> SnapshotPosition {
     last.map_or((0, 0), |last| (last.index, last.leader.term))
 }
 
 pub(super) fn file_name(last: Option<EntryId>) -> String {
-    let (index, term) = position(last);
+    let (index, term) = snapshot_position(last);
     format!("{FILE_PREFIX}{index:020}-{term:020}{FILE_SUFFIX}")
 }
 

@@ -19,7 +19,7 @@ pub enum SnapshotError {
         "snapshot {path} has format version {found}, but this build supports only version {supported}: run the \
          Leasehold release that wrote it"
     )]
-    Version { path: PathBuf, found: u8, supported: u8 },
+    UnsupportedVersion { path: PathBuf, found: u8, supported: u8 },
     #[error(
         "snapshot {path} belongs to cluster {}, not to {expected}. Start the node with its own data directory",
         found.map_or_else(|| "none".to_owned(), |found| found.to_string())

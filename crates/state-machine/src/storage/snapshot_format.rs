@@ -58,7 +58,7 @@ pub(super) struct StoredSnapshotHeader {
 impl StoredSnapshotHeader {
     pub(super) fn from_state(state: &StateMachine) -> Self {
         let membership = state.membership().map(|(entry, encoded)| (entry, encoded.to_vec()));
-        Self { cluster: state.cluster(), last_entry: state.applied(), membership }
+        Self { cluster: state.cluster(), last_entry: state.last_applied(), membership }
     }
 
     pub(super) fn with_row_count(self, row_count: u64) -> SnapshotHeader {
@@ -67,8 +67,8 @@ impl StoredSnapshotHeader {
 }
 
 impl From<StateHeader> for StoredSnapshotHeader {
-    fn from(StateHeader { cluster, applied, membership, .. }: StateHeader) -> Self {
-        Self { cluster, last_entry: applied, membership }
+    fn from(StateHeader { cluster, last_applied, membership, .. }: StateHeader) -> Self {
+        Self { cluster, last_entry: last_applied, membership }
     }
 }
 
@@ -83,11 +83,11 @@ pub(super) struct SnapshotWriter {
     /// Bytes not yet written or added to `crc`. Computing the CRC is much faster on large blocks.
     buffer: Vec<u8>,
     crc: crc32fast::Hasher,
-    rows: u64,
+    row_count: u64,
     last_key: Vec<u8>,
-    bytes: u64,
+    bytes_written: u64,
     /// Value of `bytes` at the last check for free disk space.
-    space_checked_at: u64,
+    bytes_at_space_check: u64,
     unsynced_bytes: usize,
 }
 
@@ -95,8 +95,16 @@ impl SnapshotWriter {
     pub(super) fn new(file: File, header: &StoredSnapshotHeader) -> io::Result<Self> {
         let buffer = Vec::with_capacity(BUFFER_BYTES);
         let (crc, last_key) = (crc32fast::Hasher::new(), Vec::new());
-        let mut writer =
-            Self { file, buffer, crc, rows: 0, last_key, bytes: 0, space_checked_at: 0, unsynced_bytes: 0 };
+        let mut writer = Self {
+            file,
+            buffer,
+            crc,
+            row_count: 0,
+            last_key,
+            bytes_written: 0,
+            bytes_at_space_check: 0,
+            unsynced_bytes: 0,
+        };
         let header = codec::encode(header);
         let length = header.len();
         assert!(length <= HEADER_BYTES_MAX, "a snapshot header of {length} bytes exceeds {HEADER_BYTES_MAX}");
@@ -110,10 +118,10 @@ impl SnapshotWriter {
     /// Writes the next row. Keys must be in ascending order.
     pub(super) fn write_row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         assert_row_size(key, value);
-        assert!(self.rows == 0 || *key > *self.last_key, "rows must be sorted");
+        assert!(self.row_count == 0 || *key > *self.last_key, "rows must be sorted");
         self.last_key.clear();
         self.last_key.extend_from_slice(key);
-        self.rows += 1;
+        self.row_count += 1;
         self.write_bytes(&(key.len() as u32).to_le_bytes())?;
         self.write_bytes(&(value.len() as u32).to_le_bytes())?;
         self.write_bytes(key)?;
@@ -123,30 +131,30 @@ impl SnapshotWriter {
             self.flush()?;
             self.file.sync_data()?;
         }
-        if self.bytes >= self.space_checked_at + SPACE_CHECK_INTERVAL_BYTES {
-            self.space_checked_at = self.bytes;
-            disk_space::check_reserve(&self.file, self.bytes)?;
+        if self.bytes_written >= self.bytes_at_space_check + SPACE_CHECK_INTERVAL_BYTES {
+            self.bytes_at_space_check = self.bytes_written;
+            disk_space::check_free_space(&self.file, self.bytes_written)?;
         }
         Ok(())
     }
 
     /// Writes the footer. Returns the file (not yet synced), the row count and the size in bytes.
     pub(super) fn finish(mut self) -> io::Result<(File, u64, u64)> {
-        let rows = self.rows;
+        let rows = self.row_count;
         self.write_bytes(&END_OF_ROWS.to_le_bytes())?;
         self.write_bytes(&rows.to_le_bytes())?;
         self.flush()?;
         let crc = self.crc.clone().finalize();
         self.write_bytes(&crc.to_le_bytes())?;
         self.flush()?;
-        Ok((self.file, rows, self.bytes))
+        Ok((self.file, rows, self.bytes_written))
     }
 
     fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.buffer.len() + bytes.len() > BUFFER_BYTES {
             self.flush()?;
         }
-        self.bytes += bytes.len() as u64;
+        self.bytes_written += bytes.len() as u64;
         self.unsynced_bytes += bytes.len();
         self.buffer.extend_from_slice(bytes);
         Ok(())
@@ -176,10 +184,10 @@ pub(super) struct SnapshotReader {
     file: BufReader<Arc<File>>,
     crc: crc32fast::Hasher,
     /// Number of rows read so far.
-    pub(super) rows: u64,
+    pub(super) row_count: u64,
     last_key: Vec<u8>,
     /// Number of bytes read so far.
-    pub(super) bytes: u64,
+    pub(super) bytes_read: u64,
 }
 
 impl SnapshotReader {
@@ -194,14 +202,14 @@ impl SnapshotReader {
         file.rewind().map_err(|source| SnapshotError::Io { path: path.to_owned(), source })?;
         let file = BufReader::with_capacity(BUFFER_BYTES, file);
         let crc = crc32fast::Hasher::new();
-        let mut reader = Self { path: path.to_owned(), file, crc, rows: 0, last_key: Vec::new(), bytes: 0 };
+        let mut reader = Self { path: path.to_owned(), file, crc, row_count: 0, last_key: Vec::new(), bytes_read: 0 };
         let magic = reader.read_array::<8>("its magic number")?;
         if magic != MAGIC {
             return Err(reader.corrupt_error("bad magic number".to_owned()));
         }
         let [found] = reader.read_array::<1>("its version")?;
         if found != VERSION {
-            return Err(SnapshotError::Version { path: path.to_owned(), found, supported: VERSION });
+            return Err(SnapshotError::UnsupportedVersion { path: path.to_owned(), found, supported: VERSION });
         }
         let length = u32::from_le_bytes(reader.read_array("its header")?) as usize;
         if length > HEADER_BYTES_MAX {
@@ -218,11 +226,11 @@ impl SnapshotReader {
         if !self.read_buffered_row(key, value) && !self.read_unbuffered_row(key, value)? {
             return Ok(false);
         }
-        if self.rows > 0 && *key <= self.last_key {
-            return Err(self.corrupt_error(format!("row {} is not in key order", self.rows)));
+        if self.row_count > 0 && *key <= self.last_key {
+            return Err(self.corrupt_error(format!("row {} is not in key order", self.row_count)));
         }
         self.last_key.clone_from(key);
-        self.rows += 1;
+        self.row_count += 1;
         Ok(true)
     }
 
@@ -235,7 +243,7 @@ impl SnapshotReader {
         found_value.clone_into(value);
         let length = 2 * size_of::<u32>() + key.len() + value.len();
         self.crc.update(&buffer[..length]);
-        self.bytes += length as u64;
+        self.bytes_read += length as u64;
         self.file.consume(length);
         true
     }
@@ -251,7 +259,7 @@ impl SnapshotReader {
             return Err(self.corrupt_error(format!(
                 "row {} is too large: key {key_length} bytes (maximum {ROW_KEY_BYTES_MAX}), value \
                  {value_length} bytes (maximum {ROW_VALUE_BYTES_MAX})",
-                self.rows
+                self.row_count
             )));
         }
         self.read_into(key, key_length, "a row")?;
@@ -283,8 +291,8 @@ impl SnapshotReader {
         if computed != recorded {
             return Err(self.corrupt_error(format!("CRC mismatch: expected {recorded:08x}, got {computed:08x}")));
         }
-        if rows != self.rows {
-            return Err(self.corrupt_error(format!("row count mismatch: expected {rows}, got {}", self.rows)));
+        if rows != self.row_count {
+            return Err(self.corrupt_error(format!("row count mismatch: expected {rows}, got {}", self.row_count)));
         }
         match self.file.read(&mut [0]) {
             Ok(0) => Ok(()),
@@ -297,7 +305,7 @@ impl SnapshotReader {
         let mut bytes = [0; N];
         self.file.read_exact(&mut bytes).map_err(|error| self.read_error(error, section))?;
         self.crc.update(&bytes);
-        self.bytes += N as u64;
+        self.bytes_read += N as u64;
         Ok(bytes)
     }
 
@@ -310,7 +318,7 @@ impl SnapshotReader {
             return Err(self.read_error(io::ErrorKind::UnexpectedEof.into(), section));
         }
         self.crc.update(buffer);
-        self.bytes += length as u64;
+        self.bytes_read += length as u64;
         Ok(())
     }
 

@@ -12,15 +12,15 @@ use super::files::{ignore_not_found, sync_parent};
 /// Suffix of incomplete files.
 const SUFFIX: &str = ".tmp";
 /// Makes temporary file names unique within the process.
-static COUNTER: AtomicU64 = AtomicU64::new(0);
+static NEXT_FILE_NUMBER: AtomicU64 = AtomicU64::new(0);
 
 /// A temporary file that is removed on drop unless it was renamed. It is locked while being written, which
 /// distinguishes it from files left by exited processes.
 #[derive(Debug)]
 pub(super) struct TemporaryFile {
     path: PathBuf,
-    lock: File,
-    renamed: AtomicBool,
+    locked_file: File,
+    is_renamed: AtomicBool,
 }
 
 impl TemporaryFile {
@@ -29,20 +29,20 @@ impl TemporaryFile {
         failpoint!("snapshot::create::before")?;
         std::fs::create_dir_all(dir)?;
         loop {
-            let number = COUNTER.fetch_add(1, Ordering::Relaxed);
+            let number = NEXT_FILE_NUMBER.fetch_add(1, Ordering::Relaxed);
             let path = dir.join(format!("{prefix}{}-{number}{SUFFIX}", std::process::id()));
             let file = match File::options().read(true).write(true).create_new(true).open(&path) {
                 Ok(file) => file,
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 Err(error) => return Err(error),
             };
-            let lock = file.lock().and_then(|()| file.try_clone()).inspect_err(|_| {
+            let locked_file = file.lock().and_then(|()| file.try_clone()).inspect_err(|_| {
                 // The caller keeps retrying while file descriptors are exhausted, so a failed attempt must not leave a
                 // file behind.
                 let _ = std::fs::remove_file(&path);
             })?;
             failpoint!("snapshot::create::after")?;
-            return Ok((Self { path, lock, renamed: AtomicBool::new(false) }, file));
+            return Ok((Self { path, locked_file, is_renamed: AtomicBool::new(false) }, file));
         }
     }
 
@@ -52,7 +52,7 @@ impl TemporaryFile {
 
     pub(super) fn sync(&self) -> io::Result<()> {
         if failpoint!("snapshot::sync::before", step)? {
-            self.lock.sync_all()?;
+            self.locked_file.sync_all()?;
         }
         failpoint!("snapshot::sync::after")
     }
@@ -60,12 +60,12 @@ impl TemporaryFile {
     /// Durably renames the file without syncing its content. Can be retried after an error.
     pub(super) fn rename(&self, to: &Path) -> io::Result<()> {
         failpoint!("snapshot::rename::before")?;
-        if !self.renamed.load(Ordering::Relaxed) {
+        if !self.is_renamed.load(Ordering::Relaxed) {
             std::fs::rename(&self.path, to)?;
-            self.renamed.store(true, Ordering::Relaxed);
+            self.is_renamed.store(true, Ordering::Relaxed);
         }
         // Readers take a shared lock, and other references to this value may still exist.
-        self.lock.unlock()?;
+        self.locked_file.unlock()?;
         failpoint!("snapshot::rename::after")?;
         sync_parent(to)
     }
@@ -95,7 +95,7 @@ impl TemporaryFile {
 
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
-        if !*self.renamed.get_mut()
+        if !*self.is_renamed.get_mut()
             && let Err(error) = remove_if_exists(&self.path)
         {
             tracing::warn!(path = %self.path.display(), %error, "cannot remove a temporary file");

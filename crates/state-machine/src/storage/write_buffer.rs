@@ -53,7 +53,7 @@ impl WriteBuffer {
 mod tests {
     use super::*;
 
-    fn batch(rows: impl IntoIterator<Item = usize>, value: u8) -> RowBatch {
+    fn make_batch(rows: impl IntoIterator<Item = usize>, value: u8) -> RowBatch {
         rows.into_iter().map(|row| (row.to_be_bytes().to_vec(), Some(vec![value]))).collect()
     }
 
@@ -67,25 +67,25 @@ mod tests {
     fn small_batches_are_merged_and_last_value_wins() {
         let mut buffer = WriteBuffer::default();
         for count in 1..BATCHES_MAX {
-            assert_eq!(buffer.add(batch([1], count as u8)).count(), 0, "batch {count}");
+            assert_eq!(buffer.add(make_batch([1], count as u8)).count(), 0, "batch {count}");
         }
         assert_eq!(buffer.get(&1_usize.to_be_bytes()), Some(&Some(vec![BATCHES_MAX as u8 - 1])));
-        let all = collect_changes(buffer.add(batch([0, 1], 99)));
-        assert_eq!(all, collect_changes([batch([0, 1], 99)].into_iter()));
+        let all = collect_changes(buffer.add(make_batch([0, 1], 99)));
+        assert_eq!(all, collect_changes([make_batch([0, 1], 99)].into_iter()));
         assert!(buffer.get(&1_usize.to_be_bytes()).is_none() && buffer.take().is_none());
     }
 
     #[test]
     fn exceeding_row_limit_flushes_buffer_in_order() {
         let mut buffer = WriteBuffer::default();
-        assert_eq!(buffer.add(batch([1], 1)).count(), 0);
-        let many = || batch(0..=ROWS_MAX, 2);
-        assert_eq!(collect_changes(buffer.add(many())), collect_changes([batch([1], 1), many()].into_iter()));
+        assert_eq!(buffer.add(make_batch([1], 1)).count(), 0);
+        let many = || make_batch(0..=ROWS_MAX, 2);
+        assert_eq!(collect_changes(buffer.add(many())), collect_changes([make_batch([1], 1), many()].into_iter()));
         let half = ROWS_MAX / 2 + 1;
-        assert_eq!(buffer.add(batch(0..half, 3)).count(), 0);
+        assert_eq!(buffer.add(make_batch(0..half, 3)).count(), 0);
         assert_eq!(
-            collect_changes(buffer.add(batch(half..2 * half, 3))),
-            collect_changes([batch(0..2 * half, 3)].into_iter())
+            collect_changes(buffer.add(make_batch(half..2 * half, 3))),
+            collect_changes([make_batch(0..2 * half, 3)].into_iter())
         );
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::change_tracker::{ChangeTracker, DirtyState};
 use super::keys::RowKey;
 use super::owners::PrincipalId;
-use super::restore_error::{RestoreError, inconsistent};
+use super::restore_error::{RestoreError, inconsistency_error};
 use crate::{AccessEntry, TokenHash, codec};
 
 /// Cluster-wide access settings. The row does not exist until access is first changed.
@@ -38,7 +38,7 @@ pub(crate) struct AccessTable {
     by_name: BTreeMap<String, PrincipalId>,
     by_token: BTreeMap<TokenHash, PrincipalId>,
     /// See [`crate::ACCESS_BYTES_MAX`].
-    bytes: usize,
+    size_bytes: usize,
 }
 
 pub(crate) fn entry_bytes(name: &str, namespaces: &[String]) -> usize {
@@ -76,8 +76,8 @@ impl AccessTable {
         self.entries.len()
     }
 
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.size_bytes
     }
 
     pub(crate) fn find_by_token(&self, token: &TokenHash) -> Option<PrincipalId> {
@@ -90,7 +90,7 @@ impl AccessTable {
     }
 
     fn add_to_indexes(&mut self, principal_id: PrincipalId, entry: &AccessEntry) {
-        self.bytes += entry_bytes(&entry.name, &entry.namespaces);
+        self.size_bytes += entry_bytes(&entry.name, &entry.namespaces);
         self.by_name.insert(entry.name.clone(), principal_id);
         self.by_token.extend(entry.tokens.iter().map(|token| (*token, principal_id)));
     }
@@ -111,7 +111,7 @@ impl AccessTable {
     pub(super) fn restore(&mut self, principal_id: PrincipalId, entry: AccessEntry) -> Result<(), RestoreError> {
         if principal_id == 0 || !self.is_valid_new_entry(&entry) {
             let problem = "has a duplicate name, an invalid number or invalid tokens";
-            return Err(inconsistent(format!("principal {principal_id} ({:?}) {problem}", entry.name)));
+            return Err(inconsistency_error(format!("principal {principal_id} ({:?}) {problem}", entry.name)));
         }
         self.add_to_indexes(principal_id, &entry);
         self.entries.insert(principal_id, PrincipalRow { entry, dirty_state: DirtyState::default() });
@@ -122,14 +122,14 @@ impl AccessTable {
     pub(crate) fn check_consistency(&self) -> Result<(), RestoreError> {
         match self.entries.last_key_value() {
             Some((last, _)) if *last > self.version() => {
-                Err(inconsistent(format!("principal {last} has an unallocated number")))
+                Err(inconsistency_error(format!("principal {last} has an unallocated number")))
             }
             _ => Ok(()),
         }
     }
 
     /// Increments the version and sets whether a token is required. Returns the new version.
-    pub(super) fn record_change(&mut self, required: bool, tracker: &mut ChangeTracker) -> PrincipalId {
+    pub(super) fn bump_version(&mut self, required: bool, tracker: &mut ChangeTracker) -> PrincipalId {
         let key = || RowKey::AccessSettings;
         let new = || AccessSettings { dirty_state: tracker.record_insert(key()), ..AccessSettings::default() };
         let settings = self.settings.get_or_insert_with(new);
@@ -140,7 +140,7 @@ impl AccessTable {
     }
 
     pub(super) fn add(&mut self, entry: AccessEntry, tracker: &mut ChangeTracker) {
-        let principal_id = self.record_change(self.is_token_required(), tracker);
+        let principal_id = self.bump_version(self.is_token_required(), tracker);
         self.add_to_indexes(principal_id, &entry);
         let dirty_state = tracker.record_insert(RowKey::Principal(principal_id));
         self.entries.insert(principal_id, PrincipalRow { entry, dirty_state });
@@ -148,11 +148,11 @@ impl AccessTable {
 
     /// Replaces an entry with one of the same name, or removes it if `new` is `None`.
     pub(super) fn replace(&mut self, id: PrincipalId, new: Option<AccessEntry>, tracker: &mut ChangeTracker) {
-        self.record_change(self.is_token_required(), tracker);
+        self.bump_version(self.is_token_required(), tracker);
         let PrincipalRow { entry: old, dirty_state } = self.entries.remove(&id).expect("the principal exists");
         self.by_name.remove(&old.name);
         self.by_token.retain(|_, owner| *owner != id);
-        self.bytes -= entry_bytes(&old.name, &old.namespaces);
+        self.size_bytes -= entry_bytes(&old.name, &old.namespaces);
         let (key, before) = (|| RowKey::Principal(id), || codec::encode(&old));
         let Some(entry) = new else { return tracker.record_removal(dirty_state, key, before) };
         self.add_to_indexes(id, &entry);

@@ -16,7 +16,7 @@ pub(super) struct BitmapRow {
 
 impl BitmapRow {
     /// Iterates over the numbers whose bits are set, in ascending order. `row` is the index of this row.
-    pub(super) fn set_bits(&self, row: u64) -> impl Iterator<Item = u64> + '_ {
+    pub(super) fn iter_ones(&self, row: u64) -> impl Iterator<Item = u64> + '_ {
         let set = (0..BITS_PER_ROW).filter(|offset| self.bits[word_index(*offset)] & bit_mask(*offset) != 0);
         set.map(move |offset| row * BITS_PER_ROW + offset)
     }

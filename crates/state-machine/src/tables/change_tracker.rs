@@ -95,12 +95,12 @@ struct TrackedChange {
     /// Zero if the row does not exist.
     digest: RowDigest,
     /// The row as it was last hashed, or `None` if it was removed.
-    encoded: Option<Vec<u8>>,
+    encoded_row: Option<Vec<u8>>,
 }
 
 #[derive(Debug)]
 pub(crate) struct ChangeTracker {
-    total: RowDigest,
+    total_digest: RowDigest,
     checkpoint_number: u32,
     /// Rows that have been hashed at least once and have changed since the last checkpoint.
     changes: Table<RowKey, TrackedChange>,
@@ -116,7 +116,7 @@ pub(crate) struct ChangeTracker {
 impl Default for ChangeTracker {
     fn default() -> Self {
         Self {
-            total: RowDigest::default(),
+            total_digest: RowDigest::default(),
             checkpoint_number: 1,
             changes: Table::default(),
             dirty_keys: Vec::new(),
@@ -192,7 +192,7 @@ impl ChangeTracker {
             && !self.changes.value_at(change).in_checkpoint
         {
             // The row was inserted after the last checkpoint, so the next one has nothing to write.
-            self.total.remove(self.changes.remove_at(change).value.digest);
+            self.total_digest.remove(self.changes.remove_at(change).value.digest);
             return;
         }
         self.push_dirty(key);
@@ -200,7 +200,7 @@ impl ChangeTracker {
 
     fn record_first_change(&mut self, key: &RowKey, old_value: &[u8]) {
         let digest = RowDigest::from_row(&key.to_bytes(), old_value);
-        let change = TrackedChange { in_checkpoint: true, digest, encoded: None };
+        let change = TrackedChange { in_checkpoint: true, digest, encoded_row: None };
         self.changes.insert_new(key.clone(), change);
     }
 
@@ -214,34 +214,34 @@ impl ChangeTracker {
     pub(super) fn hash_dirty_rows(&mut self, mut find: impl FnMut(&RowKey, DirtyState) -> DirtyRow) -> u128 {
         let mut dirty_keys = std::mem::take(&mut self.dirty_keys);
         for key in dirty_keys.drain(..).flatten() {
-            let encoded = match find(&key, DirtyState(self.checkpoint_number)) {
+            let encoded_row = match find(&key, DirtyState(self.checkpoint_number)) {
                 DirtyRow::AlreadyHashed => continue,
                 DirtyRow::Removed => None,
                 DirtyRow::Changed(row) => Some(row),
             };
-            let digest = encoded.as_ref().map(|row| RowDigest::from_row(&key.to_bytes(), row)).unwrap_or_default();
+            let digest = encoded_row.as_ref().map(|row| RowDigest::from_row(&key.to_bytes(), row)).unwrap_or_default();
             match self.changes.find(&key) {
                 Some(change) => {
                     let change = &mut self.changes.row_mut(change).value;
-                    self.total.remove(change.digest);
-                    (change.digest, change.encoded) = (digest, encoded);
+                    self.total_digest.remove(change.digest);
+                    (change.digest, change.encoded_row) = (digest, encoded_row);
                 }
                 // The row was inserted and removed before it was ever hashed.
-                None if encoded.is_none() => continue,
-                None => drop(self.changes.insert_new(key, TrackedChange { in_checkpoint: false, digest, encoded })),
+                None if encoded_row.is_none() => continue,
+                None => drop(self.changes.insert_new(key, TrackedChange { in_checkpoint: false, digest, encoded_row })),
             }
-            self.total.add(digest);
+            self.total_digest.add(digest);
         }
         dirty_keys.shrink_to(DIRTY_LIST_CAPACITY_MAX);
         self.dirty_keys = dirty_keys;
         self.free_indexes.clear();
         self.new_row_count = 0;
-        self.total.hash
+        self.total_digest.hash
     }
 
     /// Returns the total size of all keys and values as of when they were last hashed.
     pub(crate) fn total_bytes(&self) -> u64 {
-        self.total.bytes
+        self.total_digest.bytes
     }
 
     pub(super) fn dirty_row_count(&self) -> usize {
@@ -254,7 +254,7 @@ impl ChangeTracker {
         let mut dirty_keys: Vec<&RowKey> = self.dirty_keys.iter().flatten().collect();
         dirty_keys.sort_unstable();
         dirty_keys.dedup();
-        dirty_keys.into_iter().fold(self.total.hash, |sum, key| {
+        dirty_keys.into_iter().fold(self.total_digest.hash, |sum, key| {
             let digest = self.changes.get(key).map_or(0, |change| change.digest.hash);
             let now = value(key).map_or(0, |value| row_hash(&key.to_bytes(), &value));
             sum.wrapping_sub(digest).wrapping_add(now)
@@ -270,8 +270,8 @@ impl ChangeTracker {
     }
 
     /// Adds a row read from a checkpoint or snapshot to the totals.
-    pub(super) fn record_restored(&mut self, key: &[u8], value: &[u8]) {
-        self.total.add(RowDigest::from_row(key, value));
+    pub(super) fn record_restored_row(&mut self, key: &[u8], value: &[u8]) {
+        self.total_digest.add(RowDigest::from_row(key, value));
     }
 }
 
@@ -283,6 +283,6 @@ impl ChangedRows {
     /// Returns `(key, value)` pairs in key order. A value of `None` means that the row was removed.
     pub(crate) fn into_rows(self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
         let rows = self.0.into_sorted().into_iter();
-        rows.map(|(key, change)| (key.to_bytes(), change.encoded))
+        rows.map(|(key, change)| (key.to_bytes(), change.encoded_row))
     }
 }

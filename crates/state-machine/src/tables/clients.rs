@@ -1,12 +1,12 @@
 //! Updates the per-client rows: requests and the low-water marks of client instances.
 
 use super::deadlines::ExpiryItem;
-use super::details::Extras;
+use super::details::CowDetails;
 use super::keys::RowKey;
 use super::rows::{ClientInstance, Request, RequestState};
 use super::schema::Tables;
 use crate::codec::tail;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::containers::table::Row;
 use crate::{FencingToken, LogTime, RequestId};
 
@@ -23,7 +23,7 @@ impl Tables {
     }
 
     /// Like `upsert_request`, but also stores the details if the request's grants share them.
-    pub(crate) fn upsert_granted_request(&mut self, id: RequestId, request: Request, details: &Extras) -> SlotId {
+    pub(crate) fn upsert_granted_request(&mut self, id: RequestId, request: Request, details: &CowDetails) -> SlotId {
         let slot = self.upsert_request(id, request);
         if details.is_shared {
             self.shared_details.insert(id, details.clone());
@@ -62,28 +62,34 @@ impl Tables {
     }
 
     /// Raises the low-water mark of an instance and extends its retention. Returns the previous mark.
-    pub(crate) fn upsert_instance(&mut self, client: u64, low_water_mark: u64, until: LogTime) -> u64 {
+    pub(crate) fn upsert_instance(&mut self, client: u64, low_water_mark: u64, retain_until: LogTime) -> u64 {
         if let Some(slot) = self.find_instance(client) {
             let instance = &mut self.instances.row_mut(slot).value;
-            let key = || RowKey::Instance(client);
+            let key = || RowKey::ClientInstance(client);
             instance.dirty_state = self.tracker.record_update(instance.dirty_state, key, || tail::encode(instance));
             let before = instance.low_water_mark;
             instance.low_water_mark = before.max(low_water_mark);
             // `until` only increases, so the deadline index is updated lazily when the old deadline is reached.
-            instance.until = until;
+            instance.retain_until = retain_until;
             return before;
         }
-        let dirty_state = self.tracker.record_insert(RowKey::Instance(client));
-        self.instances
-            .insert_new(client, ClientInstance { low_water_mark, until, indexed_deadline: until, dirty_state });
-        self.deadlines.insert(until, ExpiryItem::Instance(client));
+        let dirty_state = self.tracker.record_insert(RowKey::ClientInstance(client));
+        self.instances.insert_new(
+            client,
+            ClientInstance { low_water_mark, retain_until, indexed_deadline: retain_until, dirty_state },
+        );
+        self.deadlines.insert(retain_until, ExpiryItem::ClientInstance(client));
         0
     }
 
     pub(crate) fn remove_instance(&mut self, client: u64) {
         let Some(instance) = self.instances.remove(&client) else { return };
-        self.tracker.record_removal(instance.dirty_state, || RowKey::Instance(client), || tail::encode(&instance));
-        self.deadlines.remove(instance.indexed_deadline, ExpiryItem::Instance(client));
+        self.tracker.record_removal(
+            instance.dirty_state,
+            || RowKey::ClientInstance(client),
+            || tail::encode(&instance),
+        );
+        self.deadlines.remove(instance.indexed_deadline, ExpiryItem::ClientInstance(client));
     }
 
     /// Records that one of a request's grants has ended. Returns the request's first token if no grants remain.

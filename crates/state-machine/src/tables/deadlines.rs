@@ -18,13 +18,13 @@ pub(crate) enum ExpiryItem {
     Lease(u64, u64),
     Waiter(WaiterId),
     Request(RequestId),
-    Instance(u64),
+    ClientInstance(u64),
     /// A lock delay, identified by a number assigned when it starts.
-    Delay(u64),
+    LockDelay(u64),
 }
 
 impl ExpiryItem {
-    pub(crate) fn lease(id: LeaseId) -> Self {
+    pub(crate) fn from_lease(id: LeaseId) -> Self {
         Self::Lease((id.0 >> 64) as u64, id.0 as u64)
     }
 }
@@ -67,7 +67,7 @@ impl<T: Copy + Ord + fmt::Debug> DeadlineQueue<T> {
     }
 
     /// Returns the first item if it has this deadline.
-    fn first_at(&self, deadline: LogTime) -> Option<T> {
+    fn first_with_deadline(&self, deadline: LogTime) -> Option<T> {
         if self.earliest == deadline { self.by_deadline.first_key_value()?.1.first_key() } else { None }
     }
 }
@@ -78,7 +78,7 @@ pub(crate) struct DeadlineIndex {
     non_session_leases: DeadlineQueue<u64>,
     /// Ended requests. There can be millions of them.
     requests: DeadlineQueue<RequestId>,
-    others: DeadlineQueue<ExpiryItem>,
+    other_items: DeadlineQueue<ExpiryItem>,
 }
 
 impl DeadlineIndex {
@@ -86,7 +86,7 @@ impl DeadlineIndex {
         match item {
             ExpiryItem::Lease(0, number) => self.non_session_leases.insert(deadline, number),
             ExpiryItem::Request(id) => self.requests.insert(deadline, id),
-            item => self.others.insert(deadline, item),
+            item => self.other_items.insert(deadline, item),
         }
     }
 
@@ -94,7 +94,7 @@ impl DeadlineIndex {
         match item {
             ExpiryItem::Lease(0, number) => self.non_session_leases.remove(deadline, number),
             ExpiryItem::Request(id) => self.requests.remove(deadline, id),
-            item => self.others.remove(deadline, item),
+            item => self.other_items.remove(deadline, item),
         }
     }
 
@@ -112,7 +112,7 @@ impl DeadlineIndex {
     }
 
     pub(crate) fn earliest(&self) -> Option<LogTime> {
-        let earliest = self.non_session_leases.earliest.min(self.requests.earliest).min(self.others.earliest);
+        let earliest = self.non_session_leases.earliest.min(self.requests.earliest).min(self.other_items.earliest);
         (earliest != NEVER).then_some(earliest)
     }
 
@@ -120,10 +120,10 @@ impl DeadlineIndex {
     pub(crate) fn first(&self) -> Option<(LogTime, ExpiryItem)> {
         let earliest = self.earliest()?;
         // Non-session leases sort first, because sessions have higher IDs.
-        let lease = self.non_session_leases.first_at(earliest).map(|number| ExpiryItem::Lease(0, number));
+        let lease = self.non_session_leases.first_with_deadline(earliest).map(|number| ExpiryItem::Lease(0, number));
         let item = lease.or_else(|| {
-            let request = self.requests.first_at(earliest).map(ExpiryItem::Request);
-            request.into_iter().chain(self.others.first_at(earliest)).min()
+            let request = self.requests.first_with_deadline(earliest).map(ExpiryItem::Request);
+            request.into_iter().chain(self.other_items.first_with_deadline(earliest)).min()
         });
         Some((earliest, item.expect("every deadline has an item")))
     }

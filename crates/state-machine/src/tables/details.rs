@@ -10,7 +10,7 @@ use crate::codec::tail::{Tail, tail};
 use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_SHARED_DETAILS};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Details {
+pub(crate) struct GrantDetails {
     pub(crate) metadata: String,
     /// The task within the session.
     pub(crate) actor: Option<String>,
@@ -24,12 +24,12 @@ pub(crate) struct Details {
     pub(crate) is_shared: bool,
 }
 
-tail!(Details {
+tail!(GrantDetails {
     1 => principal since LEVEL_GRANT_PRINCIPALS,
     2 => is_shared since LEVEL_SHARED_DETAILS,
 });
 
-static DEFAULTS: Details = Details {
+static DEFAULT_DETAILS: GrantDetails = GrantDetails {
     metadata: String::new(),
     actor: None,
     lock_delay_ms: 0,
@@ -39,7 +39,7 @@ static DEFAULTS: Details = Details {
     is_shared: false,
 };
 
-impl Details {
+impl GrantDetails {
     pub(crate) fn actor(&self) -> Option<&str> {
         self.actor.as_deref()
     }
@@ -48,24 +48,24 @@ impl Details {
 /// [`Details`] that need no allocation when all fields have default values. The grants of one request share them
 /// copy-on-write, because a request can have 64 locks and 5 KB of details.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Extras(Option<Arc<Details>>);
+pub(crate) struct CowDetails(Option<Arc<GrantDetails>>);
 
-impl From<Details> for Extras {
-    fn from(details: Details) -> Self {
-        Self((details != DEFAULTS).then(|| Arc::new(details)))
+impl From<GrantDetails> for CowDetails {
+    fn from(details: GrantDetails) -> Self {
+        Self((details != DEFAULT_DETAILS).then(|| Arc::new(details)))
     }
 }
 
-impl Deref for Extras {
-    type Target = Details;
+impl Deref for CowDetails {
+    type Target = GrantDetails;
 
-    fn deref(&self) -> &Details {
-        self.0.as_deref().unwrap_or(&DEFAULTS)
+    fn deref(&self) -> &GrantDetails {
+        self.0.as_deref().unwrap_or(&DEFAULT_DETAILS)
     }
 }
 
-impl Extras {
-    fn to_mut(&mut self) -> &mut Details {
+impl CowDetails {
+    fn to_mut(&mut self) -> &mut GrantDetails {
         Arc::make_mut(self.0.get_or_insert_default())
     }
 
@@ -83,29 +83,29 @@ impl Extras {
     }
 
     /// Combines the extension fields of `self` with the fixed fields of `other`.
-    pub(super) fn with_fixed_fields(&self, other: &Details) -> Self {
-        let Details { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
+    pub(super) fn with_fixed_fields(&self, other: &GrantDetails) -> Self {
+        let GrantDetails { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
         let (principal, is_shared) = (self.principal.clone(), self.is_shared);
-        Details { metadata, actor, lock_delay_ms, version, value, principal, is_shared }.into()
+        GrantDetails { metadata, actor, lock_delay_ms, version, value, principal, is_shared }.into()
     }
 }
 
-impl Serialize for Extras {
+impl Serialize for CowDetails {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let rest = (self.actor(), self.lock_delay_ms, self.version, self.value.as_slice());
         (&self.metadata, (rest != (None, 0, 0, &[][..])).then_some(rest)).serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Extras {
+impl<'de> Deserialize<'de> for CowDetails {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (metadata, rest) = <(String, Option<_>)>::deserialize(deserializer)?;
         let (actor, lock_delay_ms, version, value) = rest.unwrap_or_default();
-        Ok(Details { metadata, actor, lock_delay_ms, version, value, ..Details::default() }.into())
+        Ok(GrantDetails { metadata, actor, lock_delay_ms, version, value, ..GrantDetails::default() }.into())
     }
 }
 
-impl Tail for Extras {
+impl Tail for CowDetails {
     fn write_tail(&self, out: &mut Vec<u8>) {
         self.0.iter().for_each(|details| details.write_tail(out));
     }
@@ -115,6 +115,6 @@ impl Tail for Extras {
     }
 
     fn tail_level(&self) -> u32 {
-        Details::tail_level(self)
+        GrantDetails::tail_level(self)
     }
 }

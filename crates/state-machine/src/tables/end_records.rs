@@ -19,12 +19,12 @@ use crate::{FencingToken, LeaseId, LossReason, REQUEST_RETENTION_MS};
 const PRUNED_ROWS_PER_RELEASE: usize = 2;
 
 /// Returns whether a row of released leases is retained, which it is until `max` newer leases have been created.
-fn is_retained(row: u64, next_lease: u64, max: usize) -> bool {
+fn is_row_retained(row: u64, next_lease: u64, max: usize) -> bool {
     (row + 1).saturating_mul(BITS_PER_ROW).saturating_add(max as u64) > next_lease
 }
 
 impl Tables {
-    fn next_sequence(&mut self) -> u64 {
+    fn allocate_sequence(&mut self) -> u64 {
         self.header.next_sequence += 1;
         self.header.next_sequence - 1
     }
@@ -38,10 +38,10 @@ impl Tables {
         note: &str,
         max: usize,
     ) {
-        let (sequence, note) = (self.next_sequence(), (!note.is_empty()).then(|| note.into()));
-        let dirty_state = self.tracker.record_insert(RowKey::Loss(SequenceNumber(sequence)));
+        let (sequence, note) = (self.allocate_sequence(), (!note.is_empty()).then(|| note.into()));
+        let dirty_state = self.tracker.record_insert(RowKey::LossRecord(SequenceNumber(sequence)));
         let before =
-            self.losses.insert(lock, LossRecord { sequence, token, reason, at: self.now(), note, dirty_state });
+            self.losses.insert(lock, LossRecord { sequence, token, reason, lost_at: self.now(), note, dirty_state });
         self.track_loss_removal(before);
         if self.losses.len() > max {
             let oldest = self.losses.oldest_sequence();
@@ -52,7 +52,7 @@ impl Tables {
 
     fn track_loss_removal(&mut self, row: Option<(LockKey, LossRecord)>) {
         if let Some(row @ (_, loss)) = &row {
-            let key = || RowKey::Loss(SequenceNumber(loss.sequence));
+            let key = || RowKey::LossRecord(SequenceNumber(loss.sequence));
             self.tracker.record_removal(loss.dirty_state, key, || tail::encode(row));
         }
     }
@@ -60,7 +60,7 @@ impl Tables {
     /// Returns the bitmap row for a lease's release, or `None` if the lease is a session or too old.
     fn released_lease_row(&self, lease: LeaseId, max: usize) -> Option<u64> {
         let row = lease.0 as u64 / BITS_PER_ROW;
-        (!lease.is_session() && is_retained(row, self.header.next_lease, max)).then_some(row)
+        (!lease.is_session() && is_row_retained(row, self.header.next_lease, max)).then_some(row)
     }
 
     /// Records why a lease ended, and evicts the oldest records beyond `max`.
@@ -68,11 +68,11 @@ impl Tables {
         if reason == LossReason::Released
             && let Some(row) = self.released_lease_row(lease, max)
         {
-            let is_expired = |row| !is_retained(row, self.header.next_lease, max);
+            let is_expired = |row| !is_row_retained(row, self.header.next_lease, max);
             self.released_leases.prune(usize::MAX, is_expired, RowKey::ReleasedLeases, &mut self.tracker);
             return self.released_leases.insert(row, lease.0 as u64, RowKey::ReleasedLeases, &mut self.tracker);
         }
-        let end = LeaseEnd { sequence: self.next_sequence(), reason };
+        let end = LeaseEnd { sequence: self.allocate_sequence(), reason };
         self.lease_ends.remove(lease, &mut self.tracker);
         self.lease_ends.insert(lease, end, &mut self.tracker);
         if self.lease_ends.len() > max {
@@ -91,20 +91,20 @@ impl Tables {
 
     /// Returns the current period. Anything within the last [`REQUEST_RETENTION_MS`] falls in this period or the
     /// previous one.
-    pub(super) fn retention_period(&self) -> u64 {
+    pub(super) fn retention_period_index(&self) -> u64 {
         self.now().0 / REQUEST_RETENTION_MS
     }
 
     /// Records that a grant was released, and prunes a few expired rows.
     pub(crate) fn record_released_token(&mut self, token: FencingToken) {
-        let key = ReleasedTokensKey { period: self.retention_period(), row: token.0 / BITS_PER_ROW };
+        let key = ReleasedTokensKey { period: self.retention_period_index(), row: token.0 / BITS_PER_ROW };
         let is_expired = |old: ReleasedTokensKey| old.period + 1 < key.period;
         self.released_tokens.prune(PRUNED_ROWS_PER_RELEASE, is_expired, RowKey::ReleasedTokens, &mut self.tracker);
         self.released_tokens.insert(key, token.0, RowKey::ReleasedTokens, &mut self.tracker);
     }
 
     pub(crate) fn was_released(&self, token: FencingToken) -> bool {
-        let (now, row) = (self.retention_period(), token.0 / BITS_PER_ROW);
+        let (now, row) = (self.retention_period_index(), token.0 / BITS_PER_ROW);
         let in_period = |period| self.released_tokens.contains(ReleasedTokensKey { period, row }, token.0);
         in_period(now) || now.checked_sub(1).is_some_and(in_period)
     }

@@ -4,8 +4,8 @@ use std::collections::btree_map::Entry;
 
 use super::keys::{LockKey, RowKey};
 use super::rows::{Grant, Lease};
-use super::schema::{Actor, ActorUsage, Tables};
-use crate::containers::slots::SlotId;
+use super::schema::{Actor, ActorState, Tables};
+use crate::containers::slab::SlotId;
 use crate::containers::table::Row;
 use crate::{FencingToken, LeaseId};
 
@@ -34,8 +34,8 @@ impl Tables {
         grant.slots.lock = self.locks.update_or_insert(lock, |lock| lock.add_holder(token, grant.mode));
         let Row { key: lease, value } = self.leases.row_mut(grant.slots.lease);
         value.grants.push(token);
-        self.lock_delay_count += usize::from(grant.extras.lock_delay_ms > 0);
-        if let Some(actor) = grant.extras.actor() {
+        self.lock_delay_count += usize::from(grant.details.lock_delay_ms > 0);
+        if let Some(actor) = grant.details.actor() {
             let lease = value.actor_scope(*lease);
             self.actors.entry((lease, actor.into())).or_default().grant_count += 1;
         }
@@ -50,8 +50,8 @@ impl Tables {
         let Row { key: lease, value } = self.leases.row_mut(grant.slots.lease);
         value.grants.remove(token);
         let lease = value.actor_scope(*lease);
-        self.lock_delay_count -= usize::from(grant.extras.lock_delay_ms > 0);
-        if let Some(actor) = grant.extras.actor() {
+        self.lock_delay_count -= usize::from(grant.details.lock_delay_ms > 0);
+        if let Some(actor) = grant.details.actor() {
             self.update_actor((lease, actor.into()), |actor| actor.grant_count -= 1);
         }
         grant
@@ -62,10 +62,10 @@ impl Tables {
         let grant = &mut self.grants.row_mut(slot).value;
         let encoded = || grant.encode(&self.locks, &self.leases, &self.requests);
         grant.dirty_state = self.tracker.record_update(grant.dirty_state, || RowKey::Grant(token), encoded);
-        grant.extras.set_value(version, value);
+        grant.details.set_value(version, value);
     }
 
-    pub(super) fn update_actor(&mut self, actor: Actor, change: impl FnOnce(&mut ActorUsage)) {
+    pub(super) fn update_actor(&mut self, actor: Actor, change: impl FnOnce(&mut ActorState)) {
         if let Entry::Occupied(mut entry) = self.actors.entry(actor) {
             change(entry.get_mut());
             if entry.get().grant_count == 0 && entry.get().waits.is_empty() {

@@ -96,17 +96,17 @@ pub(crate) struct ReleasedTokensKey {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RowKey {
     /// A full set of limits for a namespace. See [`super::limit_overrides`].
-    AllLimits(Arc<str>),
+    FullLimitOverrides(Arc<str>),
     Lease(LeaseId),
     Grant(FencingToken),
     Waiter(WaiterId),
     Request(RequestId),
-    Instance(u64),
+    ClientInstance(u64),
     /// See [`super::losses`].
-    Loss(SequenceNumber),
+    LossRecord(SequenceNumber),
     /// A chunk of lease end records. See [`super::lease_ends`].
     LeaseEnds(u64),
-    Delay(LockKey),
+    LockDelay(LockKey),
     /// A bitmap row of released leases. See [`super::end_records`].
     ReleasedLeases(u64),
     /// Individual limit overrides for a namespace. See [`super::limit_overrides`].
@@ -159,15 +159,15 @@ impl RowKey {
     /// Encodes the table's tag followed by the key in an order-preserving form: big-endian integers and raw strings.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         match self {
-            Self::AllLimits(namespace) => tagged_key(1, namespace.as_bytes()),
+            Self::FullLimitOverrides(namespace) => tagged_key(1, namespace.as_bytes()),
             Self::Lease(lease) => tagged_key(2, &lease.0.to_be_bytes()),
             Self::Grant(token) => tagged_key(3, &token.0.to_be_bytes()),
             Self::Waiter(waiter) => tagged_key(4, &waiter.0.to_be_bytes()),
             Self::Request(request) => tagged_pair_key(5, request.client, request.counter),
-            Self::Instance(client) => tagged_key(6, &client.to_be_bytes()),
-            Self::Loss(sequence) => tagged_key(7, &sequence.0.to_be_bytes()),
+            Self::ClientInstance(client) => tagged_key(6, &client.to_be_bytes()),
+            Self::LossRecord(sequence) => tagged_key(7, &sequence.0.to_be_bytes()),
             Self::LeaseEnds(chunk) => tagged_key(8, &chunk.to_be_bytes()),
-            Self::Delay(lock) => tagged_key(9, lock.as_str().as_bytes()),
+            Self::LockDelay(lock) => tagged_key(9, lock.as_str().as_bytes()),
             Self::ReleasedLeases(row) => tagged_key(10, &row.to_be_bytes()),
             Self::LimitOverrides(namespace) => tagged_key(11, namespace.as_bytes()),
             Self::ReleasedTokens(key) => tagged_pair_key(12, key.period, key.row),
@@ -183,15 +183,15 @@ impl RowKey {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (&tag, key) = bytes.split_first()?;
         Some(match tag {
-            1 => Self::AllLimits(std::str::from_utf8(key).ok()?.into()),
+            1 => Self::FullLimitOverrides(std::str::from_utf8(key).ok()?.into()),
             2 => Self::Lease(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
             3 => Self::Grant(FencingToken(parse_u64(key)?)),
             4 => Self::Waiter(WaiterId(parse_u64(key)?)),
             5 => Self::Request(parse_pair(key).map(|(client, counter)| RequestId { client, counter })?),
-            6 => Self::Instance(parse_u64(key)?),
-            7 => Self::Loss(SequenceNumber(parse_u64(key)?)),
+            6 => Self::ClientInstance(parse_u64(key)?),
+            7 => Self::LossRecord(SequenceNumber(parse_u64(key)?)),
             8 => Self::LeaseEnds(parse_u64(key)?),
-            9 => Self::Delay(LockKey::parse(key)?),
+            9 => Self::LockDelay(LockKey::parse(key)?),
             10 => Self::ReleasedLeases(parse_u64(key)?),
             11 => Self::LimitOverrides(std::str::from_utf8(key).ok()?.into()),
             12 => Self::ReleasedTokens(parse_pair(key).map(|(period, row)| ReleasedTokensKey { period, row })?),
@@ -243,7 +243,7 @@ mod tests {
             assert_eq!(page_position(&last), Some((first, 15)));
             assert_eq!(page_position(&next), Some((next.clone(), 0)));
         }
-        assert_eq!(page_position(&RowKey::Instance(1).to_bytes()), None);
+        assert_eq!(page_position(&RowKey::ClientInstance(1).to_bytes()), None);
         assert_eq!(page_position(&grant(1)[..8]), None, "truncated key");
     }
 }

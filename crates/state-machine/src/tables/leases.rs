@@ -5,7 +5,7 @@ use super::keys::RowKey;
 use super::owners::{OwnerRow, PrincipalId};
 use super::rows::Lease;
 use super::schema::Tables;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::containers::table::Row;
 use crate::{LeaseId, LogTime};
 
@@ -21,7 +21,7 @@ impl Tables {
     pub(super) fn index_lease(&mut self, slot: SlotId) {
         let Row { key: id, value: lease } = self.leases.row_mut(slot);
         lease.indexed_deadline = lease.deadline;
-        self.deadlines.insert(lease.deadline, ExpiryItem::lease(*id));
+        self.deadlines.insert(lease.deadline, ExpiryItem::from_lease(*id));
         let namespace = &mut self.namespaces.row_mut(lease.namespace).value;
         namespace.lease_count += 1;
         if lease.session.is_some() {
@@ -37,7 +37,7 @@ impl Tables {
             self.tracker.record_update(lease.dirty_state, || RowKey::Lease(id), || lease.encode(&self.namespaces));
         // A later deadline is indexed lazily, when the old one is reached.
         if deadline < lease.indexed_deadline {
-            self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::lease(id));
+            self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::from_lease(id));
             lease.indexed_deadline = deadline;
         }
         lease.ttl_ms = ttl_ms;
@@ -50,14 +50,14 @@ impl Tables {
         let Row { key: id, value: lease } = self.leases.row_mut(slot);
         lease.dirty_state =
             self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), || lease.encode(&self.namespaces));
-        lease.forced_releases = lease.forced_releases.saturating_add(1);
+        lease.force_release_count = lease.force_release_count.saturating_add(1);
     }
 
     pub(crate) fn remove_lease(&mut self, slot: SlotId) {
         let Row { key: id, value: lease } = self.leases.remove_at(slot);
         self.tracker.record_removal(lease.dirty_state, || RowKey::Lease(id), || lease.encode(&self.namespaces));
         self.owners.remove_lease(id, &mut self.tracker);
-        self.deadlines.remove(lease.indexed_deadline, ExpiryItem::lease(id));
+        self.deadlines.remove(lease.indexed_deadline, ExpiryItem::from_lease(id));
         if lease.session.is_some() {
             self.namespaces.row_mut(lease.namespace).value.sessions.remove(&id);
             self.session_count -= 1;
@@ -72,7 +72,7 @@ impl Tables {
     }
 
     /// Returns the number of grants and waits that end with a lease, not counting its first grant.
-    pub(crate) fn extra_dependent_count(&self, lease: LeaseId) -> usize {
+    pub(crate) fn close_lease_cost(&self, lease: LeaseId) -> usize {
         let Some(lease) = self.leases.get(&lease) else { return 0 };
         let waits = lease.session.as_ref().map_or(0, |session| session.waits.len());
         (lease.grants.as_slice().len() + waits).saturating_sub(1)

@@ -14,7 +14,7 @@ use crate::{Limit, Limits, codec};
 /// The limits that a namespace does not inherit from the cluster.
 #[derive(Debug)]
 pub(crate) enum LimitOverrides {
-    All(Box<Limits>),
+    Full(Box<Limits>),
     /// Never empty.
     Partial(BTreeMap<Limit, u64>),
 }
@@ -28,14 +28,14 @@ pub(crate) struct LimitOverridesRow {
 impl LimitOverrides {
     pub(crate) fn row_key(&self, namespace: Arc<str>) -> RowKey {
         match self {
-            Self::All(_) => RowKey::AllLimits(namespace),
+            Self::Full(_) => RowKey::FullLimitOverrides(namespace),
             Self::Partial(_) => RowKey::LimitOverrides(namespace),
         }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
-            Self::All(limits) => codec::encode(limits),
+            Self::Full(limits) => codec::encode(limits),
             Self::Partial(limits) => codec::encode(limits),
         }
     }

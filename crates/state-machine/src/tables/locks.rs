@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use super::keys::LockKey;
 use super::queue::Lock;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::containers::table::Table;
 
 /// Maximum number of added or removed names waiting to be sorted. A listing scans all of them. Sorting half a million
@@ -19,11 +19,11 @@ const UNSORTED_NAMES_MAX: usize = 4_096;
 struct LockEntry {
     lock: Lock,
     /// Whether the name is in `sorted_names`.
-    is_sorted: bool,
+    in_sorted_names: bool,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Locks {
+pub(crate) struct LockTable {
     by_name: Table<LockKey, LockEntry>,
     /// The names of all locks with `is_sorted` set, plus those in `removed_names`.
     sorted_names: BTreeSet<LockKey>,
@@ -32,7 +32,7 @@ pub(crate) struct Locks {
     removed_names: Vec<LockKey>,
 }
 
-impl Locks {
+impl LockTable {
     pub(crate) fn find(&self, name: &LockKey) -> Option<SlotId> {
         self.by_name.find(name)
     }
@@ -82,7 +82,7 @@ impl Locks {
             return;
         }
         let row = self.by_name.remove_at(slot);
-        if row.value.is_sorted {
+        if row.value.in_sorted_names {
             self.removed_names.push(row.key);
         }
         self.sort_if_needed();
@@ -99,15 +99,15 @@ impl Locks {
         for name in self.removed_names.drain(..) {
             match self.by_name.get_mut(&name) {
                 // The lock was re-created.
-                Some(entry) => entry.is_sorted = true,
+                Some(entry) => entry.in_sorted_names = true,
                 None => drop(self.sorted_names.remove(&name)),
             }
         }
         for name in self.added_names.drain(..) {
             if let Some(entry) = self.by_name.get_mut(&name)
-                && !entry.is_sorted
+                && !entry.in_sorted_names
             {
-                entry.is_sorted = true;
+                entry.in_sorted_names = true;
                 self.sorted_names.insert(name);
             }
         }
@@ -125,7 +125,7 @@ impl Locks {
             Bound::Excluded(last) => name > last,
             Bound::Unbounded => true,
         };
-        let is_sorted = |name: &LockKey| self.by_name.get(name).map(|entry| entry.is_sorted);
+        let is_sorted = |name: &LockKey| self.by_name.get(name).map(|entry| entry.in_sorted_names);
         let mut added: Vec<_> = self.added_names.iter().filter(|name| has_prefix(name) && after(name)).collect();
         added.sort_unstable();
         added.dedup();
@@ -150,7 +150,7 @@ mod tests {
     /// sorted.
     #[test]
     fn range_returns_all_locks_in_order() {
-        let mut locks = Locks::default();
+        let mut locks = LockTable::default();
         let mut expected_names = BTreeSet::new();
         let mut number = 7_u64;
         for step in 0..60_000_u64 {
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn unsorted_names_stay_bounded_without_removals() {
-        let mut locks = Locks::default();
+        let mut locks = LockTable::default();
         for number in 0..3 * UNSORTED_NAMES_MAX {
             locks.update_or_insert(&LockKey::new("n", &number.to_string()), |lock| lock.set_delayed(true));
             assert!(locks.added_names.len() <= UNSORTED_NAMES_MAX, "{} names at once", locks.added_names.len());

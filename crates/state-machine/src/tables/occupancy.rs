@@ -22,9 +22,9 @@ impl Mode {
 /// removal takes constant time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Occupancy {
-    exclusive: u32,
-    shared: u32,
-    permits: u64,
+    exclusive_count: u32,
+    shared_count: u32,
+    permit_count: u64,
 }
 
 impl Occupancy {
@@ -39,31 +39,37 @@ impl Occupancy {
     pub(crate) fn admits(self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self == Self::default(),
-            Mode::Shared => self.exclusive == 0 && self.permits == 0,
+            Mode::Shared => self.exclusive_count == 0 && self.permit_count == 0,
             Mode::Permits { permits, limit } => {
-                self.exclusive == 0 && self.shared == 0 && self.permits + u64::from(permits) <= u64::from(limit)
+                self.exclusive_count == 0
+                    && self.shared_count == 0
+                    && self.permit_count + u64::from(permits) <= u64::from(limit)
             }
         }
     }
 
     pub(crate) fn add(&mut self, mode: Mode) {
         match mode {
-            Mode::Exclusive => self.exclusive += 1,
-            Mode::Shared => self.shared += 1,
-            Mode::Permits { permits, .. } => self.permits += u64::from(permits),
+            Mode::Exclusive => self.exclusive_count += 1,
+            Mode::Shared => self.shared_count += 1,
+            Mode::Permits { permits, .. } => self.permit_count += u64::from(permits),
         }
     }
 
     pub(super) fn plus(self, other: Self) -> Self {
-        let Self { exclusive, shared, permits } = other;
-        Self { exclusive: self.exclusive + exclusive, shared: self.shared + shared, permits: self.permits + permits }
+        let Self { exclusive_count, shared_count, permit_count } = other;
+        Self {
+            exclusive_count: self.exclusive_count + exclusive_count,
+            shared_count: self.shared_count + shared_count,
+            permit_count: self.permit_count + permit_count,
+        }
     }
 
     pub(crate) fn remove(&mut self, mode: Mode) {
         match mode {
-            Mode::Exclusive => self.exclusive -= 1,
-            Mode::Shared => self.shared -= 1,
-            Mode::Permits { permits, .. } => self.permits -= u64::from(permits),
+            Mode::Exclusive => self.exclusive_count -= 1,
+            Mode::Shared => self.shared_count -= 1,
+            Mode::Permits { permits, .. } => self.permit_count -= u64::from(permits),
         }
     }
 }

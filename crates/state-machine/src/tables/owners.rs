@@ -23,7 +23,7 @@ pub(crate) struct OwnerRow {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Owners {
+pub(crate) struct OwnerTable {
     pub(crate) leases: Table<LeaseId, OwnerRow>,
     pub(super) waiters: Table<WaiterId, OwnerRow>,
     /// Index of the waiters of each revocable principal, derived from `waiters`.
@@ -41,7 +41,7 @@ fn remove_owner<K: Key>(
     Some(principal_id)
 }
 
-impl Owners {
+impl OwnerTable {
     pub(crate) fn lease_owner(&self, lease: LeaseId) -> Option<PrincipalId> {
         if self.leases.len() == 0 { None } else { self.leases.get(&lease).map(|owner| owner.principal_id) }
     }

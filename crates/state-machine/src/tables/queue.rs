@@ -25,7 +25,7 @@ use crate::{FencingToken, Mode};
 #[derive(Debug, Clone, Copy, Default)]
 struct PermitLimit {
     limit: u32,
-    user_count: u32,
+    ref_count: u32,
 }
 
 /// A lock that has a holder, a waiter or a lock delay. Derived entirely from the grant, waiter and lock delay rows.
@@ -51,7 +51,7 @@ struct QueuedWaiter {
 #[derive(Debug, Default)]
 struct UnblockedPrefix {
     /// The last waiter in the prefix.
-    last: Option<WaiterId>,
+    last_waiter: Option<WaiterId>,
     /// Combined occupancy of the waiters in the prefix.
     occupancy: Occupancy,
 }
@@ -66,7 +66,7 @@ impl UnblockedPrefix {
     fn try_extend(&mut self, waiter: WaiterId, mode: Mode, holders: Occupancy) -> bool {
         let fits = self.admits(mode, holders);
         if fits {
-            self.last = Some(waiter);
+            self.last_waiter = Some(waiter);
             self.occupancy.add(mode);
         }
         fits
@@ -87,35 +87,35 @@ struct ExpiryScan {
 /// The holders and waiters of a lock.
 #[derive(Debug, Default)]
 pub(crate) struct LockQueue {
-    /// Sorted in ascending order. Elements before `first_holder` are stale.
+    /// Sorted in ascending order. Elements before `first_holder_index` are stale.
     holders: Vec<FencingToken>,
-    first_holder: usize,
+    first_holder_index: usize,
     /// Combined occupancy of the holders.
     occupancy: Occupancy,
     permit_limit: PermitLimit,
     /// Whether a lock delay is active, which prevents all grants.
-    delayed: bool,
+    has_lock_delay: bool,
     /// The waiter that is upgrading its shared grant to exclusive. It goes ahead of the queue.
-    upgrade: Option<WaiterId>,
+    pending_upgrade: Option<WaiterId>,
     /// In queue order.
     waiters: BTreeMap<WaiterId, QueuedWaiter>,
     /// The keys of `waiters`, for finding a queue position without walking the queue.
     waiter_order: VecDeque<WaiterId>,
-    unblocked: UnblockedPrefix,
+    unblocked_prefix: UnblockedPrefix,
     /// Whether a lock delay or an upgrade has ended since waiters were last woken. Both block the whole queue.
-    needs_full_wake: bool,
+    needs_wake_all: bool,
     expiry_scan: ExpiryScan,
 }
 
 impl LockQueue {
     /// Returns whether the whole queue is blocked regardless of the holders.
     fn is_blocked(&self) -> bool {
-        self.delayed || self.upgrade.is_some()
+        self.has_lock_delay || self.pending_upgrade.is_some()
     }
 
     /// Returns whether every waiter is in the unblocked prefix.
-    fn all_unblocked(&self) -> bool {
-        self.waiters.last_key_value().is_none_or(|(last, _)| Some(*last) <= self.unblocked.last)
+    fn all_waiters_unblocked(&self) -> bool {
+        self.waiters.last_key_value().is_none_or(|(last, _)| Some(*last) <= self.unblocked_prefix.last_waiter)
     }
 
     /// Returns the waiter's index in `waiter_order`, or its insertion point. Most waiters join at the back and leave
@@ -128,20 +128,20 @@ impl LockQueue {
         }
     }
 
-    fn add_permit_user(&mut self, mode: Mode) {
+    fn retain_permit_limit(&mut self, mode: Mode) {
         if let Some(limit) = mode.permit_limit() {
-            self.permit_limit = PermitLimit { limit, user_count: self.permit_limit.user_count + 1 };
+            self.permit_limit = PermitLimit { limit, ref_count: self.permit_limit.ref_count + 1 };
         }
     }
 
-    fn remove_permit_user(&mut self, mode: Mode) {
+    fn release_permit_limit(&mut self, mode: Mode) {
         if mode.permit_limit().is_some() {
-            self.permit_limit.user_count -= 1;
+            self.permit_limit.ref_count -= 1;
         }
     }
 
     fn holders(&self) -> &[FencingToken] {
-        &self.holders[self.first_holder..]
+        &self.holders[self.first_holder_index..]
     }
 
     fn expiry_scan_for(&mut self, entry_index: u64) -> ExpiryScan {
@@ -153,28 +153,29 @@ impl LockQueue {
         match self.holders().binary_search(&token) {
             // There can be many holders and the oldest usually leaves first, so shift the shorter side of the list.
             Ok(index) if index < self.holders().len() / 2 => {
-                self.holders.copy_within(self.first_holder..self.first_holder + index, self.first_holder + 1);
-                self.first_holder += 1;
+                self.holders
+                    .copy_within(self.first_holder_index..self.first_holder_index + index, self.first_holder_index + 1);
+                self.first_holder_index += 1;
             }
-            Ok(index) => drop(self.holders.remove(self.first_holder + index)),
+            Ok(index) => drop(self.holders.remove(self.first_holder_index + index)),
             Err(_) => return,
         }
-        if 2 * self.first_holder > self.holders.len() {
-            self.holders.drain(..self.first_holder);
-            self.first_holder = 0;
+        if 2 * self.first_holder_index > self.holders.len() {
+            self.holders.drain(..self.first_holder_index);
+            self.first_holder_index = 0;
         }
     }
 
     fn add_holder(&mut self, token: FencingToken, mode: Mode) {
         assert!(self.holders.last().is_none_or(|last| *last < token), "tokens must increase");
-        if !self.unblocked.admits(mode, self.occupancy) {
+        if !self.unblocked_prefix.admits(mode, self.occupancy) {
             // An upgrade was granted. The waiters in the prefix were compatible with its shared grant, but conflict
             // with the exclusive one.
-            self.unblocked = UnblockedPrefix::default();
+            self.unblocked_prefix = UnblockedPrefix::default();
         }
         self.holders.push(token);
         self.occupancy.add(mode);
-        self.add_permit_user(mode);
+        self.retain_permit_limit(mode);
     }
 }
 
@@ -203,7 +204,7 @@ impl Lock {
         match self {
             Self::Free => true,
             Self::SingleHolder(..) => false,
-            Self::WithQueue(queue) => queue.holders().is_empty() && self.waiter_count() == 0 && !queue.delayed,
+            Self::WithQueue(queue) => queue.holders().is_empty() && self.waiter_count() == 0 && !queue.has_lock_delay,
         }
     }
 
@@ -226,24 +227,24 @@ impl Lock {
     }
 
     pub(crate) fn is_delayed(&self) -> bool {
-        self.as_queue().is_some_and(|queue| queue.delayed)
+        self.as_queue().is_some_and(|queue| queue.has_lock_delay)
     }
 
     pub(super) fn set_delayed(&mut self, delayed: bool) {
         let queue = self.ensure_queue();
-        queue.delayed = delayed;
-        queue.needs_full_wake |= !delayed;
+        queue.has_lock_delay = delayed;
+        queue.needs_wake_all |= !delayed;
     }
 
     pub(crate) fn waiter_count(&self) -> usize {
-        self.as_queue().map_or(0, |queue| queue.waiters.len() + usize::from(queue.upgrade.is_some()))
+        self.as_queue().map_or(0, |queue| queue.waiters.len() + usize::from(queue.pending_upgrade.is_some()))
     }
 
     /// Returns the waiter that has waited longest. An upgrade can be newer than the waiters behind it.
     pub(crate) fn oldest_waiter(&self) -> Option<WaiterId> {
         let queue = self.as_queue()?;
         let first = queue.waiters.first_key_value().map(|(waiter, _)| *waiter);
-        first.into_iter().chain(queue.upgrade).min()
+        first.into_iter().chain(queue.pending_upgrade).min()
     }
 
     /// Iterates over the waiters in queue order.
@@ -254,7 +255,7 @@ impl Lock {
     }
 
     /// Returns the holders among the first `max` that have not been checked in this entry, and marks them as checked.
-    pub(crate) fn holders_to_check(&mut self, entry_index: u64, max: usize) -> Vec<FencingToken> {
+    pub(crate) fn next_holders_to_scan(&mut self, entry_index: u64, max: usize) -> Vec<FencingToken> {
         let Self::WithQueue(queue) = self else { return self.holders().to_vec() };
         let expiry_scan = queue.expiry_scan_for(entry_index);
         let first = &queue.holders()[..queue.holders().len().min(max)];
@@ -263,8 +264,8 @@ impl Lock {
         new
     }
 
-    /// Like `holders_to_check`, but for the waiters, excluding a pending upgrade.
-    pub(crate) fn waiters_to_check(&mut self, entry_index: u64, max: usize) -> Vec<WaiterId> {
+    /// Like `next_holders_to_scan`, but for the waiters, excluding a pending upgrade.
+    pub(crate) fn next_waiters_to_scan(&mut self, entry_index: u64, max: usize) -> Vec<WaiterId> {
         let Self::WithQueue(queue) = self else { return Vec::new() };
         let expiry_scan = queue.expiry_scan_for(entry_index);
         let unchecked = (expiry_scan.last_waiter.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
@@ -286,13 +287,13 @@ impl Lock {
     }
 
     /// Returns the number of waiters ahead of `waiter`.
-    pub(crate) fn count_ahead_of(&self, waiter: WaiterId) -> usize {
-        let queue = self.as_queue().filter(|queue| queue.upgrade != Some(waiter));
-        queue.map_or(0, |queue| usize::from(queue.upgrade.is_some()) + queue.position(waiter))
+    pub(crate) fn count_waiters_ahead(&self, waiter: WaiterId) -> usize {
+        let queue = self.as_queue().filter(|queue| queue.pending_upgrade != Some(waiter));
+        queue.map_or(0, |queue| usize::from(queue.pending_upgrade.is_some()) + queue.position(waiter))
     }
 
     pub(crate) fn pending_upgrade(&self) -> Option<WaiterId> {
-        self.as_queue()?.upgrade
+        self.as_queue()?.pending_upgrade
     }
 
     /// Adds a holder. Its token must be greater than those of all other holders.
@@ -310,7 +311,7 @@ impl Lock {
             Self::WithQueue(queue) => {
                 queue.remove_holder(token);
                 queue.occupancy.remove(mode);
-                queue.remove_permit_user(mode);
+                queue.release_permit_limit(mode);
             }
         }
     }
@@ -318,41 +319,41 @@ impl Lock {
     pub(super) fn enqueue(&mut self, waiter: WaiterId, mode: Mode, upgrade: bool) {
         let queue = self.ensure_queue();
         if upgrade {
-            assert!(queue.upgrade.is_none(), "one queued upgrade per lock");
-            queue.upgrade = Some(waiter);
+            assert!(queue.pending_upgrade.is_none(), "one queued upgrade per lock");
+            queue.pending_upgrade = Some(waiter);
             return;
         }
-        if queue.all_unblocked() {
+        if queue.all_waiters_unblocked() {
             // If this lock admits the waiter, another of its locks is blocking it.
-            queue.unblocked.try_extend(waiter, mode, queue.occupancy);
+            queue.unblocked_prefix.try_extend(waiter, mode, queue.occupancy);
         }
         queue.waiters.insert(waiter, QueuedWaiter { mode, wake_on_change: true });
         queue.waiter_order.insert(queue.position(waiter), waiter);
-        queue.add_permit_user(mode);
+        queue.retain_permit_limit(mode);
     }
 
     pub(super) fn dequeue(&mut self, waiter: WaiterId) {
         let queue = self.ensure_queue();
-        if queue.upgrade == Some(waiter) {
-            queue.upgrade = None;
-            queue.needs_full_wake = true;
+        if queue.pending_upgrade == Some(waiter) {
+            queue.pending_upgrade = None;
+            queue.needs_wake_all = true;
         } else if let Some(QueuedWaiter { mode, .. }) = queue.waiters.remove(&waiter) {
             queue.waiter_order.remove(queue.position(waiter));
-            if Some(waiter) <= queue.unblocked.last {
-                queue.unblocked.occupancy.remove(mode);
+            if Some(waiter) <= queue.unblocked_prefix.last_waiter {
+                queue.unblocked_prefix.occupancy.remove(mode);
             }
             queue.expiry_scan.checked_waiter_count -= usize::from(Some(waiter) <= queue.expiry_scan.last_waiter);
-            queue.remove_permit_user(mode);
+            queue.release_permit_limit(mode);
         }
     }
 
     /// Returns the current permit limit if `mode` specifies a different one.
-    pub(crate) fn conflicting_limit(&self, mode: Mode) -> Option<u32> {
+    pub(crate) fn conflicting_permit_limit(&self, mode: Mode) -> Option<u32> {
         let requested = mode.permit_limit()?;
         let current = match self {
             Self::Free => None,
             Self::SingleHolder(_, held) => held.permit_limit(),
-            Self::WithQueue(queue) => (queue.permit_limit.user_count > 0).then_some(queue.permit_limit.limit),
+            Self::WithQueue(queue) => (queue.permit_limit.ref_count > 0).then_some(queue.permit_limit.limit),
         };
         current.filter(|limit| *limit != requested)
     }
@@ -363,20 +364,22 @@ impl Lock {
             Self::Free => true,
             Self::SingleHolder(_, held) => Occupancy::from_mode(*held).admits(mode),
             Self::WithQueue(queue) => {
-                !queue.is_blocked() && queue.all_unblocked() && queue.unblocked.admits(mode, queue.occupancy)
+                !queue.is_blocked()
+                    && queue.all_waiters_unblocked()
+                    && queue.unblocked_prefix.admits(mode, queue.occupancy)
             }
         }
     }
 
     /// Returns whether the holders or a lock delay block `mode`, ignoring other waiters.
-    pub(crate) fn excludes(&self, mode: Mode) -> bool {
+    pub(crate) fn blocks_mode(&self, mode: Mode) -> bool {
         self.is_delayed() || !self.occupancy().admits(mode)
     }
 
     /// Returns whether the lock can be granted to a queued waiter now. Valid only after [`Self::wake_waiters`] and
     /// before another holder or waiter leaves.
     pub(super) fn admits_waiter(&self, waiter: WaiterId) -> bool {
-        self.as_queue().is_some_and(|queue| !queue.is_blocked() && Some(waiter) <= queue.unblocked.last)
+        self.as_queue().is_some_and(|queue| !queue.is_blocked() && Some(waiter) <= queue.unblocked_prefix.last_waiter)
     }
 
     /// Returns whether a shared holder could upgrade to exclusive now.
@@ -389,7 +392,7 @@ impl Lock {
     /// Returns whether the departure of a holder or waiter could unblock a waiter. Lock delays are not considered,
     /// because waiters are always woken when one ends.
     pub(crate) fn has_blocked_waiters(&self) -> bool {
-        self.as_queue().is_some_and(|queue| queue.upgrade.is_some() || !queue.all_unblocked())
+        self.as_queue().is_some_and(|queue| queue.pending_upgrade.is_some() || !queue.all_waiters_unblocked())
     }
 
     /// Sets whether a change to this lock causes the waiter to be re-examined.
@@ -404,21 +407,21 @@ impl Lock {
         woken.extend(self.pending_upgrade().filter(|_| self.admits_upgrade()));
         let Self::WithQueue(queue) = self else { return };
         let is_open = !queue.is_blocked();
-        let LockQueue { waiters, occupancy, unblocked, needs_full_wake, .. } = &mut **queue;
+        let LockQueue { waiters, occupancy, unblocked_prefix, needs_wake_all, .. } = &mut **queue;
         let mut wake = |waiter: &WaiterId, queued: &QueuedWaiter| {
             if is_open && queued.wake_on_change {
                 woken.insert(*waiter);
             }
         };
         if is_open
-            && std::mem::take(needs_full_wake)
-            && let Some(last) = unblocked.last
+            && std::mem::take(needs_wake_all)
+            && let Some(last) = unblocked_prefix.last_waiter
         {
             waiters.range(..=last).for_each(|(waiter, queued)| wake(waiter, queued));
         }
-        let blocked = (unblocked.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let blocked = (unblocked_prefix.last_waiter.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         for (waiter, queued) in waiters.range(blocked) {
-            if !unblocked.try_extend(*waiter, queued.mode, *occupancy) {
+            if !unblocked_prefix.try_extend(*waiter, queued.mode, *occupancy) {
                 break;
             }
             wake(waiter, queued);

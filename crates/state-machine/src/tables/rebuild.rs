@@ -2,9 +2,9 @@
 
 use super::change_tracker::DirtyState;
 use super::deadlines::ExpiryItem;
-use super::details::Extras;
+use super::details::CowDetails;
 use super::keys::WaiterId;
-use super::restore_error::{RestoreError, inconsistent};
+use super::restore_error::{RestoreError, inconsistency_error};
 use super::rows::{Claim, Grant, GrantSlots, Lease, RequestState};
 use super::schema::Tables;
 use super::stored_rows::{StoredGrant, StoredLease};
@@ -29,20 +29,22 @@ impl Tables {
 
     /// Adds a lease without indexing it.
     pub(super) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
-        let StoredLease { namespace, ttl_ms, deadline, renewal_state, forced_releases, session } = lease;
+        let StoredLease { namespace, ttl_ms, deadline, renewal_state, force_release_count, session } = lease;
         let session = session.map(|session| Box::new(session.into_owned()));
         let lease = Lease::new(self.find_or_insert_namespace(&namespace), ttl_ms, deadline, renewal_state);
-        self.leases.insert_new(id, Lease { forced_releases, session, ..lease });
+        self.leases.insert_new(id, Lease { force_release_count, session, ..lease });
     }
 
     fn rebuild_leases(&mut self) -> Result<(), RestoreError> {
         let ids: Vec<LeaseId> = self.leases.keys().copied().collect();
         for id in ids {
             let is_issued = id.is_session() || id.0 < u128::from(self.header.next_lease);
-            ensure(is_issued, || format!("lease {id} was never issued"))?;
+            ensure_consistent(is_issued, || format!("lease {id} was never issued"))?;
             let slot = self.leases.find(&id).expect("the id comes from this table");
             let lease = self.leases.value_at(slot);
-            ensure(id.is_session() == lease.session.is_some(), || format!("lease {id} has the wrong type of id"))?;
+            ensure_consistent(id.is_session() == lease.session.is_some(), || {
+                format!("lease {id} has the wrong type of id")
+            })?;
             self.index_lease(slot);
         }
         Ok(())
@@ -53,14 +55,14 @@ impl Tables {
             match request.state {
                 RequestState::Waiting { waiter, .. } => {
                     let has_waiter = self.waiters.get(&waiter).is_some_and(|waiter| waiter.claim.request == *id);
-                    ensure(has_waiter, || format!("request {id} is waiting, but has no waiter"))?;
+                    ensure_consistent(has_waiter, || format!("request {id} is waiting, but has no waiter"))?;
                 }
                 RequestState::Granted { first_token, lock_count, .. } => {
                     let end = first_token.0.checked_add(u64::from(lock_count));
                     let is_issued = end.is_some_and(|end| end <= self.header.next_token);
-                    ensure(is_issued, || format!("request {id} has tokens that were never issued"))?;
+                    ensure_consistent(is_issued, || format!("request {id} has tokens that were never issued"))?;
                 }
-                RequestState::Held { until }
+                RequestState::TryLockDenied { until }
                 | RequestState::Rejected { until, .. }
                 | RequestState::Ended { until, .. } => {
                     self.deadlines.insert(until, ExpiryItem::Request(*id));
@@ -70,36 +72,36 @@ impl Tables {
         let clients: Vec<u64> = self.instances.keys().copied().collect();
         for client in clients {
             let instance = self.instances.get_mut(&client).expect("the id comes from this table");
-            instance.indexed_deadline = instance.until;
-            self.deadlines.insert(instance.until, ExpiryItem::Instance(client));
+            instance.indexed_deadline = instance.retain_until;
+            self.deadlines.insert(instance.retain_until, ExpiryItem::ClientInstance(client));
         }
         Ok(())
     }
 
     fn rebuild_grants(&mut self, grants: Vec<RestoredGrant>) -> Result<(), RestoreError> {
-        // The grants of one request have consecutive tokens, so a grant can often share the `Extras` of the previous
+        // The grants of one request have consecutive tokens, so a grant can often share the `CowDetails` of the previous
         // one.
-        let mut extras = Extras::default();
+        let mut extras = CowDetails::default();
         for (token, grant) in grants {
             let lease = self.leases.find(&grant.lease);
-            let lease = lease.ok_or_else(|| inconsistent(format!("grant {token} refers to a missing lease")))?;
+            let lease = lease.ok_or_else(|| inconsistency_error(format!("grant {token} refers to a missing lease")))?;
             let is_inside = **self.namespace_of(self.leases.value_at(lease)) == *grant.lock.namespace();
-            ensure(is_inside, || format!("grant {token} is outside its lease's namespace"))?;
+            ensure_consistent(is_inside, || format!("grant {token} is outside its lease's namespace"))?;
             let admitted = self.locks.get(&grant.lock).is_none_or(|lock| lock.occupancy().admits(grant.mode));
-            ensure(admitted, || format!("grant {token} conflicts with another grant on {:?}", grant.lock))?;
-            let request_mismatch = || inconsistent(format!("grant {token} does not match its request"));
+            ensure_consistent(admitted, || format!("grant {token} conflicts with another grant on {:?}", grant.lock))?;
+            let request_mismatch = || inconsistency_error(format!("grant {token} does not match its request"));
             let request = self.requests.find(&grant.request).ok_or_else(request_mismatch)?;
-            if grant.extras.is_shared {
-                let is_omitted = grant.extras == grant.extras.with_fixed_fields(&Extras::default());
+            if grant.details.is_shared {
+                let is_omitted = grant.details == grant.details.with_fixed_fields(&CowDetails::default());
                 let shared = self.shared_details.get_mut(&grant.request).filter(|_| is_omitted);
                 let shared = shared.ok_or_else(request_mismatch)?;
-                let merged = grant.extras.with_fixed_fields(shared);
+                let merged = grant.details.with_fixed_fields(shared);
                 if merged != *shared {
                     *shared = merged;
                 }
                 extras = shared.clone();
-            } else if grant.extras != extras {
-                extras = grant.extras;
+            } else if grant.details != extras {
+                extras = grant.details;
             }
             match &mut self.requests.row_mut(request).value.state {
                 RequestState::Granted { first_token, lock_count, live_grant_count, .. }
@@ -112,9 +114,9 @@ impl Tables {
             let restored = Grant {
                 slots: GrantSlots { lease, request, ..GrantSlots::default() },
                 mode: grant.mode,
-                since: grant.since,
+                granted_at: grant.granted_at,
                 owner: self.owner_interner.intern(&grant.owner),
-                extras: extras.clone(),
+                details: extras.clone(),
                 dirty_state: DirtyState::default(),
             };
             self.index_grant(token, &grant.lock, restored);
@@ -125,14 +127,16 @@ impl Tables {
     fn rebuild_waiters(&mut self) -> Result<(), RestoreError> {
         let ids: Vec<WaiterId> = self.waiters.keys().copied().collect();
         for id in ids {
-            ensure(id.0 < self.header.next_waiter, || format!("waiter {} has an unallocated number", id.0))?;
+            ensure_consistent(id.0 < self.header.next_waiter, || format!("waiter {} has an unallocated number", id.0))?;
             let mut waiter = self.waiters.remove(&id).expect("the id comes from this table");
             self.intern_claim(&mut waiter.claim);
             let state = self.requests.get(&waiter.claim.request).map(|request| &request.state);
             let waits = matches!(state, Some(RequestState::Waiting { waiter, .. }) if *waiter == id);
-            ensure(waits && !waiter.claim.locks.is_empty(), || format!("waiter {} does not match its request", id.0))?;
+            ensure_consistent(waits && !waiter.claim.locks.is_empty(), || {
+                format!("waiter {} does not match its request", id.0)
+            })?;
             self.check_claim_references(&waiter.claim)
-                .map_err(|message| inconsistent(format!("waiter {}: {message}", id.0)))?;
+                .map_err(|message| inconsistency_error(format!("waiter {}: {message}", id.0)))?;
             self.index_waiter(id, &waiter);
             self.waiters.insert(id, waiter);
         }
@@ -142,7 +146,7 @@ impl Tables {
     /// Checks that the session or grant that a claim refers to exists.
     fn check_claim_references(&self, claim: &Claim) -> Result<(), String> {
         match claim.lease {
-            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => Ok(()),
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => Ok(()),
             LeaseRequest::Session { session } => match self.leases.get(&session) {
                 Some(lease) if lease.session.is_some() && *self.namespace_of(lease) == claim.namespace => Ok(()),
                 _ => Err(format!("its session {session} is not open in its namespace")),
@@ -162,8 +166,8 @@ impl Tables {
 
     fn rebuild_delays(&mut self) -> Result<(), RestoreError> {
         for (lock, delay) in std::mem::take(&mut self.delays).into_sorted() {
-            let new = !self.delays_by_number.contains_key(&delay.number) && delay.number < self.header.next_delay;
-            ensure(new, || format!("lock delay of {lock:?} is duplicated or misnumbered"))?;
+            let new = !self.delays_by_number.contains_key(&delay.id) && delay.id < self.header.next_delay_id;
+            ensure_consistent(new, || format!("lock delay of {lock:?} is duplicated or misnumbered"))?;
             let lock = self.intern_lock(lock);
             self.index_delay(lock.clone(), delay);
             self.delays.insert(lock, delay);
@@ -180,24 +184,25 @@ impl Tables {
 
     fn check_losses(&self) -> Result<(), RestoreError> {
         let next = self.header.next_sequence;
-        for (lock, loss) in self.losses.sequences().filter_map(|sequence| self.losses.get_by_sequence(sequence)) {
-            ensure(loss.sequence < next, || format!("loss of {lock:?} has an unallocated number"))?;
+        for (lock, loss) in self.losses.sequence_numbers().filter_map(|sequence| self.losses.get_by_sequence(sequence))
+        {
+            ensure_consistent(loss.sequence < next, || format!("loss of {lock:?} has an unallocated number"))?;
             let ended = loss.token.0 < self.header.next_token && !self.grants.contains_key(&loss.token);
-            ensure(ended, || format!("loss of {lock:?} refers to token {}, which never ended", loss.token))?;
+            ensure_consistent(ended, || format!("loss of {lock:?} refers to token {}, which never ended", loss.token))?;
         }
-        for lease in self.released_leases.0.iter().flat_map(|(key, row)| row.set_bits(*key)) {
+        for lease in self.released_leases.0.iter().flat_map(|(key, row)| row.iter_ones(*key)) {
             let lease = LeaseId(lease.into());
             let ended = lease.0 < u128::from(self.header.next_lease) && !self.leases.contains_key(&lease);
-            ensure(ended, || format!("lease {lease} is marked released, but has not ended"))?;
+            ensure_consistent(ended, || format!("lease {lease} is marked released, but has not ended"))?;
         }
         let released = self.released_tokens.0.iter();
-        for (place, token) in released.flat_map(|(key, row)| row.set_bits(key.row).map(|n| (*key, FencingToken(n)))) {
+        for (place, token) in released.flat_map(|(key, row)| row.iter_ones(key.row).map(|n| (*key, FencingToken(n)))) {
             let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);
-            let is_valid = ended && place.period <= self.retention_period();
-            ensure(is_valid, || format!("token {token} is marked released, but has not ended"))?;
+            let is_valid = ended && place.period <= self.retention_period_index();
+            ensure_consistent(is_valid, || format!("token {token} is marked released, but has not ended"))?;
         }
         let Some(last) = self.lease_ends.newest_sequence() else { return Ok(()) };
-        ensure(last < next, || format!("lease end record {last} has an unallocated number"))
+        ensure_consistent(last < next, || format!("lease end record {last} has an unallocated number"))
     }
 
     fn check_owners(&self) -> Result<(), RestoreError> {
@@ -205,11 +210,11 @@ impl Tables {
         let unknown = |subject: String, principal_id| format!("{subject} or its principal {principal_id} is unknown");
         for (lease, owner) in self.owners.leases.iter_unordered() {
             let exists = self.leases.contains_key(lease) && owner.principal_id <= last;
-            ensure(exists, || unknown(format!("lease {lease}"), owner.principal_id))?;
+            ensure_consistent(exists, || unknown(format!("lease {lease}"), owner.principal_id))?;
         }
         for (waiter, owner) in self.owners.waiters.iter_unordered() {
             let exists = self.waiters.contains_key(waiter) && owner.principal_id <= last;
-            ensure(exists, || unknown(format!("waiter {}", waiter.0), owner.principal_id))?;
+            ensure_consistent(exists, || unknown(format!("waiter {}", waiter.0), owner.principal_id))?;
         }
         Ok(())
     }
@@ -217,16 +222,18 @@ impl Tables {
     /// Checks that every non-session lease and every granted request has a grant.
     fn check_no_orphans(&self) -> Result<(), RestoreError> {
         for (id, lease) in self.leases.iter() {
-            ensure(id.is_session() || !lease.grants.is_empty(), || format!("non-session lease {id} has no grants"))?;
+            ensure_consistent(id.is_session() || !lease.grants.is_empty(), || {
+                format!("non-session lease {id} has no grants")
+            })?;
         }
         for (id, request) in self.requests.iter() {
             let empty = matches!(request.state, RequestState::Granted { live_grant_count: 0, .. });
-            ensure(!empty, || format!("request {id} holds nothing"))?;
+            ensure_consistent(!empty, || format!("request {id} holds nothing"))?;
         }
         Ok(())
     }
 }
 
-fn ensure(condition: bool, message: impl FnOnce() -> String) -> Result<(), RestoreError> {
-    if condition { Ok(()) } else { Err(inconsistent(message())) }
+fn ensure_consistent(condition: bool, message: impl FnOnce() -> String) -> Result<(), RestoreError> {
+    if condition { Ok(()) } else { Err(inconsistency_error(message())) }
 }

@@ -2,15 +2,15 @@
 
 use super::rows::Request;
 use crate::RequestId;
-use crate::containers::slots::{SlotId, Slots};
+use crate::containers::slab::{Slab, SlotId};
 use crate::containers::small_map::SmallMap;
 use crate::containers::table::{Row, Table};
 
 type RequestRow = Row<RequestId, Request>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Requests {
-    rows: Slots<RequestRow>,
+pub(crate) struct RequestTable {
+    rows: Slab<RequestRow>,
     len: usize,
     /// Each client's requests, keyed by counter.
     by_client: Table<u64, SmallMap<u64, SlotId>>,
@@ -18,7 +18,7 @@ pub(crate) struct Requests {
     current_client: SlotId,
 }
 
-impl Requests {
+impl RequestTable {
     pub(crate) fn len(&self) -> usize {
         self.len
     }

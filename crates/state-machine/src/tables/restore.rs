@@ -5,12 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use super::bitmap::BitmapRow;
 use super::change_tracker::{DirtyState, row_hash};
-use super::details::Extras;
+use super::details::CowDetails;
 use super::keys::{HEADER_KEY, RowKey};
 use super::limit_overrides::LimitOverrides;
 use super::owners::OwnerRow;
 use super::rebuild::RestoredGrant;
-use super::restore_error::{RestoreError, inconsistent};
+use super::restore_error::{RestoreError, inconsistency_error};
 use super::rows::Header;
 use super::schema::Tables;
 use super::stored_rows::{StoredGrant, StoredRequest};
@@ -24,7 +24,7 @@ pub struct StateHeader {
     /// `None` before the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
     /// Last applied entry.
-    pub applied: Option<EntryId>,
+    pub last_applied: Option<EntryId>,
     /// The entry that recorded the membership, and the membership as encoded by the consensus crate.
     pub membership: Option<(EntryId, Vec<u8>)>,
     /// Log time.
@@ -38,34 +38,38 @@ pub struct StateHeader {
 /// Decodes the value of the [`HEADER_KEY`] row. The hash is not verified, because that requires the other rows.
 pub fn decode_header(value: &[u8]) -> Result<StateHeader, DecodeError> {
     let HeaderRow { header, state_hash } = tail::decode(value)?;
-    let Header { cluster, applied, membership, now, level, .. } = header;
-    Ok(StateHeader { cluster, applied, membership, now, level, state_hash })
+    let Header { cluster, last_applied, membership, now, level, .. } = header;
+    Ok(StateHeader { cluster, last_applied, membership, now, level, state_hash })
 }
 
 /// Verifies the state hash of a stream of rows without building the state.
 #[derive(Debug, Default)]
 pub(crate) struct HashVerifier {
-    sum: u128,
+    computed_hash: u128,
     recorded_hash: Option<u128>,
 }
 
 impl HashVerifier {
     pub(crate) fn add_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), RestoreError> {
         let hash = if key == HEADER_KEY {
-            let HeaderRow { header, state_hash } = decode(key, value)?;
+            let HeaderRow { header, state_hash } = decode_row(key, value)?;
             self.recorded_hash = Some(state_hash);
             row_hash(key, &tail::encode(&header))
         } else {
             row_hash(key, value)
         };
-        self.sum = self.sum.wrapping_add(hash);
+        self.computed_hash = self.computed_hash.wrapping_add(hash);
         Ok(())
     }
 
     /// Checks that the rows match the recorded hash.
     pub(crate) fn finish(self) -> Result<(), RestoreError> {
         let recorded = self.recorded_hash.ok_or(RestoreError::MissingHeader)?;
-        if self.sum == recorded { Ok(()) } else { Err(RestoreError::HashMismatch { computed: self.sum, recorded }) }
+        if self.computed_hash == recorded {
+            Ok(())
+        } else {
+            Err(RestoreError::HashMismatch { computed: self.computed_hash, recorded })
+        }
     }
 }
 
@@ -78,21 +82,21 @@ struct HeaderRow {
 
 tail!(HeaderRow: HeaderRow { header, .. } => header);
 
-fn decode<T: DeserializeOwned + Tail>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
-    tail::decode(value).map_err(|source| RestoreError::Row { key: key.to_vec(), source })
+fn decode_row<T: DeserializeOwned + Tail>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
+    tail::decode(value).map_err(|source| RestoreError::InvalidRow { key: key.to_vec(), source })
 }
 
 /// Decodes a row that has no tail.
-fn decode_fixed<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
-    codec::decode(value).map_err(|source| RestoreError::Row { key: key.to_vec(), source })
+fn decode_fixed_row<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
+    codec::decode(value).map_err(|source| RestoreError::InvalidRow { key: key.to_vec(), source })
 }
 
 fn decode_bitmap_row(key: &[u8], value: &[u8]) -> Result<BitmapRow, RestoreError> {
-    Ok(BitmapRow { bits: decode_fixed(key, value)?, dirty_state: DirtyState::default() })
+    Ok(BitmapRow { bits: decode_fixed_row(key, value)?, dirty_state: DirtyState::default() })
 }
 
 fn decode_owner(key: &[u8], value: &[u8]) -> Result<OwnerRow, RestoreError> {
-    Ok(OwnerRow { principal_id: decode_fixed(key, value)?, dirty_state: DirtyState::default() })
+    Ok(OwnerRow { principal_id: decode_fixed_row(key, value)?, dirty_state: DirtyState::default() })
 }
 
 /// Rejects a row that this build would encode differently, such as one with an overlong integer. The hash of the
@@ -101,7 +105,7 @@ fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result
     if written.as_deref() == Some(value) {
         return Ok(());
     }
-    Err(inconsistent(format!("row {key:02x?} is not canonically encoded")))
+    Err(inconsistency_error(format!("row {key:02x?} is not canonically encoded")))
 }
 
 impl Tables {
@@ -113,10 +117,10 @@ impl Tables {
         let mut last = None;
         for (key, value) in rows {
             if last.as_ref().is_some_and(|last| *last >= key) {
-                return Err(inconsistent(format!("row {key:02x?} is out of order")));
+                return Err(inconsistency_error(format!("row {key:02x?} is out of order")));
             }
             if key == HEADER_KEY {
-                let row: HeaderRow = decode(&key, &value)?;
+                let row: HeaderRow = decode_row(&key, &value)?;
                 check_canonical(&key, &value, Some(tail::encode(&row)))?;
                 tables.header = row.header;
                 recorded = Some(row.state_hash);
@@ -150,42 +154,42 @@ impl Tables {
     /// Adds one row without indexing it. Grants are collected and added later, because they need the rows that they
     /// refer to.
     fn restore_row(&mut self, key: &[u8], value: &[u8], grants: &mut Vec<RestoredGrant>) -> Result<(), RestoreError> {
-        let parsed = RowKey::parse(key).ok_or_else(|| inconsistent(format!("unknown row {key:02x?}")))?;
+        let parsed = RowKey::parse(key).ok_or_else(|| inconsistency_error(format!("unknown row {key:02x?}")))?;
         match parsed.clone() {
-            RowKey::AllLimits(namespace) => {
-                self.restore_limit_overrides(namespace, LimitOverrides::All(decode_fixed(key, value)?))?
+            RowKey::FullLimitOverrides(namespace) => {
+                self.restore_limit_overrides(namespace, LimitOverrides::Full(decode_fixed_row(key, value)?))?
             }
-            RowKey::Lease(id) => self.restore_lease(id, decode(key, value)?),
+            RowKey::Lease(id) => self.restore_lease(id, decode_row(key, value)?),
             RowKey::Grant(token) => {
-                let grant: StoredGrant = decode(key, value)?;
+                let grant: StoredGrant = decode_row(key, value)?;
                 check_canonical(key, value, Some(tail::encode(&grant)))?;
                 grants.push((token, grant));
-                self.tracker.record_restored(key, value);
+                self.tracker.record_restored_row(key, value);
                 return Ok(());
             }
-            RowKey::Waiter(id) => drop(self.waiters.insert(id, decode(key, value)?)),
+            RowKey::Waiter(id) => drop(self.waiters.insert(id, decode_row(key, value)?)),
             RowKey::Request(id) => {
-                let StoredRequest { request, shared } = decode(key, value)?;
+                let StoredRequest { request, shared_details } = decode_row(key, value)?;
                 self.requests.insert_new(id, request.into_owned());
-                self.shared_details.extend((shared != Extras::default()).then_some((id, shared)));
+                self.shared_details.extend((shared_details != CowDetails::default()).then_some((id, shared_details)));
             }
-            RowKey::Instance(client) => drop(self.instances.insert(client, decode(key, value)?)),
-            RowKey::Loss(sequence) => self.losses.restore(sequence, decode(key, value)?)?,
-            RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode_fixed(key, value)?)?,
-            RowKey::Delay(lock) => drop(self.delays.insert(lock, decode(key, value)?)),
+            RowKey::ClientInstance(client) => drop(self.instances.insert(client, decode_row(key, value)?)),
+            RowKey::LossRecord(sequence) => self.losses.restore(sequence, decode_row(key, value)?)?,
+            RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode_fixed_row(key, value)?)?,
+            RowKey::LockDelay(lock) => drop(self.delays.insert(lock, decode_row(key, value)?)),
             RowKey::ReleasedLeases(row) => drop(self.released_leases.0.insert(row, decode_bitmap_row(key, value)?)),
             RowKey::ReleasedTokens(row) => drop(self.released_tokens.0.insert(row, decode_bitmap_row(key, value)?)),
             RowKey::LimitOverrides(namespace) => {
-                self.restore_limit_overrides(namespace, LimitOverrides::Partial(decode_fixed(key, value)?))?
+                self.restore_limit_overrides(namespace, LimitOverrides::Partial(decode_fixed_row(key, value)?))?
             }
-            RowKey::RestoreRecord => self.restore_record = Some(decode(key, value)?),
-            RowKey::Principal(principal_id) => self.access.restore(principal_id, decode_fixed(key, value)?)?,
-            RowKey::AccessSettings => self.access.settings = Some(decode_fixed(key, value)?),
+            RowKey::RestoreRecord => self.restore_record = Some(decode_row(key, value)?),
+            RowKey::Principal(principal_id) => self.access.restore(principal_id, decode_fixed_row(key, value)?)?,
+            RowKey::AccessSettings => self.access.settings = Some(decode_fixed_row(key, value)?),
             RowKey::LeaseOwner(lease) => drop(self.owners.leases.insert(lease, decode_owner(key, value)?)),
             RowKey::WaiterOwner(waiter) => self.owners.add_waiter(waiter, decode_owner(key, value)?),
         }
         check_canonical(key, value, self.encode_row(&parsed))?;
-        self.tracker.record_restored(key, value);
+        self.tracker.record_restored_row(key, value);
         Ok(())
     }
 }

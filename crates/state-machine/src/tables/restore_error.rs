@@ -7,7 +7,7 @@ use crate::codec::DecodeError;
 pub enum RestoreError {
     /// A row cannot be decoded.
     #[error("row {key:02x?} cannot be decoded: {source}")]
-    Row { key: Vec<u8>, source: DecodeError },
+    InvalidRow { key: Vec<u8>, source: DecodeError },
     #[error("the header row is missing")]
     MissingHeader,
     /// The hash in the header does not match the rows.
@@ -23,6 +23,6 @@ pub enum RestoreError {
     Inconsistent(String),
 }
 
-pub(super) fn inconsistent(message: impl Into<String>) -> RestoreError {
+pub(super) fn inconsistency_error(message: impl Into<String>) -> RestoreError {
     RestoreError::Inconsistent(message.into())
 }

@@ -11,11 +11,11 @@ use crate::{AccessEntry, CloseLease, FencingToken, LeaseId, LeaseRequest, Mode, 
 struct Fixture {
     log: TestLog,
     /// Token of an exclusive grant with its own lease.
-    held: FencingToken,
+    exclusive_token: FencingToken,
     lease: LeaseId,
     sessions: [LeaseId; 2],
     /// One shared grant per session, both on the same lock.
-    shared: [FencingToken; 2],
+    shared_tokens: [FencingToken; 2],
     /// The first waits for `held` with its own lease, and the second under the second session. The third is an upgrade
     /// of `shared[0]`.
     waiters: [WaiterId; 3],
@@ -32,35 +32,35 @@ fn fixture() -> Fixture {
     let share = |operation| modify_acquire(operation, |acquire| acquire.locks[0].mode = Mode::Shared);
     // Create two lock delays, two closed leases and some released leases.
     for (client, name) in [(1, "delayed"), (2, "delayed too")] {
-        let delayed = modify_acquire(in_session(try_lock(id(client, 1), name, 1), sessions[0]), |acquire| {
+        let delayed = modify_acquire(in_session(try_lock(req_id(client, 1), name, 1), sessions[0]), |acquire| {
             acquire.lock_delay_ms = 50_000
         });
         let token = log.expect_granted(0, delayed).grants[0].token;
         log.apply(0, force_release(name, token));
-        let lease = log.expect_granted(0, try_lock(id(client, 2), &format!("{name}, closed"), 60_000)).lease;
+        let lease = log.expect_granted(0, try_lock(req_id(client, 2), &format!("{name}, closed"), 60_000)).lease;
         log.apply(0, Operation::CloseLease(CloseLease { lease }));
     }
     for counter in 10..50 {
-        let token = log.expect_granted(0, try_lock(id(3, counter), "given back", 60_000)).grants[0].token;
+        let token = log.expect_granted(0, try_lock(req_id(3, counter), "given back", 60_000)).grants[0].token;
         log.release(0, "given back", token);
     }
     // Make the newest record a lease end record.
-    let lease = log.expect_granted(0, try_lock(id(3, 50), "closed last", 60_000)).lease;
+    let lease = log.expect_granted(0, try_lock(req_id(3, 50), "closed last", 60_000)).lease;
     log.apply(0, Operation::CloseLease(CloseLease { lease }));
-    let held = log.expect_granted(0, try_lock(id(4, 1), "held", 60_000));
-    let shared = sessions.map(|session| {
+    let exclusive_token = log.expect_granted(0, try_lock(req_id(4, 1), "held", 60_000));
+    let shared_tokens = sessions.map(|session| {
         let client = 5 + (session.0 >> 64) as u64;
-        log.expect_granted(0, share(in_session(try_lock(id(client, 1), "shared", 1), session))).grants[0].token
+        log.expect_granted(0, share(in_session(try_lock(req_id(client, 1), "shared", 1), session))).grants[0].token
     });
-    log.expect_queued(0, lock_with_wait(id(8, 1), "held", 60_000, 30_000));
-    log.expect_queued(0, in_session(lock_with_wait(id(7, 2), "held", 1, 30_000), sessions[1]));
-    let upgrade = modify_acquire(lock_with_wait(id(6, 2), "shared", 1, 30_000), |acquire| {
-        (acquire.lease, acquire.owner) = (LeaseRequest::Convert { token: shared[0] }, String::new());
+    log.expect_queued(0, lock_with_wait(req_id(8, 1), "held", 60_000, 30_000));
+    log.expect_queued(0, in_session(lock_with_wait(req_id(7, 2), "held", 1, 30_000), sessions[1]));
+    let upgrade = modify_acquire(lock_with_wait(req_id(6, 2), "shared", 1, 30_000), |acquire| {
+        (acquire.lease, acquire.owner) = (LeaseRequest::Convert { token: shared_tokens[0] }, String::new());
     });
     log.expect_queued(0, upgrade);
     let waiters: Vec<_> = log.machine.tables().waiters.keys().copied().collect();
-    let (lease, held) = (held.lease, held.grants[0].token);
-    Fixture { log, held, lease, sessions, shared, waiters: waiters.try_into().unwrap() }
+    let (lease, exclusive_token) = (exclusive_token.lease, exclusive_token.grants[0].token);
+    Fixture { log, exclusive_token, lease, sessions, shared_tokens, waiters: waiters.try_into().unwrap() }
 }
 
 /// Applies `change`, recomputes the hash and reloads the rows. Returns the inconsistency that was reported, if any.
@@ -69,7 +69,7 @@ fn restore_error_after(change: impl FnOnce(&Fixture, &mut Tables)) -> Option<Str
     let mut machine = std::mem::take(&mut state.log.machine);
     change(&state, machine.tables_mut());
     // Recompute the hash, because the change bypassed the tracker.
-    let rows = machine.rows().split_off(1);
+    let rows = machine.to_rows().split_off(1);
     let header = machine.tables().header.clone();
     let header_hash = row_hash(HEADER_KEY, &tail::encode(&header));
     let state_hash = rows.iter().fold(header_hash, |sum, (key, value)| sum.wrapping_add(row_hash(key, value)));
@@ -100,9 +100,9 @@ fn unmodified_rows_are_restored() {
 #[test]
 fn unallocated_ids_are_rejected() {
     assert_rejected("was never issued", |fixture, tables| tables.header.next_lease = fixture.lease.0 as u64);
-    assert_rejected("never issued", |fixture, tables| tables.header.next_token = fixture.shared[1].0);
+    assert_rejected("never issued", |fixture, tables| tables.header.next_token = fixture.shared_tokens[1].0);
     assert_rejected("has an unallocated number", |fixture, tables| tables.header.next_waiter = fixture.waiters[2].0);
-    assert_rejected("is duplicated or misnumbered", |_, tables| tables.header.next_delay -= 1);
+    assert_rejected("is duplicated or misnumbered", |_, tables| tables.header.next_delay_id -= 1);
     assert_rejected("lease end record", |_, tables| tables.header.next_sequence -= 1);
     assert_rejected("loss of", |_, tables| tables.header.next_sequence -= 2);
 }
@@ -112,13 +112,13 @@ fn inconsistent_leases_grants_and_requests_are_rejected() {
     assert_rejected("has the wrong type of id", |fixture, tables| {
         tables.leases.get_mut(&fixture.sessions[0]).unwrap().session = None
     });
-    assert_rejected("has no grants", |fixture, tables| drop(tables.grants.remove(&fixture.held)));
-    assert_rejected("holds nothing", |fixture, tables| drop(tables.grants.remove(&fixture.shared[1])));
+    assert_rejected("has no grants", |fixture, tables| drop(tables.grants.remove(&fixture.exclusive_token)));
+    assert_rejected("holds nothing", |fixture, tables| drop(tables.grants.remove(&fixture.shared_tokens[1])));
     // The request records a different token.
     assert_rejected("does not match its request", |fixture, tables| {
-        let at = tables.requests.find(&id(4, 1)).unwrap();
+        let at = tables.requests.find(&req_id(4, 1)).unwrap();
         let RequestState::Granted { first_token, .. } = &mut tables.requests.row_mut(at).value.state else { panic!() };
-        assert_eq!(*first_token, fixture.held);
+        assert_eq!(*first_token, fixture.exclusive_token);
         first_token.0 += 1;
     });
 }
@@ -129,8 +129,8 @@ fn waiters_with_invalid_references_are_rejected() {
         waiter_mut(tables, fixture.waiters[0]).claim.locks = Box::default();
     });
     assert_rejected("does not match its request", |_, tables| {
-        let at = tables.requests.find(&id(8, 1)).unwrap();
-        tables.requests.row_mut(at).value.state = RequestState::Held { until: LogTime(1) };
+        let at = tables.requests.find(&req_id(8, 1)).unwrap();
+        tables.requests.row_mut(at).value.state = RequestState::TryLockDenied { until: LogTime(1) };
     });
     let not_open = "is not open in its namespace";
     assert_rejected(not_open, |fixture, tables| {
@@ -142,16 +142,16 @@ fn waiters_with_invalid_references_are_rejected() {
     let no_upgrade = "is not a shared grant of this lock, or is already being converted";
     // Upgrades of a different lock, of an exclusive grant, and of a lock that already has a pending upgrade.
     assert_rejected(no_upgrade, |fixture, tables| {
-        let lock = tables.lock_of(tables.grants.get(&fixture.held).unwrap()).clone();
+        let lock = tables.lock_of(tables.grants.get(&fixture.exclusive_token).unwrap()).clone();
         waiter_mut(tables, fixture.waiters[2]).claim.locks = [RequestedLock { lock, mode: Mode::Exclusive }].into();
     });
     assert_rejected(no_upgrade, |fixture, tables| {
-        waiter_mut(tables, fixture.waiters[0]).claim.lease = LeaseRequest::Convert { token: fixture.held };
+        waiter_mut(tables, fixture.waiters[0]).claim.lease = LeaseRequest::Convert { token: fixture.exclusive_token };
     });
     assert_rejected(no_upgrade, |fixture, tables| {
         let requested = waiter_mut(tables, fixture.waiters[2]).claim.locks.clone();
         let claim = &mut waiter_mut(tables, fixture.waiters[1]).claim;
-        (claim.lease, claim.locks) = (LeaseRequest::Convert { token: fixture.shared[1] }, requested.clone());
+        (claim.lease, claim.locks) = (LeaseRequest::Convert { token: fixture.shared_tokens[1] }, requested.clone());
         // The earlier waiter is accepted as the upgrade, so the later one is rejected.
         let last = fixture.waiters[2];
         assert!(fixture.waiters[1] < last && waiter_mut(tables, last).claim.locks == requested);
@@ -167,7 +167,7 @@ fn inconsistent_principals_and_owners_are_rejected() {
             namespaces: vec!["*".into()],
             tokens: vec![TokenHash::from_token(name.as_bytes())],
             configured: false,
-            since: LogTime(0),
+            created_at: LogTime(0),
         };
         tables.import_access_entries(&[entry("a"), entry("b")], true);
     };
@@ -199,7 +199,7 @@ type LeaseEndMutation = fn(&mut [(LeaseId, LeaseEnd)]);
 #[test]
 fn inconsistent_end_records_and_lock_delays_are_rejected() {
     let loss_record = "loss record";
-    let sequences = |tables: &Tables| tables.losses.sequences().collect::<Vec<SequenceNumber>>();
+    let sequences = |tables: &Tables| tables.losses.sequence_numbers().collect::<Vec<SequenceNumber>>();
     assert_rejected(loss_record, |_, tables| {
         let first = sequences(tables)[0];
         tables.losses.get_by_sequence_mut(first).unwrap().1.sequence += 1;
@@ -215,7 +215,7 @@ fn inconsistent_end_records_and_lock_delays_are_rejected() {
         tables.losses.get_by_sequence_mut(sequences[1]).unwrap().0 = lock;
     });
     for token in [
-        |fixture: &Fixture, _: &Tables| fixture.held,
+        |fixture: &Fixture, _: &Tables| fixture.exclusive_token,
         |_: &Fixture, tables: &Tables| FencingToken(tables.header.next_token),
     ] {
         assert_rejected("which never ended", |fixture, tables| {
@@ -242,15 +242,15 @@ fn inconsistent_end_records_and_lock_delays_are_rejected() {
     for change in changes {
         assert_rejected("is duplicated or misnumbered", |_, tables| {
             let chunk = tables.lease_ends.chunks().next().unwrap();
-            change(tables.lease_ends.chunk_mut(chunk).unwrap().ends.make_contiguous());
+            change(tables.lease_ends.chunk_mut(chunk).unwrap().records.make_contiguous());
         });
     }
     assert_rejected("is duplicated or misnumbered", |_, tables| {
         let number = tables.delays_by_number.keys().next().copied().unwrap();
         let last = tables.delays.keys().last().cloned().unwrap();
         let delay = tables.delays.get_mut(&last).unwrap();
-        assert_ne!(delay.number, number);
-        delay.number = number;
+        assert_ne!(delay.id, number);
+        delay.id = number;
     });
 }
 
@@ -266,30 +266,30 @@ fn derived_state(tables: &Tables) -> String {
 /// A leaked index entry would go unnoticed in responses for a long time, and a restart would remove it.
 #[test]
 fn ended_grants_and_waits_leave_no_index_entries() {
-    let Fixture { mut log, held, sessions, shared, .. } = fixture();
+    let Fixture { mut log, exclusive_token, sessions, shared_tokens, .. } = fixture();
     let task = |operation, counter| {
         modify_acquire(operation, |acquire| {
-            acquire.request = id(20, counter);
+            acquire.request = req_id(20, counter);
             acquire.lease = LeaseRequest::Session { session: sessions[1] };
             (acquire.actor, acquire.lock_delay_ms) = (Some("task".into()), 10);
         })
     };
-    let token = log.expect_granted(1, task(try_lock(id(0, 0), "by a task", 1), 1)).grants[0].token;
-    log.expect_queued(1, task(lock_with_wait(id(0, 0), "held", 1, 20_000), 2));
-    log.expect_queued(1, task(lock_with_wait(id(0, 0), "shared", 1, 30_000), 3));
+    let token = log.expect_granted(1, task(try_lock(req_id(0, 0), "by a task", 1), 1)).grants[0].token;
+    log.expect_queued(1, task(lock_with_wait(req_id(0, 0), "held", 1, 20_000), 2));
+    log.expect_queued(1, task(lock_with_wait(req_id(0, 0), "shared", 1, 30_000), 3));
     let close = Operation::CloseLease(CloseLease { lease: sessions[0] });
     let steps = [
         release("by a task", token),
-        cancel(id(20, 2), 2),
-        force_release("shared", shared[1]),
+        cancel(req_id(20, 2), 2),
+        force_release("shared", shared_tokens[1]),
         Operation::Tick,
-        release("held", held),
+        release("held", exclusive_token),
         close,
         Operation::Tick,
     ];
     for (at, step) in (2..).zip(steps) {
         log.apply(at * 7_000, step);
-        let copy = StateMachine::from_rows(log.machine.rows()).unwrap();
+        let copy = StateMachine::from_rows(log.machine.to_rows()).unwrap();
         assert_eq!(derived_state(log.machine.tables()), derived_state(copy.tables()), "at {at}");
     }
     log.tick(200_000);

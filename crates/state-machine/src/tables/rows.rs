@@ -11,10 +11,10 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::change_tracker::{BodyHash, DirtyState};
-use super::details::Extras;
+use super::details::CowDetails;
 use super::keys::{LockKey, WaiterId};
 use crate::codec::tail::tail;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
 use crate::{
     Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_RENEWAL_COUNTS, LeaseId, LeaseRequest,
@@ -29,7 +29,7 @@ pub const HOLD_ACTOR_SCOPE: LeaseId = LeaseId(0);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) cluster: Option<ClusterId>,
-    pub(crate) applied: Option<EntryId>,
+    pub(crate) last_applied: Option<EntryId>,
     pub(crate) membership: Option<(EntryId, Vec<u8>)>,
     pub(crate) now: LogTime,
     pub(crate) level: u32,
@@ -37,7 +37,7 @@ pub(crate) struct Header {
     pub(crate) next_lease: u64,
     pub(crate) next_waiter: u64,
     pub(crate) next_sequence: u64,
-    pub(crate) next_delay: u64,
+    pub(crate) next_delay_id: u64,
     /// The cluster-wide limits, which apply unless a namespace overrides them.
     pub(crate) limits: Limits,
 }
@@ -48,7 +48,7 @@ impl Default for Header {
     fn default() -> Self {
         Self {
             cluster: None,
-            applied: None,
+            last_applied: None,
             membership: None,
             now: LogTime(0),
             level: LEVEL_MIN,
@@ -56,7 +56,7 @@ impl Default for Header {
             next_lease: 1,
             next_waiter: 1,
             next_sequence: 1,
-            next_delay: 1,
+            next_delay_id: 1,
             limits: Limits::default(),
         }
     }
@@ -70,7 +70,7 @@ pub(crate) struct Lease {
     pub(crate) deadline: LogTime,
     pub(crate) renewal_state: RenewalState,
     /// Number of this lease's grants that were force-released.
-    pub(crate) forced_releases: u32,
+    pub(crate) force_release_count: u32,
     /// Set if the lease is a session, that is, one that a client opened explicitly.
     pub(crate) session: Option<Box<Session>>,
     pub(crate) grants: TokenList,
@@ -87,9 +87,9 @@ impl Lease {
             ttl_ms,
             deadline,
             renewal_state,
-            forced_releases: 0,
+            force_release_count: 0,
             session: None,
-            grants: TokenList::None,
+            grants: TokenList::Empty,
             indexed_deadline: LogTime(0),
             dirty_state: DirtyState::default(),
         }
@@ -113,22 +113,22 @@ impl RenewalState {
     pub(crate) const UNCONFIRMED: Self = Self(1);
     /// Like [`Self::CONFIRMED`], but for the lease of a hold. Every request from its client renews it, so it needs no
     /// confirmation. The bit stays set for the life of the lease.
-    pub(crate) const HOLD_FLAG: Self = Self(1 << 31);
+    pub(crate) const HOLD_BIT: Self = Self(1 << 31);
 
     /// Returns whether this is the lease of a hold, which ends as soon as any of its grants ends.
     pub(crate) fn is_hold(self) -> bool {
-        self.0 & Self::HOLD_FLAG.0 != 0
+        self.0 & Self::HOLD_BIT.0 != 0
     }
 
     /// See [`crate::StateMachine::renewal_count`].
     pub(crate) fn renewal_count(self) -> u32 {
-        (self.0 & !Self::HOLD_FLAG.0).saturating_sub(1)
+        (self.0 & !Self::HOLD_BIT.0).saturating_sub(1)
     }
 
     pub(super) fn after_renewal(self, level: u32) -> Self {
         let counted = if level >= LEVEL_RENEWAL_COUNTS { self.renewal_count() } else { 0 };
-        let kind = self.0 & Self::HOLD_FLAG.0;
-        Self((counted + 2).min(Self::HOLD_FLAG.0 - 1) | kind)
+        let kind = self.0 & Self::HOLD_BIT.0;
+        Self((counted + 2).min(Self::HOLD_BIT.0 - 1) | kind)
     }
 }
 
@@ -137,7 +137,7 @@ impl RenewalState {
 pub(crate) struct Session {
     pub(crate) owner: Arc<str>,
     pub(crate) metadata: Box<str>,
-    pub(crate) since: LogTime,
+    pub(crate) opened_at: LogTime,
     /// Hash of the command that opened the session.
     pub(crate) body_hash: BodyHash,
     /// The session's waiters, excluding upgrades, which are attached to their grants.
@@ -153,9 +153,9 @@ pub(crate) struct Session {
 pub(crate) struct Grant {
     pub(crate) slots: GrantSlots,
     pub(crate) mode: Mode,
-    pub(crate) since: LogTime,
+    pub(crate) granted_at: LogTime,
     pub(crate) owner: Arc<str>,
-    pub(crate) extras: Extras,
+    pub(crate) details: CowDetails,
     pub(crate) dirty_state: DirtyState,
 }
 
@@ -184,7 +184,7 @@ pub(crate) struct Claim {
     /// Empty for a conversion, as is everything in `extras` except the actor. The converted grant keeps its existing
     /// values.
     pub(crate) owner: Arc<str>,
-    pub(crate) extras: Extras,
+    pub(crate) details: CowDetails,
 }
 
 impl Claim {
@@ -192,13 +192,13 @@ impl Claim {
     pub(crate) fn converted_token(&self) -> Option<FencingToken> {
         match self.lease {
             LeaseRequest::Convert { token } => Some(token),
-            LeaseRequest::Own { .. } | LeaseRequest::Session { .. } | LeaseRequest::Hold { .. } => None,
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Session { .. } | LeaseRequest::Hold { .. } => None,
         }
     }
 
     /// Returns the number of lock delays that this claim may cause.
     pub(crate) fn lock_delay_count(&self) -> usize {
-        if self.extras.lock_delay_ms == 0 { 0 } else { self.locks.len() }
+        if self.details.lock_delay_ms == 0 { 0 } else { self.locks.len() }
     }
 }
 
@@ -206,13 +206,13 @@ impl Claim {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Waiter {
     pub(crate) claim: Claim,
-    pub(crate) since: LogTime,
+    pub(crate) queued_at: LogTime,
     pub(crate) deadline: LogTime,
     #[serde(skip)]
     pub(crate) dirty_state: DirtyState,
 }
 
-tail!(Waiter: Waiter { claim: Claim { extras, .. }, .. } => extras);
+tail!(Waiter: Waiter { claim: Claim { details: extras, .. }, .. } => extras);
 
 /// The recorded state of a request ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -240,7 +240,7 @@ impl<'de> Deserialize<'de> for Request {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (attempt_and_flag, body, state) = <(u64, Option<BodyHash>, RequestState)>::deserialize(deserializer)?;
         let attempt = Attempt::try_from(attempt_and_flag & !RESENT_FLAG).map_err(D::Error::custom)?;
-        Ok(Self::new(attempt, body, state.resent(attempt_and_flag & RESENT_FLAG != 0)))
+        Ok(Self::new(attempt, body, state.with_resent(attempt_and_flag & RESENT_FLAG != 0)))
     }
 }
 
@@ -267,7 +267,7 @@ pub(crate) enum RequestState {
     },
     /// A try-lock was denied because a lock was held. This is recorded so that a delayed earlier attempt has no effect.
     /// The response to a duplicate reports the lock's current holders.
-    Held { until: LogTime },
+    TryLockDenied { until: LogTime },
     /// The request was rejected because of the current state. This is also recorded so that a delayed attempt has no
     /// effect. A duplicate gets the same rejection.
     Rejected { rejection: Box<RecordedRejection>, until: LogTime },
@@ -286,7 +286,7 @@ impl RequestState {
     }
 
     /// Returns this state with the [`Request::was_resent`] flag set to `value`.
-    pub(crate) fn resent(mut self, value: bool) -> Self {
+    pub(crate) fn with_resent(mut self, value: bool) -> Self {
         if let Self::Waiting { resent, .. } | Self::Granted { resent, .. } = &mut self {
             *resent = value;
         }
@@ -324,9 +324,9 @@ impl Request {
     pub(crate) fn retention_deadline(&self) -> Option<LogTime> {
         match &self.state {
             RequestState::Waiting { .. } | RequestState::Granted { .. } => None,
-            RequestState::Held { until } | RequestState::Rejected { until, .. } | RequestState::Ended { until, .. } => {
-                Some(*until)
-            }
+            RequestState::TryLockDenied { until }
+            | RequestState::Rejected { until, .. }
+            | RequestState::Ended { until, .. } => Some(*until),
         }
     }
 }
@@ -335,7 +335,7 @@ impl Request {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClientInstance {
     pub(crate) low_water_mark: u64,
-    pub(crate) until: LogTime,
+    pub(crate) retain_until: LogTime,
     /// See [`Lease::indexed_deadline`].
     #[serde(skip)]
     pub(crate) indexed_deadline: LogTime,
@@ -352,7 +352,7 @@ pub(crate) struct LossRecord {
     pub(crate) sequence: u64,
     pub(crate) token: FencingToken,
     pub(crate) reason: LossReason,
-    pub(crate) at: LogTime,
+    pub(crate) lost_at: LogTime,
     /// The reason given for a force-release.
     pub(crate) note: Option<Box<str>>,
     #[serde(skip)]
@@ -366,7 +366,7 @@ tail!((LockKey, LossRecord): (_, loss) => loss);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LockDelay {
     /// Identifies the delay in the deadline index.
-    pub(crate) number: u64,
+    pub(crate) id: u64,
     /// End of the delay, inclusive.
     pub(crate) until: LogTime,
     #[serde(skip)]

@@ -7,18 +7,18 @@ use super::access::AccessTable;
 use super::bitmap::Bitmap;
 use super::change_tracker::ChangeTracker;
 use super::deadlines::DeadlineIndex;
-use super::details::Extras;
+use super::details::CowDetails;
 use super::keys::{LockKey, ReleasedTokensKey, WaiterId};
-use super::lease_ends::LeaseEnds;
+use super::lease_ends::LeaseEndTable;
 use super::limit_overrides::LimitOverridesRow;
-use super::locks::Locks;
-use super::losses::Losses;
-use super::owners::Owners;
+use super::locks::LockTable;
+use super::loss_records::LossRecords;
+use super::owners::OwnerTable;
 use super::queue::Lock;
-use super::requests::Requests;
+use super::requests::RequestTable;
 use super::rows::{ClientInstance, Grant, Header, Lease, LockDelay, RestoreRecord, Waiter};
 use crate::containers::interner::StringInterner;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::containers::table::Table;
 use crate::{FencingToken, LeaseId, LogTime, RequestId};
 
@@ -34,48 +34,48 @@ pub(crate) struct Namespace {
 pub(crate) type Actor = (LeaseId, Box<str>);
 
 #[derive(Debug, Default)]
-pub(crate) struct ActorUsage {
+pub(crate) struct ActorState {
     pub(crate) grant_count: usize,
     pub(crate) waits: BTreeSet<WaiterId>,
 }
 
-pub(crate) type Leases = Table<LeaseId, Lease>;
-pub(crate) type Namespaces = Table<Arc<str>, Namespace>;
+pub(crate) type LeaseTable = Table<LeaseId, Lease>;
+pub(crate) type NamespaceTable = Table<Arc<str>, Namespace>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Tables {
     pub(super) header: Header,
-    pub(super) leases: Leases,
+    pub(super) leases: LeaseTable,
     pub(super) grants: Table<FencingToken, Grant>,
     pub(super) waiters: Table<WaiterId, Waiter>,
-    pub(super) requests: Requests,
+    pub(super) requests: RequestTable,
     /// Part of the request rows, stored separately because few requests have it and a field would add 8 bytes per lock.
-    pub(super) shared_details: BTreeMap<RequestId, Extras>,
+    pub(super) shared_details: BTreeMap<RequestId, CowDetails>,
     pub(super) instances: Table<u64, ClientInstance>,
     /// Cached slot of the client instance whose command is being applied. See [`Requests::set_current_client`].
     pub(super) current_instance: SlotId,
-    pub(super) losses: Losses,
-    pub(super) lease_ends: LeaseEnds,
+    pub(super) losses: LossRecords,
+    pub(super) lease_ends: LeaseEndTable,
     pub(super) released_leases: Bitmap<u64>,
     pub(super) released_tokens: Bitmap<ReleasedTokensKey>,
     pub(super) delays: Table<LockKey, LockDelay>,
     pub(super) limit_overrides: Table<Arc<str>, LimitOverridesRow>,
     pub(super) restore_record: Option<RestoreRecord>,
     pub(super) access: AccessTable,
-    pub(super) owners: Owners,
+    pub(super) owners: OwnerTable,
 
     // The remaining fields are derived from the rows above.
-    pub(super) namespaces: Namespaces,
+    pub(super) namespaces: NamespaceTable,
     /// Slot of the most recently used namespace, which the next command usually uses too.
     last_namespace: SlotId,
-    pub(super) locks: Locks,
+    pub(super) locks: LockTable,
     pub(super) deadlines: DeadlineIndex,
     pub(super) delays_by_number: BTreeMap<u64, LockKey>,
     /// Number of active lock delays, plus those that grants and waiters may cause.
     pub(super) lock_delay_count: usize,
     /// Number of leases that are sessions.
     pub(super) session_count: usize,
-    pub(super) actors: BTreeMap<Actor, ActorUsage>,
+    pub(super) actors: BTreeMap<Actor, ActorState>,
     pub(super) owner_interner: StringInterner,
     /// Identifies the current limits by pointer. Replaced whenever limits change, and distinct for each state machine.
     pub(super) limits_version: Arc<()>,
@@ -94,24 +94,24 @@ macro_rules! getters {
 impl Tables {
     getters! {
         header: Header,
-        leases: Leases,
+        leases: LeaseTable,
         grants: Table<FencingToken, Grant>,
         waiters: Table<WaiterId, Waiter>,
-        requests: Requests,
+        requests: RequestTable,
         instances: Table<u64, ClientInstance>,
-        losses: Losses,
+        losses: LossRecords,
         delays: Table<LockKey, LockDelay>,
         limit_overrides: Table<Arc<str>, LimitOverridesRow>,
         restore_record: Option<RestoreRecord>,
         access: AccessTable,
-        owners: Owners,
-        namespaces: Namespaces,
-        locks: Locks,
+        owners: OwnerTable,
+        namespaces: NamespaceTable,
+        locks: LockTable,
         deadlines: DeadlineIndex,
         delays_by_number: BTreeMap<u64, LockKey>,
         lock_delay_count: usize,
         session_count: usize,
-        actors: BTreeMap<Actor, ActorUsage>,
+        actors: BTreeMap<Actor, ActorState>,
         limits_version: Arc<()>,
         tracker: ChangeTracker,
     }

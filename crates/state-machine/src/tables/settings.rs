@@ -9,7 +9,7 @@ use super::change_tracker::DirtyState;
 use super::keys::RowKey;
 use super::limit_overrides::{LimitOverrides, LimitOverridesRow};
 use super::owners::PrincipalId;
-use super::restore_error::{RestoreError, inconsistent};
+use super::restore_error::{RestoreError, inconsistency_error};
 use super::rows::RestoreRecord;
 use super::schema::Tables;
 use crate::codec::tail;
@@ -25,7 +25,7 @@ impl Tables {
         }
         match self.limit_overrides.find(namespace).map(|slot| &self.limit_overrides.value_at(slot).overrides) {
             None => Cow::Borrowed(cluster),
-            Some(LimitOverrides::All(limits)) => Cow::Borrowed(limits),
+            Some(LimitOverrides::Full(limits)) => Cow::Borrowed(limits),
             Some(LimitOverrides::Partial(overrides)) => {
                 let mut limits = cluster.clone();
                 overrides.iter().for_each(|(limit, value)| limit.set(&mut limits, *value));
@@ -37,7 +37,7 @@ impl Tables {
     pub(crate) fn limit_overrides_of(&self, namespace: &str) -> BTreeMap<Limit, u64> {
         match self.limit_overrides.find(namespace).map(|slot| &self.limit_overrides.value_at(slot).overrides) {
             None => BTreeMap::new(),
-            Some(LimitOverrides::All(limits)) => {
+            Some(LimitOverrides::Full(limits)) => {
                 Limit::ALL.into_iter().map(|limit| (limit, limit.get(limits))).collect()
             }
             Some(LimitOverrides::Partial(overrides)) => overrides.clone(),
@@ -77,7 +77,7 @@ impl Tables {
     ) -> Result<(), RestoreError> {
         let is_empty = matches!(&overrides, LimitOverrides::Partial(overrides) if overrides.is_empty());
         if is_empty || self.limit_overrides.contains_key(&namespace) {
-            return Err(inconsistent(format!("the limits of namespace {namespace:?} are empty or duplicated")));
+            return Err(inconsistency_error(format!("the limits of namespace {namespace:?} are empty or duplicated")));
         }
         self.limit_overrides.insert_new(namespace, LimitOverridesRow { overrides, dirty_state: DirtyState::default() });
         Ok(())
@@ -89,7 +89,7 @@ impl Tables {
     }
 
     pub(crate) fn set_token_required(&mut self, required: bool) {
-        self.access.record_change(required, &mut self.tracker);
+        self.access.bump_version(required, &mut self.tracker);
     }
 
     pub(crate) fn add_principal(&mut self, entry: AccessEntry) {
@@ -110,7 +110,7 @@ impl Tables {
     pub(crate) fn import_access_entries(&mut self, entries: &[AccessEntry], required: bool) {
         for entry in entries {
             if self.access.is_valid_new_entry(entry) {
-                self.add_principal(AccessEntry { since: self.now(), ..entry.clone() });
+                self.add_principal(AccessEntry { created_at: self.now(), ..entry.clone() });
             }
         }
         if required {

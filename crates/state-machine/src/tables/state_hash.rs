@@ -16,7 +16,7 @@ impl Tables {
     /// Returns the encoded value of a row, or `None` if the row does not exist.
     pub(crate) fn encode_row(&self, key: &RowKey) -> Option<Vec<u8>> {
         match key {
-            RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
+            RowKey::FullLimitOverrides(namespace) | RowKey::LimitOverrides(namespace) => {
                 let overrides = &self.limit_overrides.get(namespace)?.overrides;
                 // The namespace may have switched to the other kind of row.
                 (overrides.row_key(namespace.clone()) == *key).then(|| overrides.encode())
@@ -25,10 +25,10 @@ impl Tables {
             RowKey::Grant(token) => Some(self.grants.get(token)?.encode(&self.locks, &self.leases, &self.requests)),
             RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
             RowKey::Request(id) => self.requests.get(id).map(|request| request.encode(self.shared_details.get(id))),
-            RowKey::Instance(client) => self.instances.get(client).map(tail::encode),
-            RowKey::Loss(sequence) => self.losses.get_by_sequence(*sequence).map(tail::encode),
-            RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.ends)),
-            RowKey::Delay(lock) => self.delays.get(lock).map(tail::encode),
+            RowKey::ClientInstance(client) => self.instances.get(client).map(tail::encode),
+            RowKey::LossRecord(sequence) => self.losses.get_by_sequence(*sequence).map(tail::encode),
+            RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.records)),
+            RowKey::LockDelay(lock) => self.delays.get(lock).map(tail::encode),
             RowKey::ReleasedLeases(row) => self.released_leases.0.get(row).map(|row| codec::encode(&row.bits)),
             RowKey::ReleasedTokens(row) => self.released_tokens.0.get(row).map(|row| codec::encode(&row.bits)),
             RowKey::RestoreRecord => self.restore_record.as_ref().map(tail::encode),
@@ -41,7 +41,7 @@ impl Tables {
 
     fn dirty_state_mut(&mut self, key: &RowKey) -> Option<&mut DirtyState> {
         Some(match key {
-            RowKey::AllLimits(namespace) | RowKey::LimitOverrides(namespace) => {
+            RowKey::FullLimitOverrides(namespace) | RowKey::LimitOverrides(namespace) => {
                 let found = self.limit_overrides.get_mut(namespace)?;
                 (found.overrides.row_key(namespace.clone()) == *key).then_some(&mut found.dirty_state)?
             }
@@ -49,10 +49,10 @@ impl Tables {
             RowKey::Grant(token) => &mut self.grants.get_mut(token)?.dirty_state,
             RowKey::Waiter(waiter) => &mut self.waiters.get_mut(waiter)?.dirty_state,
             RowKey::Request(request) => &mut self.requests.get_mut(request)?.dirty_state,
-            RowKey::Instance(client) => &mut self.instances.get_mut(client)?.dirty_state,
-            RowKey::Loss(sequence) => &mut self.losses.get_by_sequence_mut(*sequence)?.1.dirty_state,
+            RowKey::ClientInstance(client) => &mut self.instances.get_mut(client)?.dirty_state,
+            RowKey::LossRecord(sequence) => &mut self.losses.get_by_sequence_mut(*sequence)?.1.dirty_state,
             RowKey::LeaseEnds(chunk) => &mut self.lease_ends.chunk_mut(*chunk)?.dirty_state,
-            RowKey::Delay(lock) => &mut self.delays.get_mut(lock)?.dirty_state,
+            RowKey::LockDelay(lock) => &mut self.delays.get_mut(lock)?.dirty_state,
             RowKey::ReleasedLeases(row) => &mut self.released_leases.0.get_mut(row)?.dirty_state,
             RowKey::ReleasedTokens(row) => &mut self.released_tokens.0.get_mut(row)?.dirty_state,
             RowKey::RestoreRecord => &mut self.restore_record.as_mut()?.dirty_state,
@@ -110,15 +110,15 @@ impl Tables {
     /// Iterates over all row keys except the header's, in ascending order.
     pub(crate) fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
         self.limit_override_keys()
-            .filter(|key| matches!(key, RowKey::AllLimits(_)))
+            .filter(|key| matches!(key, RowKey::FullLimitOverrides(_)))
             .chain(self.leases.keys().copied().map(RowKey::Lease))
             .chain(self.grants.keys().copied().map(RowKey::Grant))
             .chain(self.waiters.keys().copied().map(RowKey::Waiter))
             .chain(self.requests.iter().map(|(id, _)| RowKey::Request(*id)))
-            .chain(self.instances.keys().copied().map(RowKey::Instance))
-            .chain(self.losses.sequences().map(RowKey::Loss))
+            .chain(self.instances.keys().copied().map(RowKey::ClientInstance))
+            .chain(self.losses.sequence_numbers().map(RowKey::LossRecord))
             .chain(self.lease_ends.chunks().map(RowKey::LeaseEnds))
-            .chain(self.delays.keys().cloned().map(RowKey::Delay))
+            .chain(self.delays.keys().cloned().map(RowKey::LockDelay))
             .chain(self.released_leases.0.keys().copied().map(RowKey::ReleasedLeases))
             .chain(self.limit_override_keys().filter(|key| matches!(key, RowKey::LimitOverrides(_))))
             .chain(self.released_tokens.0.keys().copied().map(RowKey::ReleasedTokens))

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::details::{Details, Extras};
+use super::details::{CowDetails, GrantDetails};
 use super::keys::LockKey;
 use super::rows::{Grant, Lease, RenewalState, Request, Session};
-use super::schema::{Leases, Namespaces};
-use super::{locks::Locks, requests::Requests};
+use super::schema::{LeaseTable, NamespaceTable};
+use super::{locks::LockTable, requests::RequestTable};
 use crate::codec::tail::{self, tail};
 use crate::{LEVEL_SHARED_DETAILS, LeaseId, LogTime, Mode, RequestId};
 
@@ -23,20 +23,20 @@ pub(crate) struct StoredLease<'a> {
     pub(crate) ttl_ms: u64,
     pub(crate) deadline: LogTime,
     pub(crate) renewal_state: RenewalState,
-    pub(crate) forced_releases: u32,
+    pub(crate) force_release_count: u32,
     pub(crate) session: Option<Cow<'a, Session>>,
 }
 
 tail!(StoredLease<'_> {});
 
 impl Lease {
-    pub(crate) fn encode(&self, namespaces: &Namespaces) -> Vec<u8> {
+    pub(crate) fn encode(&self, namespaces: &NamespaceTable) -> Vec<u8> {
         tail::encode(&StoredLease {
             namespace: namespaces.row(self.namespace).key.clone(),
             ttl_ms: self.ttl_ms,
             deadline: self.deadline,
             renewal_state: self.renewal_state,
-            forced_releases: self.forced_releases,
+            force_release_count: self.force_release_count,
             session: self.session.as_deref().map(Cow::Borrowed),
         })
     }
@@ -48,24 +48,24 @@ pub(crate) struct StoredGrant {
     pub(crate) lease: LeaseId,
     pub(crate) request: RequestId,
     pub(crate) mode: Mode,
-    pub(crate) since: LogTime,
+    pub(crate) granted_at: LogTime,
     pub(crate) owner: Arc<str>,
-    pub(crate) extras: Extras,
+    pub(crate) details: CowDetails,
 }
 
-tail!(StoredGrant: StoredGrant { extras, .. } => extras);
+tail!(StoredGrant: StoredGrant { details: extras, .. } => extras);
 
 impl Grant {
-    pub(crate) fn encode(&self, locks: &Locks, leases: &Leases, requests: &Requests) -> Vec<u8> {
-        let extras = &self.extras;
+    pub(crate) fn encode(&self, locks: &LockTable, leases: &LeaseTable, requests: &RequestTable) -> Vec<u8> {
+        let extras = &self.details;
         tail::encode(&StoredGrant {
             lock: locks.name_at(self.slots.lock).clone(),
             lease: leases.row(self.slots.lease).key,
             request: requests.row(self.slots.request).key,
             mode: self.mode,
-            since: self.since,
+            granted_at: self.granted_at,
             owner: self.owner.clone(),
-            extras: if extras.is_shared { extras.with_fixed_fields(&Details::default()) } else { extras.clone() },
+            details: if extras.is_shared { extras.with_fixed_fields(&GrantDetails::default()) } else { extras.clone() },
         })
     }
 }
@@ -75,13 +75,16 @@ pub(super) struct StoredRequest<'a> {
     pub(super) request: Cow<'a, Request>,
     /// See [`Details::is_shared`].
     #[serde(skip)]
-    pub(super) shared: Extras,
+    pub(super) shared_details: CowDetails,
 }
 
-tail!(StoredRequest<'_> { 1 => shared since LEVEL_SHARED_DETAILS, });
+tail!(StoredRequest<'_> { 1 => shared_details since LEVEL_SHARED_DETAILS, });
 
 impl Request {
-    pub(super) fn encode(&self, shared: Option<&Extras>) -> Vec<u8> {
-        tail::encode(&StoredRequest { request: Cow::Borrowed(self), shared: shared.cloned().unwrap_or_default() })
+    pub(super) fn encode(&self, shared: Option<&CowDetails>) -> Vec<u8> {
+        tail::encode(&StoredRequest {
+            request: Cow::Borrowed(self),
+            shared_details: shared.cloned().unwrap_or_default(),
+        })
     }
 }

@@ -27,7 +27,7 @@ impl Tables {
         }
         self.lock_delay_count += claim.lock_delay_count();
         match claim.lease {
-            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => {
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => {
                 let namespace = self.find_or_insert_namespace(&claim.namespace);
                 self.namespaces.row_mut(namespace).value.lease_count += 1;
             }
@@ -47,19 +47,19 @@ impl Tables {
 
     /// Returns the lease that a claim's grants will be attached to, if it already exists.
     pub(crate) fn lease_of_claim(&self, claim: &Claim) -> Option<LeaseId> {
-        self.lease_of_lease_request(claim.lease)
+        self.resolve_lease(claim.lease)
     }
 
-    pub(crate) fn lease_of_lease_request(&self, lease: LeaseRequest) -> Option<LeaseId> {
+    pub(crate) fn resolve_lease(&self, lease: LeaseRequest) -> Option<LeaseId> {
         match lease {
-            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => None,
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => None,
             LeaseRequest::Session { session } => Some(session),
             LeaseRequest::Convert { token } => self.grants.get(&token).map(|grant| self.lease_of(grant).key),
         }
     }
 
     /// Returns whether `lock` is held under `lease`.
-    pub(crate) fn is_held_under(&self, lease: LeaseId, lock: &LockKey) -> bool {
+    pub(crate) fn is_held_by_lease(&self, lease: LeaseId, lock: &LockKey) -> bool {
         let (Some(lease), Some(lock)) = (self.leases.find(&lease), self.locks.find(lock)) else { return false };
         let (lease_grants, holders) =
             (self.leases.value_at(lease).grants.as_slice(), self.locks.lock_at(lock).holders());
@@ -82,9 +82,9 @@ impl Tables {
 
     /// Like `actor_of`, but borrows the name.
     pub(crate) fn actor_ref_of<'a>(&self, claim: &'a Claim) -> Option<(LeaseId, &'a str)> {
-        let actor = claim.extras.actor()?;
+        let actor = claim.details.actor()?;
         let lease = match claim.lease {
-            LeaseRequest::Own { .. } => return None,
+            LeaseRequest::Dedicated { .. } => return None,
             LeaseRequest::Hold { .. } => HOLD_ACTOR_SCOPE,
             LeaseRequest::Session { session } => session,
             LeaseRequest::Convert { token } => {
@@ -125,7 +125,7 @@ impl Tables {
         }
         self.lock_delay_count -= claim.lock_delay_count();
         match claim.lease {
-            LeaseRequest::Own { .. } | LeaseRequest::Hold { .. } => {
+            LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => {
                 let namespace = self.find_namespace(&claim.namespace);
                 self.decrement_lease_count(namespace.expect("a waiter's namespace exists"));
             }
@@ -146,7 +146,7 @@ impl Tables {
     }
 
     /// Returns the pending upgrade of this grant, if any.
-    pub(crate) fn upgrade_of(&self, token: FencingToken) -> Option<WaiterId> {
+    pub(crate) fn pending_upgrade_of(&self, token: FencingToken) -> Option<WaiterId> {
         let upgrade = self.locks.lock_at(self.grants.get(&token)?.slots.lock).pending_upgrade()?;
         (self.waiters.get(&upgrade)?.claim.converted_token() == Some(token)).then_some(upgrade)
     }

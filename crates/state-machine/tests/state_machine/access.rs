@@ -13,37 +13,37 @@ use leasehold_state_machine::{
 use crate::log::*;
 use crate::session_helpers::{EXCLUSIVE, SHARED, with_mode};
 
-const SECRET: Option<Principal> = Some(Principal::Secret);
+const SECRET_PRINCIPAL: Option<Principal> = Some(Principal::ClusterSecret);
 
 fn token_hash(token_text: &str) -> TokenHash {
     TokenHash::from_token(token_text.as_bytes())
 }
 
-fn with_token(token_text: &str) -> Option<Principal> {
+fn token_principal(token_text: &str) -> Option<Principal> {
     Some(Principal::Token(token_hash(token_text)))
 }
 
 fn apply_as(log: &mut TestLog, at: u64, sender: &Option<Principal>, operation: Operation) -> Outcome {
-    let command = Command { principal: sender.map(|sender| sender.to_text()), ..command(operation, None) };
+    let command = Command { principal: sender.map(|sender| sender.to_text()), ..new_command(operation, None) };
     log.apply_batch(at, log.leader, vec![command]).remove(0)
 }
 
 fn expect_denied(log: &mut TestLog, at: u64, sender: &Option<Principal>, operation: Operation) -> DenialReason {
     match apply_as(log, at, sender, operation) {
-        Outcome::Refused(Rejection::Denied(denied)) => denied,
+        Outcome::Rejected(Rejection::Denied(denied)) => denied,
         other => panic!("not denied: {other:?}"),
     }
 }
 
 fn change_access(log: &mut TestLog, change: ChangeAccess) {
     let now = log.now();
-    assert_eq!(apply_as(log, now, &SECRET, Operation::ChangeAccess(change)), Outcome::AccessChanged);
+    assert_eq!(apply_as(log, now, &SECRET_PRINCIPAL, Operation::ChangeAccess(change)), Outcome::AccessChanged);
 }
 
 fn expect_invalid_change(log: &mut TestLog, change: ChangeAccess) -> String {
     let now = log.now();
-    match apply_as(log, now, &SECRET, Operation::ChangeAccess(change)) {
-        Outcome::Refused(Rejection::Invalid { field, problem }) => format!("{field} {problem}"),
+    match apply_as(log, now, &SECRET_PRINCIPAL, Operation::ChangeAccess(change)) {
+        Outcome::Rejected(Rejection::Invalid { field, problem }) => format!("{field} {problem}"),
         other => panic!("not invalid: {other:?}"),
     }
 }
@@ -64,8 +64,8 @@ fn add_principals(mut log: TestLog) -> TestLog {
     log
 }
 
-fn set_token_required(log: &mut TestLog, on: bool) {
-    change_access(log, ChangeAccess::Require { on });
+fn set_token_required(log: &mut TestLog, enabled: bool) {
+    change_access(log, ChangeAccess::RequireToken { enabled });
 }
 
 fn revoke(log: &mut TestLog, name: &str) {
@@ -99,46 +99,58 @@ fn expect_granted_as(
 #[test]
 fn commands_require_role_in_namespace() {
     let mut log = log_with_principals();
-    let role_denial = |needed, namespace: &str, name: &str| DenialReason::Role {
+    let role_denial = |needed, namespace: &str, name: &str| DenialReason::MissingRole {
         needed,
         namespace: namespace.into(),
         name: name.into(),
     };
     assert_eq!(
-        expect_denied(&mut log, 0, &with_token("eve"), try_lock(id(1, 1), "a", 60_000)),
+        expect_denied(&mut log, 0, &token_principal("eve"), try_lock(req_id(1, 1), "a", 60_000)),
         role_denial(Role::Use, NAMESPACE, "eve")
     );
-    let elsewhere = modify_acquire(try_lock(id(1, 1), "a", 60_000), |acquire| acquire.namespace = "other".into());
-    assert_eq!(expect_denied(&mut log, 0, &with_token("ann"), elsewhere), role_denial(Role::Use, "other", "ann"));
-    let held = expect_granted_as(&mut log, &with_token("ann"), try_lock(id(1, 1), "a", 60_000)).grants[0].token;
+    let elsewhere = modify_acquire(try_lock(req_id(1, 1), "a", 60_000), |acquire| acquire.namespace = "other".into());
+    assert_eq!(expect_denied(&mut log, 0, &token_principal("ann"), elsewhere), role_denial(Role::Use, "other", "ann"));
+    let held =
+        expect_granted_as(&mut log, &token_principal("ann"), try_lock(req_id(1, 1), "a", 60_000)).grants[0].token;
     assert_eq!(
-        expect_denied(&mut log, 0, &with_token("ann"), force_release("a", held)),
+        expect_denied(&mut log, 0, &token_principal("ann"), force_release("a", held)),
         role_denial(Role::Admin, NAMESPACE, "ann")
     );
     let limits = |namespace: Option<&str>| {
         let changes = vec![LimitChange { limit: Limit::LeasesMax, value: Some(9) }];
         Operation::ChangeLimits(ChangeLimits { namespace: namespace.map(Into::into), changes })
     };
-    assert_eq!(expect_denied(&mut log, 0, &with_token("ada"), limits(None)), role_denial(Role::Admin, "*", "ada"));
-    assert!(matches!(apply_as(&mut log, 0, &with_token("ada"), limits(Some(NAMESPACE))), Outcome::LimitsChanged(_)));
-    assert!(matches!(apply_as(&mut log, 0, &with_token("ada"), force_release("a", held)), Outcome::ForceReleased(_)));
+    assert_eq!(expect_denied(&mut log, 0, &token_principal("ada"), limits(None)), role_denial(Role::Admin, "*", "ada"));
+    assert!(matches!(
+        apply_as(&mut log, 0, &token_principal("ada"), limits(Some(NAMESPACE))),
+        Outcome::LimitsChanged(_)
+    ));
+    assert!(matches!(
+        apply_as(&mut log, 0, &token_principal("ada"), force_release("a", held)),
+        Outcome::ForceReleased(_)
+    ));
     // Changing access requires the cluster secret, and an unknown token is always denied.
     let grant_admin = || Operation::ChangeAccess(access_grant("max", Role::Admin, "*"));
-    for sender in [&with_token("ada"), &None] {
-        assert_eq!(expect_denied(&mut log, 0, sender, grant_admin()), DenialReason::SecretNeeded);
+    for sender in [&token_principal("ada"), &None] {
+        assert_eq!(expect_denied(&mut log, 0, sender, grant_admin()), DenialReason::SecretRequired);
     }
-    assert_eq!(expect_denied(&mut log, 0, &with_token("max"), Operation::Tick), DenialReason::Unknown);
+    assert_eq!(expect_denied(&mut log, 0, &token_principal("max"), Operation::Tick), DenialReason::UnknownToken);
 }
 
 #[test]
 fn session_and_grants_are_protected_from_other_principals() {
     let mut log = log_with_principals();
     let session = LeaseId(1 << 70);
-    assert!(matches!(apply_as(&mut log, 0, &with_token("ann"), open_session(session, 60_000)), Outcome::Opened(_)));
+    assert!(matches!(
+        apply_as(&mut log, 0, &token_principal("ann"), open_session(session, 60_000)),
+        Outcome::SessionOpened(_)
+    ));
     let acquire_in_session = |counter, name: &str| {
-        modify_acquire(try_lock(id(9, counter), name, 1), |acquire| acquire.lease = LeaseRequest::Session { session })
+        modify_acquire(try_lock(req_id(9, counter), name, 1), |acquire| {
+            acquire.lease = LeaseRequest::Session { session }
+        })
     };
-    let held = expect_granted_as(&mut log, &with_token("ann"), acquire_in_session(1, "a")).grants[0].token;
+    let held = expect_granted_as(&mut log, &token_principal("ann"), acquire_in_session(1, "a")).grants[0].token;
     let value = Operation::SetValue(SetValue {
         namespace: NAMESPACE.into(),
         name: "a".into(),
@@ -147,52 +159,61 @@ fn session_and_grants_are_protected_from_other_principals() {
         value: "v".into(),
     });
     for operation in [release("a", held), close_lease(session), acquire_in_session(2, "b"), value.clone()] {
-        assert_eq!(expect_denied(&mut log, 0, &with_token("ben"), operation), DenialReason::NotOwner);
+        assert_eq!(expect_denied(&mut log, 0, &token_principal("ben"), operation), DenialReason::NotOwner);
     }
-    assert_eq!(renew_as(&mut log, &with_token("ben"), session), RenewOutcome::Denied);
-    for sender in [with_token("ann"), with_token("ada"), SECRET, None] {
+    assert_eq!(renew_as(&mut log, &token_principal("ben"), session), RenewOutcome::Denied);
+    for sender in [token_principal("ann"), token_principal("ada"), SECRET_PRINCIPAL, None] {
         assert_eq!(renew_as(&mut log, &sender, session), alive_outcome(60_000), "{sender:?}");
     }
     assert_eq!(
-        apply_as(&mut log, 0, &with_token("ann"), value),
+        apply_as(&mut log, 0, &token_principal("ann"), value),
         Outcome::ValueSet(SetValueOutcome::Set { version: 1 })
     );
     // Other principals cannot reuse or cancel the request ID either.
     assert_eq!(
-        apply_as(&mut log, 0, &with_token("ada"), acquire_in_session(1, "a")),
-        Outcome::Refused(Rejection::BodyMismatch)
+        apply_as(&mut log, 0, &token_principal("ada"), acquire_in_session(1, "a")),
+        Outcome::Rejected(Rejection::BodyMismatch)
     );
-    assert_eq!(expect_denied(&mut log, 0, &with_token("ben"), cancel(id(9, 1), 1)), DenialReason::NotOwner);
+    assert_eq!(expect_denied(&mut log, 0, &token_principal("ben"), cancel(req_id(9, 1), 1)), DenialReason::NotOwner);
     log.restore_from_rows(Bounds::default());
     set_token_required(&mut log, true);
     assert_eq!(renew_as(&mut log, &None, session), RenewOutcome::Denied);
-    let may_see_lease = |sender: Option<Principal>| log.machine.may_see_lease(sender.as_ref(), session);
-    assert_eq!([may_see_lease(with_token("ann")), may_see_lease(with_token("ada")), may_see_lease(SECRET)], [true; 3]);
-    assert_eq!([may_see_lease(with_token("ben")), may_see_lease(with_token("eve")), may_see_lease(None)], [false; 3]);
-    assert!(matches!(apply_as(&mut log, 0, &with_token("ann"), release("a", held)), Outcome::Released(_)));
+    let may_see_lease = |sender: Option<Principal>| log.machine.may_read_lease(sender.as_ref(), session);
+    assert_eq!(
+        [may_see_lease(token_principal("ann")), may_see_lease(token_principal("ada")), may_see_lease(SECRET_PRINCIPAL)],
+        [true; 3]
+    );
+    assert_eq!(
+        [may_see_lease(token_principal("ben")), may_see_lease(token_principal("eve")), may_see_lease(None)],
+        [false; 3]
+    );
+    assert!(matches!(apply_as(&mut log, 0, &token_principal("ann"), release("a", held)), Outcome::Released(_)));
 }
 
 #[test]
 fn revoked_principal_is_denied_and_its_waits_are_not_granted() {
     let mut log = log_with_principals();
-    let held = expect_granted_as(&mut log, &with_token("ann"), try_lock(id(1, 1), "a", 5_000)).lease;
+    let held = expect_granted_as(&mut log, &token_principal("ann"), try_lock(req_id(1, 1), "a", 5_000)).lease;
     let contended_token =
-        expect_granted_as(&mut log, &with_token("ben"), try_lock(id(2, 1), "b", 60_000)).grants[0].token;
+        expect_granted_as(&mut log, &token_principal("ben"), try_lock(req_id(2, 1), "b", 60_000)).grants[0].token;
     for (sender, client) in [("ann", 3), ("ada", 4)] {
-        let queued = apply_as(&mut log, 0, &with_token(sender), lock_with_wait(id(client, 1), "b", 60_000, 30_000));
+        let queued =
+            apply_as(&mut log, 0, &token_principal(sender), lock_with_wait(req_id(client, 1), "b", 60_000, 30_000));
         assert!(matches!(queued, Outcome::Queued(_)));
     }
     revoke(&mut log, "ann");
-    for operation in [renew(held, None), close_lease(held), cancel(id(3, 1), 1), try_lock(id(1, 2), "c", 60_000)] {
-        assert_eq!(expect_denied(&mut log, 1, &with_token("ann"), operation), DenialReason::Unknown);
+    for operation in
+        [renew(held, None), close_lease(held), cancel(req_id(3, 1), 1), try_lock(req_id(1, 2), "c", 60_000)]
+    {
+        assert_eq!(expect_denied(&mut log, 1, &token_principal("ann"), operation), DenialReason::UnknownToken);
     }
     // Granting the same name again creates a different principal, even with the same token.
     change_access(&mut log, access_grant("ann", Role::Use, "a*"));
-    assert_eq!(renew_as(&mut log, &with_token("ann"), held), RenewOutcome::Denied);
+    assert_eq!(renew_as(&mut log, &token_principal("ann"), held), RenewOutcome::Denied);
     log.restore_from_rows(Bounds::default());
-    apply_as(&mut log, 2, &with_token("ben"), release("b", contended_token));
+    apply_as(&mut log, 2, &token_principal("ben"), release("b", contended_token));
     let grants: Vec<_> = log.last_grants().into_iter().map(|(request, _)| request).collect();
-    assert_eq!(grants, [id(4, 1)], "the next in the queue");
+    assert_eq!(grants, [req_id(4, 1)], "the next in the queue");
     assert!(log.waiters("b").is_empty());
     // The revoked principal's lock expires normally.
     log.tick(5_000);
@@ -204,78 +225,79 @@ fn revoked_principal_is_denied_and_its_waits_are_not_granted() {
 #[test]
 fn revocation_cancels_waits_and_unblocks_queue() {
     let mut log = log_with_principals();
-    let wait = |client, lock_mode| with_mode(lock_with_wait(id(client, 1), "a", 60_000, 30_000), lock_mode);
+    let wait = |client, lock_mode| with_mode(lock_with_wait(req_id(client, 1), "a", 60_000, 30_000), lock_mode);
     for (sender, client, lock_mode) in
         [("ben", 1, SHARED), ("ann", 2, EXCLUSIVE), ("ada", 3, SHARED), ("ann", 4, EXCLUSIVE)]
     {
-        apply_as(&mut log, 0, &with_token(sender), wait(client, lock_mode));
+        apply_as(&mut log, 0, &token_principal(sender), wait(client, lock_mode));
     }
     log.restore_from_rows(Bounds::default());
     revoke(&mut log, "ann");
-    assert_eq!(log.ended_waits(), [2, 4].map(|client| (id(client, 1), LossReason::Cancelled, false)));
-    assert_eq!((log.granted_requests(), log.waiters("a")), (vec![id(3, 1)], vec![]), "the next reader is granted");
+    assert_eq!(log.ended_waits(), [2, 4].map(|client| (req_id(client, 1), LossReason::Cancelled, false)));
+    assert_eq!((log.granted_requests(), log.waiters("a")), (vec![req_id(3, 1)], vec![]), "the next reader is granted");
 }
 
 #[test]
 fn revoked_waits_beyond_entry_budget_are_never_granted() {
     let bounds = Bounds { side_effects_per_entry_max: 2, ..Bounds::default() };
-    let mut log = add_principals(TestLog::bootstrapped_with(Limits::default(), bounds));
-    let held = expect_granted_as(&mut log, &with_token("ben"), try_lock(id(1, 1), "a", 60_000)).grants[0].token;
+    let mut log = add_principals(TestLog::bootstrapped_with_limits(Limits::default(), bounds));
+    let held =
+        expect_granted_as(&mut log, &token_principal("ben"), try_lock(req_id(1, 1), "a", 60_000)).grants[0].token;
     for (sender, client) in [("ann", 2), ("ann", 3), ("ann", 4), ("ada", 5)] {
-        apply_as(&mut log, 0, &with_token(sender), lock_with_wait(id(client, 1), "a", 60_000, 30_000));
+        apply_as(&mut log, 0, &token_principal(sender), lock_with_wait(req_id(client, 1), "a", 60_000, 30_000));
     }
     revoke(&mut log, "ann");
-    assert_eq!(log.waiters("a"), [id(4, 1), id(5, 1)]);
-    apply_as(&mut log, 0, &with_token("ben"), release("a", held));
-    assert_eq!((log.granted_requests(), log.waiters("a")), (vec![id(5, 1)], vec![]));
+    assert_eq!(log.waiters("a"), [req_id(4, 1), req_id(5, 1)]);
+    apply_as(&mut log, 0, &token_principal("ben"), release("a", held));
+    assert_eq!((log.granted_requests(), log.waiters("a")), (vec![req_id(5, 1)], vec![]));
 }
 
 #[test]
 fn anonymous_grants_survive_when_tokens_become_required() {
     let mut log = log_with_principals();
-    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
-    let second = log.expect_granted(0, try_lock(id(1, 2), "b", 60_000));
-    log.expect_queued(0, lock_with_wait(id(1, 3), "a", 60_000, 30_000));
+    let first = log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
+    let second = log.expect_granted(0, try_lock(req_id(1, 2), "b", 60_000));
+    log.expect_queued(0, lock_with_wait(req_id(1, 3), "a", 60_000, 30_000));
     set_token_required(&mut log, true);
-    assert_eq!(expect_denied(&mut log, 0, &None, try_lock(id(1, 4), "c", 60_000)), DenialReason::Unnamed);
-    assert_eq!(expect_denied(&mut log, 0, &None, open_session(LeaseId(1 << 70), 60_000)), DenialReason::Unnamed);
+    assert_eq!(expect_denied(&mut log, 0, &None, try_lock(req_id(1, 4), "c", 60_000)), DenialReason::TokenRequired);
+    assert_eq!(expect_denied(&mut log, 0, &None, open_session(LeaseId(1 << 70), 60_000)), DenialReason::TokenRequired);
     assert_eq!(log.renew(1, first.lease, None), alive_outcome(60_000));
     // Any principal with the use role in the namespace may renew an anonymous lease.
-    assert_eq!(renew_as(&mut log, &with_token("ben"), first.lease), alive_outcome(60_000));
-    assert_eq!(renew_as(&mut log, &with_token("eve"), first.lease), RenewOutcome::Denied);
+    assert_eq!(renew_as(&mut log, &token_principal("ben"), first.lease), alive_outcome(60_000));
+    assert_eq!(renew_as(&mut log, &token_principal("eve"), first.lease), RenewOutcome::Denied);
     assert_eq!(log.release(1, "a", first.grants[0].token), released_outcome());
     assert_eq!((log.holder_token("a"), log.last_grants().len()), (None, 0), "an anonymous wait is not granted");
-    let closed = Outcome::Closed(CloseLeaseOutcome { closed: true, grants_ended: 1 });
+    let closed = Outcome::LeaseClosed(CloseLeaseOutcome { closed: true, grants_ended: 1 });
     assert_eq!(log.apply(1, close_lease(second.lease)), closed);
     set_token_required(&mut log, false);
-    log.expect_granted(1, try_lock(id(1, 4), "c", 60_000));
+    log.expect_granted(1, try_lock(req_id(1, 4), "c", 60_000));
 }
 
 #[test]
 fn both_tokens_are_valid_until_rotation_finishes() {
     let mut log = log_with_principals();
-    let held = expect_granted_as(&mut log, &with_token("ann"), try_lock(id(1, 1), "a", 60_000)).lease;
+    let held = expect_granted_as(&mut log, &token_principal("ann"), try_lock(req_id(1, 1), "a", 60_000)).lease;
     let rotate = |to: &str| ChangeAccess::Rotate { name: "ann".into(), token: token_hash(to) };
-    let finish = || ChangeAccess::DropOld { name: "ann".into() };
+    let finish = || ChangeAccess::FinishRotation { name: "ann".into() };
     for repeated in [rotate("new"), rotate("new")] {
         change_access(&mut log, repeated);
     }
     for sender in ["ann", "new"] {
-        assert_eq!(renew_as(&mut log, &with_token(sender), held), alive_outcome(60_000));
+        assert_eq!(renew_as(&mut log, &token_principal(sender), held), alive_outcome(60_000));
     }
     assert!(expect_invalid_change(&mut log, rotate("newer")).contains("--finish"));
     assert!(expect_invalid_change(&mut log, rotate("ben")).contains("principal ben"));
     for repeated in [finish(), finish()] {
         change_access(&mut log, repeated);
     }
-    assert_eq!(expect_denied(&mut log, 0, &with_token("ann"), renew(held, None)), DenialReason::Unknown);
-    assert_eq!(renew_as(&mut log, &with_token("new"), held), alive_outcome(60_000));
+    assert_eq!(expect_denied(&mut log, 0, &token_principal("ann"), renew(held, None)), DenialReason::UnknownToken);
+    assert_eq!(renew_as(&mut log, &token_principal("new"), held), alive_outcome(60_000));
 }
 
 #[test]
 fn configured_password_stays_revoked() {
     let mut log = TestLog::bootstrapped();
-    let configured = |pattern: &str| ChangeAccess::Configured {
+    let configured = |pattern: &str| ChangeAccess::RegisterPassword {
         name: "password".into(),
         token: token_hash("word"),
         namespaces: vec![pattern.into()],
@@ -287,11 +309,14 @@ fn configured_password_stays_revoked() {
         (entry.role, entry.namespaces, entry.configured),
         (Role::Use, vec![NAMESPACE.into(), "other".into()], true)
     );
-    expect_granted_as(&mut log, &with_token("word"), try_lock(id(1, 1), "a", 60_000));
+    expect_granted_as(&mut log, &token_principal("word"), try_lock(req_id(1, 1), "a", 60_000));
     revoke(&mut log, "password");
     change_access(&mut log, configured("third"));
     log.restore_from_rows(Bounds::default());
-    assert_eq!(expect_denied(&mut log, 0, &with_token("word"), try_lock(id(1, 2), "b", 60_000)), DenialReason::Unknown);
+    assert_eq!(
+        expect_denied(&mut log, 0, &token_principal("word"), try_lock(req_id(1, 2), "b", 60_000)),
+        DenialReason::UnknownToken
+    );
     assert!(expect_invalid_change(&mut log, access_grant("password", Role::Use, "*")).contains("another name"));
     revoke(&mut log, "password");
     assert_eq!(log.machine.access_entries().count(), 1);
@@ -299,7 +324,8 @@ fn configured_password_stays_revoked() {
 
 #[test]
 fn invalid_or_excess_access_entry_is_rejected_with_reason() {
-    let mut log = TestLog::bootstrapped_with(Limits::default(), Bounds { access_entries_max: 1, ..Bounds::default() });
+    let mut log =
+        TestLog::bootstrapped_with_limits(Limits::default(), Bounds { access_entries_max: 1, ..Bounds::default() });
     let patterns = |namespaces: Vec<String>| match access_grant("ann", Role::Use, "") {
         ChangeAccess::Grant { name, token, role, .. } => ChangeAccess::Grant { name, token, role, namespaces },
         other => other,
@@ -322,9 +348,9 @@ fn invalid_or_excess_access_entry_is_rejected_with_reason() {
         change_access(&mut log, repeated);
     }
     assert!(expect_invalid_change(&mut log, access_grant("ann", Role::Admin, "*")).contains("revoke it first"));
-    let full = apply_as(&mut log, 0, &SECRET, Operation::ChangeAccess(access_grant("ben", Role::Use, "*")));
+    let full = apply_as(&mut log, 0, &SECRET_PRINCIPAL, Operation::ChangeAccess(access_grant("ben", Role::Use, "*")));
     let limit = Rejection::LimitReached { limit: "access_entries_max".into(), max: 1 };
-    assert_eq!(full, Outcome::Refused(limit));
+    assert_eq!(full, Outcome::Rejected(limit));
 }
 
 /// A restore puts all principals into a single log entry.
@@ -339,13 +365,13 @@ fn full_access_table_fits_in_one_log_entry() {
     };
     let mut registered = 0;
     let full = loop {
-        match apply_as(&mut log, 0, &SECRET, Operation::ChangeAccess(long(registered))) {
+        match apply_as(&mut log, 0, &SECRET_PRINCIPAL, Operation::ChangeAccess(long(registered))) {
             Outcome::AccessChanged => registered += 1,
             other => break other,
         }
     };
     let limit = Rejection::LimitReached { limit: "access_bytes_max".into(), max: ACCESS_BYTES_MAX as u64 };
-    assert_eq!((full, registered), (Outcome::Refused(limit), 511));
+    assert_eq!((full, registered), (Outcome::Rejected(limit), 511));
     let entries: Vec<AccessEntry> = log.machine.access_entries().cloned().collect();
     assert!(codec::encode(&entries).len() < codec::BATCH_BYTES_MAX * 3 / 4);
     revoke(&mut log, "0");
@@ -358,25 +384,25 @@ fn leases_of_revoked_principals_expire_and_leave_no_owner_rows() {
     const LEASE_COUNT: u64 = 6_000;
     let mut log = log_with_principals();
     for number in 0..LEASE_COUNT {
-        let sender = with_token(if number % 2 == 0 { "ann" } else { "ben" });
-        expect_granted_as(&mut log, &sender, try_lock(id(number, 1), &format!("lock {number}"), 10_000 + number));
+        let sender = token_principal(if number % 2 == 0 { "ann" } else { "ben" });
+        expect_granted_as(&mut log, &sender, try_lock(req_id(number, 1), &format!("lock {number}"), 10_000 + number));
     }
-    let rows = log.machine.rows().len();
+    let rows = log.machine.to_rows().len();
     log.machine.take_changes();
     revoke(&mut log, "ann");
     revoke(&mut log, "ben");
     set_token_required(&mut log, true);
     // Only the header, the two principals and the settings change. Their leases are not touched.
-    assert_eq!((log.machine.take_changes().rows.len(), log.machine.rows().len()), (1 + 2 + 1, rows - 2));
+    assert_eq!((log.machine.take_changes().rows.len(), log.machine.to_rows().len()), (1 + 2 + 1, rows - 2));
     log.restore_from_rows(Bounds::default());
     let mut entries = 0;
-    while log.machine.sizes().leases > 0 {
+    while log.machine.table_sizes().leases > 0 {
         log.tick(20_000);
         entries += 1;
-        assert!(entries < LEASE_COUNT, "{} leases are left", log.machine.sizes().leases);
+        assert!(entries < LEASE_COUNT, "{} leases are left", log.machine.table_sizes().leases);
     }
     let owner_row_tags = |machine: &mut StateMachine| -> Vec<u8> {
-        machine.rows().iter().map(|(key, _)| key[0]).filter(|tag| *tag > 15).collect()
+        machine.to_rows().iter().map(|(key, _)| key[0]).filter(|tag| *tag > 15).collect()
     };
     assert_eq!(owner_row_tags(&mut log.machine), [] as [u8; 0], "no ownership rows remain");
 }
@@ -387,21 +413,21 @@ fn longest_entry_during_mass_expiry(with_access: bool) -> Duration {
     const LEASE_COUNT: u64 = 1_000_000;
     const LEASES_PER_ENTRY: u64 = 500;
     let mut log = if with_access { log_with_principals() } else { TestLog::bootstrapped() };
-    let sender = if with_access { with_token("ann") } else { None }.map(|sender| sender.to_text());
+    let sender = if with_access { token_principal("ann") } else { None }.map(|sender| sender.to_text());
     for first in (0..LEASE_COUNT).step_by(LEASES_PER_ENTRY as usize) {
-        let acquire = |number| try_lock(id(number % 64, number + 1), &format!("lock {number}"), 60_000);
+        let acquire = |number| try_lock(req_id(number % 64, number + 1), &format!("lock {number}"), 60_000);
         let commands = (first..first + LEASES_PER_ENTRY)
-            .map(|n| Command { principal: sender.clone(), ..command(acquire(n), None) });
+            .map(|n| Command { principal: sender.clone(), ..new_command(acquire(n), None) });
         log.apply_batch(0, log.leader, commands.collect());
     }
     if with_access {
         revoke(&mut log, "ann");
         set_token_required(&mut log, true);
     }
-    assert_eq!(log.machine.sizes().leases, LEASE_COUNT as usize);
+    assert_eq!(log.machine.table_sizes().leases, LEASE_COUNT as usize);
     drop(log.machine.take_unsorted_changes());
     let mut longest = Duration::ZERO;
-    while log.machine.sizes().leases > 0 {
+    while log.machine.table_sizes().leases > 0 {
         let start = Instant::now();
         log.tick(70_000);
         longest = longest.max(start.elapsed());
@@ -424,13 +450,13 @@ fn measure_expiry_of_million_leases_with_and_without_access_control() {
 fn unused_access_control_adds_no_rows_and_denies_nothing() {
     let mut log = TestLog::bootstrapped();
     // No access rows are written even if all clients use the cluster secret.
-    expect_granted_as(&mut log, &SECRET, try_lock(id(1, 1), "a", 60_000));
-    apply_as(&mut log, 0, &SECRET, lock_with_wait(id(1, 2), "a", 60_000, 30_000));
-    assert!(log.machine.rows().iter().all(|(key, _)| key[0] < 14));
+    expect_granted_as(&mut log, &SECRET_PRINCIPAL, try_lock(req_id(1, 1), "a", 60_000));
+    apply_as(&mut log, 0, &SECRET_PRINCIPAL, lock_with_wait(req_id(1, 2), "a", 60_000, 30_000));
+    assert!(log.machine.to_rows().iter().all(|(key, _)| key[0] < 14));
     // Below this format level the principal is ignored, as in older builds.
     let mut log = TestLog::bootstrapped_at_level(LEVEL_ACCESS - 1);
-    expect_granted_as(&mut log, &with_token("nobody"), try_lock(id(1, 1), "a", 60_000));
-    assert_eq!(log.machine.check_access(with_token("nobody").as_ref(), Role::Admin, "*"), Ok(()));
+    expect_granted_as(&mut log, &token_principal("nobody"), try_lock(req_id(1, 1), "a", 60_000));
+    assert_eq!(log.machine.check_access(token_principal("nobody").as_ref(), Role::Admin, "*"), Ok(()));
 }
 
 #[test]
@@ -444,30 +470,30 @@ fn restored_cluster_keeps_principals() {
         level: 3,
     };
     let restore = RestoreCluster {
-        found: bootstrap,
-        own_limits: BTreeMap::new(),
-        quiet_ms: 0,
-        replaced: Vec::new(),
-        access: access.clone(),
-        access_required: true,
+        bootstrap: bootstrap,
+        limit_overrides: BTreeMap::new(),
+        grace_period_ms: 0,
+        replaced_clusters: Vec::new(),
+        access_entries: access.clone(),
+        token_required: true,
     };
     let mut log = TestLog::empty(Bounds::default());
-    assert_eq!(log.apply(7, Operation::Refound(restore)), Outcome::Founded);
-    assert_eq!(log.apply(8, Operation::Open), Outcome::Done);
-    let since = LogTime(7);
-    let registered = access.into_iter().map(|entry| AccessEntry { since, ..entry });
+    assert_eq!(log.apply(7, Operation::Restore(restore)), Outcome::Bootstrapped);
+    assert_eq!(log.apply(8, Operation::EndGracePeriod), Outcome::Done);
+    let created_at = LogTime(7);
+    let registered = access.into_iter().map(|entry| AccessEntry { created_at, ..entry });
     assert!(log.machine.access_entries().cloned().eq(registered));
-    assert_eq!(expect_denied(&mut log, 9, &None, try_lock(id(1, 1), "a", 60_000)), DenialReason::Unnamed);
-    expect_granted_as(&mut log, &with_token("ann"), try_lock(id(1, 1), "a", 60_000));
+    assert_eq!(expect_denied(&mut log, 9, &None, try_lock(req_id(1, 1), "a", 60_000)), DenialReason::TokenRequired);
+    expect_granted_as(&mut log, &token_principal("ann"), try_lock(req_id(1, 1), "a", 60_000));
 }
 
 #[test]
 fn grant_records_principal_only_at_required_format_level() {
     for (level, names) in [(LEVEL_GRANT_PRINCIPALS - 1, ["", ""]), (LEVEL_GRANT_PRINCIPALS, ["ann", "ben"])] {
         let mut log = add_principals(TestLog::bootstrapped_at_level(level));
-        let principal = |log: &TestLog| log.machine.lock(NAMESPACE, "a").unwrap().holders[0].principal.clone();
-        apply_as(&mut log, 0, &with_token("ann"), try_lock(id(1, 1), "a", 5_000));
-        apply_as(&mut log, 0, &with_token("ben"), lock_with_wait(id(2, 1), "a", 5_000, 20_000));
+        let principal = |log: &TestLog| log.machine.get_lock(NAMESPACE, "a").unwrap().holders[0].principal.clone();
+        apply_as(&mut log, 0, &token_principal("ann"), try_lock(req_id(1, 1), "a", 5_000));
+        apply_as(&mut log, 0, &token_principal("ben"), lock_with_wait(req_id(2, 1), "a", 5_000, 20_000));
         revoke(&mut log, "ann");
         log.restore_from_rows(Bounds::default());
         assert_eq!(principal(&log), names[0]);
@@ -486,9 +512,9 @@ fn format_doc_example_matches_encoded_grant_row() {
     apply_as(
         &mut log,
         0,
-        &with_token("ann"),
-        modify_acquire(try_lock(id(1, 1), "a", 5_000), |acquire| acquire.owner = "me".into()),
+        &token_principal("ann"),
+        modify_acquire(try_lock(req_id(1, 1), "a", 5_000), |acquire| acquire.owner = "me".into()),
     );
-    let grant = log.machine.rows().into_iter().find(|(key, _)| key[0] == 3);
+    let grant = log.machine.to_rows().into_iter().find(|(key, _)| key[0] == 3);
     assert_eq!(grant.unwrap().1, example);
 }

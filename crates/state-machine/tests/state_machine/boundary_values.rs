@@ -6,7 +6,7 @@ use leasehold_state_machine::*;
 
 #[test]
 fn deadlock_is_detected_up_to_max_cycle_length() {
-    for length in [DEADLOCK_CYCLE_MAX as u64, DEADLOCK_CYCLE_MAX as u64 + 1] {
+    for length in [DEADLOCK_CYCLE_LEN_MAX as u64, DEADLOCK_CYCLE_LEN_MAX as u64 + 1] {
         let mut log = TestLog::bootstrapped();
         open_sessions(&mut log, length, 60_000);
         let name = |n: u64| format!("lock-{}", n % length);
@@ -19,13 +19,13 @@ fn deadlock_is_detected_up_to_max_cycle_length() {
         let closing = with_actor(wait_in_session(length, 2, &name(length), EXCLUSIVE, 30_000), "task");
         match log.apply(0, closing.clone()) {
             Outcome::Deadlock(Deadlock { cycle, more: 0 }) => {
-                assert_eq!((cycle.len(), length), (DEADLOCK_CYCLE_MAX, cycle.len() as u64));
+                assert_eq!((cycle.len(), length), (DEADLOCK_CYCLE_LEN_MAX, cycle.len() as u64));
                 // Only the first steps of the cycle are recorded.
                 let Outcome::Deadlock(again) = log.apply(0, closing) else { panic!("not a deadlock") };
                 let (recorded, omitted) = cycle.split_at(DEADLOCK_RECORDED_STEPS_MAX);
                 assert_eq!((&*again.cycle, again.more as usize), (recorded, omitted.len()));
             }
-            Outcome::Queued(_) => assert!(length > DEADLOCK_CYCLE_MAX as u64),
+            Outcome::Queued(_) => assert!(length > DEADLOCK_CYCLE_LEN_MAX as u64),
             other => panic!("{length}: {other:?}"),
         }
     }
@@ -34,7 +34,7 @@ fn deadlock_is_detected_up_to_max_cycle_length() {
 #[test]
 fn renew_accepts_max_number_of_leases() {
     let mut log = TestLog::bootstrapped();
-    let leases = vec![RenewLease { lease: LeaseId(5), ttl_ms: None, exact: None }; RENEWALS_MAX];
+    let leases = vec![RenewLease { lease: LeaseId(5), ttl_ms: None, exact_for_token: None }; RENEWALS_MAX];
     let Outcome::Renewed(renewed) = log.apply(0, Operation::Renew(Renew { leases, all_or_nothing: false })) else {
         panic!()
     };
@@ -46,9 +46,9 @@ fn equal_ttl_min_and_max_allow_only_that_ttl() {
     let mut log = TestLog::bootstrapped();
     let limits = Limits { ttl_ms_min: 5_000, ttl_ms_max: 5_000, ..Limits::default() };
     log.apply(0, Operation::SetLimits(SetLimits { namespace: Some(NAMESPACE.into()), limits }));
-    log.expect_granted(0, try_lock(id(1, 1), "a", 5_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 5_000));
     for ttl_ms in [4_999, 5_001] {
-        let rejection = log.expect_rejected(0, try_lock(id(1, ttl_ms), "b", ttl_ms));
+        let rejection = log.expect_rejected(0, try_lock(req_id(1, ttl_ms), "b", ttl_ms));
         assert!(matches!(&rejection, Rejection::Invalid { field, .. } if field.contains("ttl_ms")), "{rejection:?}");
     }
 }
@@ -59,8 +59,9 @@ fn converting_permits_is_rejected_with_explanation() {
     open_sessions(&mut log, 1, 60_000);
     let granted = log.expect_granted(0, try_lock_in_session(1, 1, "a", Mode::Permits { permits: 1, limit: 2 }));
     for lock_mode in [SHARED, EXCLUSIVE] {
-        let rejection =
-            log.expect_rejected(0, convert(id(1, 2), "a", first_token(&granted), lock_mode, Wait::Try)).to_string();
+        let rejection = log
+            .expect_rejected(0, convert_lock(req_id(1, 2), "a", first_token(&granted), lock_mode, Wait::Try))
+            .to_string();
         assert!(rejection.contains("permits cannot be converted"), "{rejection}");
     }
 }
@@ -68,12 +69,16 @@ fn converting_permits_is_rejected_with_explanation() {
 #[test]
 fn acquire_is_accepted_at_limits_and_rejected_above() {
     let limits = Limits { owner_bytes_max: 10, locks_per_acquire_max: 3, lock_delay_ms_max: 500, ..Limits::default() };
-    let mut log = TestLog::bootstrapped_with(limits, Bounds::default());
+    let mut log = TestLog::bootstrapped_with_limits(limits, Bounds::default());
     let acquire = |counter, owner: &str, locks: usize, lock_delay_ms| {
         let names: Vec<String> = (0..locks).map(|n| format!("{counter}-{n}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let owner = owner.to_owned();
-        Operation::Acquire(Acquire { owner, lock_delay_ms, ..new_acquire(id(1, counter), &names, 1_000, Wait::Try) })
+        Operation::Acquire(Acquire {
+            owner,
+            lock_delay_ms,
+            ..new_acquire(req_id(1, counter), &names, 1_000, Wait::Try)
+        })
     };
     // Each letter is two bytes long.
     log.expect_granted(0, acquire(1, "äöüäö", 3, 500));
@@ -88,7 +93,7 @@ fn acquire_is_accepted_at_limits_and_rejected_above() {
 #[test]
 fn release_accepts_max_number_of_locks() {
     let mut log = TestLog::bootstrapped();
-    let acquire = |n| try_lock(id(1, n), &format!("lock-{n}"), 60_000);
+    let acquire = |n| try_lock(req_id(1, n), &format!("lock-{n}"), 60_000);
     let outcomes = log.apply_entry(0, (1..=RELEASES_MAX as u64 + 1).map(acquire).collect());
     let held = (1..).zip(&outcomes).map(|(n, outcome)| match outcome {
         Outcome::Granted(granted) => HeldLock { name: format!("lock-{n}"), token: first_token(granted) },

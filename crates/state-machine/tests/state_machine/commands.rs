@@ -14,8 +14,8 @@ pub(crate) fn invalid_field(rejection: &Rejection) -> &str {
 #[test]
 fn bootstrap_is_required_first_and_applies_only_once() {
     let mut log = TestLog::empty(Bounds::default());
-    assert_eq!(log.expect_rejected(0, try_lock(id(1, 1), "a", 5_000)), Rejection::NotFounded);
-    assert_eq!(log.expect_rejected(0, Operation::Tick), Rejection::NotFounded);
+    assert_eq!(log.expect_rejected(0, try_lock(req_id(1, 1), "a", 5_000)), Rejection::NotBootstrapped);
+    assert_eq!(log.expect_rejected(0, Operation::Tick), Rejection::NotBootstrapped);
     assert_eq!(log.machine.cluster(), None);
     for (cluster, counter_start) in [(1, 500), (2, 1_000), (1, 1_500)] {
         let bootstrap = BootstrapCluster {
@@ -24,29 +24,29 @@ fn bootstrap_is_required_first_and_applies_only_once() {
             limits: Limits::default(),
             level: LEVEL_MAX,
         };
-        assert_eq!(log.apply(0, Operation::Found(bootstrap)), Outcome::Founded);
+        assert_eq!(log.apply(0, Operation::Bootstrap(bootstrap)), Outcome::Bootstrapped);
         assert_eq!(log.machine.cluster(), Some(ClusterId(1)));
     }
-    assert_eq!(log.expect_granted(0, try_lock(id(1, 1), "a", 5_000)).grants[0].token, FencingToken(500));
+    assert_eq!(log.expect_granted(0, try_lock(req_id(1, 1), "a", 5_000)).grants[0].token, FencingToken(500));
 }
 
 #[test]
 fn command_is_rejected_after_call_deadline() {
     let mut log = TestLog::bootstrapped();
     let leader = log.leader;
-    let in_time = command(try_lock(id(1, 1), "a", 5_000), Some(100));
+    let in_time = new_command(try_lock(req_id(1, 1), "a", 5_000), Some(100));
     assert!(matches!(log.apply_batch(100, leader, vec![in_time.clone()])[0], Outcome::Granted(_)));
     let late = log.apply_batch(101, leader, vec![in_time]).remove(0);
-    let expected = Rejection::TooLate { not_after: LogTime(100), now: LogTime(101) };
-    assert_eq!(late, Outcome::Refused(expected));
+    let expected = Rejection::DeadlineExceeded { not_after: LogTime(100), now: LogTime(101) };
+    assert_eq!(late, Outcome::Rejected(expected));
 }
 
 #[test]
 fn invalid_field_is_reported_and_state_is_unchanged() {
     let mut log = TestLog::bootstrapped();
-    let valid = || new_acquire(id(1, 1), &["a"], 5_000, Wait::For { wait_ms: 1_000 });
-    type Mutation = fn(&mut Acquire);
-    let cases: &[(&str, Mutation)] = &[
+    let valid = || new_acquire(req_id(1, 1), &["a"], 5_000, Wait::For { wait_ms: 1_000 });
+    type AcquireMutation = fn(&mut Acquire);
+    let cases: &[(&str, AcquireMutation)] = &[
         ("namespace", |a| a.namespace.clear()),
         ("namespace", |a| a.namespace = "x\0y".into()),
         ("namespace", |a| a.namespace = "n".repeat(NAMESPACE_BYTES_MAX + 1)),
@@ -61,8 +61,8 @@ fn invalid_field_is_reported_and_state_is_unchanged() {
         ("owner", |a| a.owner = "tab\t".into()),
         ("owner", |a| a.owner = "o".repeat(257)),
         ("metadata", |a| a.metadata = "m".repeat(1_025)),
-        ("ttl_ms", |a| a.lease = LeaseRequest::Own { ttl_ms: 99 }),
-        ("ttl_ms", |a| a.lease = LeaseRequest::Own { ttl_ms: u64::MAX }),
+        ("ttl_ms", |a| a.lease = LeaseRequest::Dedicated { ttl_ms: 99 }),
+        ("ttl_ms", |a| a.lease = LeaseRequest::Dedicated { ttl_ms: u64::MAX }),
         ("wait_ms", |a| a.wait = Wait::For { wait_ms: 0 }),
         ("wait_ms", |a| a.wait = Wait::For { wait_ms: 30_001 }),
         ("attempt", |a| a.attempt = 0),
@@ -70,13 +70,13 @@ fn invalid_field_is_reported_and_state_is_unchanged() {
         ("lowest_unanswered", |a| a.lowest_unanswered = 2),
     ];
     log.tick(1);
-    let before = log.machine.rows();
+    let before = log.machine.to_rows();
     for (expected, change) in cases {
         let mut bad = valid();
         change(&mut bad);
         assert_eq!(invalid_field(&log.expect_rejected(1, Operation::Acquire(bad))), *expected);
         // Only the last applied entry in the header row changes.
-        assert_eq!(log.machine.rows()[1..], before[1..]);
+        assert_eq!(log.machine.to_rows()[1..], before[1..]);
     }
     for (namespace, name, expected) in [("", "a", "namespace"), ("app", "", "name"), ("app", "\r", "name")] {
         let bad = Release {
@@ -92,23 +92,23 @@ fn invalid_field_is_reported_and_state_is_unchanged() {
 #[test]
 fn invalid_field_error_includes_limit() {
     let mut log = TestLog::bootstrapped();
-    let rejection = log.expect_rejected(0, try_lock(id(1, 1), &"n".repeat(600), 5_000));
+    let rejection = log.expect_rejected(0, try_lock(req_id(1, 1), &"n".repeat(600), 5_000));
     assert_eq!(rejection.to_string(), "locks[0].name: must be at most 512 bytes long, not 600");
-    let rejection = log.expect_rejected(0, try_lock(id(1, 1), "a", 5));
+    let rejection = log.expect_rejected(0, try_lock(req_id(1, 1), "a", 5));
     assert_eq!(rejection.to_string(), "ttl_ms: 5 is not between 100 and 86400000");
 }
 
 #[test]
 fn multi_lock_acquire_is_all_or_nothing() {
     let mut log = TestLog::bootstrapped();
-    let b = log.expect_granted(0, try_lock(id(1, 1), "b", 60_000)).grants[0].token;
-    let both = |counter, wait| Operation::Acquire(new_acquire(id(2, counter), &["a", "b"], 60_000, wait));
+    let b = log.expect_granted(0, try_lock(req_id(1, 1), "b", 60_000)).grants[0].token;
+    let both = |counter, wait| Operation::Acquire(new_acquire(req_id(2, counter), &["a", "b"], 60_000, wait));
     let Outcome::Held(held) = log.apply(1, both(1, Wait::Try)) else { panic!("b should be held") };
     assert_eq!((held.name.as_str(), held.holders[0].token), ("b", b));
     assert_eq!(log.holder_token("a"), None);
     log.expect_queued(2, both(2, Wait::For { wait_ms: 10_000 }));
     // The blocked request keeps its other lock idle, so that it cannot be overtaken there.
-    assert!(matches!(log.apply(3, try_lock(id(3, 1), "a", 5_000)), Outcome::Held(held) if held.holders.is_empty()));
+    assert!(matches!(log.apply(3, try_lock(req_id(3, 1), "a", 5_000)), Outcome::Held(held) if held.holders.is_empty()));
     log.release(4, "b", b);
     let (_, granted) = log.last_grants().remove(0);
     let names: Vec<&str> = granted.grants.iter().map(|grant| grant.name.as_str()).collect();
@@ -125,50 +125,50 @@ fn multi_lock_acquire_is_all_or_nothing() {
 #[test]
 fn later_attempt_rearms_wait_and_keeps_queue_position() {
     let mut log = TestLog::bootstrapped();
-    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000)).grants[0].token;
-    assert_eq!(log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000)).ahead, 0);
-    assert_eq!(log.expect_queued(0, lock_with_wait(id(3, 1), "a", 60_000, 9_000)).ahead, 1);
+    let first = log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000)).grants[0].token;
+    assert_eq!(log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000)).ahead, 0);
+    assert_eq!(log.expect_queued(0, lock_with_wait(req_id(3, 1), "a", 60_000, 9_000)).ahead, 1);
     // A duplicate of the same attempt neither extends the wait nor ends another call.
-    assert_eq!(log.expect_queued(500, lock_with_wait(id(2, 1), "a", 60_000, 1_000)).deadline, LogTime(1_000));
-    assert!(log.events.is_empty());
-    let rearmed = log.expect_queued(1_000, with_attempt(lock_with_wait(id(2, 1), "a", 60_000, 1_000), 2));
+    assert_eq!(log.expect_queued(500, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000)).deadline, LogTime(1_000));
+    assert!(log.last_events.is_empty());
+    let rearmed = log.expect_queued(1_000, with_attempt(lock_with_wait(req_id(2, 1), "a", 60_000, 1_000), 2));
     assert_eq!(rearmed.deadline, LogTime(2_000));
-    assert!(matches!(&log.events[..], [Event { kind: EventKind::Queued { attempt: 2, .. }, .. }]));
+    assert!(matches!(&log.last_events[..], [Event { kind: EventKind::Queued { attempt: 2, .. }, .. }]));
     assert_eq!(
-        log.expect_rejected(1_100, lock_with_wait(id(2, 1), "a", 60_000, 1_000)),
-        Rejection::Superseded { attempt: 1, by: 2 }
+        log.expect_rejected(1_100, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000)),
+        Rejection::Superseded { attempt: 1, latest_attempt: 2 }
     );
     log.release(1_500, "a", first);
-    assert_eq!(log.last_grants()[0].0, id(2, 1));
+    assert_eq!(log.last_grants()[0].0, req_id(2, 1));
 }
 
 #[test]
 fn later_attempt_after_wait_timeout_joins_end_of_queue() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
-    log.expect_queued(0, lock_with_wait(id(3, 1), "a", 60_000, 9_000));
-    let again = log.apply(1_001, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
+    log.expect_queued(0, lock_with_wait(req_id(3, 1), "a", 60_000, 9_000));
+    let again = log.apply(1_001, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
     assert_eq!(again, Outcome::Ended(EndedOutcome { reason: LossReason::Expired, token: None }));
-    log.expect_queued(1_002, with_attempt(lock_with_wait(id(2, 1), "a", 60_000, 1_000), 2));
-    assert_eq!(log.waiters("a"), [id(3, 1), id(2, 1)]);
+    log.expect_queued(1_002, with_attempt(lock_with_wait(req_id(2, 1), "a", 60_000, 1_000), 2));
+    assert_eq!(log.waiters("a"), [req_id(3, 1), req_id(2, 1)]);
 }
 
 #[test]
 fn later_try_lock_attempt_removes_request_from_queue() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
     assert!(
-        matches!(log.apply(1, with_attempt(try_lock(id(2, 1), "a", 60_000), 2)), Outcome::Held(held) if held.waiters == 0)
+        matches!(log.apply(1, with_attempt(try_lock(req_id(2, 1), "a", 60_000), 2)), Outcome::Held(held) if held.waiter_count == 0)
     );
-    assert!(matches!(&log.events[..], [Event { kind: EventKind::WaitEnded { attempt: 1, .. }, .. }]));
+    assert!(matches!(&log.last_events[..], [Event { kind: EventKind::WaitEnded { attempt: 1, .. }, .. }]));
 }
 
 /// Otherwise a client could bypass the limit by using more namespaces.
 #[test]
 fn cluster_lease_limit_applies_to_sessions_across_namespaces() {
-    let mut log = TestLog::bootstrapped_with(Limits::default(), Bounds { leases_max: 1, ..Bounds::default() });
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), Bounds { leases_max: 1, ..Bounds::default() });
     open_sessions(&mut log, 1, 1_000);
     let Operation::OpenSession(open) = open_session(session_id(2), 1_000) else { panic!("not OpenSession") };
     let elsewhere = Operation::OpenSession(OpenSession { namespace: "another".into(), ..open });
@@ -181,12 +181,12 @@ fn cluster_lease_limit_applies_to_sessions_across_namespaces() {
 #[test]
 fn capacity_limits_reject_acquires_but_not_releases_or_renewals() {
     let limits = Limits { leases_max: 2, waiters_per_lock_max: 1, ..Limits::default() };
-    let mut log = TestLog::bootstrapped_with(limits, Bounds::default());
+    let mut log = TestLog::bootstrapped_with_limits(limits, Bounds::default());
     let limit_reached = |limit: &str, max| Rejection::LimitReached { limit: limit.into(), max };
-    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
+    let first = log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
     // A waiter counts toward the limit because it will create a lease.
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
-    assert_eq!(log.expect_rejected(0, try_lock(id(3, 1), "b", 60_000)), limit_reached("leases_max", 2));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
+    assert_eq!(log.expect_rejected(0, try_lock(req_id(3, 1), "b", 60_000)), limit_reached("leases_max", 2));
     let lowered = Limits { leases_max: 0, ttl_ms_max: 200, name_bytes_max: 0, ..Limits::default() };
     assert_eq!(log.apply(0, Operation::SetLimits(SetLimits { namespace: None, limits: lowered })), Outcome::Done);
     assert_eq!(log.renew(1, first.lease, None), alive_outcome(60_000));
@@ -197,9 +197,9 @@ fn capacity_limits_reject_acquires_but_not_releases_or_renewals() {
     assert_eq!(log.last_grants().len(), 1);
     let raised = Limits { waiters_per_lock_max: 1, ..Limits::default() };
     log.apply(2, Operation::SetLimits(SetLimits { namespace: Some(NAMESPACE.into()), limits: raised }));
-    log.expect_queued(3, lock_with_wait(id(5, 1), "a", 60_000, 1_000));
+    log.expect_queued(3, lock_with_wait(req_id(5, 1), "a", 60_000, 1_000));
     assert_eq!(
-        log.expect_rejected(3, lock_with_wait(id(6, 1), "a", 60_000, 1_000)),
+        log.expect_rejected(3, lock_with_wait(req_id(6, 1), "a", 60_000, 1_000)),
         limit_reached("waiters_per_lock_max", 1)
     );
     assert_eq!(log.machine.limits("another").leases_max, 0);
@@ -209,16 +209,16 @@ fn capacity_limits_reject_acquires_but_not_releases_or_renewals() {
 #[test]
 fn full_instance_table_rejects_new_instances_without_evicting() {
     let bounds = Bounds { instances_max: 2, ..Bounds::default() };
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
-    log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
-    log.expect_granted(0, try_lock(id(2, 1), "b", 1_000));
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
+    log.expect_granted(0, try_lock(req_id(2, 1), "b", 1_000));
     let rejection = Rejection::LimitReached { limit: "instances_max".into(), max: 2 };
-    assert_eq!(log.expect_rejected(1, try_lock(id(3, 1), "c", 1_000)), rejection);
-    assert_eq!(log.expect_rejected(1, cancel(id(3, 1), 1)), rejection);
-    log.expect_granted(2, try_lock(id(1, 2), "c", 1_000));
+    assert_eq!(log.expect_rejected(1, try_lock(req_id(3, 1), "c", 1_000)), rejection);
+    assert_eq!(log.expect_rejected(1, cancel(req_id(3, 1), 1)), rejection);
+    log.expect_granted(2, try_lock(req_id(1, 2), "c", 1_000));
     // Low-water marks expire in log time, which frees capacity.
-    log.expect_granted(REQUEST_RETENTION_MS + 1, try_lock(id(3, 1), "d", 1_000));
-    assert_eq!(log.expect_rejected(REQUEST_RETENTION_MS + 2, try_lock(id(4, 1), "e", 1_000)), rejection);
+    log.expect_granted(REQUEST_RETENTION_MS + 1, try_lock(req_id(3, 1), "d", 1_000));
+    assert_eq!(log.expect_rejected(REQUEST_RETENTION_MS + 2, try_lock(req_id(4, 1), "e", 1_000)), rejection);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn set_limits_rejects_invalid_ttl_range_and_excess_namespaces() {
         "limits.ttl_ms_min"
     );
     let bounds = Bounds { limited_namespaces_max: 0, ..Bounds::default() };
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     let set_overrides = SetLimits { namespace: Some("x".into()), limits: Limits::default() };
     assert!(matches!(log.expect_rejected(0, Operation::SetLimits(set_overrides)), Rejection::LimitReached { .. }));
 }
@@ -246,14 +246,14 @@ fn format_level_can_only_increase() {
         limits: Limits::default(),
         level: LEVEL_MIN,
     };
-    log.apply(0, Operation::Found(bootstrap));
+    log.apply(0, Operation::Bootstrap(bootstrap));
     assert_eq!(log.machine.level(), LEVEL_MIN);
-    let shared = modify_acquire(try_lock(id(1, 1), "a", 5_000), |a| a.locks[0].mode = Mode::Shared);
-    assert_eq!(log.expect_rejected(0, shared.clone()), Rejection::Level { needed: 2, level: LEVEL_MIN });
+    let shared = modify_acquire(try_lock(req_id(1, 1), "a", 5_000), |a| a.locks[0].mode = Mode::Shared);
+    assert_eq!(log.expect_rejected(0, shared.clone()), Rejection::FormatLevel { required: 2, current: LEVEL_MIN });
     assert_eq!(log.apply(0, Operation::SetLevel(SetLevel { level: LEVEL_MAX })), Outcome::Done);
     log.expect_granted(0, shared);
     let below = log.expect_rejected(0, Operation::SetLevel(SetLevel { level: LEVEL_MIN }));
-    assert_eq!(below, Rejection::Level { needed: LEVEL_MIN, level: LEVEL_MAX });
+    assert_eq!(below, Rejection::FormatLevel { required: LEVEL_MIN, current: LEVEL_MAX });
     // The state machine does not check which levels this build supports, or nodes on different builds would diverge.
     assert_eq!(log.apply(0, Operation::SetLevel(SetLevel { level: LEVEL_MAX + 1 })), Outcome::Done);
 }
@@ -262,14 +262,14 @@ fn format_level_can_only_increase() {
 fn cancel_does_not_scan_long_queue() {
     const WAITER_COUNT: u64 = 10_000;
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(0, 1), "a", 60_000));
+    log.expect_granted(0, try_lock(req_id(0, 1), "a", 60_000));
     for start in (1..=WAITER_COUNT).step_by(1_000) {
-        log.apply_entry(0, (start..start + 1_000).map(|n| lock_with_wait(id(n, 1), "a", 60_000, 30_000)).collect());
+        log.apply_entry(0, (start..start + 1_000).map(|n| lock_with_wait(req_id(n, 1), "a", 60_000, 30_000)).collect());
     }
-    assert_eq!(log.machine.lock(NAMESPACE, "a").map(|lock| lock.waiters.len()), Some(WAITER_COUNT as usize));
+    assert_eq!(log.machine.get_lock(NAMESPACE, "a").map(|lock| lock.waiters.len()), Some(WAITER_COUNT as usize));
     // Cancel from the back, so that each waiter has all remaining ones ahead of it.
     for start in (1..=WAITER_COUNT).rev().step_by(1_000) {
-        let outcomes = log.apply_entry(1, (0..1_000).map(|n| cancel(id(start - n, 1), 1)).collect());
+        let outcomes = log.apply_entry(1, (0..1_000).map(|n| cancel(req_id(start - n, 1), 1)).collect());
         assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Cancelled(CancelOutcome::LeftQueue)));
     }
     assert_eq!(log.waiters("a"), []);
@@ -283,12 +283,12 @@ fn try_lock_precheck_skips_session_of_other_namespace() {
     open_sessions(&mut log, 2, 60_000);
     let elsewhere = |operation| modify_acquire(operation, |acquire| acquire.namespace = "elsewhere".into());
     log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
-    log.expect_granted(0, elsewhere(try_lock(id(9, 1), "a", 60_000)));
+    log.expect_granted(0, elsewhere(try_lock(req_id(9, 1), "a", 60_000)));
     let busy = |operation| match operation {
         Operation::Acquire(acquire) => log.machine.precheck_try_lock(&acquire, log.machine.now()).is_some(),
         other => panic!("{other:?}"),
     };
-    assert!(busy(try_lock_in_session(2, 1, "a", EXCLUSIVE)) && busy(elsewhere(try_lock(id(2, 1), "a", 60_000))));
+    assert!(busy(try_lock_in_session(2, 1, "a", EXCLUSIVE)) && busy(elsewhere(try_lock(req_id(2, 1), "a", 60_000))));
     assert!(!busy(elsewhere(try_lock_in_session(2, 1, "a", EXCLUSIVE))), "no such session in that namespace");
 }
 
@@ -302,12 +302,12 @@ fn effects_report_whether_entry_ended_waits() {
             Outcome::Granted(granted) => Some(granted.grants[0].token),
             _ => None,
         });
-        (Effects { outcomes, events: log.events.clone() }.ended_wait_count() > 0, token)
+        (ApplyEffects { outcomes, events: log.last_events.clone() }.ended_wait_count() > 0, token)
     };
-    let (ends, token) = ends_waits(0, vec![try_lock(id(1, 1), "a", 60_000), try_lock(id(1, 2), "b", 60_000)]);
+    let (ends, token) = ends_waits(0, vec![try_lock(req_id(1, 1), "a", 60_000), try_lock(req_id(1, 2), "b", 60_000)]);
     assert!(!ends, "immediate grants end no wait");
-    assert!(!ends_waits(0, vec![lock_with_wait(id(2, 1), "a", 60_000, 10_000)]).0);
-    assert!(!ends_waits(0, vec![lock_with_wait(id(3, 1), "a", 60_000, 5_000)]).0);
+    assert!(!ends_waits(0, vec![lock_with_wait(req_id(2, 1), "a", 60_000, 10_000)]).0);
+    assert!(!ends_waits(0, vec![lock_with_wait(req_id(3, 1), "a", 60_000, 5_000)]).0);
     assert!(ends_waits(1, vec![release("a", token.unwrap())]).0, "a waiter is granted");
     assert!(ends_waits(5_001, vec![]).0, "a wait timed out");
     assert!(!ends_waits(5_002, vec![]).0);
@@ -316,16 +316,16 @@ fn effects_report_whether_entry_ended_waits() {
 #[test]
 fn only_wait_behind_another_waiter_is_deferrable() {
     let mut log = TestLog::bootstrapped();
-    let [holder, first, second] = [1, 2, 3].map(|client| lock_with_wait(id(client, 1), "a", 60_000, 10_000));
-    assert!(!log.machine.would_wait_behind_others(&holder), "the lock is free");
+    let [holder, first, second] = [1, 2, 3].map(|client| lock_with_wait(req_id(client, 1), "a", 60_000, 10_000));
+    assert!(!log.machine.would_queue_behind_waiter(&holder), "the lock is free");
     log.apply_entry(0, vec![holder.clone()]);
-    assert!(!log.machine.would_wait_behind_others(&first), "the release may already be in flight");
+    assert!(!log.machine.would_queue_behind_waiter(&first), "the release may already be in flight");
     log.apply_entry(0, vec![first.clone()]);
-    assert!(log.machine.would_wait_behind_others(&second));
-    assert!(!log.machine.would_wait_behind_others(&try_lock(id(4, 1), "a", 60_000)));
+    assert!(log.machine.would_queue_behind_waiter(&second));
+    assert!(!log.machine.would_queue_behind_waiter(&try_lock(req_id(4, 1), "a", 60_000)));
     log.apply_entry(0, vec![second.clone()]);
     assert_eq!(
-        [holder, first, second].map(|repeated| log.machine.would_wait_behind_others(&repeated)),
+        [holder, first, second].map(|repeated| log.machine.would_queue_behind_waiter(&repeated)),
         [false, false, true]
     );
 }

@@ -9,7 +9,7 @@ use leasehold_state_machine::*;
 #[test]
 fn empty_entry_expires_overdue_lease() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
     assert_eq!(log.machine.earliest_deadline(), Some(LogTime(1_000)));
     log.tick(1_000);
     assert!(log.holder_token("a").is_some(), "alive while now <= deadline");
@@ -20,10 +20,10 @@ fn empty_entry_expires_overdue_lease() {
 #[test]
 fn lease_is_valid_through_its_last_millisecond() {
     let mut log = TestLog::bootstrapped();
-    let granted = log.expect_granted(7, try_lock(id(1, 1), "a", 1_000));
-    assert!(matches!(log.apply(1_007, try_lock(id(2, 1), "a", 1_000)), Outcome::Held(_)));
+    let granted = log.expect_granted(7, try_lock(req_id(1, 1), "a", 1_000));
+    assert!(matches!(log.apply(1_007, try_lock(req_id(2, 1), "a", 1_000)), Outcome::Held(_)));
     assert_eq!(log.renew(1_007, granted.lease, None), alive_outcome(1_000));
-    log.expect_granted(2_008, try_lock(id(2, 2), "a", 1_000));
+    log.expect_granted(2_008, try_lock(req_id(2, 2), "a", 1_000));
 }
 
 #[test]
@@ -41,8 +41,8 @@ fn session_is_valid_through_its_last_millisecond() {
 fn waiter_expiring_in_same_entry_is_not_granted() {
     for (wait_ms, granted) in [(999, false), (1_000, false), (1_001, true)] {
         let mut log = TestLog::bootstrapped();
-        log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
-        log.expect_queued(0, lock_with_wait(id(2, 1), "a", 1_000, wait_ms));
+        log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
+        log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 1_000, wait_ms));
         log.tick(1_001);
         assert_eq!(log.holder_token("a").is_some(), granted, "a wait of {wait_ms} ms");
     }
@@ -66,9 +66,9 @@ fn waiter_whose_session_expires_in_same_entry_is_not_granted() {
 #[test]
 fn overdue_waiter_is_not_granted_when_expiry_budget_is_exhausted() {
     let bounds = Bounds { expiries_per_entry_max: 1, expiries_per_command: 0, ..Bounds::default() };
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
-    log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 1_000, 1_000));
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 1_000, 1_000));
     log.tick(1_001);
     assert_eq!(log.holder_token("a"), None);
     assert!(log.last_grants().is_empty());
@@ -79,59 +79,59 @@ fn overdue_waiter_is_not_granted_when_expiry_budget_is_exhausted() {
 #[test]
 fn overdue_session_is_not_granted_when_expiry_budget_is_exhausted() {
     let bounds = Bounds { expiries_per_entry_max: 1, expiries_per_command: 0, ..Bounds::default() };
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     for (n, ttl_ms) in [(1, 900), (2, 1_000), (3, 60_000)] {
         log.apply(0, open_session(session_id(n), ttl_ms));
     }
     log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
-    let both = Operation::Acquire(new_acquire(id(2, 1), &["a", "b"], 1, WAIT));
+    let both = Operation::Acquire(new_acquire(req_id(2, 1), &["a", "b"], 1, DEFAULT_WAIT));
     log.expect_queued(0, in_session(both, 2));
     log.expect_queued(0, wait_in_session(3, 1, "b", SHARED, 20_000));
     // The budget covers only session 1. Freeing its lock expires session 2 on demand, which unblocks session 3.
     log.tick(1_001);
-    assert_eq!(log.granted_requests(), [id(3, 1)]);
+    assert_eq!(log.granted_requests(), [req_id(3, 1)]);
     assert_eq!(log.holder_token("a"), None);
-    assert_eq!(log.machine.session(session_id(2)), None);
+    assert_eq!(log.machine.get_session(session_id(2)), None);
 }
 
 /// An overdue item expires as soon as a command accesses it, even if the budget had deferred its expiry.
 #[test]
 fn commands_lazily_expire_overdue_lease_or_request() {
     let bounds = lazy_expiry_bounds();
-    let start = |log: &mut TestLog| log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
+    let start = |log: &mut TestLog| log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
     let expired = Some(LossReason::Expired);
 
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     let granted = start(&mut log);
     assert_eq!(log.renew(1_001, granted.lease, None), RenewOutcome::Gone { reason: expired });
 
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     let granted = start(&mut log);
     let released = log.release(1_001, "a", granted.grants[0].token);
     assert_eq!(released, not_released_outcome(expired));
 
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     start(&mut log);
-    log.expect_granted(1_001, try_lock(id(2, 1), "a", 1_000));
+    log.expect_granted(1_001, try_lock(req_id(2, 1), "a", 1_000));
 
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     start(&mut log);
-    let again = log.apply(1_001, try_lock(id(1, 1), "a", 1_000));
+    let again = log.apply(1_001, try_lock(req_id(1, 1), "a", 1_000));
     assert!(matches!(again, Outcome::Ended(EndedOutcome { reason: LossReason::Expired, token: Some(_) })));
 
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     let granted = start(&mut log);
     let closed = log.apply(1_001, Operation::CloseLease(CloseLease { lease: granted.lease }));
-    assert_eq!(closed, Outcome::Closed(CloseLeaseOutcome { closed: false, grants_ended: 0 }));
+    assert_eq!(closed, Outcome::LeaseClosed(CloseLeaseOutcome { closed: false, grants_ended: 0 }));
 
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
     start(&mut log);
-    assert_eq!(log.cancel(1_001, id(1, 1), 1), CancelOutcome::NotFound);
+    assert_eq!(log.cancel(1_001, req_id(1, 1), 1), CancelOutcome::NotFound);
 
     // The record of an ended request is also removed on access.
-    let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
-    log.cancel(0, id(1, 1), 1);
-    log.expect_granted(REQUEST_RETENTION_MS + 1, try_lock(id(1, 1), "a", 1_000));
+    let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
+    log.cancel(0, req_id(1, 1), 1);
+    log.expect_granted(REQUEST_RETENTION_MS + 1, try_lock(req_id(1, 1), "a", 1_000));
 }
 
 /// Covers a session and its grants.
@@ -139,7 +139,7 @@ fn commands_lazily_expire_overdue_lease_or_request() {
 fn commands_lazily_expire_overdue_session() {
     let bounds = lazy_expiry_bounds();
     let start = || {
-        let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+        let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
         open_sessions(&mut log, 1, 1_000);
         let held = log.expect_granted(0, try_lock_in_session(1, 1, "a", SHARED));
         (log, first_token(&held))
@@ -152,7 +152,7 @@ fn commands_lazily_expire_overdue_session() {
     let (mut log, _) = start();
     assert_eq!(log.expect_rejected(1_001, open_session(session_id(1), 1_000)), no_session);
     let (mut log, held) = start();
-    let upgrade = convert(id(1, 2), "a", held, EXCLUSIVE, Wait::Try);
+    let upgrade = convert_lock(req_id(1, 2), "a", held, EXCLUSIVE, Wait::Try);
     let not_held = Rejection::NotHeld { token: held, name: "a".into(), reason: expired };
     assert_eq!(log.expect_rejected(1_001, upgrade), not_held);
     let (mut log, held) = start();
@@ -165,7 +165,7 @@ fn commands_lazily_expire_overdue_session() {
     assert_eq!(log.renew(1_001, session_id(1), None), RenewOutcome::Gone { reason: expired });
     // The expired reader does not block a writer.
     let (mut log, _) = start();
-    log.expect_granted(1_001, try_lock(id(2, 1), "a", 1_000));
+    log.expect_granted(1_001, try_lock(req_id(2, 1), "a", 1_000));
 }
 
 /// See etcd #9360, where a mass expiry blocked all requests.
@@ -174,18 +174,18 @@ fn mass_expiry_is_spread_over_entries_without_blocking_acquires() {
     let mut log = TestLog::bootstrapped();
     const LEASE_COUNT: u64 = 10_000;
     for start in (0..LEASE_COUNT).step_by(1_000) {
-        let locks = (start..start + 1_000).map(|n| try_lock(id(n, 1), &format!("lock-{n}"), 1_000));
+        let locks = (start..start + 1_000).map(|n| try_lock(req_id(n, 1), &format!("lock-{n}"), 1_000));
         log.apply_entry(0, locks.collect());
     }
     log.tick(1_001);
-    let ended = log.events.iter().filter(|e| matches!(e.kind, EventKind::Lost { .. })).count();
+    let ended = log.last_events.iter().filter(|e| matches!(e.kind, EventKind::GrantEnded { .. })).count();
     assert_eq!(ended, EXPIRIES_PER_ENTRY_MAX);
     // An overdue lease does not block an acquire of its lock.
-    let late = log.expect_granted(1_001, try_lock(id(LEASE_COUNT, 1), "lock-9999", 1_000));
+    let late = log.expect_granted(1_001, try_lock(req_id(LEASE_COUNT, 1), "lock-9999", 1_000));
     assert_eq!(log.release(1_001, "lock-9999", late.grants[0].token), released_outcome());
     // Those two entries had commands and therefore a smaller budget. One more lease expired on access. After the
     // remaining entries, only low-water marks are left, and they expire later.
-    let left = LEASE_COUNT as usize - EXPIRIES_PER_ENTRY_MAX - 2 * EXPIRIES_WITH_COMMANDS_MAX - 1;
+    let left = LEASE_COUNT as usize - EXPIRIES_PER_ENTRY_MAX - 2 * COMMAND_ENTRY_EXPIRIES_MAX - 1;
     (1..left.div_ceil(EXPIRIES_PER_ENTRY_MAX)).for_each(|_| log.tick(1_001));
     assert_eq!(log.machine.earliest_deadline(), Some(LogTime(1_000)), "the limit applies");
     log.tick(1_001);
@@ -199,11 +199,11 @@ fn mass_expiry_is_spread_over_entries_without_blocking_acquires() {
 #[test]
 fn grants_continue_during_mass_expiry() {
     const EXPIRING_LEASE_COUNT: u64 = 50_000;
-    const ROUND_COUNT: u64 = EXPIRING_LEASE_COUNT.div_ceil(EXPIRIES_WITH_COMMANDS_MAX as u64);
+    const ROUND_COUNT: u64 = EXPIRING_LEASE_COUNT.div_ceil(COMMAND_ENTRY_EXPIRIES_MAX as u64);
     let mut log = TestLog::bootstrapped();
     for start in (0..EXPIRING_LEASE_COUNT).step_by(2_500) {
         let operations_for = |n: u64| match n % 2 {
-            0 => vec![try_lock(id(n + 1, 1), &format!("due-{n}"), 1_000)],
+            0 => vec![try_lock(req_id(n + 1, 1), &format!("due-{n}"), 1_000)],
             _ => vec![
                 open_session(session_id(n + 1), 1_000),
                 try_lock_in_session(n + 1, 1, &format!("due-{n}"), EXCLUSIVE),
@@ -223,23 +223,23 @@ fn grants_continue_during_mass_expiry() {
         let outcomes = log.apply_entry(1_001, vec![try_lock_in_session(client, 1 + round, &name, EXCLUSIVE)]);
         let Outcome::Granted(granted) = &outcomes[0] else { panic!("piece {round}: {outcomes:?}") };
         let expired = log
-            .events
+            .last_events
             .iter()
-            .filter(|event| matches!(event.kind, EventKind::Lost { reason: LossReason::Expired, .. }))
+            .filter(|event| matches!(event.kind, EventKind::GrantEnded { reason: LossReason::Expired, .. }))
             .count();
-        assert!(expired <= EXPIRIES_WITH_COMMANDS_MAX, "{expired} leases in one entry");
+        assert!(expired <= COMMAND_ENTRY_EXPIRIES_MAX, "{expired} leases in one entry");
         ended += expired as u64;
-        if log.granted_requests().contains(&id(client, 1)) {
+        if log.granted_requests().contains(&req_id(client, 1)) {
             granted_in_round = Some(round);
         }
         assert_eq!(log.release(1_001, &name, first_token(granted)), released_outcome());
         // The release was a separate entry, which expired more leases.
         ended += log
-            .events
+            .last_events
             .iter()
-            .filter(|event| matches!(event.kind, EventKind::Lost { reason: LossReason::Expired, .. }))
+            .filter(|event| matches!(event.kind, EventKind::GrantEnded { reason: LossReason::Expired, .. }))
             .count() as u64;
-        if log.granted_requests().contains(&id(client, 1)) {
+        if log.granted_requests().contains(&req_id(client, 1)) {
             granted_in_round = Some(round);
         }
         assert_eq!(

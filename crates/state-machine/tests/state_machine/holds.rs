@@ -1,11 +1,11 @@
-//! Tests for holds with duplicated, late or reordered requests, both below and at [`LEVEL_HOLD_ORDER`].
+//! Tests for holds with duplicated, late or reordered requests, both below and at [`LEVEL_HOLD_SEND_ORDER`].
 
 use leasehold_state_machine::*;
 
 use crate::log::*;
 
 const HOLD_ID: RequestId = RequestId { client: 2, counter: 1 };
-const QUEUE_POSITION_MS_MAX: u64 = 30_000;
+const HOLD_WAIT_MS_MAX: u64 = 30_000;
 const DAY_MS: u64 = 86_400_000;
 
 fn hold_request(request: RequestId, names: &[&str], send: Attempt, ttl_ms: u64, wait: Wait) -> Operation {
@@ -17,7 +17,7 @@ fn hold_request(request: RequestId, names: &[&str], send: Attempt, ttl_ms: u64, 
 }
 
 fn waiting_hold(send: Attempt, ttl_ms: u64) -> Operation {
-    hold_request(HOLD_ID, &["a"], send, ttl_ms, Wait::For { wait_ms: ttl_ms.min(QUEUE_POSITION_MS_MAX) })
+    hold_request(HOLD_ID, &["a"], send, ttl_ms, Wait::For { wait_ms: ttl_ms.min(HOLD_WAIT_MS_MAX) })
 }
 
 fn try_hold(send: Attempt) -> Operation {
@@ -34,7 +34,7 @@ fn end_hold(log: &mut TestLog, at: u64) -> ReleaseOutcome {
 /// Returns a log in which another client holds `a`, and that client's token.
 fn log_with_held_lock(level: u32) -> (TestLog, FencingToken) {
     let mut log = TestLog::bootstrapped_at_level(level);
-    let token = log.expect_granted(0, try_lock(id(1, 1), "a", DAY_MS)).grants[0].token;
+    let token = log.expect_granted(0, try_lock(req_id(1, 1), "a", DAY_MS)).grants[0].token;
     (log, token)
 }
 
@@ -51,17 +51,25 @@ fn granted_ttl_ms(level: u32, sends: &[(Attempt, u64)]) -> u64 {
 
 #[test]
 fn grant_uses_ttl_of_highest_send_number() {
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(1, 1_000), (2, 20_000)]), 19_900);
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(2, 20_000), (1, 1_000)]), 19_900);
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(2, 1_000), (1, 20_000)]), 1_000);
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(0, 20_000), (0, 1_000)]), 1_000, "unnumbered: the last one wins");
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER - 1, &[(1, 1_000), (2, 20_000)]), 1_000, "behavior of older builds");
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_SEND_ORDER, &[(1, 1_000), (2, 20_000)]), 19_900);
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_SEND_ORDER, &[(2, 20_000), (1, 1_000)]), 19_900);
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_SEND_ORDER, &[(2, 1_000), (1, 20_000)]), 1_000);
+    assert_eq!(
+        granted_ttl_ms(LEVEL_HOLD_SEND_ORDER, &[(0, 20_000), (0, 1_000)]),
+        1_000,
+        "unnumbered: the last one wins"
+    );
+    assert_eq!(
+        granted_ttl_ms(LEVEL_HOLD_SEND_ORDER - 1, &[(1, 1_000), (2, 20_000)]),
+        1_000,
+        "behavior of older builds"
+    );
 }
 
 #[test]
 fn resend_never_shortens_wait_deadline() {
     for send in [0, 1, 2, 3] {
-        let (mut log, _) = log_with_held_lock(LEVEL_HOLD_ORDER);
+        let (mut log, _) = log_with_held_lock(LEVEL_HOLD_SEND_ORDER);
         log.expect_queued(0, waiting_hold(2, 9_000));
         assert_eq!(log.expect_queued(10, waiting_hold(send, 300)).deadline, LogTime(9_000), "send {send}");
     }
@@ -69,9 +77,9 @@ fn resend_never_shortens_wait_deadline() {
 
 #[test]
 fn grant_from_queue_lasts_until_wait_deadline_unless_renewed() {
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER, &[(1, DAY_MS)]), QUEUE_POSITION_MS_MAX - 100);
-    assert_eq!(granted_ttl_ms(LEVEL_HOLD_ORDER - 1, &[(1, DAY_MS)]), DAY_MS, "behavior of older builds");
-    let (mut log, token) = log_with_held_lock(LEVEL_HOLD_ORDER);
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_SEND_ORDER, &[(1, DAY_MS)]), HOLD_WAIT_MS_MAX - 100);
+    assert_eq!(granted_ttl_ms(LEVEL_HOLD_SEND_ORDER - 1, &[(1, DAY_MS)]), DAY_MS, "behavior of older builds");
+    let (mut log, token) = log_with_held_lock(LEVEL_HOLD_SEND_ORDER);
     log.expect_queued(0, waiting_hold(1, DAY_MS));
     log.release(100, "a", token);
     assert_eq!(log.expect_granted(200, waiting_hold(2, DAY_MS)).left_ms, DAY_MS, "its next request extends the lease");
@@ -79,7 +87,7 @@ fn grant_from_queue_lasts_until_wait_deadline_unless_renewed() {
 
 #[test]
 fn higher_send_number_takes_effect_after_duplicates() {
-    let (mut log, token) = log_with_held_lock(LEVEL_HOLD_ORDER);
+    let (mut log, token) = log_with_held_lock(LEVEL_HOLD_SEND_ORDER);
     for send in [1, 1, 0, 1] {
         log.expect_queued(0, waiting_hold(send, 9_000));
     }
@@ -94,16 +102,19 @@ fn higher_send_number_takes_effect_after_duplicates() {
 
 #[test]
 fn stale_send_neither_dequeues_nor_requeues_hold() {
-    let (mut log, _) = log_with_held_lock(LEVEL_HOLD_ORDER);
+    let (mut log, _) = log_with_held_lock(LEVEL_HOLD_SEND_ORDER);
     log.expect_queued(0, waiting_hold(2, 1_000));
     assert_eq!(log.expect_queued(500, try_hold(1)).deadline, LogTime(1_000));
-    assert_eq!(log.expect_rejected(1_001, waiting_hold(1, 1_000)), Rejection::Superseded { attempt: 1, by: 2 });
+    assert_eq!(
+        log.expect_rejected(1_001, waiting_hold(1, 1_000)),
+        Rejection::Superseded { attempt: 1, latest_attempt: 2 }
+    );
     assert_eq!(log.expect_queued(1_002, waiting_hold(2, 1_000)).deadline, LogTime(2_002));
 }
 
 #[test]
 fn max_send_number_can_be_repeated() {
-    let (mut log, _) = log_with_held_lock(LEVEL_HOLD_ORDER);
+    let (mut log, _) = log_with_held_lock(LEVEL_HOLD_SEND_ORDER);
     for at in [0, 900, 1_800] {
         assert_eq!(log.expect_queued(at, waiting_hold(Attempt::MAX - 1, 1_000)).deadline, LogTime(at + 1_000));
     }
@@ -111,14 +122,14 @@ fn max_send_number_can_be_repeated() {
 
 #[test]
 fn ahead_count_includes_only_earlier_waiters() {
-    let (mut log, _) = log_with_held_lock(LEVEL_HOLD_ORDER);
-    let hold_for = |client| hold_request(id(client, 1), &["b", "a"], 0, 9_000, Wait::For { wait_ms: 9_000 });
+    let (mut log, _) = log_with_held_lock(LEVEL_HOLD_SEND_ORDER);
+    let hold_for = |client| hold_request(req_id(client, 1), &["b", "a"], 0, 9_000, Wait::For { wait_ms: 9_000 });
     let ahead = |log: &mut TestLog, clients: &[u64]| -> Vec<u32> {
         clients.iter().map(|client| log.expect_queued(0, hold_for(*client)).ahead).collect()
     };
     assert_eq!(ahead(&mut log, &[3, 4, 5, 6]), [0, 1, 2, 3]);
     assert_eq!(ahead(&mut log, &[6, 5, 4, 3]), [3, 2, 1, 0]);
-    log.apply(0, Operation::EndHold(EndHold { request: id(4, 1) }));
+    log.apply(0, Operation::EndHold(EndHold { request: req_id(4, 1) }));
     log.restore_from_rows(Bounds::default());
     assert_eq!(ahead(&mut log, &[3, 5, 6]), [0, 1, 2]);
 }
@@ -126,7 +137,7 @@ fn ahead_count_includes_only_earlier_waiters() {
 #[test]
 fn releasing_hold_after_retention_reports_unknown_reason() {
     for (level, expected) in
-        [(LEVEL_HOLD_ORDER, not_released_outcome(None)), (LEVEL_HOLD_ORDER - 1, released_outcome())]
+        [(LEVEL_HOLD_SEND_ORDER, not_released_outcome(None)), (LEVEL_HOLD_SEND_ORDER - 1, released_outcome())]
     {
         let mut log = TestLog::bootstrapped_at_level(level);
         log.expect_granted(0, try_hold(1));
@@ -146,27 +157,28 @@ fn hold_released_before_first_request_stays_released_for_one_hour() {
         assert!(matches!(log.apply(at, try_hold(1)), Outcome::Ended(_)), "at {at}");
     }
     log.tick(3 * EARLY_RELEASE_RETENTION_MS);
-    assert_eq!(log.machine.request(HOLD_ID), RequestView::Unknown);
+    assert_eq!(log.machine.request_status(HOLD_ID), RequestView::Unknown);
 }
 
 #[test]
 fn early_releases_cannot_fill_request_table() {
-    let mut log = TestLog::bootstrapped_with(Limits::default(), Bounds { requests_max: 80, ..Bounds::default() });
+    let mut log =
+        TestLog::bootstrapped_with_limits(Limits::default(), Bounds { requests_max: 80, ..Bounds::default() });
     for counter in 1..=80 {
-        log.apply(0, Operation::EndHold(EndHold { request: id(2, counter) }));
+        log.apply(0, Operation::EndHold(EndHold { request: req_id(2, counter) }));
     }
     log.tick(REQUEST_RETENTION_MS + 1);
-    let is_known = |counter: &u64| log.machine.request(id(2, *counter)) != RequestView::Unknown;
+    let is_known = |counter: &u64| log.machine.request_status(req_id(2, *counter)) != RequestView::Unknown;
     assert_eq!((1..=80).filter(is_known).count(), 80 / EARLY_RELEASE_CAPACITY_DIVISOR);
 }
 
 #[test]
 fn level_upgrade_allows_any_lock_order_and_keeps_existing_holds() {
-    let hold_for = |counter, names: &[&str]| hold_request(id(2, counter), names, 0, 9_000, Wait::Try);
-    let mut log = TestLog::bootstrapped_at_level(LEVEL_HOLD_ORDER - 1);
+    let hold_for = |counter, names: &[&str]| hold_request(req_id(2, counter), names, 0, 9_000, Wait::Try);
+    let mut log = TestLog::bootstrapped_at_level(LEVEL_HOLD_SEND_ORDER - 1);
     let before = log.expect_granted(0, hold_for(1, &["b", "a"])).grants;
     assert_eq!(log.expect_rejected(0, hold_for(1, &["a", "b"])), Rejection::BodyMismatch);
-    log.apply(0, Operation::SetLevel(SetLevel { level: LEVEL_HOLD_ORDER }));
+    log.apply(0, Operation::SetLevel(SetLevel { level: LEVEL_HOLD_SEND_ORDER }));
     assert_eq!(log.expect_granted(0, hold_for(1, &["b", "a"])).grants, before);
     let after = log.expect_granted(0, hold_for(2, &["d", "c"])).grants;
     assert_eq!(log.expect_granted(0, hold_for(2, &["c", "d"])).grants, after);

@@ -13,8 +13,8 @@ pub(crate) fn change_limits(namespace: Option<&str>, changes: &[(Limit, Option<u
     Operation::ChangeLimits(ChangeLimits { namespace: namespace.map(Into::into), changes })
 }
 
-fn limit_changed_outcome(limit: Limit, before: u64, now: u64) -> Outcome {
-    Outcome::LimitsChanged(vec![LimitChangeOutcome { limit, before, now }])
+fn limit_changed_outcome(limit: Limit, old_value: u64, new_value: u64) -> Outcome {
+    Outcome::LimitsChanged(vec![LimitChangeOutcome { limit, old_value, new_value }])
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn namespace_inherits_cluster_limits_unless_overridden() {
 fn alternating_set_and_change_limits_keeps_rows_consistent() {
     for checkpoint in [false, true] {
         let mut log = TestLog::bootstrapped();
-        let mut rows: std::collections::BTreeMap<_, _> = log.machine.rows().into_iter().collect();
+        let mut rows: std::collections::BTreeMap<_, _> = log.machine.to_rows().into_iter().collect();
         log.machine.take_changes();
         let all_limits = Limits { value_bytes_max: 3, ..Limits::default() };
         let set = Operation::SetLimits(SetLimits { namespace: Some(NAMESPACE.into()), limits: all_limits.clone() });
@@ -69,7 +69,7 @@ fn alternating_set_and_change_limits_keeps_rows_consistent() {
             }
         }
         apply_changes(&mut rows, &mut log.machine);
-        assert_eq!(rows, log.machine.rows().into_iter().collect());
+        assert_eq!(rows, log.machine.to_rows().into_iter().collect());
         log.restore_from_rows(Bounds::default());
     }
 }
@@ -88,7 +88,7 @@ fn invalid_limit_change_is_rejected_atomically() {
     let mut log = TestLog::bootstrapped();
     for limit in Limit::ALL {
         let range = limit.range();
-        let beyond = [range.lowest.checked_sub(1), range.highest.checked_add(1)];
+        let beyond = [range.min.checked_sub(1), range.max.checked_add(1)];
         for value in beyond.into_iter().flatten() {
             // The valid change in the same command is not applied either.
             let rejection =
@@ -97,7 +97,7 @@ fn invalid_limit_change_is_rejected_atomically() {
             let text = rejection.to_string();
             assert!(text.contains(limit.name()) && text.contains(&value.to_string()), "{text}");
         }
-        for value in [range.lowest, range.highest] {
+        for value in [range.min, range.max] {
             assert!(matches!(
                 log.apply(0, change_limits(Some("x"), &[(limit, Some(value))])),
                 Outcome::LimitsChanged(_)
@@ -120,16 +120,16 @@ fn invalid_limit_change_is_rejected_atomically() {
 fn lowering_limits_does_not_affect_existing_holders() {
     let mut log = TestLog::bootstrapped();
     let name = "n".repeat(500);
-    let held = log.expect_granted(0, try_lock(id(1, 1), &name, 90_000));
-    let other = log.expect_granted(0, try_lock(id(1, 2), "b", 90_000));
+    let held = log.expect_granted(0, try_lock(req_id(1, 1), &name, 90_000));
+    let other = log.expect_granted(0, try_lock(req_id(1, 2), "b", 90_000));
     let lowered = [(Limit::LeasesMax, Some(1)), (Limit::TtlMsMax, Some(30_000)), (Limit::NameBytesMax, Some(64))];
     log.apply(1, change_limits(None, &lowered));
-    let rejection = log.expect_rejected(2, try_lock(id(2, 1), "c", 30_000));
+    let rejection = log.expect_rejected(2, try_lock(req_id(2, 1), "c", 30_000));
     assert_eq!(rejection, Rejection::LimitReached { limit: "leases_max".into(), max: 1 });
     assert_eq!(log.renew(10, held.lease, Some(90_000)), alive_outcome(90_000));
     assert!(log.release(11, &name, held.grants[0].token).released);
     assert!(log.release(11, "b", other.grants[0].token).released);
-    log.expect_granted(12, try_lock(id(2, 2), "c", 30_000));
+    log.expect_granted(12, try_lock(req_id(2, 2), "c", 30_000));
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn change_limits_is_rejected_below_required_format_level() {
     let limits_before = log.machine.limits(NAMESPACE).into_owned();
     assert_eq!(
         log.expect_rejected(0, lower.clone()),
-        Rejection::Level { needed: LEVEL_CHANGE_LIMITS, level: LEVEL_CHANGE_LIMITS - 1 }
+        Rejection::FormatLevel { required: LEVEL_CHANGE_LIMITS, current: LEVEL_CHANGE_LIMITS - 1 }
     );
     assert_eq!(*log.machine.limits(NAMESPACE), limits_before);
     log.apply(1, Operation::SetLevel(SetLevel { level: LEVEL_CHANGE_LIMITS }));
@@ -149,7 +149,7 @@ fn change_limits_is_rejected_below_required_format_level() {
 #[test]
 fn number_of_namespaces_with_overrides_is_bounded() {
     let mut log =
-        TestLog::bootstrapped_with(Limits::default(), Bounds { limited_namespaces_max: 1, ..Bounds::default() });
+        TestLog::bootstrapped_with_limits(Limits::default(), Bounds { limited_namespaces_max: 1, ..Bounds::default() });
     let set_override = |namespace| change_limits(Some(namespace), &[(Limit::LeasesMax, Some(5))]);
     log.apply(0, set_override("a"));
     let full = Rejection::LimitReached { limit: "limited_namespaces_max".into(), max: 1 };
@@ -162,11 +162,11 @@ fn number_of_namespaces_with_overrides_is_bounded() {
 #[test]
 fn usage_is_reported_for_namespaces_and_cluster() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
     log.apply(0, change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, Some(7))]));
     let usage = log.machine.namespaces_in_chunk(0).unwrap();
-    assert_eq!(usage, [NamespaceUsage { namespace: NAMESPACE.into(), leases: 2, leases_max: 7 }]);
+    assert_eq!(usage, [NamespaceUsage { namespace: NAMESPACE.into(), lease_count: 2, leases_max: 7 }]);
     assert_eq!((log.machine.namespaces_in_chunk(1), log.machine.lease_count_in(NAMESPACE)), (None, 2));
     let used = log.machine.cluster_usage().map(|usage_entry| (usage_entry.limit, usage_entry.used));
     let expected = [("cluster_leases_max", 1), ("instances_max", 2), ("requests_max", 2), ("lock_delays_max", 0)];

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use leasehold_state_machine::{
-    Acquire, Batch, BootstrapCluster, Bounds, CancelAcquire, CancelOutcome, ClusterId, Command, Effects, EntryId,
+    Acquire, ApplyEffects, Batch, BootstrapCluster, Bounds, CancelAcquire, CancelOutcome, ClusterId, Command, EntryId,
     Event, EventKind, FencingToken, ForceRelease, GrantOutcome, HeldLock, LEVEL_MAX, LeaderStamp, LeaseId,
     LeaseRequest, Limits, LockRequest, LogTime, LossReason, Mode, OpenSession, Operation, Outcome, QueueOutcome,
     Rejection, Release, ReleaseOutcome, Renew, RenewLease, RenewOutcome, RequestId, StateMachine, Wait,
@@ -21,16 +21,16 @@ pub struct TestLog {
     pub machine: StateMachine,
     pub index: u64,
     pub leader: LeaderStamp,
-    pub events: Vec<Event>,
+    pub last_events: Vec<Event>,
 }
 
 impl TestLog {
     /// Returns a cluster bootstrapped at log time 0 with default limits.
     pub fn bootstrapped() -> Self {
-        Self::bootstrapped_with(Limits::default(), Bounds::default())
+        Self::bootstrapped_with_limits(Limits::default(), Bounds::default())
     }
 
-    pub fn bootstrapped_with(limits: Limits, bounds: Bounds) -> Self {
+    pub fn bootstrapped_with_limits(limits: Limits, bounds: Bounds) -> Self {
         Self::empty(bounds).bootstrap(limits, LEVEL_MAX)
     }
 
@@ -40,13 +40,13 @@ impl TestLog {
 
     fn bootstrap(mut self, limits: Limits, level: u32) -> Self {
         let bootstrap = BootstrapCluster { cluster: ClusterId(7), counter_start: COUNTER_START, limits, level };
-        assert_eq!(self.apply(0, Operation::Found(bootstrap)), Outcome::Founded);
+        assert_eq!(self.apply(0, Operation::Bootstrap(bootstrap)), Outcome::Bootstrapped);
         self
     }
 
     pub fn empty(bounds: Bounds) -> Self {
         let machine = StateMachine::new().with_bounds(bounds);
-        Self { machine, index: 0, leader: LeaderStamp { term: 1, node: 1 }, events: Vec::new() }
+        Self { machine, index: 0, leader: LeaderStamp { term: 1, node: 1 }, last_events: Vec::new() }
     }
 
     pub fn now(&self) -> u64 {
@@ -65,15 +65,16 @@ impl TestLog {
         stamped_by: LeaderStamp,
         operations: Vec<Operation>,
     ) -> Vec<Outcome> {
-        let commands = operations.into_iter().map(|operation| command(operation, None)).collect();
+        let commands = operations.into_iter().map(|operation| new_command(operation, None)).collect();
         self.apply_batch(at, stamped_by, commands)
     }
 
     pub fn apply_batch(&mut self, at: u64, stamped_by: LeaderStamp, commands: Vec<Command>) -> Vec<Outcome> {
         self.index += 1;
         let entry = EntryId { leader: self.leader, index: self.index };
-        let Effects { outcomes, events } = self.machine.apply(entry, &Batch { at: LogTime(at), stamped_by, commands });
-        self.events = events;
+        let ApplyEffects { outcomes, events } =
+            self.machine.apply(entry, &Batch { time: LogTime(at), stamped_by, commands });
+        self.last_events = events;
         outcomes
     }
 
@@ -102,7 +103,7 @@ impl TestLog {
 
     pub fn expect_rejected(&mut self, at: u64, operation: Operation) -> Rejection {
         match self.apply(at, operation) {
-            Outcome::Refused(rejection) => rejection,
+            Outcome::Rejected(rejection) => rejection,
             other => panic!("not rejected: {other:?}"),
         }
     }
@@ -130,38 +131,38 @@ impl TestLog {
 
     /// Returns the token of the first holder, if any.
     pub fn holder_token(&self, name: &str) -> Option<FencingToken> {
-        self.machine.lock(NAMESPACE, name).and_then(|lock| lock.holders.first().map(|holder| holder.token))
+        self.machine.get_lock(NAMESPACE, name).and_then(|lock| lock.holders.first().map(|holder| holder.token))
     }
 
     pub fn waiters(&self, name: &str) -> Vec<RequestId> {
-        self.machine.lock(NAMESPACE, name).map_or_else(Vec::new, |l| l.waiters.iter().map(|w| w.request).collect())
+        self.machine.get_lock(NAMESPACE, name).map_or_else(Vec::new, |l| l.waiters.iter().map(|w| w.request).collect())
     }
 
     /// Returns the grants made by the last entry, in order.
     pub fn last_grants(&self) -> Vec<(RequestId, GrantOutcome)> {
-        let granted = |event: &Event| match &event.kind {
-            EventKind::Granted { request, granted, .. } => Some((*request, granted.clone())),
+        let grant = |event: &Event| match &event.kind {
+            EventKind::Granted { request, grant, .. } => Some((*request, grant.clone())),
             _ => None,
         };
-        self.events.iter().filter_map(granted).collect()
+        self.last_events.iter().filter_map(grant).collect()
     }
 
     /// Replaces the state machine with a copy rebuilt from its rows.
     pub fn restore_from_rows(&mut self, bounds: Bounds) {
         let hash = self.machine.state_hash();
-        let rows = self.machine.rows();
+        let rows = self.machine.to_rows();
         let mut copy = StateMachine::from_rows(rows.clone()).expect("rows should restore").with_bounds(bounds);
         assert_eq!(copy.state_hash(), hash);
-        assert_eq!(copy.rows(), rows);
+        assert_eq!(copy.to_rows(), rows);
         self.machine = copy;
     }
 }
 
-pub fn command(operation: Operation, not_after: Option<u64>) -> Command {
+pub fn new_command(operation: Operation, not_after: Option<u64>) -> Command {
     Command { principal: None, not_after: not_after.map(LogTime), operation }
 }
 
-pub fn id(client: u64, counter: u64) -> RequestId {
+pub fn req_id(client: u64, counter: u64) -> RequestId {
     RequestId { client, counter }
 }
 
@@ -174,7 +175,7 @@ pub fn new_acquire(request: RequestId, names: &[&str], ttl_ms: u64, wait: Wait) 
         locks: names.iter().map(|name| LockRequest { name: (*name).into(), mode: Mode::Exclusive }).collect(),
         owner: format!("owner-{}", request.client),
         metadata: String::new(),
-        lease: LeaseRequest::Own { ttl_ms },
+        lease: LeaseRequest::Dedicated { ttl_ms },
         wait,
         actor: None,
         lock_delay_ms: 0,
@@ -229,7 +230,7 @@ pub fn alive_outcome(left_ms: u64) -> RenewOutcome {
 }
 
 pub fn renew(lease: LeaseId, ttl_ms: Option<u64>) -> Operation {
-    Operation::Renew(Renew { leases: vec![RenewLease { lease, ttl_ms, exact: None }], all_or_nothing: false })
+    Operation::Renew(Renew { leases: vec![RenewLease { lease, ttl_ms, exact_for_token: None }], all_or_nothing: false })
 }
 
 pub fn open_session(session: LeaseId, ttl_ms: u64) -> Operation {

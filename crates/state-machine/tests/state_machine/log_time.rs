@@ -8,7 +8,7 @@ use leasehold_state_machine::*;
 #[test]
 fn timestamp_from_deposed_leader_does_not_advance_log_time() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
     let deposed = log.leader;
     log.leader = LeaderStamp { term: 2, node: 2 };
     log.apply_entry_stamped_by(50_000, deposed, vec![Operation::Tick]);
@@ -22,7 +22,7 @@ fn timestamp_from_deposed_leader_does_not_advance_log_time() {
 #[test]
 fn leader_changes_do_not_renew_leases() {
     let mut log = TestLog::bootstrapped();
-    let granted = log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
+    let granted = log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
     for term in 2..=9 {
         log.leader = LeaderStamp { term, node: term % 3 };
         log.index += 1;
@@ -45,7 +45,7 @@ fn leader_changes_do_not_renew_sessions() {
         log.machine.apply_blank(EntryId { leader: log.leader, index: log.index });
         // Clients retry `OpenSession` on the new leader, and the duplicate must not renew the session either.
         let opened = log.apply(term * 100, open_session(session_id(1), 1_000));
-        assert_eq!(opened, Outcome::Opened(OpenSessionOutcome { left_ms: 1_000 - term * 100 }));
+        assert_eq!(opened, Outcome::SessionOpened(OpenSessionOutcome { left_ms: 1_000 - term * 100 }));
     }
     log.tick(1_001);
     assert_eq!(log.holder_token("a"), None);
@@ -56,7 +56,7 @@ fn leader_changes_do_not_renew_sessions() {
 #[test]
 fn log_time_never_goes_backward() {
     let mut log = TestLog::bootstrapped();
-    let granted = log.expect_granted(5_000, try_lock(id(1, 1), "a", 1_000));
+    let granted = log.expect_granted(5_000, try_lock(req_id(1, 1), "a", 1_000));
     log.leader = LeaderStamp { term: 2, node: 3 };
     log.tick(10);
     assert_eq!(log.now(), 5_000);

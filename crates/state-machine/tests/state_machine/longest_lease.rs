@@ -19,7 +19,7 @@ fn lower_max_ttl() -> Operation {
 fn longest_lease_includes_lease_granted_before_limit_was_lowered() {
     let mut log = TestLog::bootstrapped();
     assert_eq!(log.machine.longest_lease_ms(), 0);
-    log.apply(0, try_lock(id(1, 1), "a", HOUR_MS));
+    log.apply(0, try_lock(req_id(1, 1), "a", HOUR_MS));
     log.apply(1, lower_max_ttl());
     assert_eq!(log.machine.longest_lease_ms(), HOUR_MS);
 }
@@ -28,8 +28,8 @@ fn longest_lease_includes_lease_granted_before_limit_was_lowered() {
 fn scan_includes_waiter_granted_between_chunks() {
     for chunks in 0..4 {
         let mut log = TestLog::bootstrapped();
-        let held = log.expect_granted(0, try_lock(id(1, 1), "a", 20_000)).grants[0].token;
-        log.expect_queued(0, lock_with_wait(id(2, 1), "a", HOUR_MS, 20_000));
+        let held = log.expect_granted(0, try_lock(req_id(1, 1), "a", 20_000)).grants[0].token;
+        log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", HOUR_MS, 20_000));
         log.apply(1, lower_max_ttl());
         let mut scan = LongestLeaseScan::new(&log.machine);
         for _ in 0..chunks {
@@ -45,9 +45,9 @@ fn scan_includes_waiter_granted_between_chunks() {
 fn scan_includes_lease_granted_after_last_chunk_if_limits_change() {
     let mut log = TestLog::bootstrapped();
     let mut scan = LongestLeaseScan::new(&log.machine);
-    log.apply(0, try_lock(id(1, 1), "a", 20_000));
+    log.apply(0, try_lock(req_id(1, 1), "a", 20_000));
     while scan.scan_next_chunk(&log.machine) {}
-    log.apply(1, try_lock(id(1, 2), "b", HOUR_MS));
+    log.apply(1, try_lock(req_id(1, 2), "b", HOUR_MS));
     log.apply(2, lower_max_ttl());
     assert_eq!(scan.finish(&log.machine), HOUR_MS);
 }
@@ -62,7 +62,7 @@ fn measure_scan_of_million_leases() {
     for first in (1..=LEASE_COUNT).step_by(1_000) {
         log.apply_entry(0, (first..first + 1_000).map(|n| open_session(session_id(n), HOUR_MS)).collect());
     }
-    assert_eq!(log.machine.sizes().leases as u64, LEASE_COUNT);
+    assert_eq!(log.machine.table_sizes().leases as u64, LEASE_COUNT);
     let (start, mut chunks, mut slowest_chunk) = (Instant::now(), 0, Duration::ZERO);
     let mut scan = LongestLeaseScan::new(&log.machine);
     loop {

@@ -22,7 +22,7 @@ fn readers_and_writers_are_granted_in_queue_order() {
             assert!(log.granted_requests().is_empty(), "the other reader still holds it");
         }
         log.release(1, "a", last);
-        assert_eq!(log.granted_requests(), expected.iter().map(|client| id(*client, 1)).collect::<Vec<_>>());
+        assert_eq!(log.granted_requests(), expected.iter().map(|client| req_id(*client, 1)).collect::<Vec<_>>());
         held = log.holder_tokens("a");
         assert_eq!(held.len(), expected.len());
     }
@@ -33,14 +33,14 @@ fn readers_and_writers_are_granted_in_queue_order() {
 fn multi_lock_requests_in_different_orders_do_not_deadlock() {
     let mut log = TestLog::bootstrapped();
     let names = ["a", "b", "c"];
-    let first = log.expect_granted(0, Operation::Acquire(new_acquire(id(0, 1), &names, 60_000, Wait::Try)));
+    let first = log.expect_granted(0, Operation::Acquire(new_acquire(req_id(0, 1), &names, 60_000, Wait::Try)));
     for client in 1..30u64 {
         let mut order = names;
         order.rotate_left(client as usize % 3);
         let subset = &order[..1 + client as usize % 3];
         log.expect_queued(
             0,
-            Operation::Acquire(new_acquire(id(client, 1), subset, 60_000, Wait::For { wait_ms: 30_000 })),
+            Operation::Acquire(new_acquire(req_id(client, 1), subset, 60_000, Wait::For { wait_ms: 30_000 })),
         );
     }
     let mut held: Vec<GrantedLock> = first.grants.to_vec();
@@ -62,7 +62,10 @@ fn multi_lock_requests_in_mixed_modes_do_not_deadlock() {
     let mut log = TestLog::bootstrapped();
     open_sessions(&mut log, 4, 60_000);
     let acquire_many = |client: u64, names: &[&str], lock_mode| {
-        in_session(with_mode(Operation::Acquire(new_acquire(id(client, 1), names, 1, WAIT)), lock_mode), client)
+        in_session(
+            with_mode(Operation::Acquire(new_acquire(req_id(client, 1), names, 1, DEFAULT_WAIT)), lock_mode),
+            client,
+        )
     };
     let first = log.expect_granted(0, acquire_many(1, &["a", "b"], SHARED));
     log.expect_queued(0, acquire_many(2, &["b", "a"], EXCLUSIVE));
@@ -72,7 +75,7 @@ fn multi_lock_requests_in_mixed_modes_do_not_deadlock() {
     log.release(1, "a", first.grants[0].token);
     assert!(log.granted_requests().is_empty());
     log.release(1, "b", first.grants[1].token);
-    assert_eq!(log.granted_requests(), [id(2, 1)]);
+    assert_eq!(log.granted_requests(), [req_id(2, 1)]);
     log.apply(2, close_lease(session_id(2)));
-    assert_eq!(log.granted_requests(), [id(3, 1), id(4, 1)]);
+    assert_eq!(log.granted_requests(), [req_id(3, 1), req_id(4, 1)]);
 }

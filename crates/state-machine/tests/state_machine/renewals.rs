@@ -8,7 +8,7 @@ use leasehold_state_machine::*;
 #[test]
 fn renewal_never_shortens_lease() {
     let mut log = TestLog::bootstrapped();
-    let granted = log.expect_granted(0, try_lock(id(1, 1), "a", 10_000));
+    let granted = log.expect_granted(0, try_lock(req_id(1, 1), "a", 10_000));
     assert_eq!(log.renew(1_000, granted.lease, Some(500)), alive_outcome(9_000));
     assert_eq!(log.renew(9_800, granted.lease, None), alive_outcome(500));
 }
@@ -23,7 +23,7 @@ fn only_exact_renewal_shortens_session() {
     assert_eq!(log.renew(200, session_id(1), Some(1_000)), alive_outcome(9_900));
     // The most recent TTL is kept, and the deadline is unchanged.
     assert_eq!(log.renew(300, session_id(1), None), alive_outcome(9_800));
-    let exact = RenewLease { lease: session_id(1), ttl_ms: Some(500), exact: Some(first_token(&held)) };
+    let exact = RenewLease { lease: session_id(1), ttl_ms: Some(500), exact_for_token: Some(first_token(&held)) };
     let exact = Renew { leases: vec![exact], all_or_nothing: false };
     assert_eq!(log.apply(400, Operation::Renew(exact.clone())), Outcome::Renewed(vec![alive_outcome(500)]));
     log.tick(901);
@@ -36,9 +36,10 @@ fn only_exact_renewal_shortens_session() {
 #[test]
 fn batch_renewal_returns_outcome_per_lease() {
     let mut log = TestLog::bootstrapped();
-    let locks = (0..1_000).map(|n| try_lock(id(n, 1), &format!("lock-{n}"), 1_000));
+    let locks = (0..1_000).map(|n| try_lock(req_id(n, 1), &format!("lock-{n}"), 1_000));
     log.apply_entry(0, locks.collect());
-    let lease = |n: u64| RenewLease { lease: LeaseId(u128::from(COUNTER_START + n)), ttl_ms: None, exact: None };
+    let lease =
+        |n: u64| RenewLease { lease: LeaseId(u128::from(COUNTER_START + n)), ttl_ms: None, exact_for_token: None };
     let Outcome::Renewed(renewed) =
         log.apply(900, Operation::Renew(Renew { leases: (0..1_001).map(lease).collect(), all_or_nothing: false }))
     else {
@@ -64,7 +65,7 @@ fn renewal_reports_force_release_count() {
     assert_eq!(log.renew(10, session_id(1), None), alive_outcome(1_000));
     log.apply(20, force_release("a", first_token(&held)));
     assert_eq!(log.renew(500, session_id(1), None), RenewOutcome::Alive { left_ms: 1_000, forced: 1 });
-    let view = log.machine.session(session_id(1)).unwrap();
+    let view = log.machine.get_session(session_id(1)).unwrap();
     assert_eq!((view.forced, view.grants.len()), (1, 1));
     // Force-releasing a grant that has already ended does not increase the count.
     log.apply(600, force_release("a", first_token(&held)));
@@ -92,16 +93,16 @@ fn grant_reports_count_of_earlier_force_releases() {
 #[test]
 fn grant_after_wait_must_be_confirmed_by_renewal() {
     let mut log = TestLog::bootstrapped();
-    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 5_000, 10_000));
+    let first = log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 5_000, 10_000));
     log.apply(500, release("a", first.grants[0].token));
     let (request, granted) = log.last_grants().remove(0);
-    assert_eq!((request, granted.confirm, granted.left_ms), (id(2, 1), true, 0));
+    assert_eq!((request, granted.confirm, granted.left_ms), (req_id(2, 1), true, 0));
     assert_eq!(log.machine.lease_left_ms(granted.lease), Some(5_000), "the lease begins at the grant");
-    let again = log.expect_granted(600, lock_with_wait(id(2, 1), "a", 5_000, 10_000));
+    let again = log.expect_granted(600, lock_with_wait(req_id(2, 1), "a", 5_000, 10_000));
     assert_eq!(again, granted);
     assert_eq!(log.renew(700, granted.lease, None), alive_outcome(5_000));
-    let confirmed = log.expect_granted(1_700, lock_with_wait(id(2, 1), "a", 5_000, 10_000));
+    let confirmed = log.expect_granted(1_700, lock_with_wait(req_id(2, 1), "a", 5_000, 10_000));
     assert_eq!(confirmed, GrantOutcome { confirm: false, left_ms: 4_000, ..granted });
 }
 
@@ -118,11 +119,14 @@ fn session_grant_after_wait_reports_remaining_session_ttl() {
 }
 
 fn exact_renewal(lease: LeaseId, token: FencingToken, ttl_ms: u64) -> RenewLease {
-    RenewLease { lease, ttl_ms: Some(ttl_ms), exact: Some(token) }
+    RenewLease { lease, ttl_ms: Some(ttl_ms), exact_for_token: Some(token) }
 }
 
 fn conditional_renew(leases: Vec<RenewLease>, renewal_count: Vec<u32>, all_or_nothing: bool) -> Operation {
-    Operation::RenewSeen(ConditionalRenew { renew: Renew { leases, all_or_nothing }, seen: renewal_count })
+    Operation::ConditionalRenew(ConditionalRenew {
+        renew: Renew { leases, all_or_nothing },
+        renewal_counts: renewal_count,
+    })
 }
 
 /// An exact renewal is duplicated by a leader failure, and another renewal completes before the duplicate is applied.
@@ -130,14 +134,14 @@ fn conditional_renew(leases: Vec<RenewLease>, renewal_count: Vec<u32>, all_or_no
 fn delayed_duplicate_of_exact_renewal_has_no_effect() {
     for later in [None, Some(60_000), Some(100)] {
         let mut log = TestLog::bootstrapped();
-        let held = log.expect_granted(0, try_lock(id(1, 1), "a", 10_000));
+        let held = log.expect_granted(0, try_lock(req_id(1, 1), "a", 10_000));
         let renewal_count = log.machine.renewal_count(held.lease);
         let copy =
             conditional_renew(vec![exact_renewal(held.lease, first_token(&held), 1_000)], vec![renewal_count], false);
         assert_eq!(log.apply(100, copy.clone()), Outcome::Renewed(vec![alive_outcome(1_000)]));
         let left = log.renew(200, held.lease, later);
         log.restore_from_rows(Bounds::default());
-        assert_eq!(log.apply(200, copy), Outcome::Renewed(vec![RenewOutcome::Untouched]));
+        assert_eq!(log.apply(200, copy), Outcome::Renewed(vec![RenewOutcome::Skipped]));
         assert_eq!(alive_outcome(log.machine.lease_left_ms(held.lease).unwrap()), left);
         // The renewal succeeds with an up-to-date renewal count.
         let renewal_count = log.machine.renewal_count(held.lease);
@@ -150,14 +154,14 @@ fn delayed_duplicate_of_exact_renewal_has_no_effect() {
 #[test]
 fn exact_renewal_applies_to_all_locks_sharing_lease() {
     let mut log = TestLog::bootstrapped();
-    let held = log.expect_granted(0, Operation::Acquire(new_acquire(id(1, 1), &["a", "b"], 10_000, Wait::Try)));
+    let held = log.expect_granted(0, Operation::Acquire(new_acquire(req_id(1, 1), &["a", "b"], 10_000, Wait::Try)));
     let both =
         |ttl_ms| held.grants.iter().map(|grant| exact_renewal(held.lease, grant.token, ttl_ms)).collect::<Vec<_>>();
     for all_or_nothing in [true, false] {
         let renewal_count = log.machine.renewal_count(held.lease);
         let renew = conditional_renew(both(1_000), vec![renewal_count; 2], all_or_nothing);
         assert_eq!(log.apply(0, renew.clone()), Outcome::Renewed(vec![alive_outcome(1_000); 2]));
-        assert_eq!(log.apply(0, renew), Outcome::Renewed(vec![RenewOutcome::Untouched; 2]));
+        assert_eq!(log.apply(0, renew), Outcome::Renewed(vec![RenewOutcome::Skipped; 2]));
     }
     let short = conditional_renew(both(1_000), vec![0], true);
     assert!(matches!(log.expect_rejected(0, short), Rejection::Invalid { field, .. } if field == "seen"));
@@ -167,7 +171,7 @@ fn exact_renewal_applies_to_all_locks_sharing_lease() {
 #[test]
 fn renewals_are_not_counted_below_required_format_level() {
     let mut log = TestLog::bootstrapped_at_level(LEVEL_RENEWAL_COUNTS - 1);
-    let lease = log.expect_granted(0, try_lock(id(1, 1), "a", 10_000)).lease;
+    let lease = log.expect_granted(0, try_lock(req_id(1, 1), "a", 10_000)).lease;
     assert_eq!(log.machine.renewal_count(lease), 0);
     let renewals = |log: &mut TestLog| {
         log.renew(1, lease, None);

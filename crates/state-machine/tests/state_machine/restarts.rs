@@ -10,13 +10,13 @@ fn restarted_node_does_not_diverge() {
     let mut logs = [TestLog::bootstrapped(), TestLog::bootstrapped()];
     for at in 1..60 {
         for (node, log) in logs.iter_mut().enumerate() {
-            log.apply(at * 40, lock_with_wait(id(at % 5, at), ["a", "b"][at as usize % 2], 150 + at, 100));
+            log.apply(at * 40, lock_with_wait(req_id(at % 5, at), ["a", "b"][at as usize % 2], 150 + at, 100));
             if node == 1 && at % 7 == 0 {
                 log.restore_from_rows(Bounds::default());
             }
         }
         let [left, right] = &mut logs;
-        assert_eq!(left.events, right.events);
+        assert_eq!(left.last_events, right.last_events);
         assert_eq!(left.machine.state_hash(), right.machine.state_hash());
     }
 }
@@ -25,14 +25,14 @@ fn restarted_node_does_not_diverge() {
 #[test]
 fn snapshot_preserves_grants_waiters_and_requests() {
     let mut log = TestLog::bootstrapped();
-    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 1_000));
-    log.expect_queued(0, lock_with_wait(id(3, 1), "a", 60_000, 1_000));
-    let before = log.machine.lock(NAMESPACE, "a");
+    let first = log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
+    log.expect_queued(0, lock_with_wait(req_id(3, 1), "a", 60_000, 1_000));
+    let before = log.machine.get_lock(NAMESPACE, "a");
     log.restore_from_rows(Bounds::default());
-    assert_eq!(log.machine.lock(NAMESPACE, "a"), before);
+    assert_eq!(log.machine.get_lock(NAMESPACE, "a"), before);
     log.release(1, "a", first.grants[0].token);
-    assert_eq!(log.last_grants()[0].0, id(2, 1));
+    assert_eq!(log.last_grants()[0].0, req_id(2, 1));
 }
 
 /// One of the two state machines is rebuilt from its rows before every entry.
@@ -48,8 +48,8 @@ fn snapshot_preserves_sessions_modes_conversions_and_lock_delays() {
         (0, open_session(session_id(3), 60_000)),
         (1, with_actor(try_lock_in_session(1, 1, "a", SHARED), "reader")),
         (1, with_actor(try_lock_in_session(2, 1, "a", SHARED), "reader")),
-        (2, convert(id(2, 2), "a", FencingToken(COUNTER_START + 1), EXCLUSIVE, WAIT)),
-        (2, convert(id(1, 2), "a", start, EXCLUSIVE, WAIT)),
+        (2, convert_lock(req_id(2, 2), "a", FencingToken(COUNTER_START + 1), EXCLUSIVE, DEFAULT_WAIT)),
+        (2, convert_lock(req_id(1, 2), "a", start, EXCLUSIVE, DEFAULT_WAIT)),
         (3, wait_in_session(3, 1, "a", EXCLUSIVE, 20_000)),
         (4, try_lock_in_session(3, 2, "s", permits(2))),
         (4, wait_in_session(2, 3, "s", permits(2), 20_000)),
@@ -66,11 +66,11 @@ fn snapshot_preserves_sessions_modes_conversions_and_lock_delays() {
         logs[1].restore_from_rows(Bounds::default());
         let [left, right] = &mut logs;
         assert_eq!(left.apply(at, operation.clone()), right.apply(at, operation));
-        assert_eq!(left.events, right.events);
+        assert_eq!(left.last_events, right.last_events);
         assert_eq!(left.machine.state_hash(), right.machine.state_hash());
     }
     let [log, _] = logs;
-    assert_eq!(log.granted_requests(), [id(3, 1)], "the writer waited for the upgraded reader's session");
-    assert_eq!(log.machine.lock(NAMESPACE, "d").unwrap().holders[0].lease, session_id(3));
+    assert_eq!(log.granted_requests(), [req_id(3, 1)], "the writer waited for the upgraded reader's session");
+    assert_eq!(log.machine.get_lock(NAMESPACE, "d").unwrap().holders[0].lease, session_id(3));
     assert!(log.waiters("s").is_empty());
 }

@@ -10,22 +10,22 @@ fn sample_log() -> TestLog {
 
 fn sample_log_at_level(level: u32) -> TestLog {
     let mut log = TestLog::bootstrapped_at_level(level);
-    let first = log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 10_000));
-    log.expect_queued(0, Operation::Acquire(new_acquire(id(3, 1), &["a", "b"], 5_000, Wait::For { wait_ms: 500 })));
-    log.expect_granted(0, try_lock(id(1, 2), "c", 60_000));
+    let first = log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 10_000));
+    log.expect_queued(0, Operation::Acquire(new_acquire(req_id(3, 1), &["a", "b"], 5_000, Wait::For { wait_ms: 500 })));
+    log.expect_granted(0, try_lock(req_id(1, 2), "c", 60_000));
     log.release(1, "a", first.grants[0].token);
-    log.cancel(2, id(9, 9), 4);
+    log.cancel(2, req_id(9, 9), 4);
     log.apply(3, Operation::SetLimits(SetLimits { namespace: Some("x".into()), limits: Limits::default() }));
     if level >= LEVEL_CHANGE_LIMITS {
         let changes = vec![LimitChange { limit: Limit::LeasesMax, value: Some(9) }];
         log.apply(3, Operation::ChangeLimits(ChangeLimits { namespace: Some("y".into()), changes }));
     }
-    let closed = log.expect_granted(3, try_lock(id(7, 1), "closed", 60_000)).lease;
+    let closed = log.expect_granted(3, try_lock(req_id(7, 1), "closed", 60_000)).lease;
     log.apply(3, Operation::CloseLease(CloseLease { lease: closed }));
     let session = LeaseId(1 << 64);
     log.apply(3, open_session(session, 60_000));
-    let shared = modify_acquire(try_lock(id(4, 1), "delayed", 60_000), |a| {
+    let shared = modify_acquire(try_lock(req_id(4, 1), "delayed", 60_000), |a| {
         a.lease = LeaseRequest::Session { session };
         a.locks[0].mode = Mode::Shared;
         a.lock_delay_ms = 5_000;
@@ -41,7 +41,7 @@ fn sample_log_at_level(level: u32) -> TestLog {
 #[test]
 fn state_round_trips_through_rows() {
     let mut log = sample_log();
-    let rows = log.machine.rows();
+    let rows = log.machine.to_rows();
     let tags: std::collections::BTreeSet<u8> = rows.iter().map(|(key, _)| key[0]).collect();
     assert_eq!(
         tags.into_iter().collect::<Vec<_>>(),
@@ -49,9 +49,9 @@ fn state_round_trips_through_rows() {
         "every table but the restore record has a row"
     );
     let mut copy = StateMachine::from_rows(rows.clone()).unwrap();
-    assert_eq!(copy.rows(), rows);
+    assert_eq!(copy.to_rows(), rows);
     assert_eq!(copy.membership(), log.machine.membership());
-    assert_eq!(copy.applied(), log.machine.applied());
+    assert_eq!(copy.last_applied(), log.machine.last_applied());
     assert_eq!(copy.take_changes().rows.len(), 1, "only the header: nothing is pending");
 }
 
@@ -60,12 +60,12 @@ fn stored_bytes_tracks_total_row_size() {
     let mut log = sample_log();
     let size = |machine: &mut StateMachine| {
         machine.state_hash();
-        let rows = machine.rows();
+        let rows = machine.to_rows();
         assert_eq!(machine.stored_bytes(), rows[1..].iter().map(|(key, value)| (key.len() + value.len()) as u64).sum());
         (machine.stored_bytes(), rows)
     };
     let (before, _) = size(&mut log.machine);
-    let large = modify_acquire(try_lock(id(5, 1), "large", 60_000), |a| a.value = vec![7; 4_000].into());
+    let large = modify_acquire(try_lock(req_id(5, 1), "large", 60_000), |a| a.value = vec![7; 4_000].into());
     let token = log.expect_granted(5, large).grants[0].token;
     let (with_value, rows) = size(&mut log.machine);
     assert!(with_value > before + 4_000, "{before}, {with_value}");
@@ -79,11 +79,11 @@ fn stored_bytes_tracks_total_row_size() {
 #[test]
 fn header_can_be_decoded_without_other_rows() {
     let mut log = sample_log();
-    let rows = log.machine.rows();
+    let rows = log.machine.to_rows();
     assert_eq!(rows[0].0, HEADER_KEY);
     let header = decode_header(&rows[0].1).unwrap();
     assert_eq!(header.cluster, Some(ClusterId(7)));
-    assert_eq!(header.applied, log.machine.applied());
+    assert_eq!(header.last_applied, log.machine.last_applied());
     assert_eq!(header.now, log.machine.now());
     assert_eq!(header.membership.map(|(_, encoded)| encoded), Some(vec![1, 2, 3]));
     assert_eq!(header.state_hash, log.machine.state_hash());
@@ -94,7 +94,7 @@ fn header_can_be_decoded_without_other_rows() {
 #[test]
 fn non_canonical_row_is_rejected() {
     let mut log = sample_log();
-    let mut rows = log.machine.rows();
+    let mut rows = log.machine.to_rows();
     let (key, value) = rows.iter_mut().find(|(key, _)| key[0] == 6).unwrap();
     // A client instance row is: version, low-water mark, deadline. The mark is below 251, so it is one byte.
     assert!(value[1] < 251);
@@ -117,7 +117,7 @@ const SAMPLE_STATE_HASH: &str = "90739a9869dae77deeac2c6c02d60fd3";
 
 #[test]
 fn any_missing_row_is_detected() {
-    let rows = sample_log().machine.rows();
+    let rows = sample_log().machine.to_rows();
     for at in 0..rows.len() {
         let mut rows = rows.clone();
         rows.remove(at);
@@ -128,7 +128,7 @@ fn any_missing_row_is_detected() {
 
 #[test]
 fn bit_flip_in_any_row_is_detected() {
-    let rows = sample_log().machine.rows();
+    let rows = sample_log().machine.to_rows();
     for at in 0..rows.len() {
         for byte in 0..rows[at].1.len() {
             let mut rows = rows.clone();
@@ -145,7 +145,7 @@ fn bit_flip_in_any_row_is_detected() {
 
 #[test]
 fn duplicate_or_unsorted_rows_are_rejected() {
-    let mut rows = sample_log().machine.rows();
+    let mut rows = sample_log().machine.to_rows();
     rows.swap(1, 2);
     assert!(matches!(StateMachine::from_rows(rows.clone()).unwrap_err(), RestoreError::Inconsistent(_)));
     rows.swap(1, 2);
@@ -158,7 +158,7 @@ fn duplicate_or_unsorted_rows_are_rejected() {
 fn rows_created_and_deleted_between_checkpoints_are_not_written() {
     let mut log = sample_log();
     log.machine.take_changes();
-    let granted = log.expect_granted(10, try_lock(id(1, 3), "short", 1_000));
+    let granted = log.expect_granted(10, try_lock(req_id(1, 3), "short", 1_000));
     log.release(11, "short", granted.grants[0].token);
     let hash = log.machine.state_hash();
     let changes = log.machine.take_changes();
@@ -172,10 +172,10 @@ fn rows_created_and_deleted_between_checkpoints_are_not_written() {
 fn lease_end_records_are_packed_into_shared_rows() {
     for (reason, tag, ends_per_row) in [(LossReason::Released, 10, 1_024), (LossReason::LeaseClosed, 8, 64)] {
         let bounds = Bounds { end_records_max: 300, ..Bounds::default() };
-        let mut log = TestLog::bootstrapped_with(Limits::default(), bounds);
+        let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
         let mut leases = Vec::new();
         for counter in 1..=3_000 {
-            let granted = log.expect_granted(counter, try_lock(id(1, counter), "a", 1_000));
+            let granted = log.expect_granted(counter, try_lock(req_id(1, counter), "a", 1_000));
             match reason {
                 LossReason::Released => drop(log.release(counter, "a", granted.grants[0].token)),
                 _ => drop(log.apply(counter, Operation::CloseLease(CloseLease { lease: granted.lease }))),
@@ -185,7 +185,7 @@ fn lease_end_records_are_packed_into_shared_rows() {
                 log.machine.take_changes();
             }
         }
-        let rows = log.machine.rows();
+        let rows = log.machine.to_rows();
         // A row covers 128 sequence numbers, and each end uses two: one for the lock and one for the lease.
         let written = rows.iter().filter(|(key, _)| key[0] == tag).count();
         assert!((1..=300 / ends_per_row + 2).contains(&written), "{written} rows for 300 ends: {reason:?}");
@@ -208,22 +208,22 @@ fn lease_end_records_are_packed_into_shared_rows() {
 #[test]
 fn changed_row_count_accumulates_until_take_changes() {
     let mut log = sample_log();
-    assert!(log.machine.changed_row_count() >= log.machine.rows().len() - 1);
+    assert!(log.machine.changed_row_count() >= log.machine.to_rows().len() - 1);
     log.machine.take_changes();
     assert_eq!(log.machine.changed_row_count(), 0);
     log.tick(10);
     assert_eq!(log.machine.changed_row_count(), 0, "the header is not counted");
-    log.expect_granted(10, try_lock(id(5, 1), "d", 60_000));
+    log.expect_granted(10, try_lock(req_id(5, 1), "d", 60_000));
     assert_eq!(log.machine.changed_row_count(), 4, "lease, grant, request and instance");
     log.machine.state_hash();
     log.tick(20);
     assert_eq!(log.machine.changed_row_count(), 4, "hashing does not drain changes");
-    log.expect_granted(30, modify_acquire(try_lock(id(5, 2), "e", 60_000), |a| a.lowest_unanswered = 2));
+    log.expect_granted(30, modify_acquire(try_lock(req_id(5, 2), "e", 60_000), |a| a.lowest_unanswered = 2));
     assert_eq!(log.machine.changed_row_count(), 7, "a row that changes twice counts once");
     assert_eq!(log.machine.take_changes().rows.len(), 1 + 7);
     log.restore_from_rows(Bounds::default());
     assert_eq!(log.machine.changed_row_count(), 0);
-    let short = log.expect_granted(40, try_lock(id(6, 1), "short", 60_000));
+    let short = log.expect_granted(40, try_lock(req_id(6, 1), "short", 60_000));
     log.release(40, "short", short.grants[0].token);
     let changed = log.machine.changed_row_count();
     assert_eq!(log.machine.take_changes().rows.len(), 1 + changed, "transient rows are not counted");
@@ -238,7 +238,7 @@ fn peek_state_hash_reflects_current_state() {
         assert_eq!(peeked, log.machine.peek_state_hash());
         // On every other iteration, leave some rows dirty.
         assert!(at % 2 == 0 || peeked == log.machine.state_hash());
-        log.expect_granted(at, try_lock(id(5, at), &format!("lock-{at}"), 60_000));
+        log.expect_granted(at, try_lock(req_id(5, at), &format!("lock-{at}"), 60_000));
         assert_ne!(peeked, log.machine.peek_state_hash());
     }
 }
@@ -248,7 +248,7 @@ fn blank_entry_updates_applied_id_and_state_hash() {
     let mut log = TestLog::bootstrapped();
     let (entry, hash) = (EntryId { leader: log.leader, index: log.index + 1 }, log.machine.state_hash());
     log.machine.apply_blank(entry);
-    assert_eq!(log.machine.applied(), Some(entry));
+    assert_eq!(log.machine.last_applied(), Some(entry));
     assert_ne!(log.machine.state_hash(), hash, "the hash covers the applied id");
 }
 
@@ -264,10 +264,10 @@ fn reapplying_entry_panics() {
 #[test]
 fn state_is_marked_inconsistent_after_apply_panics() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 60_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
     assert!(log.machine.is_consistent());
-    let again = log.machine.applied().expect("entries were applied");
-    let batch = Batch { at: LogTime(1), stamped_by: again.leader, commands: Vec::new() };
+    let again = log.machine.last_applied().expect("entries were applied");
+    let batch = Batch { time: LogTime(1), stamped_by: again.leader, commands: Vec::new() };
     let applied = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| log.machine.apply(again, &batch)));
     assert!(applied.is_err() && !log.machine.is_consistent());
 }
@@ -278,13 +278,13 @@ fn multi_lock_request_stores_metadata_and_value_once() {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     for (level, copies) in [(LEVEL_SHARED_DETAILS - 1, 64), (LEVEL_SHARED_DETAILS, 1)] {
         let mut log = TestLog::bootstrapped_at_level(level);
-        let mut acquire = new_acquire(id(1, 1), &names, 60_000, Wait::Try);
+        let mut acquire = new_acquire(req_id(1, 1), &names, 60_000, Wait::Try);
         (acquire.metadata, acquire.value) = ("m".repeat(1_024), vec![7; 4_096].into());
         let first = log.expect_granted(0, Operation::Acquire(acquire.clone())).grants[0].token;
-        assert_eq!(log.machine.rows().iter().filter(|(_, row)| row.len() > 5_000).count(), copies);
+        assert_eq!(log.machine.to_rows().iter().filter(|(_, row)| row.len() > 5_000).count(), copies);
         log.release(0, names[0], first);
         log.restore_from_rows(Bounds::default());
-        let last = log.machine.lock(NAMESPACE, names[63]).unwrap().holders.remove(0);
+        let last = log.machine.get_lock(NAMESPACE, names[63]).unwrap().holders.remove(0);
         assert_eq!((last.metadata, last.value), (acquire.metadata, acquire.value));
     }
 }

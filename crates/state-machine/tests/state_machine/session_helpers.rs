@@ -6,7 +6,7 @@ use leasehold_state_machine::*;
 
 pub const SHARED: Mode = Mode::Shared;
 pub const EXCLUSIVE: Mode = Mode::Exclusive;
-pub const WAIT: Wait = Wait::For { wait_ms: 20_000 };
+pub const DEFAULT_WAIT: Wait = Wait::For { wait_ms: 20_000 };
 
 /// Returns the ID of a test's `n`th session.
 pub fn session_id(n: u64) -> LeaseId {
@@ -18,7 +18,7 @@ pub fn open_sessions(log: &mut TestLog, count: u64, ttl_ms: u64) {
     for n in 1..=count {
         assert_eq!(
             log.apply(0, open_session(session_id(n), ttl_ms)),
-            Outcome::Opened(OpenSessionOutcome { left_ms: ttl_ms })
+            Outcome::SessionOpened(OpenSessionOutcome { left_ms: ttl_ms })
         );
     }
 }
@@ -39,16 +39,16 @@ pub fn with_actor(operation: Operation, actor: &str) -> Operation {
 
 /// Builds a waiting acquire in the `client`th session.
 pub fn wait_in_session(client: u64, counter: u64, name: &str, lock_mode: Mode, wait_ms: u64) -> Operation {
-    in_session(with_mode(lock_with_wait(id(client, counter), name, 1, wait_ms), lock_mode), client)
+    in_session(with_mode(lock_with_wait(req_id(client, counter), name, 1, wait_ms), lock_mode), client)
 }
 
 /// Like [`wait_in_session`], but does not wait.
 pub fn try_lock_in_session(client: u64, counter: u64, name: &str, lock_mode: Mode) -> Operation {
-    in_session(with_mode(try_lock(id(client, counter), name, 1), lock_mode), client)
+    in_session(with_mode(try_lock(req_id(client, counter), name, 1), lock_mode), client)
 }
 
 /// Builds a request to convert the grant with this token.
-pub fn convert(request: RequestId, name: &str, token: FencingToken, lock_mode: Mode, wait: Wait) -> Operation {
+pub fn convert_lock(request: RequestId, name: &str, token: FencingToken, lock_mode: Mode, wait: Wait) -> Operation {
     let acquire = new_acquire(request, &[name], 1, wait);
     let plain = Acquire { owner: String::new(), lease: LeaseRequest::Convert { token }, ..acquire };
     with_mode(Operation::Acquire(plain), lock_mode)
@@ -70,7 +70,7 @@ impl TestLog {
 
     pub fn holder_tokens(&self, name: &str) -> Vec<FencingToken> {
         self.machine
-            .lock(NAMESPACE, name)
+            .get_lock(NAMESPACE, name)
             .map_or_else(Vec::new, |l| l.holders.iter().map(|holder| holder.token).collect())
     }
 
@@ -80,6 +80,6 @@ impl TestLog {
             EventKind::WaitEnded { request, reason, timed_out, .. } => Some((request, reason, timed_out)),
             _ => None,
         };
-        self.events.iter().filter_map(ended).collect()
+        self.last_events.iter().filter_map(ended).collect()
     }
 }

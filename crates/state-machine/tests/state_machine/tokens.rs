@@ -8,9 +8,9 @@ use leasehold_state_machine::*;
 #[test]
 fn paused_holder_has_lower_token_than_next_holder() {
     let mut log = TestLog::bootstrapped();
-    let paused = log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
+    let paused = log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
     log.tick(1_001);
-    let next = log.expect_granted(1_001, try_lock(id(2, 1), "a", 1_000));
+    let next = log.expect_granted(1_001, try_lock(req_id(2, 1), "a", 1_000));
     assert!(next.grants[0].token > paused.grants[0].token);
     assert_eq!(log.renew(1_002, paused.lease, None), RenewOutcome::Gone { reason: Some(LossReason::Expired) });
     let late = log.release(1_003, "a", paused.grants[0].token);
@@ -26,7 +26,7 @@ fn token_of_paused_session_is_reported_as_expired() {
     let paused = log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
     log.tick(1_001);
     log.apply(1_001, open_session(session_id(2), 1_000));
-    let next = log.expect_granted(1_001, in_session(try_lock(id(2, 1), "a", 1), 2));
+    let next = log.expect_granted(1_001, in_session(try_lock(req_id(2, 1), "a", 1), 2));
     assert!(first_token(&next) > first_token(&paused));
     let ended = log.machine.check_token(NAMESPACE, "a", first_token(&paused));
     assert!(
@@ -45,7 +45,7 @@ fn tokens_increase_across_restarts_and_lock_recreation() {
     let mut log = TestLog::bootstrapped();
     let mut last = FencingToken(0);
     for round in 1..20 {
-        let granted = log.expect_granted(round, try_lock(id(1, round), "a", 60_000));
+        let granted = log.expect_granted(round, try_lock(req_id(1, round), "a", 60_000));
         assert!(granted.grants[0].token > last);
         last = granted.grants[0].token;
         assert!(log.release(round, "a", last).released);
@@ -54,7 +54,7 @@ fn tokens_increase_across_restarts_and_lock_recreation() {
     // Let all records of the lock expire.
     log.tick(10 * REQUEST_RETENTION_MS);
     log.restore_from_rows(Bounds::default());
-    assert!(log.expect_granted(10 * REQUEST_RETENTION_MS, try_lock(id(1, 99), "a", 60_000)).grants[0].token > last);
+    assert!(log.expect_granted(10 * REQUEST_RETENTION_MS, try_lock(req_id(1, 99), "a", 60_000)).grants[0].token > last);
 }
 
 #[test]
@@ -64,11 +64,15 @@ fn tokens_increase_across_conversions_and_sessions() {
     for round in 1..10 {
         log.apply(round, open_session(session_id(round), 60_000));
         let shared =
-            log.expect_granted(round, in_session(with_mode(try_lock(id(1, 3 * round), "a", 1), SHARED), round));
-        let upgraded =
-            log.expect_granted(round, convert(id(1, 3 * round + 1), "a", first_token(&shared), EXCLUSIVE, Wait::Try));
-        let downgraded =
-            log.expect_granted(round, convert(id(1, 3 * round + 2), "a", first_token(&upgraded), SHARED, Wait::Try));
+            log.expect_granted(round, in_session(with_mode(try_lock(req_id(1, 3 * round), "a", 1), SHARED), round));
+        let upgraded = log.expect_granted(
+            round,
+            convert_lock(req_id(1, 3 * round + 1), "a", first_token(&shared), EXCLUSIVE, Wait::Try),
+        );
+        let downgraded = log.expect_granted(
+            round,
+            convert_lock(req_id(1, 3 * round + 2), "a", first_token(&upgraded), SHARED, Wait::Try),
+        );
         assert!(
             last < first_token(&shared)
                 && first_token(&shared) < first_token(&upgraded)
@@ -80,14 +84,14 @@ fn tokens_increase_across_conversions_and_sessions() {
     }
 }
 
-fn raise_counters(to: u64) -> Operation {
-    Operation::RaiseCounters(RaiseCounters { to })
+fn raise_counters(minimum: u64) -> Operation {
+    Operation::RaiseCounters(RaiseCounters { minimum })
 }
 
 /// Acquires a new lock and returns its token and lease number.
 fn allocate_token_and_lease(log: &mut TestLog, counter: u64) -> (u64, u64) {
     let (at, name) = (log.now(), format!("next-{counter}"));
-    let granted = log.expect_granted(at, try_lock(id(9, counter), &name, 60_000));
+    let granted = log.expect_granted(at, try_lock(req_id(9, counter), &name, 60_000));
     (first_token(&granted).0, granted.lease.0 as u64)
 }
 
@@ -95,8 +99,8 @@ fn allocate_token_and_lease(log: &mut TestLog, counter: u64) -> (u64, u64) {
 #[test]
 fn counters_are_raised_before_grants_in_same_entry() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 1_000));
-    log.expect_queued(0, lock_with_wait(id(2, 1), "a", 60_000, 10_000));
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 10_000));
     let to = COUNTER_START + (1 << 40);
     assert_eq!(log.apply(1_001, raise_counters(to)), Outcome::Done);
     let granted = log.last_grants().remove(0).1;
@@ -122,7 +126,7 @@ fn raise_counters_is_rejected_below_required_format_level() {
     let mut log = TestLog::bootstrapped_at_level(below);
     assert_eq!(
         log.expect_rejected(0, raise_counters(COUNTER_START + 500)),
-        Rejection::Level { needed: LEVEL_RAISE_COUNTERS, level: below }
+        Rejection::FormatLevel { required: LEVEL_RAISE_COUNTERS, current: below }
     );
     assert_eq!(allocate_token_and_lease(&mut log, 1), (COUNTER_START, COUNTER_START));
     log.apply(0, Operation::SetLevel(SetLevel { level: LEVEL_RAISE_COUNTERS }));

@@ -25,10 +25,10 @@ pub fn run(data: &[u8]) -> bool {
     for request in unsplit.0 {
         match parse(&request) {
             Err(reply) => check_reply_encoding(&reply),
-            Ok(Command::Keys(command)) => {
+            Ok(Command::Keyspace(command)) => {
                 let held = HeldKey { owner: Bytes::from_static(b"v"), remaining_ms: 1000 };
                 for entry in
-                    [Entry::Absent, Entry::Held(held), Entry::InLockDelay { remaining_ms: 5 }, Entry::OtherMode]
+                    [Entry::Absent, Entry::Held(held), Entry::InLockDelay { remaining_ms: 5 }, Entry::NonExclusive]
                 {
                     let entries = vec![entry; command.keys().len()];
                     if let Ok(evaluated) = command.evaluate(&entries) {

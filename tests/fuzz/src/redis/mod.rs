@@ -3,7 +3,7 @@
 mod frames;
 mod scripts;
 
-use crate::replay::Target;
+use crate::replay::FuzzTarget;
 
-pub const TARGETS: &[Target] =
+pub const TARGETS: &[FuzzTarget] =
     &[("redis_frames", frames::run, frames::seeds), ("redis_scripts", scripts::run, scripts::seeds)];

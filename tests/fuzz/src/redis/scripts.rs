@@ -14,7 +14,7 @@ fn check_evaluation(script: &Script) {
         [Entry::Absent, Entry::Absent],
         [held(b"me"), held(b"me")],
         [held(b"you"), Entry::Absent],
-        [Entry::InLockDelay { remaining_ms: 5 }, Entry::OtherMode],
+        [Entry::InLockDelay { remaining_ms: 5 }, Entry::NonExclusive],
     ] {
         let Ok(evaluated) = script.evaluate(&keys, &args, &entries) else { continue };
         let changed = match &evaluated.effect {

@@ -1,7 +1,7 @@
 //! Fuzzes `apply` with entries that are either decoded or generated from the input.
 
 use bytes::Bytes;
-use leasehold_state_machine::{Batch, Bounds, Effects, EventKind, LeaderStamp, codec};
+use leasehold_state_machine::{ApplyEffects, Batch, Bounds, EventKind, LeaderStamp, codec};
 
 use super::generate::{self, CommandHistory};
 use super::invariants::CheckedMachine;
@@ -9,16 +9,16 @@ use crate::choices::Choices;
 
 /// Maximum number of entries per input.
 const ENTRIES_MAX: usize = 24;
-const SEED_LOGS: u8 = 6;
+const SEED_LOG_COUNT: u8 = 6;
 
 /// An entry of a generated log, with the effects of applying it.
 pub struct AppliedEntry {
     pub batch: Batch,
-    pub effects: Effects,
+    pub effects: ApplyEffects,
 }
 
 /// Applies encoded log entries, each preceded by a two-byte length.
-pub fn run_bytes(data: &[u8]) -> bool {
+pub fn fuzz_encoded_log(data: &[u8]) -> bool {
     let mut checked = CheckedMachine::new(Bounds::default());
     let mut choices = Choices::new(data);
     let mut is_decoded = false;
@@ -26,7 +26,7 @@ pub fn run_bytes(data: &[u8]) -> bool {
         if choices.is_empty() {
             break;
         }
-        let length = usize::from(u16::from_le_bytes([choices.byte(), choices.byte()]));
+        let length = usize::from(u16::from_le_bytes([choices.next_byte(), choices.next_byte()]));
         let Ok(batch) = codec::decode_batch(choices.take(length)) else { continue };
         is_decoded = true;
         checked.apply(batch.stamped_by, &batch);
@@ -34,13 +34,13 @@ pub fn run_bytes(data: &[u8]) -> bool {
     is_decoded
 }
 
-pub fn bytes_seeds() -> Vec<Vec<u8>> {
+pub fn encoded_log_seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for log in seed_logs() {
         let mut seed = Vec::new();
         for entry in generate_and_apply(&log) {
             let commands: Vec<Bytes> = entry.batch.commands.iter().map(codec::encode_command).collect();
-            let bytes = codec::encode_batch(entry.batch.at, entry.batch.stamped_by, &commands);
+            let bytes = codec::encode_batch(entry.batch.time, entry.batch.stamped_by, &commands);
             let length = u16::try_from(bytes.len()).expect("generated batches are short");
             seed.extend_from_slice(&length.to_le_bytes());
             seed.extend_from_slice(&bytes);
@@ -51,11 +51,11 @@ pub fn bytes_seeds() -> Vec<Vec<u8>> {
 }
 
 /// Applies entries generated from the input; see [`generate`].
-pub fn run_generated(data: &[u8]) -> bool {
+pub fn fuzz_generated_log(data: &[u8]) -> bool {
     !generate_and_apply(data).is_empty()
 }
 
-pub fn generated_seeds() -> Vec<Vec<u8>> {
+pub fn generated_log_seeds() -> Vec<Vec<u8>> {
     seed_logs()
 }
 
@@ -82,8 +82,8 @@ pub fn generate_and_apply(data: &[u8]) -> Vec<AppliedEntry> {
         let batch = generate::next_batch(&mut choices, &mut history, checked.machine.now(), term);
         let effects = checked.apply(LeaderStamp { term, node: 1 }, &batch);
         for event in &effects.events {
-            if let EventKind::Granted { granted, .. } = &event.kind {
-                history.record_grant(&event.namespace, granted);
+            if let EventKind::Granted { grant, .. } = &event.kind {
+                history.record_grant(&event.namespace, grant);
             }
         }
         entries.push(AppliedEntry { batch, effects });
@@ -97,7 +97,7 @@ fn generate_bounds(choices: &mut Choices<'_>) -> Bounds {
     }
     Bounds {
         expiries_per_entry_max: 1 + usize::from(choices.byte_below(3)),
-        expiries_with_commands_max: 2,
+        command_entry_expiries_max: 2,
         expiries_per_command: 1,
         side_effects_per_entry_max: 2,
         expiry_checks_per_lock_max: 2,
@@ -125,5 +125,5 @@ fn seed_logs() -> Vec<Vec<u8>> {
         }
         bytes
     };
-    (0..SEED_LOGS).map(log).collect()
+    (0..SEED_LOG_COUNT).map(log).collect()
 }

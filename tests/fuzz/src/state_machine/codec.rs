@@ -8,13 +8,13 @@ pub fn run(data: &[u8]) -> bool {
     let batch = codec::decode_batch(data);
     if let Ok(batch) = &batch {
         let commands: Vec<_> = batch.commands.iter().map(codec::encode_command).collect();
-        let bytes = codec::encode_batch(batch.at, batch.stamped_by, &commands);
+        let bytes = codec::encode_batch(batch.time, batch.stamped_by, &commands);
         assert_eq!(codec::decode_batch(&bytes).as_ref(), Ok(batch));
     }
     let command = codec::decode_command(data);
     if let Ok(command) = &command {
         assert_eq!(codec::decode::<Command>(&codec::encode(command)).as_ref(), Ok(command));
-        assert!(command.operation.level() >= 1);
+        assert!(command.operation.required_level() >= 1);
     }
     let outcome = codec::decode::<Outcome>(data);
     if let Ok(outcome) = &outcome {
@@ -27,7 +27,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for entry in apply::seed_entries() {
         let commands: Vec<_> = entry.batch.commands.iter().map(codec::encode_command).collect();
-        seeds.push(codec::encode_batch(entry.batch.at, entry.batch.stamped_by, &commands).to_vec());
+        seeds.push(codec::encode_batch(entry.batch.time, entry.batch.stamped_by, &commands).to_vec());
         seeds.extend(commands.iter().map(|bytes| bytes.to_vec()));
         seeds.extend(entry.effects.outcomes.iter().map(codec::encode));
     }

@@ -21,8 +21,8 @@ pub struct ScratchDir(pub PathBuf);
 
 impl ScratchDir {
     pub fn new() -> Self {
-        static COUNTER: AtomicU64 = AtomicU64::new(0);
-        let number = COUNTER.fetch_add(1, Ordering::Relaxed);
+        static NEXT_DIR_NUMBER: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT_DIR_NUMBER.fetch_add(1, Ordering::Relaxed);
         let dir = std::env::temp_dir().join(format!("leasehold-fuzz-{}-{number}", std::process::id()));
         fs::create_dir_all(&dir).expect("create temp dir");
         Self(dir)
@@ -36,7 +36,7 @@ impl Drop for ScratchDir {
 }
 
 /// Reads the input as a record file. If the first byte is odd, the length and CRC are fixed up first.
-pub fn run_records(data: &[u8]) -> bool {
+pub fn fuzz_record_file(data: &[u8]) -> bool {
     let Some((mode, content)) = data.split_first() else { return false };
     let mut content = content.to_vec();
     if mode % 2 == 1 && content.len() >= RECORD_HEADER_BYTES {
@@ -71,10 +71,10 @@ pub fn record_seeds() -> Vec<Vec<u8>> {
 
 /// Receives the input as a snapshot. The bits of the first byte select whether to fix up the CRC, require a cluster id,
 /// and reverse the chunks. The second byte selects the chunk size.
-pub fn run_snapshots(data: &[u8]) -> bool {
+pub fn fuzz_snapshot(data: &[u8]) -> bool {
     let mut choices = Choices::new(data);
-    let (mode, chunk) = (choices.byte(), usize::from(choices.byte()) + 1);
-    let mut content = choices.rest().to_vec();
+    let (mode, chunk) = (choices.next_byte(), usize::from(choices.next_byte()) + 1);
+    let mut content = choices.take_rest().to_vec();
     if mode & 1 != 0 && content.len() >= 4 {
         let end = content.len() - 4;
         let crc = crc32fast::hash(&content[..end]);
@@ -87,22 +87,26 @@ pub fn run_snapshots(data: &[u8]) -> bool {
     }
     let sent = chunks.concat();
     let scratch = ScratchDir::new();
-    let Ok(received) = receive(&scratch, cluster, &chunks) else { return false };
-    assert_eq!(received.bytes, sent.len() as u64);
+    let Ok(received) = receive_snapshot(&scratch, cluster, &chunks) else { return false };
+    assert_eq!(received.size_bytes, sent.len() as u64);
     assert_eq!(fs::read(&received.path).expect("read received file"), sent);
-    let newest = SnapshotFile::newest(&scratch.0).expect("the received snapshot is valid").expect("no snapshot");
+    let newest = SnapshotFile::open_newest(&scratch.0).expect("the received snapshot is valid").expect("no snapshot");
     assert_eq!(newest.header, received.header);
     let head = received.state_header();
     let Ok(mut state) = received.load() else { return false };
     let head = head.expect("the state has a header");
-    assert_eq!((head.applied, head.cluster), (state.applied(), state.cluster()));
+    assert_eq!((head.last_applied, head.cluster), (state.last_applied(), state.cluster()));
     // Any state that loads must be written back byte for byte.
-    let written = SnapshotFile::write_state(&scratch.0, &mut state).expect("write snapshot");
+    let written = SnapshotFile::write_from_state(&scratch.0, &mut state).expect("write snapshot");
     assert_eq!(fs::read(written.path).expect("read snapshot"), sent, "round trip changed the bytes");
     true
 }
 
-fn receive(scratch: &ScratchDir, cluster: Option<ClusterId>, chunks: &[&[u8]]) -> Result<SnapshotFile, SnapshotError> {
+fn receive_snapshot(
+    scratch: &ScratchDir,
+    cluster: Option<ClusterId>,
+    chunks: &[&[u8]],
+) -> Result<SnapshotFile, SnapshotError> {
     let mut receiver = SnapshotReceiver::create(&scratch.0, cluster)?;
     let mut bytes = 0;
     for chunk in chunks {
@@ -120,7 +124,7 @@ pub fn snapshot_seeds() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for (number, mut state) in rows::seed_machines().into_iter().enumerate().step_by(3) {
         let scratch = ScratchDir::new();
-        let file = SnapshotFile::write_state(&scratch.0, &mut state).expect("write snapshot");
+        let file = SnapshotFile::write_from_state(&scratch.0, &mut state).expect("write snapshot");
         let head = [u8::try_from(number % 4).unwrap_or(0), 200];
         seeds.push([head.to_vec(), fs::read(file.path).expect("read snapshot")].concat());
     }

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
-    Batch, Bounds, Effects, EntryId, EventKind, FencingToken, HolderSummary, LeaderStamp, LogTime, Mode, Operation,
-    StateMachine,
+    ApplyEffects, Batch, Bounds, EntryId, EventKind, FencingToken, HolderSummary, LeaderStamp, LogTime, Mode,
+    Operation, StateMachine,
 };
 
 /// A state machine with invariant checks, and a copy that simulates a checkpoint and restart after every entry.
 pub struct CheckedMachine {
     pub machine: StateMachine,
     /// Rebuilt from rows after every entry.
-    rebuilt: StateMachine,
+    rebuilt_machine: StateMachine,
     bounds: Bounds,
     /// The rows that a checkpoint would contain.
-    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    checkpoint_rows: BTreeMap<Vec<u8>, Vec<u8>>,
     namespaces: BTreeSet<String>,
     /// The most recently issued fencing token.
     last_token: Option<FencingToken>,
@@ -26,9 +26,9 @@ impl CheckedMachine {
         let fresh = || StateMachine::new().with_bounds(bounds);
         Self {
             machine: fresh(),
-            rebuilt: fresh(),
+            rebuilt_machine: fresh(),
             bounds,
-            rows: BTreeMap::new(),
+            checkpoint_rows: BTreeMap::new(),
             namespaces: BTreeSet::new(),
             last_token: None,
             index: 0,
@@ -36,12 +36,16 @@ impl CheckedMachine {
     }
 
     /// Applies the next log entry under `leader` and checks all invariants.
-    pub fn apply(&mut self, leader: LeaderStamp, batch: &Batch) -> Effects {
+    pub fn apply(&mut self, leader: LeaderStamp, batch: &Batch) -> ApplyEffects {
         self.index += 1;
         let entry = EntryId { leader, index: self.index };
         let before = self.machine.now();
         let effects = self.machine.apply(entry, batch);
-        assert_eq!(self.rebuilt.apply(entry, batch), effects, "the entry has different effects after a restart");
+        assert_eq!(
+            self.rebuilt_machine.apply(entry, batch),
+            effects,
+            "the entry has different effects after a restart"
+        );
         self.check_log_time(before, leader, batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len());
         self.namespaces.extend(batch.commands.iter().filter_map(|command| namespace_of(&command.operation)));
@@ -53,17 +57,17 @@ impl CheckedMachine {
 
     fn check_log_time(&self, before: LogTime, leader: LeaderStamp, batch: &Batch) {
         let now = self.machine.now();
-        let expected = if leader == batch.stamped_by { before.max(batch.at) } else { before };
+        let expected = if leader == batch.stamped_by { before.max(batch.time) } else { before };
         assert_eq!(now, expected, "log time follows the entry's own leader and never goes back");
     }
 
-    fn check_events(&mut self, effects: &Effects) {
+    fn check_events(&mut self, effects: &ApplyEffects) {
         let mut last = None;
         for event in &effects.events {
-            assert_eq!((event.revision.index, event.at), (self.index, self.machine.now()));
+            assert_eq!((event.revision.index, event.time), (self.index, self.machine.now()));
             assert!(last < Some(event.revision), "revisions must increase");
             last = Some(event.revision);
-            if let EventKind::Granted { granted, .. } = &event.kind {
+            if let EventKind::Granted { grant: granted, .. } = &event.kind {
                 for grant in granted.grants.iter() {
                     assert!(self.last_token < Some(grant.token), "token {} after {:?}", grant.token, self.last_token);
                     assert!(grant.token.0 > 0);
@@ -76,7 +80,7 @@ impl CheckedMachine {
     /// Checks that no lock has incompatible holders. Implemented independently of the grant logic.
     fn check_holders(&self) {
         for namespace in &self.namespaces {
-            for lock in self.machine.locks(namespace, "", None, usize::MAX) {
+            for lock in self.machine.list_locks(namespace, "", None, usize::MAX) {
                 let modes: Vec<Mode> = lock.holders.iter().map(|holder| holder.mode).collect();
                 assert!(are_modes_compatible(&modes), "{}: {modes:?}", lock.name);
                 // In its last millisecond, a lock delay has 0 ms left but is still in effect.
@@ -95,22 +99,25 @@ impl CheckedMachine {
     fn check_rows(&mut self) {
         for change in self.machine.take_changes().rows {
             match change.value {
-                Some(value) => drop(self.rows.insert(change.key, value)),
-                None => drop(self.rows.remove(&change.key)),
+                Some(value) => drop(self.checkpoint_rows.insert(change.key, value)),
+                None => drop(self.checkpoint_rows.remove(&change.key)),
             }
         }
-        let rows = self.machine.rows();
-        assert!(rows.iter().map(|(key, value)| (key, value)).eq(&self.rows), "the changes do not match the rows");
+        let rows = self.machine.to_rows();
+        assert!(
+            rows.iter().map(|(key, value)| (key, value)).eq(&self.checkpoint_rows),
+            "the changes do not match the rows"
+        );
         let rebuilt = StateMachine::from_rows(rows).expect("live rows should restore");
-        self.rebuilt = rebuilt.with_bounds(self.bounds);
-        assert_eq!(self.rebuilt.state_hash(), self.machine.state_hash());
+        self.rebuilt_machine = rebuilt.with_bounds(self.bounds);
+        assert_eq!(self.rebuilt_machine.state_hash(), self.machine.state_hash());
         // A renewed lease may still be indexed under its old deadline, but only until that deadline passes.
-        let (exact, earliest) = (self.rebuilt.earliest_deadline(), self.machine.earliest_deadline());
+        let (exact, earliest) = (self.rebuilt_machine.earliest_deadline(), self.machine.earliest_deadline());
         let is_due = |deadline: Option<LogTime>| deadline.is_some_and(|deadline| deadline < self.machine.now());
         assert!(earliest <= exact && earliest.is_some() == exact.is_some(), "{earliest:?}, rebuilt {exact:?}");
         assert_eq!(is_due(earliest), is_due(exact));
         // Restored rows are not dirty.
-        assert_eq!(self.rebuilt.changed_row_count(), 0);
+        assert_eq!(self.rebuilt_machine.changed_row_count(), 0);
     }
 }
 

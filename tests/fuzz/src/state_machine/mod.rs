@@ -9,15 +9,15 @@ mod rows;
 
 use leasehold_state_machine::{Batch, Command, LeaderStamp, Outcome};
 
-use crate::replay::Target;
+use crate::replay::FuzzTarget;
 
-pub const TARGETS: &[Target] = &[
+pub const TARGETS: &[FuzzTarget] = &[
     ("codec", codec::run, codec::seeds),
-    ("apply_bytes", apply::run_bytes, apply::bytes_seeds),
-    ("apply_drawn", apply::run_generated, apply::generated_seeds),
+    ("apply_bytes", apply::fuzz_encoded_log, apply::encoded_log_seeds),
+    ("apply_drawn", apply::fuzz_generated_log, apply::generated_log_seeds),
     ("rows", rows::run, rows::seeds),
-    ("records", files::run_records, files::record_seeds),
-    ("snapshots", files::run_snapshots, files::snapshot_seeds),
+    ("records", files::fuzz_record_file, files::record_seeds),
+    ("snapshots", files::fuzz_snapshot, files::snapshot_seeds),
 ];
 
 /// A line of `leasehold debug log`. A `serde_json::Value` cannot be used because it cannot hold 128-bit session ids.
@@ -39,18 +39,18 @@ struct DumpLine {
 /// Returns entries of the seed logs in the format of `leasehold debug log`.
 pub fn dump_lines() -> Vec<Vec<u8>> {
     let line = |(index, entry): (usize, apply::AppliedEntry)| {
-        let Batch { at, stamped_by, commands } = entry.batch;
+        let Batch { time, stamped_by, commands } = entry.batch;
         let line = DumpLine {
             index,
             term: stamped_by.term,
             leader: stamped_by.node,
             kind: "normal",
-            at: at.0,
+            at: time.0,
             stamped: stamped_by,
             committed: true,
             commands,
             outcomes: entry.effects.outcomes,
-            now: at.0,
+            now: time.0,
             hash: "00",
         };
         serde_json::to_vec(&line).expect("our own types serialize")

@@ -17,8 +17,10 @@ pub fn run(data: &[u8]) -> bool {
     let mut choices = Choices::new(data);
     let mut rows = Rows::new();
     while !choices.is_empty() {
-        let (key, value) =
-            (usize::from(choices.byte()), usize::from(u16::from_le_bytes([choices.byte(), choices.byte()])));
+        let (key, value) = (
+            usize::from(choices.next_byte()),
+            usize::from(u16::from_le_bytes([choices.next_byte(), choices.next_byte()])),
+        );
         let key = choices.take(key).to_vec();
         rows.insert(key, choices.take(value).to_vec());
     }
@@ -26,8 +28,8 @@ pub fn run(data: &[u8]) -> bool {
         // Nodes decode the header on its own to check whether they can read the rest.
         let _ = decode_header(header);
     }
-    let Some(mut machine) = restore(&mut rows) else { return false };
-    assert_eq!(machine.rows(), rows.clone().into_iter().collect::<Vec<_>>(), "round trip changed the rows");
+    let Some(mut machine) = restore_machine(&mut rows) else { return false };
+    assert_eq!(machine.to_rows(), rows.clone().into_iter().collect::<Vec<_>>(), "round trip changed the rows");
     let expected = machine.state_hash();
     let mut restored = StateMachine::from_rows(rows).expect("rows should restore");
     assert_eq!(restored.state_hash(), expected);
@@ -37,7 +39,7 @@ pub fn run(data: &[u8]) -> bool {
 
 /// Restores a machine from `rows`, fixing up the state hash if necessary. Otherwise, the hash check would reject
 /// mutated rows.
-fn restore(rows: &mut Rows) -> Option<StateMachine> {
+fn restore_machine(rows: &mut Rows) -> Option<StateMachine> {
     match StateMachine::from_rows(rows.clone()) {
         Ok(machine) => Some(machine),
         Err(RestoreError::HashMismatch { computed, recorded }) => {
@@ -57,27 +59,27 @@ fn restore(rows: &mut Rows) -> Option<StateMachine> {
 
 /// Advances log time past the machine's deadlines, then checks that its rows still restore.
 fn expire_all(mut machine: StateMachine) {
-    let Some(index) = machine.applied().map_or(0, |entry| entry.index).checked_add(1) else { return };
+    let Some(index) = machine.last_applied().map_or(0, |entry| entry.index).checked_add(1) else { return };
     let leader = LeaderStamp { term: 1, node: 1 };
     for index in index..index.saturating_add(8) {
         let Some(deadline) = machine.earliest_deadline() else { break };
-        let batch = Batch { at: LogTime(deadline.0.saturating_add(1)), stamped_by: leader, commands: Vec::new() };
+        let batch = Batch { time: LogTime(deadline.0.saturating_add(1)), stamped_by: leader, commands: Vec::new() };
         machine.apply(EntryId { leader, index }, &batch);
     }
-    let rows = machine.rows();
+    let rows = machine.to_rows();
     let mut restored = StateMachine::from_rows(rows).expect("live rows should restore");
     assert_eq!(restored.state_hash(), machine.state_hash());
     let _ = machine.check_token("n", "a", FencingToken(1));
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    seed_machines().into_iter().map(|mut machine| encode_rows(machine.rows())).collect()
+    seed_machines().into_iter().map(|mut machine| encode_rows(machine.to_rows())).collect()
 }
 
 /// Returns the states that result from the seeds of `apply`.
 pub fn seed_machines() -> Vec<StateMachine> {
     let mut seed_machines = Vec::new();
-    for log in apply::generated_seeds() {
+    for log in apply::generated_log_seeds() {
         for length in [100, 300, 800] {
             let mut machine = StateMachine::new();
             for (index, entry) in apply::generate_and_apply(&log[..length]).iter().enumerate() {

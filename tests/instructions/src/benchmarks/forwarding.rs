@@ -1,20 +1,20 @@
 //! Benchmarks for forwarding commands to the leader and returning their outcomes.
 
 use bytes::Bytes;
-use leasehold_consensus::counted::{FollowerHarness, LeaderHarness};
+use leasehold_consensus::bench_support::{FollowerHarness, LeaderHarness};
 use leasehold_state_machine::Outcome;
 
-use super::counted;
-use super::log::{AppliedLog, granted_tokens, lock, unlock};
-use super::proposer::{COMMANDS, commands};
+use super::log::{LogDriver, granted_tokens, try_lock_op, unlock_op};
+use super::measure;
+use super::proposer::{COMMANDS, sample_commands};
 
-const MESSAGES: u64 = 32;
+const MESSAGE_COUNT: u64 = 32;
 
 /// Returns the outcomes of the commands: half grants, half releases.
-fn outcomes() -> Vec<Outcome> {
-    let mut log = AppliedLog::new();
-    let locked = log.apply((0..COMMANDS / 2).map(|client_id| lock(client_id, 1, 30_000)).collect()).outcomes;
-    let unlocks = (0..).zip(granted_tokens(&locked)).map(|(client_id, token)| unlock(client_id, token)).collect();
+fn sample_outcomes() -> Vec<Outcome> {
+    let mut log = LogDriver::new();
+    let locked = log.apply((0..COMMANDS / 2).map(|client_id| try_lock_op(client_id, 1, 30_000)).collect()).outcomes;
+    let unlocks = (0..).zip(granted_tokens(&locked)).map(|(client_id, token)| unlock_op(client_id, token)).collect();
     let unlocked = log.apply(unlocks).outcomes;
     locked.into_iter().zip(unlocked).flat_map(|(locked, unlocked)| [locked, unlocked]).collect()
 }
@@ -22,39 +22,39 @@ fn outcomes() -> Vec<Outcome> {
 /// Passes messages between a follower and the leader. `counted_step` selects which of the four steps is counted.
 fn round_trip(counted_step: usize) -> u64 {
     let (mut follower, mut leader) = (FollowerHarness::new(), LeaderHarness::new());
-    let (commands, outcomes): (Vec<Bytes>, _) = (commands(), outcomes());
-    for _ in 0..MESSAGES {
+    let (commands, outcomes): (Vec<Bytes>, _) = (sample_commands(), sample_outcomes());
+    for _ in 0..MESSAGE_COUNT {
         follower.enqueue(&commands);
-        let message = step(counted_step == 0, || follower.encode_request());
-        step(counted_step == 1, || leader.receive(message));
+        let message = measure_if(counted_step == 0, || follower.encode_request());
+        measure_if(counted_step == 1, || leader.handle_request(message));
         leader.complete(outcomes.clone());
-        let response = step(counted_step == 2, || leader.encode_response());
-        step(counted_step == 3, || follower.handle_response(response));
+        let response = measure_if(counted_step == 2, || leader.encode_response());
+        measure_if(counted_step == 3, || follower.handle_response(response));
         assert_eq!(follower.take_outcomes(), outcomes);
     }
-    MESSAGES * COMMANDS
+    MESSAGE_COUNT * COMMANDS
 }
 
-fn step<T>(is_counted: bool, work: impl FnOnce() -> T) -> T {
-    if is_counted { counted(work) } else { work() }
+fn measure_if<T>(is_counted: bool, work: impl FnOnce() -> T) -> T {
+    if is_counted { measure(work) } else { work() }
 }
 
 /// The follower packs commands into a message and encodes it.
-pub(super) fn send() -> u64 {
+pub(super) fn send_request() -> u64 {
     round_trip(0)
 }
 
 /// The leader decodes and checks the commands, and queues them for the proposer.
-pub(super) fn receive() -> u64 {
+pub(super) fn receive_request() -> u64 {
     round_trip(1)
 }
 
 /// The leader packs outcomes into a message and encodes it.
-pub(super) fn respond() -> u64 {
+pub(super) fn send_response() -> u64 {
     round_trip(2)
 }
 
 /// The follower decodes the outcomes and delivers them to the waiting calls.
-pub(super) fn complete() -> u64 {
+pub(super) fn receive_response() -> u64 {
     round_trip(3)
 }

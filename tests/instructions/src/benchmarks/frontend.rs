@@ -8,8 +8,8 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{Limits, Operation, Outcome};
 use prost::Message as _;
 
-use super::counted as count;
-use super::log::{AppliedLog, lock};
+use super::log::{LogDriver, try_lock_op};
+use super::measure as count;
 
 const ROUNDS: u64 = 32;
 const CLIENTS: u64 = 128;
@@ -17,7 +17,7 @@ const TTL_MS: u64 = 30_000;
 
 /// Returns the encoded request that is equivalent to [`lock`].
 fn encoded_request(client_id: u64) -> Bytes {
-    let Operation::Acquire(acquire) = lock(client_id, 1, TTL_MS) else { panic!("expected an acquire") };
+    let Operation::Acquire(acquire) = try_lock_op(client_id, 1, TTL_MS) else { panic!("expected an acquire") };
     let locks = acquire.locks.into_iter().map(|lock| v1::LockRequest { name: lock.name, ..Default::default() });
     let message = v1::AcquireRequest {
         namespace: acquire.namespace,
@@ -36,7 +36,7 @@ fn encoded_request(client_id: u64) -> Bytes {
 pub(super) fn acquire() -> u64 {
     let (requests, limits): (Vec<Bytes>, _) = ((0..CLIENTS).map(encoded_request).collect(), Limits::default());
     let operation = bench_support::decode_acquire(requests[0].clone(), &limits);
-    assert_eq!(operation, lock(0, 1, TTL_MS));
+    assert_eq!(operation, try_lock_op(0, 1, TTL_MS));
     for _ in 0..ROUNDS {
         count(|| {
             requests.iter().for_each(|bytes| drop(black_box(bench_support::decode_acquire(bytes.clone(), &limits))))
@@ -55,16 +55,16 @@ fn encode_responses(outcomes: &[Outcome]) -> u64 {
 }
 
 /// Converts grants into responses and encodes them.
-pub(super) fn granted_response() -> u64 {
+pub(super) fn encode_grants() -> u64 {
     encode_responses(
-        &AppliedLog::new().apply((0..CLIENTS).map(|client_id| lock(client_id, 1, TTL_MS)).collect()).outcomes,
+        &LogDriver::new().apply((0..CLIENTS).map(|client_id| try_lock_op(client_id, 1, TTL_MS)).collect()).outcomes,
     )
 }
 
 /// Converts denials, which name the holder, into responses and encodes them.
-pub(super) fn held_response() -> u64 {
-    let mut log = AppliedLog::new();
-    log.apply((0..CLIENTS).map(|client_id| lock(client_id, 1, TTL_MS)).collect());
+pub(super) fn encode_denials() -> u64 {
+    let mut log = LogDriver::new();
+    log.apply((0..CLIENTS).map(|client_id| try_lock_op(client_id, 1, TTL_MS)).collect());
     // A different round gives a different request id.
-    encode_responses(&log.apply((0..CLIENTS).map(|client_id| lock(client_id, 2, TTL_MS)).collect()).outcomes)
+    encode_responses(&log.apply((0..CLIENTS).map(|client_id| try_lock_op(client_id, 2, TTL_MS)).collect()).outcomes)
 }

@@ -9,8 +9,8 @@ use leasehold_state_machine::{
     Operation, Outcome, Release, Renew, RenewLease, RequestId, Wait,
 };
 
-use super::counted;
-use super::log::{AppliedLog, encode_operation, open_session, session_id};
+use super::log::{LogDriver, encode_operation, open_session, session_id};
+use super::measure;
 
 /// The proposer's limits for one entry: bytes, commands, and grants ended by closing leases.
 const ENTRY_BYTES_MAX: usize = 128 << 10;
@@ -19,7 +19,7 @@ const ENDED_GRANTS_MAX: usize = 1_000;
 
 const LOCKS_PER_ACQUIRE_MAX: u64 = 64;
 const WAIT: Wait = Wait::For { wait_ms: 30_000 };
-const OWN_LEASE: LeaseRequest = LeaseRequest::Own { ttl_ms: 300_000 };
+const OWN_LEASE: LeaseRequest = LeaseRequest::Dedicated { ttl_ms: 300_000 };
 
 /// Returns as many operations as fit into one entry.
 fn fill_entry(operations: impl Iterator<Item = Operation>) -> Vec<Operation> {
@@ -32,9 +32,9 @@ fn fill_entry(operations: impl Iterator<Item = Operation>) -> Vec<Operation> {
 }
 
 /// Applies the operations as one entry, 1 ms after the previous one, and counts its instructions.
-fn apply_counted(log: &mut AppliedLog, operations: Vec<Operation>) -> leasehold_state_machine::Effects {
+fn measure_apply(log: &mut LogDriver, operations: Vec<Operation>) -> leasehold_state_machine::ApplyEffects {
     let (entry, batch) = log.next_entry(1, operations);
-    counted(|| log.machine.apply(entry, &batch))
+    measure(|| log.machine.apply(entry, &batch))
 }
 
 fn acquire(client_id: u64, locks: Vec<LockRequest>, lease: LeaseRequest, wait: Wait) -> Acquire {
@@ -80,14 +80,14 @@ fn largest_acquire(client_id: u64) -> Acquire {
 /// Each command acquires 64 locks.
 pub(super) fn acquire_many() -> u64 {
     let operations = (1..).map(largest_acquire).map(Operation::Acquire);
-    let outcomes = apply_counted(&mut AppliedLog::new(), fill_entry(operations)).outcomes;
+    let outcomes = measure_apply(&mut LogDriver::new(), fill_entry(operations)).outcomes;
     assert!(granted_tokens(&outcomes).len() > 5_000);
     1
 }
 
 /// Each command releases 1,024 locks that have no waiters.
 pub(super) fn release_many() -> u64 {
-    let mut log = AppliedLog::new();
+    let mut log = LogDriver::new();
     let mut held = Vec::new();
     for first in 0..2 {
         let make = |client_id: u64| largest_acquire(first * 10_000 + client_id);
@@ -101,13 +101,13 @@ pub(super) fn release_many() -> u64 {
     };
     let operations = fill_entry(held.chunks(1_024).map(release));
     assert!(operations.len() > 5);
-    apply_counted(&mut log, operations);
+    measure_apply(&mut log, operations);
     1
 }
 
 /// Each command renews 1,000 leases.
 pub(super) fn renew_many() -> u64 {
-    let mut log = AppliedLog::new();
+    let mut log = LogDriver::new();
     let make = |client_id| acquire_with_own_lease(client_id, lock_requests(client_id, 1, Mode::Exclusive), Wait::Try);
     let mut leases = Vec::new();
     while leases.len() < 30_000 {
@@ -118,18 +118,18 @@ pub(super) fn renew_many() -> u64 {
         }
     }
     let renew = |leases: &[LeaseId]| {
-        let make = |lease: &LeaseId| RenewLease { lease: *lease, ttl_ms: None, exact: None };
+        let make = |lease: &LeaseId| RenewLease { lease: *lease, ttl_ms: None, exact_for_token: None };
         Operation::Renew(Renew { leases: leases.iter().map(make).collect(), all_or_nothing: false })
     };
     let operations = fill_entry(leases.chunks(1_000).map(renew));
     assert!(operations.len() > 5);
-    apply_counted(&mut log, operations);
+    measure_apply(&mut log, operations);
     1
 }
 
 /// Closes a session that holds 1,000 locks.
 pub(super) fn close_session() -> u64 {
-    let mut log = AppliedLog::new();
+    let mut log = LogDriver::new();
     log.apply(vec![open_session(1)]);
     let lease = LeaseRequest::Session { session: session_id(1) };
     for first in (0..ENDED_GRANTS_MAX as u64).step_by(50) {
@@ -137,13 +137,13 @@ pub(super) fn close_session() -> u64 {
         "default".clone_into(&mut acquire.namespace);
         granted_tokens(&log.apply(vec![Operation::Acquire(acquire)]).outcomes);
     }
-    let events = apply_counted(&mut log, vec![Operation::CloseLease(CloseLease { lease: session_id(1) })]).events;
+    let events = measure_apply(&mut log, vec![Operation::CloseLease(CloseLease { lease: session_id(1) })]).events;
     assert!(events.len() > ENDED_GRANTS_MAX);
     1
 }
 
 /// Applies an entry in which each command queues for 64 held locks. Returns the number of waiters.
-fn enqueue_waiters(log: &mut AppliedLog, apply_entry: impl Fn(&mut AppliedLog, Vec<Operation>)) -> u64 {
+fn enqueue_waiters(log: &mut LogDriver, apply_entry: impl Fn(&mut LogDriver, Vec<Operation>)) -> u64 {
     let locks = || lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive);
     let held = acquire_with_own_lease(1, locks(), Wait::Try);
     log.apply(vec![held]);
@@ -157,26 +157,26 @@ fn enqueue_waiters(log: &mut AppliedLog, apply_entry: impl Fn(&mut AppliedLog, V
 
 /// Each command queues for 64 locks.
 pub(super) fn enqueue_many() -> u64 {
-    enqueue_waiters(&mut AppliedLog::new(), |log, operations| drop(apply_counted(log, operations)));
+    enqueue_waiters(&mut LogDriver::new(), |log, operations| drop(measure_apply(log, operations)));
     1
 }
 
 /// Each command cancels a wait for 64 locks.
 pub(super) fn cancel_many() -> u64 {
-    let mut log = AppliedLog::new();
+    let mut log = LogDriver::new();
     let waiters = enqueue_waiters(&mut log, |log, operations| drop(log.apply(operations)));
     let cancel = |client_id| {
         let request = RequestId { client: client_id, counter: 1 };
         Operation::CancelAcquire(CancelAcquire { request, attempt: 1, unless_renewed: false })
     };
-    apply_counted(&mut log, (2..2 + waiters).map(cancel).collect());
+    measure_apply(&mut log, (2..2 + waiters).map(cancel).collect());
     1
 }
 
 /// One release grants the lock to a large number of shared waiters.
 pub(super) fn grant_shared_waiters() -> u64 {
     const WAITERS: u64 = 20_000;
-    let mut log = AppliedLog::new();
+    let mut log = LogDriver::new();
     let lock = |mode| lock_requests(0, 1, mode);
     let held = log.apply(vec![acquire_with_own_lease(1, lock(Mode::Exclusive), Wait::Try)]).outcomes;
     for first in (0..WAITERS).step_by(1_000) {
@@ -185,14 +185,14 @@ pub(super) fn grant_shared_waiters() -> u64 {
     }
     let locks = vec![HeldLock { name: "0".to_owned(), token: granted_tokens(&held)[0] }];
     let release = Operation::Release(Release { namespace: "a".to_owned(), locks, all_or_nothing: false });
-    let events = apply_counted(&mut log, vec![release]).events;
+    let events = measure_apply(&mut log, vec![release]).events;
     assert!(events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count() > 1_000);
     1
 }
 
 /// Try-locks on a lock with many shared holders, each with an owner and metadata of maximum size.
-pub(super) fn deny_many() -> u64 {
-    let mut log = AppliedLog::new();
+pub(super) fn deny_try_locks() -> u64 {
+    let mut log = LogDriver::new();
     let shared_acquire = |client_id| {
         let mut acquire = acquire(client_id, lock_requests(0, 1, Mode::Shared), OWN_LEASE, Wait::Try);
         acquire.owner = "o".repeat(256);
@@ -201,7 +201,7 @@ pub(super) fn deny_many() -> u64 {
     };
     log.apply((1..=16).map(shared_acquire).collect());
     let make = |client_id| acquire_with_own_lease(client_id, lock_requests(0, 1, Mode::Exclusive), Wait::Try);
-    let outcomes = apply_counted(&mut log, fill_entry((100..).map(make))).outcomes;
+    let outcomes = measure_apply(&mut log, fill_entry((100..).map(make))).outcomes;
     assert!(outcomes.len() > 1_000 && outcomes.iter().all(|outcome| matches!(outcome, Outcome::Held(_))));
     1
 }
@@ -210,7 +210,7 @@ pub(super) fn deny_many() -> u64 {
 /// detection.
 pub(super) fn detect_deadlocks() -> u64 {
     const CLIENTS: u64 = 3_000;
-    let mut log = AppliedLog::new();
+    let mut log = LogDriver::new();
     log.apply((0..CLIENTS).map(open_session).collect());
     let make = |client_id: u64, counter, lock, wait| {
         let lease = LeaseRequest::Session { session: session_id(client_id) };
@@ -222,7 +222,7 @@ pub(super) fn detect_deadlocks() -> u64 {
     };
     log.apply((0..CLIENTS).map(|client_id| make(client_id, 1, 1 + client_id, Wait::Try)).collect());
     let operations = fill_entry((0..CLIENTS).map(|client_id| make(client_id, 2, 0, WAIT)));
-    let outcomes = apply_counted(&mut log, operations).outcomes;
+    let outcomes = measure_apply(&mut log, operations).outcomes;
     assert!(outcomes.len() > 1_000 && matches!(outcomes[1_000], Outcome::Queued(_)), "{:?}", outcomes[1_000]);
     1
 }
@@ -232,13 +232,13 @@ pub(super) fn scan_shared_holders() -> u64 {
     const LOCKS: u64 = 8;
     const SHARED_HOLDERS: u64 = 1_100;
     const EXPIRED_LEASES: u64 = 60_000;
-    let mut log = AppliedLog::new();
+    let mut log = LogDriver::new();
     let shared_acquire =
         |client_id| acquire_with_own_lease(client_id, lock_requests(0, LOCKS, Mode::Shared), Wait::Try);
     log.apply((1..=SHARED_HOLDERS).map(shared_acquire).collect());
     for first in (0..EXPIRED_LEASES).step_by(3_000) {
         let short_lived_acquire = |client_id| {
-            let lease = LeaseRequest::Own { ttl_ms: 1_000 };
+            let lease = LeaseRequest::Dedicated { ttl_ms: 1_000 };
             Operation::Acquire(acquire(client_id, lock_requests(client_id, 1, Mode::Exclusive), lease, Wait::Try))
         };
         log.apply((10_000 + first..13_000 + first).map(short_lived_acquire).collect());
@@ -248,6 +248,6 @@ pub(super) fn scan_shared_holders() -> u64 {
     let make = |client_id| acquire_with_own_lease(client_id, lock_requests(0, LOCKS, Mode::Exclusive), Wait::Try);
     let operations = fill_entry((1_000_000..).map(make));
     assert!(operations.len() > 500);
-    apply_counted(&mut log, operations);
+    measure_apply(&mut log, operations);
     1
 }

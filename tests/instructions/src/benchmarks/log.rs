@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use leasehold_state_machine::{
-    Acquire, Batch, BootstrapCluster, ClusterId, Command, Effects, EntryId, FencingToken, HeldLock, LEVEL_MAX,
+    Acquire, ApplyEffects, Batch, BootstrapCluster, ClusterId, Command, EntryId, FencingToken, HeldLock, LEVEL_MAX,
     LeaderStamp, LeaseId, LeaseRequest, Limits, LockRequest, LogTime, Mode, OpenSession, Operation, Outcome, Release,
     RequestId, StateMachine, Wait, codec,
 };
@@ -14,19 +14,19 @@ const START_TIME_MS: u64 = 1_000;
 const CALL_TIMEOUT_MS: u64 = 6_000;
 
 /// A log whose entries are applied as they are appended.
-pub(crate) struct AppliedLog {
+pub(crate) struct LogDriver {
     pub(crate) machine: StateMachine,
     index: u64,
     now: LogTime,
 }
 
-impl AppliedLog {
+impl LogDriver {
     /// Creates the log of a bootstrapped cluster.
     pub(crate) fn new() -> Self {
         let mut log = Self { machine: StateMachine::new(), index: 0, now: LogTime(START_TIME_MS) };
         let limits = Limits::default();
         let bootstrap = BootstrapCluster { cluster: ClusterId(1), counter_start: 1 << 40, limits, level: LEVEL_MAX };
-        log.apply(vec![Operation::Found(bootstrap)]);
+        log.apply(vec![Operation::Bootstrap(bootstrap)]);
         log
     }
 
@@ -35,11 +35,11 @@ impl AppliedLog {
         self.index += 1;
         self.now = self.now.plus_ms(elapsed_ms);
         let commands = operations.into_iter().map(|operation| command(self.now, operation)).collect();
-        (EntryId { leader: LEADER, index: self.index }, Batch { at: self.now, stamped_by: LEADER, commands })
+        (EntryId { leader: LEADER, index: self.index }, Batch { time: self.now, stamped_by: LEADER, commands })
     }
 
     /// Applies the operations as one entry, 1 ms after the previous one.
-    pub(crate) fn apply(&mut self, operations: Vec<Operation>) -> Effects {
+    pub(crate) fn apply(&mut self, operations: Vec<Operation>) -> ApplyEffects {
         let (entry, batch) = self.next_entry(1, operations);
         self.machine.apply(entry, &batch)
     }
@@ -59,7 +59,7 @@ fn lock_name(client_id: u64) -> String {
     format!("bench/77000/{client_id}")
 }
 
-fn acquire(client_id: u64, round: u64, name: String, lease: LeaseRequest, wait: Wait) -> Operation {
+fn acquire_op(client_id: u64, round: u64, name: String, lease: LeaseRequest, wait: Wait) -> Operation {
     Operation::Acquire(Acquire {
         request: RequestId { client: 77_000 + client_id, counter: round },
         attempt: 1,
@@ -77,34 +77,34 @@ fn acquire(client_id: u64, round: u64, name: String, lease: LeaseRequest, wait: 
 }
 
 /// Builds a try-lock on the client's own lock, with a dedicated lease.
-pub(crate) fn lock(client_id: u64, round: u64, ttl_ms: u64) -> Operation {
-    acquire(client_id, round, lock_name(client_id), LeaseRequest::Own { ttl_ms }, Wait::Try)
+pub(crate) fn try_lock_op(client_id: u64, round: u64, ttl_ms: u64) -> Operation {
+    acquire_op(client_id, round, lock_name(client_id), LeaseRequest::Dedicated { ttl_ms }, Wait::Try)
 }
 
 /// Builds an acquire that queues for the contended lock.
 pub(crate) fn acquire_contended_lock(client_id: u64, round: u64) -> Operation {
     let lease = LeaseRequest::Session { session: session_id(client_id) };
-    acquire(client_id, round, "bench/wanted".to_owned(), lease, Wait::For { wait_ms: 30_000 })
+    acquire_op(client_id, round, "bench/wanted".to_owned(), lease, Wait::For { wait_ms: 30_000 })
 }
 
 /// Builds a release of the lock acquired by [`lock`].
-pub(crate) fn unlock(client_id: u64, token: FencingToken) -> Operation {
-    release(lock_name(client_id), token)
+pub(crate) fn unlock_op(client_id: u64, token: FencingToken) -> Operation {
+    release_op(lock_name(client_id), token)
 }
 
 /// Builds an acquire for an even client id, and a release for an odd one.
 pub(crate) fn lock_or_unlock(client_id: u64) -> Operation {
     match client_id % 2 {
-        0 => lock(client_id, 1_000 + client_id, 30_000),
-        _ => unlock(client_id, FencingToken((1 << 50) + client_id)),
+        0 => try_lock_op(client_id, 1_000 + client_id, 30_000),
+        _ => unlock_op(client_id, FencingToken((1 << 50) + client_id)),
     }
 }
 
 pub(crate) fn release_contended_lock(token: FencingToken) -> Operation {
-    release("bench/wanted".to_owned(), token)
+    release_op("bench/wanted".to_owned(), token)
 }
 
-fn release(name: String, token: FencingToken) -> Operation {
+fn release_op(name: String, token: FencingToken) -> Operation {
     let locks = vec![HeldLock { name, token }];
     Operation::Release(Release { namespace: "default".to_owned(), locks, all_or_nothing: false })
 }

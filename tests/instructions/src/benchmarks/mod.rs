@@ -37,19 +37,19 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "encode/batch", unit: "command", run: codec::encode_batch },
     Benchmark { name: "decode/batch", unit: "command", run: codec::decode_batch },
     Benchmark { name: "apply/lock-unlock", unit: "cycle", run: apply::lock_unlock },
-    Benchmark { name: "apply/hand-over", unit: "release, grant and wait", run: apply::handover },
-    Benchmark { name: "apply/renew", unit: "lease", run: apply::renew },
-    Benchmark { name: "apply/expire", unit: "lease", run: apply::expire },
+    Benchmark { name: "apply/hand-over", unit: "release, grant and wait", run: apply::lock_handoff },
+    Benchmark { name: "apply/renew", unit: "lease", run: apply::renew_leases },
+    Benchmark { name: "apply/expire", unit: "lease", run: apply::expire_leases },
     Benchmark { name: "apply/state-hash", unit: "command before it", run: apply::state_hash },
     Benchmark { name: "apply/take-changes", unit: "command before it", run: apply::take_changes },
     Benchmark { name: "propose/entry", unit: "command", run: proposer::build_entry },
-    Benchmark { name: "forward/send", unit: "command", run: forwarding::send },
-    Benchmark { name: "forward/receive", unit: "command", run: forwarding::receive },
-    Benchmark { name: "forward/answer", unit: "command", run: forwarding::respond },
-    Benchmark { name: "forward/settle", unit: "command", run: forwarding::complete },
+    Benchmark { name: "forward/send", unit: "command", run: forwarding::send_request },
+    Benchmark { name: "forward/receive", unit: "command", run: forwarding::receive_request },
+    Benchmark { name: "forward/answer", unit: "command", run: forwarding::send_response },
+    Benchmark { name: "forward/settle", unit: "command", run: forwarding::receive_response },
     Benchmark { name: "frontend/acquire", unit: "request", run: frontend::acquire },
-    Benchmark { name: "frontend/granted", unit: "answer", run: frontend::granted_response },
-    Benchmark { name: "frontend/held", unit: "answer", run: frontend::held_response },
+    Benchmark { name: "frontend/granted", unit: "answer", run: frontend::encode_grants },
+    Benchmark { name: "frontend/held", unit: "answer", run: frontend::encode_denials },
     Benchmark { name: "largest/acquire", unit: "entry", run: largest_entries::acquire_many },
     Benchmark { name: "largest/release", unit: "entry", run: largest_entries::release_many },
     Benchmark { name: "largest/renew", unit: "entry", run: largest_entries::renew_many },
@@ -57,13 +57,13 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "largest/wait", unit: "entry", run: largest_entries::enqueue_many },
     Benchmark { name: "largest/cancel", unit: "entry", run: largest_entries::cancel_many },
     Benchmark { name: "largest/wake-sharers", unit: "entry", run: largest_entries::grant_shared_waiters },
-    Benchmark { name: "largest/refuse", unit: "entry", run: largest_entries::deny_many },
+    Benchmark { name: "largest/refuse", unit: "entry", run: largest_entries::deny_try_locks },
     Benchmark { name: "largest/search-cycles", unit: "entry", run: largest_entries::detect_deadlocks },
     Benchmark { name: "largest/look-at-holders", unit: "entry", run: largest_entries::scan_shared_holders },
 ];
 
 /// Runs `work` and counts its instructions.
-fn counted<T>(work: impl FnOnce() -> T) -> T {
+fn measure<T>(work: impl FnOnce() -> T) -> T {
     let (mut work, mut result) = (Some(work), None);
     counted_region(&mut || result = work.take().map(|work| work()));
     result.expect("the closure ran once")

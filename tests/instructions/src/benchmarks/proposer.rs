@@ -1,29 +1,29 @@
 //! Benchmark for building an entry from commands on the leader.
 
 use bytes::Bytes;
-use leasehold_consensus::counted::LeaderHarness;
+use leasehold_consensus::bench_support::LeaderHarness;
 use leasehold_state_machine::LogTime;
 
-use super::counted;
 use super::log::{LEADER, encode_operation, lock_or_unlock};
+use super::measure;
 
 const ENTRIES: u64 = 32;
 pub(super) const COMMANDS: u64 = 128;
 
 /// Returns equal numbers of acquires and releases.
-pub(super) fn commands() -> Vec<Bytes> {
+pub(super) fn sample_commands() -> Vec<Bytes> {
     (0..COMMANDS).map(lock_or_unlock).map(encode_operation).collect()
 }
 
 /// Queues commands from local calls, dequeues them, and builds one entry.
 pub(super) fn build_entry() -> u64 {
-    let (mut leader, commands) = (LeaderHarness::new(), commands());
+    let (mut leader, commands) = (LeaderHarness::new(), sample_commands());
     for nth in 0..ENTRIES {
-        let bytes = counted(|| {
+        let bytes = measure(|| {
             leader.propose(&commands);
             leader.build_entry(LogTime(nth), LEADER)
         });
-        assert_eq!(leader.in_last_entry() as u64, COMMANDS);
+        assert_eq!(leader.take_last_entry_len() as u64, COMMANDS);
         assert!(bytes.len() > commands.iter().map(Bytes::len).sum());
     }
     ENTRIES * COMMANDS

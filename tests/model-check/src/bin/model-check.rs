@@ -8,7 +8,7 @@
 
 use std::process::ExitCode;
 
-use leasehold_model_check::scenarios::{ScenarioSize, all};
+use leasehold_model_check::scenarios::{ScenarioSize, all_scenarios};
 use leasehold_model_check::{Scenario, check};
 
 const USAGE_EXIT_CODE: u8 = 64;
@@ -19,7 +19,7 @@ fn main() -> ExitCode {
         eprintln!("usage: model-check [--small] [NAME…]");
         return ExitCode::from(USAGE_EXIT_CODE);
     }
-    let scenarios = all(if flags.is_empty() { ScenarioSize::Large } else { ScenarioSize::Small });
+    let scenarios = all_scenarios(if flags.is_empty() { ScenarioSize::Large } else { ScenarioSize::Small });
     let scenario_names: Vec<&str> = scenarios.iter().map(|scenario| scenario.name).collect();
     let is_selected =
         |scenario: &Scenario| names.is_empty() || names.iter().any(|name| scenario.name.contains(name.as_str()));

@@ -31,10 +31,10 @@ pub fn authenticated_steps(step: impl Strategy<Value = Step>) -> impl Strategy<V
         8 => Just(Sender::ClientPrincipal),
         6 => any::<Index>().prop_map(Sender::ExistingPrincipal),
         2 => Just(Sender::Anonymous),
-        1 => Just(Sender::Secret),
+        1 => Just(Sender::ClusterSecret),
         1 => (0..=TOKEN_COUNT).prop_map(Sender::Token),
     ];
-    let admin_sender = prop_oneof![20 => Just(Sender::Secret), 1 => Just(Sender::Anonymous)];
+    let admin_sender = prop_oneof![20 => Just(Sender::ClusterSecret), 1 => Just(Sender::Anonymous)];
     prop_oneof![12 => (sender, step), 2 => (admin_sender, access_change().prop_map(Step::ChangeAccess))]
 }
 
@@ -53,11 +53,11 @@ fn access_change() -> impl Strategy<Value = ChangeAccess> {
         10 => (name(), number(), role, patterns())
             .prop_map(|(name, token, role, namespaces)| ChangeAccess::Grant { name, token, role, namespaces }),
         3 => (name(), number(), patterns())
-            .prop_map(|(name, token, namespaces)| ChangeAccess::Configured { name, token, namespaces }),
+            .prop_map(|(name, token, namespaces)| ChangeAccess::RegisterPassword { name, token, namespaces }),
         2 => (name(), number()).prop_map(|(name, token)| ChangeAccess::Rotate { name, token }),
-        1 => name().prop_map(|name| ChangeAccess::DropOld { name }),
+        1 => name().prop_map(|name| ChangeAccess::FinishRotation { name }),
         4 => name().prop_map(|name| ChangeAccess::Revoke { name }),
-        2 => any::<bool>().prop_map(|on| ChangeAccess::Require { on }),
+        2 => any::<bool>().prop_map(|enabled| ChangeAccess::RequireToken { enabled }),
     ]
 }
 
@@ -69,7 +69,7 @@ pub fn backup_entries() -> Vec<AccessEntry> {
         namespaces: vec!["*".to_owned()],
         tokens: tokens.iter().copied().map(token_hash).collect(),
         configured,
-        since: LogTime(99),
+        created_at: LogTime(99),
     };
     // The last two reuse the name and a token, respectively, of an earlier entry.
     vec![entry("p", &[0, 1], false), entry("q", &[], true), entry("p", &[2], false), entry("r", &[1], false)]
@@ -90,7 +90,7 @@ pub fn resolve_principal(sender: &Sender, operation: &Operation, model: &Model) 
     };
     let principal = match sender {
         Sender::Anonymous => None,
-        Sender::Secret => Some(Principal::Secret),
+        Sender::ClusterSecret => Some(Principal::ClusterSecret),
         Sender::Token(TOKEN_COUNT) => return Some("nonsense".to_owned()),
         Sender::Token(number) => Some(Principal::Token(token_hash(*number))),
         Sender::ExistingPrincipal(index) => existing_principal(index.index(usize::MAX)),
@@ -107,7 +107,7 @@ pub fn compare_access(machine: &StateMachine, model: &Model, leases: &[LeaseId])
         return Ok(());
     }
     let tokens = (0..TOKEN_COUNT).map(|number| Some(Principal::Token(token_hash(number))));
-    for principal in tokens.chain([None, Some(Principal::Secret)]) {
+    for principal in tokens.chain([None, Some(Principal::ClusterSecret)]) {
         let principal = principal.as_ref();
         for role in Role::ALL {
             for namespace in NAMESPACES.into_iter().chain(["*"]) {
@@ -119,7 +119,8 @@ pub fn compare_access(machine: &StateMachine, model: &Model, leases: &[LeaseId])
             }
         }
         for lease in leases {
-            let (actual, expected) = (machine.may_see_lease(principal, *lease), model.may_see_lease(principal, *lease));
+            let (actual, expected) =
+                (machine.may_read_lease(principal, *lease), model.may_view_lease(principal, *lease));
             ensure_equal("whether a caller may see a lease", &actual, &expected)?;
         }
     }
@@ -128,14 +129,14 @@ pub fn compare_access(machine: &StateMachine, model: &Model, leases: &[LeaseId])
 
 pub fn denial_label(denied: &DenialReason) -> String {
     match denied {
-        DenialReason::Role { needed, .. } => format!("Denied Role {needed}"),
+        DenialReason::MissingRole { needed, .. } => format!("Denied Role {needed}"),
         other => format!("Denied {other:?}"),
     }
 }
 
 /// Returns whether the command cannot cancel a wait itself. If such a command's entry cancels one, the waiter must have
 /// lost its authorization.
-pub fn cannot_cancel_wait(command: &Command) -> bool {
+pub fn never_cancels_wait(command: &Command) -> bool {
     match &command.operation {
         Operation::Acquire(acquire) => acquire.attempt == 1,
         Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Hold(_) | Operation::EndHold(_) => {

@@ -2,7 +2,7 @@
 //! tracker records each call's outcome and whether it was aborted.
 
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, Attempt, Batch, CancelAcquire, CancelOutcome, Effects, EventKind, FencingToken,
+    AbandonAcquire, Acquire, ApplyEffects, Attempt, Batch, CancelAcquire, CancelOutcome, EventKind, FencingToken,
     LEVEL_RESEND_TRACKING, LeaseRequest, LogTime, Operation, Outcome, REQUEST_RETENTION_MS, RequestId,
 };
 
@@ -75,7 +75,7 @@ impl CallTracker {
     pub fn record_effects(
         &mut self,
         batch: &Batch,
-        effects: &Effects,
+        effects: &ApplyEffects,
         now: LogTime,
         level: u32,
         mut record_coverage: impl FnMut(String),
@@ -89,11 +89,11 @@ impl CallTracker {
             match (&command.operation, outcome) {
                 (Operation::Acquire(acquire), outcome) => self.record_acquire(acquire, now, level, outcome),
                 (operation, Outcome::Cancelled(cancelled)) if is_node_cancel => {
-                    record_coverage(format!("broken call {}", cancelled_label(cancelled)));
-                    invariants::check_abandon_spares_other_calls(self, operation, cancelled, effects)?;
+                    record_coverage(format!("broken call {}", cancel_label(cancelled)));
+                    invariants::check_abandon_isolation(self, operation, cancelled, effects)?;
                 }
                 // The client canceled the grant itself, so it no longer relies on it.
-                (Operation::CancelAcquire(cancel), Outcome::Cancelled(CancelOutcome::UndidGrant)) => {
+                (Operation::CancelAcquire(cancel), Outcome::Cancelled(CancelOutcome::GrantReleased)) => {
                     let request_calls = self.calls.iter_mut().filter(|call| call.request == cancel.request);
                     request_calls.for_each(|call| call.granted_tokens.clear());
                 }
@@ -101,7 +101,7 @@ impl CallTracker {
             }
         }
         for event in &effects.events {
-            let EventKind::Granted { request, attempt, granted, .. } = &event.kind else { continue };
+            let EventKind::Granted { request, attempt, grant: granted, .. } = &event.kind else { continue };
             let is_recipient =
                 |call: &&mut Call| call.is_queued && (call.request, call.attempt) == (*request, *attempt);
             for call in self.calls.iter_mut().filter(is_recipient) {
@@ -119,7 +119,7 @@ impl CallTracker {
         self.calls.push(Call {
             request: acquire.request,
             attempt: acquire.attempt,
-            has_dedicated_lease: matches!(acquire.lease, LeaseRequest::Own { .. }),
+            has_dedicated_lease: matches!(acquire.lease, LeaseRequest::Dedicated { .. }),
             applied_at,
             level,
             is_aborted: false,
@@ -129,10 +129,10 @@ impl CallTracker {
     }
 }
 
-fn cancelled_label(cancelled: &CancelOutcome) -> &'static str {
+fn cancel_label(cancelled: &CancelOutcome) -> &'static str {
     match cancelled {
         CancelOutcome::LeftQueue => "LeftQueue",
-        CancelOutcome::UndidGrant => "UndidGrant",
+        CancelOutcome::GrantReleased => "UndidGrant",
         CancelOutcome::Kept { .. } => "Kept",
         CancelOutcome::Superseded => "Superseded",
         CancelOutcome::NotFound => "NotFound",

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_state_machine::{
-    CancelOutcome, Effects, EndedOutcome, EventKind, GrantOutcome, Mode, Outcome, Rejection, ReleaseOutcome,
+    ApplyEffects, CancelOutcome, EndedOutcome, EventKind, GrantOutcome, Mode, Outcome, Rejection, ReleaseOutcome,
     RenewOutcome, SetValueOutcome,
 };
 
@@ -11,12 +11,12 @@ use leasehold_state_machine::{
 pub struct Coverage(BTreeMap<String, usize>);
 
 impl Coverage {
-    pub fn record_effects(&mut self, effects: &Effects) {
+    pub fn record_effects(&mut self, effects: &ApplyEffects) {
         for outcome in &effects.outcomes {
             self.record(outcome_label(outcome));
             match outcome {
-                Outcome::Released(all) => all.iter().for_each(|item| self.record(released_label("lock", item))),
-                Outcome::Renewed(all) => all.iter().for_each(|item| self.record(renewed_label(item))),
+                Outcome::Released(all) => all.iter().for_each(|item| self.record(release_label("lock", item))),
+                Outcome::Renewed(all) => all.iter().for_each(|item| self.record(renewal_label(item))),
                 _ => {}
             }
         }
@@ -35,7 +35,7 @@ impl Coverage {
         }
     }
 
-    pub fn missing<'a>(&self, expected: &[&'a str]) -> Vec<&'a str> {
+    pub fn missing_labels<'a>(&self, expected: &[&'a str]) -> Vec<&'a str> {
         expected.iter().copied().filter(|label| !self.0.contains_key(*label)).collect()
     }
 }
@@ -54,7 +54,7 @@ fn mode_label(mode: Mode) -> &'static str {
     }
 }
 
-fn granted_label(granted: &GrantOutcome) -> String {
+fn grant_label(granted: &GrantOutcome) -> String {
     let lease = if granted.lease.is_session() { "session" } else { "lease" };
     let locks = if granted.grants.len() > 1 { "several" } else { mode_label(granted.grants[0].mode) };
     format!("{locks} {lease} confirm={}", granted.confirm)
@@ -62,7 +62,7 @@ fn granted_label(granted: &GrantOutcome) -> String {
 
 fn outcome_label(outcome: &Outcome) -> String {
     match outcome {
-        Outcome::Granted(granted) => format!("Granted {}", granted_label(granted)),
+        Outcome::Granted(granted) => format!("Granted {}", grant_label(granted)),
         Outcome::Queued(queued) => format!("Queued ahead={}", queued.ahead > 0),
         Outcome::Held(held) => {
             format!(
@@ -72,76 +72,78 @@ fn outcome_label(outcome: &Outcome) -> String {
                 held.delay_left_ms > 0
             )
         }
-        Outcome::Ended(ended) => ended_label(*ended),
+        Outcome::Ended(ended) => ended_outcome_label(*ended),
         Outcome::Cancelled(cancelled) => match cancelled {
             CancelOutcome::Kept { .. } => "Cancelled Kept".into(),
             other => format!("Cancelled {other:?}"),
         },
         Outcome::Released(all) => format!("Released several={}", all.len() > 1),
         Outcome::Renewed(all) => format!("Renewed several={}", all.len() > 1),
-        Outcome::Closed(closed) => format!("Closed {} grants={}", closed.closed, closed.grants_ended.min(2)),
-        Outcome::Founded => "Founded".into(),
+        Outcome::LeaseClosed(closed) => format!("Closed {} grants={}", closed.closed, closed.grants_ended.min(2)),
+        Outcome::Bootstrapped => "Founded".into(),
         Outcome::Done => "Done".into(),
-        Outcome::Refused(rejection) => rejection_label(rejection),
+        Outcome::Rejected(rejection) => rejection_label(rejection),
         Outcome::Deadlock(deadlock) => format!("Deadlock of {}", deadlock.cycle.len().min(4)),
-        Outcome::Opened(_) => "Opened".into(),
+        Outcome::SessionOpened(_) => "Opened".into(),
         Outcome::ValueSet(set) => match set {
             SetValueOutcome::Set { .. } => "ValueSet Set".into(),
             SetValueOutcome::Conflict { .. } => "ValueSet Conflict".into(),
             SetValueOutcome::NotHeld { reason } => format!("ValueSet NotHeld reason={}", reason.is_some()),
         },
-        Outcome::ForceReleased(released) => released_label("force", released),
+        Outcome::ForceReleased(released) => release_label("force", released),
         Outcome::AccessChanged => "AccessChanged".into(),
-        Outcome::LimitsChanged(all) => format!("LimitsChanged {}", all.iter().any(|one| one.before != one.now)),
+        Outcome::LimitsChanged(all) => {
+            format!("LimitsChanged {}", all.iter().any(|one| one.old_value != one.new_value))
+        }
     }
 }
 
-fn ended_label(ended: EndedOutcome) -> String {
+fn ended_outcome_label(ended: EndedOutcome) -> String {
     format!("Ended {:?} granted={}", ended.reason, ended.token.is_some())
 }
 
-fn released_label(prefix: &str, released: &ReleaseOutcome) -> String {
+fn release_label(prefix: &str, released: &ReleaseOutcome) -> String {
     let ReleaseOutcome { released, reason, still_held } = released;
     format!("{prefix} released={released} {reason:?} still={still_held}")
 }
 
-fn renewed_label(renewed: &RenewOutcome) -> String {
+fn renewal_label(renewed: &RenewOutcome) -> String {
     match renewed {
         RenewOutcome::Alive { .. } => "renewed Alive".into(),
         RenewOutcome::Gone { reason } => format!("renewed Gone {reason:?}"),
         RenewOutcome::TtlOutOfRange { .. } => "renewed TtlOutOfRange".into(),
-        RenewOutcome::Untouched => "renewed Untouched".into(),
+        RenewOutcome::Skipped => "renewed Untouched".into(),
         RenewOutcome::Denied => "renewed Denied".into(),
     }
 }
 
 fn rejection_label(rejection: &Rejection) -> String {
     match rejection {
-        Rejection::NotFounded => "Refused NotFounded".into(),
-        Rejection::TooLate { .. } => "Refused TooLate".into(),
+        Rejection::NotBootstrapped => "Refused NotFounded".into(),
+        Rejection::DeadlineExceeded { .. } => "Refused TooLate".into(),
         Rejection::Invalid { field, .. } => format!("Invalid {field}"),
         Rejection::LimitReached { limit, .. } => format!("LimitReached {limit}"),
         Rejection::WrongToken { .. } => "Refused WrongToken".into(),
         Rejection::BodyMismatch => "Refused BodyMismatch".into(),
-        Rejection::AlreadyAnswered { .. } => "Refused AlreadyAnswered".into(),
+        Rejection::BelowLowWaterMark { .. } => "Refused AlreadyAnswered".into(),
         Rejection::Superseded { .. } => "Refused Superseded".into(),
         Rejection::NoSession { reason, .. } => format!("Refused NoSession {reason:?}"),
-        Rejection::LimitConflict { .. } => "Refused LimitConflict".into(),
+        Rejection::PermitLimitConflict { .. } => "Refused LimitConflict".into(),
         Rejection::NotHeld { reason, .. } => format!("Refused NotHeld {reason:?}"),
-        Rejection::Level { .. } => "Refused Level".into(),
+        Rejection::FormatLevel { .. } => "Refused Level".into(),
         Rejection::Denied(denied) => crate::access::denial_label(denied),
-        Rejection::Quiet { left_ms } => format!("Refused Quiet over={}", *left_ms == 0),
+        Rejection::GracePeriod { left_ms } => format!("Refused Quiet over={}", *left_ms == 0),
     }
 }
 
 fn event_label(kind: &EventKind) -> String {
     match kind {
-        EventKind::Granted { granted, .. } => format!("event Granted {}", granted_label(granted)),
+        EventKind::Granted { grant, .. } => format!("event Granted {}", grant_label(grant)),
         EventKind::Queued { attempt, lease, .. } => {
             format!("event Queued later={} lease={}", *attempt > 1, lease.is_some())
         }
         EventKind::WaitEnded { reason, timed_out, .. } => format!("event WaitEnded {reason:?} timed_out={timed_out}"),
-        EventKind::Lost { reason, .. } => format!("event Lost {reason:?}"),
+        EventKind::GrantEnded { reason, .. } => format!("event Lost {reason:?}"),
         EventKind::Converted { mode, .. } => format!("event Converted {}", mode_label(*mode)),
         EventKind::ValueSet { .. } => "event ValueSet".into(),
         EventKind::SessionOpened { .. } => "event SessionOpened".into(),
@@ -160,12 +162,12 @@ pub const EXPECTED_LABELS: &[&str] = &[
     "broken call LeftQueue",
     "broken call NotFound",
     "broken call Superseded",
-    "broken call UndidGrant",
+    "broken call GrantReleased",
     "Cancelled Kept",
     "Cancelled LeftQueue",
     "Cancelled NotFound",
     "Cancelled Superseded",
-    "Cancelled UndidGrant",
+    "Cancelled GrantReleased",
     "Closed false grants=0",
     "Closed true grants=0",
     "Closed true grants=1",
@@ -176,11 +178,11 @@ pub const EXPECTED_LABELS: &[&str] = &[
     "Deadlock of 3",
     "Deadlock of 4",
     "Denied NotOwner",
-    "Denied Role admin",
-    "Denied Role use",
-    "Denied SecretNeeded",
-    "Denied Unknown",
-    "Denied Unnamed",
+    "Denied MissingRole admin",
+    "Denied MissingRole use",
+    "Denied SecretRequired",
+    "Denied UnknownToken",
+    "Denied TokenRequired",
     "Done",
     "Ended Cancelled granted=false",
     "Ended Cancelled granted=true",

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
-    CancelOutcome, Effects, Event, EventKind, LockView, LogTime, LossReason, Mode, Operation, RequestId, StateMachine,
-    WaiterView,
+    ApplyEffects, CancelOutcome, Event, EventKind, LockView, LogTime, LossReason, Mode, Operation, RequestId,
+    StateMachine, WaiterView,
 };
 
 use crate::calls::CallTracker;
@@ -20,7 +20,7 @@ pub struct StateBeforeEntry {
 }
 
 fn all_locks(machine: &StateMachine) -> impl Iterator<Item = LockView> {
-    NAMESPACES.iter().flat_map(|namespace| machine.locks(namespace, "", None, usize::MAX))
+    NAMESPACES.iter().flat_map(|namespace| machine.list_locks(namespace, "", None, usize::MAX))
 }
 
 impl StateBeforeEntry {
@@ -36,7 +36,7 @@ impl StateBeforeEntry {
     }
 }
 
-pub fn check_invariants(machine: &StateMachine, before: &StateBeforeEntry, effects: &Effects) -> CheckResult {
+pub fn check_invariants(machine: &StateMachine, before: &StateBeforeEntry, effects: &ApplyEffects) -> CheckResult {
     if machine.now() < before.now {
         return Err("log time went back".into());
     }
@@ -99,11 +99,11 @@ fn is_grantable(lock: &LockView, position: usize, waiter: &WaiterView) -> bool {
 
 /// Checks the effects of a node abandoning a call. A grant reported to another call must still be held, and a wait
 /// shared by another call must still be queued. Only the client may end those.
-pub fn check_abandon_spares_other_calls(
+pub fn check_abandon_isolation(
     calls: &CallTracker,
     operation: &Operation,
     outcome: &CancelOutcome,
-    effects: &Effects,
+    effects: &ApplyEffects,
 ) -> CheckResult {
     let (request, attempt, tracks_resends) = match operation {
         Operation::AbandonAcquire(abandon) => (abandon.request, abandon.attempt, true),
@@ -114,7 +114,7 @@ pub fn check_abandon_spares_other_calls(
     let context = format!("a node gave up attempt {attempt} of {request} on its own");
     let mut others = calls.live_calls(request).filter(|call| tracks_resends || call.attempt != attempt);
     let lost = |event: &Event| match event.kind {
-        EventKind::Lost { token, reason: LossReason::Cancelled, .. } => Some(token),
+        EventKind::GrantEnded { token, reason: LossReason::Cancelled, .. } => Some(token),
         _ => None,
     };
     let ended: Vec<_> = effects.events.iter().filter_map(lost).collect();
@@ -122,7 +122,7 @@ pub fn check_abandon_spares_other_calls(
         CancelOutcome::LeftQueue if others.any(|call| call.is_queued && call.attempt == attempt) => {
             Err(format!("{context}, and another call waits for it"))
         }
-        CancelOutcome::UndidGrant
+        CancelOutcome::GrantReleased
             if others.any(|call| call.granted_tokens.iter().any(|token| ended.contains(token))) =>
         {
             Err(format!("{context}, and another call was told that it holds the lock"))
@@ -132,15 +132,15 @@ pub fn check_abandon_spares_other_calls(
 }
 
 /// Checks that tokens increase and that no expired waiter is granted.
-fn check_grants(machine: &StateMachine, before: &StateBeforeEntry, effects: &Effects) -> CheckResult {
+fn check_grants(machine: &StateMachine, before: &StateBeforeEntry, effects: &ApplyEffects) -> CheckResult {
     let mut last = before.highest_token;
     // Waits that ended or got a new deadline in this entry.
     let mut rearmed = BTreeSet::new();
     for event in &effects.events {
         match &event.kind {
             EventKind::Queued { request, .. } | EventKind::WaitEnded { request, .. } => drop(rearmed.insert(*request)),
-            EventKind::Granted { request, granted, .. } => {
-                for lock in granted.grants.iter() {
+            EventKind::Granted { request, grant, .. } => {
+                for lock in grant.grants.iter() {
                     if lock.token.0 <= last {
                         return Err(format!("token {} comes after token {last}", lock.token));
                     }

@@ -29,14 +29,14 @@ fn env_u64(name: &str) -> Option<u64> {
 
 /// Runs a log, treating a panic as a failure.
 fn check_log(log: &LogSpec, run: &mut ComparisonRun) -> CheckResult {
-    catch_unwind(AssertUnwindSafe(|| run.log(log))).unwrap_or_else(|panic| {
+    catch_unwind(AssertUnwindSafe(|| run.run_log(log))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied());
         Err(format!("panic: {}", text.unwrap_or("of another kind")))
     })
 }
 
-fn fails(log: &LogSpec) -> bool {
+fn is_failing_log(log: &LogSpec) -> bool {
     check_log(log, &mut ComparisonRun::new(log.tight_bounds)).is_err()
 }
 
@@ -49,7 +49,7 @@ fn shrink(tree: &mut impl ValueTree<Value = LogSpec>) -> LogSpec {
             break;
         }
         let log = tree.current();
-        has_candidate = if fails(&log) {
+        has_candidate = if is_failing_log(&log) {
             smallest = log;
             tree.simplify()
         } else {
@@ -64,14 +64,14 @@ fn remove_redundant_steps(mut log: LogSpec) -> LogSpec {
     for index in (0..log.entries.len()).rev() {
         let mut shorter = log.clone();
         shorter.entries.remove(index);
-        if fails(&shorter) {
+        if is_failing_log(&shorter) {
             log = shorter;
             continue;
         }
         for step in (0..log.entries[index].steps.len()).rev() {
             let mut shorter = log.clone();
             shorter.entries[index].steps.remove(step);
-            if fails(&shorter) {
+            if is_failing_log(&shorter) {
                 log = shorter;
             }
         }
@@ -146,7 +146,7 @@ fn state_machine_matches_reference_model_on_random_logs() {
     }
     println!("{coverage}");
     if commands >= DEFAULT_COMMAND_COUNT && seeds.len() > 1 {
-        let missing = coverage.missing(EXPECTED_LABELS);
+        let missing = coverage.missing_labels(EXPECTED_LABELS);
         assert!(missing.is_empty(), "never happened: {missing:?}");
     }
 }

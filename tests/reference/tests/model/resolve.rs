@@ -12,13 +12,14 @@ use proptest::sample::Index;
 
 use crate::calls::CallTracker;
 use crate::steps::{
-    self, ACTORS, CLIENT_COUNT, ExactRenewal, LOCK_NAMES, LeaseSelector, NAMESPACES, SESSION_COUNT, Step, TokenSelector,
+    self, ACTORS, CLIENT_COUNT, ExactDeadline, LOCK_NAMES, LeaseSelector, NAMESPACES, SESSION_COUNT, Step,
+    TokenSelector,
 };
 
 /// Tracks the clients' request counters and earlier requests.
 #[derive(Default)]
 pub struct StepResolver {
-    counters: [u64; CLIENT_COUNT as usize],
+    request_counters: [u64; CLIENT_COUNT as usize],
     pub acquires: Vec<Acquire>,
     pub holds: Vec<Acquire>,
     pub calls: CallTracker,
@@ -77,8 +78,8 @@ const INVALID_ACQUIRE_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.owner = "somebody else".into(),
     |a| a.owner = "\t".into(),
     |a| a.metadata = "metadata".into(),
-    |a| a.lease = LeaseRequest::Own { ttl_ms: 5 },
-    |a| a.lease = LeaseRequest::Own { ttl_ms: u64::MAX },
+    |a| a.lease = LeaseRequest::Dedicated { ttl_ms: 5 },
+    |a| a.lease = LeaseRequest::Dedicated { ttl_ms: u64::MAX },
     |a| a.lease = LeaseRequest::Session { session: LeaseId(7) },
     // IDs of early dedicated leases, which stay alive for a while but are not sessions.
     |a| a.lease = LeaseRequest::Session { session: LeaseId(100) },
@@ -148,7 +149,7 @@ impl StepResolver {
     }
 
     fn next_request_id(&mut self, client: u64) -> RequestId {
-        let counter = &mut self.counters[client as usize];
+        let counter = &mut self.request_counters[client as usize];
         *counter += 1;
         RequestId { client, counter: *counter }
     }
@@ -157,18 +158,10 @@ impl StepResolver {
         self.calls.record_client_command();
         match step {
             Step::Acquire(acquire) => Operation::Acquire(self.new_acquire(acquire, model)),
-            Step::Convert {
-                client,
-                token,
-                invalid_mode,
-                wait_ms,
-                low_water_mark_distance: distance,
-                actor,
-                mutation,
-            } => {
+            Step::Convert { client, token, invalid_mode, wait_ms, low_water_mark_lag: distance, actor, mutation } => {
                 let held = resolve_token(token, model);
                 let request = self.next_request_id(*client);
-                let other = match model.grant(held.1).map(|grant| grant.mode) {
+                let other = match model.grant_view(held.1).map(|grant| grant.mode) {
                     Some(Mode::Shared) => Mode::Exclusive,
                     _ => Mode::Shared,
                 };
@@ -186,7 +179,7 @@ impl StepResolver {
                     actor: match actor {
                         None => None,
                         Some(0) => Some(ACTORS[0].into()),
-                        Some(_) => model.grant(held.1).map(|grant| grant.actor).filter(|actor| !actor.is_empty()),
+                        Some(_) => model.grant_view(held.1).map(|grant| grant.actor).filter(|actor| !actor.is_empty()),
                     },
                     lock_delay_ms: 0,
                     value: Bytes::new(),
@@ -196,7 +189,7 @@ impl StepResolver {
                 Operation::Acquire(acquire)
             }
             Step::Resend { nth_last } => self.earlier_acquire(*nth_last).map_or(Operation::Tick, Operation::Acquire),
-            Step::OtherAttempt { nth_last, attempt_delta, wait_ms, low_water_mark_distance: distance, change_body } => {
+            Step::Retry { nth_last, attempt_delta, wait_ms, low_water_mark_lag: distance, change_body } => {
                 let Some(mut acquire) = self.earlier_acquire(*nth_last) else { return Operation::Tick };
                 acquire.attempt = acquire.attempt.saturating_add_signed(*attempt_delta).max(1);
                 acquire.lowest_unanswered = low_water_mark(acquire.request.counter, *distance);
@@ -218,10 +211,10 @@ impl StepResolver {
                     unless_renewed: *unless_renewed,
                 })
             }
-            Step::Hold { nth_last, new_acquire, send_number, token, variation } => {
+            Step::Hold { nth_last, new_acquire, send_number, token, varied_field } => {
                 let existing = nth_last.and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last));
                 let acquire = match existing {
-                    Some(index) => vary_hold(self.holds[index].clone(), *variation),
+                    Some(index) => mutate_hold(self.holds[index].clone(), *varied_field),
                     None => self.new_hold(new_acquire, model),
                 };
                 let token = token.as_ref().map(|token| resolve_token(token, model).1);
@@ -235,7 +228,7 @@ impl StepResolver {
             }
             Step::AbortCall { nth_last } => self.calls.abort_call(*nth_last).unwrap_or(Operation::Tick),
             Step::CancelUnknown { client, counter_offset, attempt } => {
-                let counter = self.counters[*client as usize] + counter_offset;
+                let counter = self.request_counters[*client as usize] + counter_offset;
                 let request = RequestId { client: *client, counter };
                 Operation::CancelAcquire(CancelAcquire { request, attempt: *attempt, unless_renewed: false })
             }
@@ -247,7 +240,7 @@ impl StepResolver {
         let acquire = self.new_acquire(step, model);
         self.acquires.pop();
         let lease = match acquire.lease {
-            LeaseRequest::Own { ttl_ms } => LeaseRequest::Hold { ttl_ms },
+            LeaseRequest::Dedicated { ttl_ms } => LeaseRequest::Hold { ttl_ms },
             // Keep a lease request that is invalid for a hold.
             LeaseRequest::Session { .. } if step.mutation.is_some() => acquire.lease,
             _ => LeaseRequest::Hold { ttl_ms: 1_000 },
@@ -274,14 +267,14 @@ impl StepResolver {
         }
         let mut namespace = NAMESPACES[step.namespace].to_owned();
         let (lease, actor, sets_owner) = match &step.lease {
-            steps::LeaseRequestSpec::Dedicated { ttl_ms } => (LeaseRequest::Own { ttl_ms: *ttl_ms }, None, true),
+            steps::LeaseRequestSpec::Dedicated { ttl_ms } => (LeaseRequest::Dedicated { ttl_ms: *ttl_ms }, None, true),
             steps::LeaseRequestSpec::Session { open_session_index, session: number, sets_owner } => {
                 let sessions: Vec<LeaseId> = model.leases().filter(|lease| lease.is_session()).collect();
                 // Numbers outside the session range select any open session.
                 if *number < SESSION_COUNT {
                     (LeaseRequest::Session { session: session_id(*number) }, step.actor, *sets_owner)
                 } else if sessions.is_empty() {
-                    (LeaseRequest::Own { ttl_ms: 1_000 }, None, true)
+                    (LeaseRequest::Dedicated { ttl_ms: 1_000 }, None, true)
                 } else {
                     let open_session = *open_session_index.get(&sessions);
                     namespace = model
@@ -294,7 +287,7 @@ impl StepResolver {
         let mut acquire = Acquire {
             request,
             attempt: 1,
-            lowest_unanswered: low_water_mark(request.counter, step.low_water_mark_distance),
+            lowest_unanswered: low_water_mark(request.counter, step.low_water_mark_lag),
             namespace,
             locks,
             owner: if sets_owner { format!("owner {}", step.client) } else { String::new() },
@@ -335,7 +328,9 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             let renewal_count_lag = renewal_count_lag.as_ref().map(renewals);
             let renew = Renew { leases, all_or_nothing: *all_or_nothing };
             match renewal_count_lag {
-                Some(renewal_count_lag) => Operation::RenewSeen(ConditionalRenew { renew, seen: renewal_count_lag }),
+                Some(renewal_count_lag) => {
+                    Operation::ConditionalRenew(ConditionalRenew { renew, renewal_counts: renewal_count_lag })
+                }
                 None => Operation::Renew(renew),
             }
         }
@@ -357,7 +352,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
         }
         Step::SetValue { token, version, value: number, mutation } => {
             let ((namespace, name), token) = resolve_token(token, model);
-            let existing = model.grant(token).map_or(0, |grant| grant.version).saturating_add_signed(*version);
+            let existing = model.grant_view(token).map_or(0, |grant| grant.version).saturating_add_signed(*version);
             let mut set = SetValue { namespace, name, token, version: existing, value: value_bytes(*number) };
             apply_mutation(&mut set, mutation.as_ref(), INVALID_SET_VALUE_MUTATIONS);
             Operation::SetValue(set)
@@ -378,12 +373,9 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             let item = |(limit, value): &(Index, Option<Index>)| {
                 // Keep count limits small, or they would never be reached again.
                 let limit = *limit.get(&Limit::ALL);
-                let LimitRange { lowest, highest, .. } = limit.range();
-                let upper = if limit.unit() == LimitUnit::Count { highest.min(6) } else { highest };
-                LimitChange {
-                    limit,
-                    value: value.map(|index| lowest + index.index((upper - lowest) as usize + 1) as u64),
-                }
+                let LimitRange { min, max, .. } = limit.range();
+                let upper = if limit.unit() == LimitUnit::Count { max.min(6) } else { max };
+                LimitChange { limit, value: value.map(|index| min + index.index((upper - min) as usize + 1) as u64) }
             };
             let namespace = namespace.map(|namespace| NAMESPACES[namespace].to_owned());
             let mut change = ChangeLimits { namespace, changes: changes.iter().map(item).collect() };
@@ -392,14 +384,16 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
         }
         Step::SetLevel { level } => Operation::SetLevel(SetLevel { level: *level }),
         Step::RaiseCounters { delta } => {
-            Operation::RaiseCounters(RaiseCounters { to: model.next_token().0.saturating_add_signed(*delta) })
+            Operation::RaiseCounters(RaiseCounters { minimum: model.next_token().0.saturating_add_signed(*delta) })
         }
-        Step::Bootstrap => Operation::Found(crate::run::bootstrap_command(2, crate::strategies::bootstrap_limits())),
-        Step::EndGracePeriod => Operation::Open,
+        Step::Bootstrap => {
+            Operation::Bootstrap(crate::run::bootstrap_command(2, crate::strategies::bootstrap_limits()))
+        }
+        Step::EndGracePeriod => Operation::EndGracePeriod,
         Step::ShortenGracePeriod { delta_ms } => {
             let until =
                 LogTime((model.now().0 + model.grace_period_left_ms().unwrap_or(0)).saturating_add_signed(*delta_ms));
-            Operation::ShortenQuiet(ShortenGracePeriod { until })
+            Operation::ShortenGracePeriod(ShortenGracePeriod { until })
         }
         Step::ChangeAccess(change) => Operation::ChangeAccess(change.clone()),
         _ => Operation::Tick,
@@ -439,19 +433,19 @@ fn resolve_lease(lease: &LeaseSelector, model: &Model) -> LeaseId {
 
 fn resolve_renewal(item: &steps::RenewalSpec, model: &Model) -> RenewLease {
     let lease = resolve_lease(&item.lease, model);
-    let exact = match &item.exact {
-        ExactRenewal::Disabled => None,
-        ExactRenewal::LeaseToken(index) => {
+    let exact_for_token = match &item.exact_deadline {
+        ExactDeadline::Disabled => None,
+        ExactDeadline::LeaseToken(index) => {
             let tokens: Vec<FencingToken> = model.tokens_of_lease(lease).collect();
             if tokens.is_empty() { None } else { Some(*index.get(&tokens)) }
         }
-        ExactRenewal::AnyToken(token) => Some(resolve_token(token, model).1),
+        ExactDeadline::AnyToken(token) => Some(resolve_token(token, model).1),
     };
-    RenewLease { lease, ttl_ms: item.ttl_ms, exact }
+    RenewLease { lease, ttl_ms: item.ttl_ms, exact_for_token }
 }
 
 /// Changes one of the fields that may differ between the requests of a hold.
-fn vary_hold(mut hold: Acquire, change: u8) -> Acquire {
+fn mutate_hold(mut hold: Acquire, change: u8) -> Acquire {
     match (change, &mut hold.lease) {
         (0, LeaseRequest::Hold { ttl_ms }) => *ttl_ms = ttl_ms.saturating_mul(3),
         (1, _) => hold.wait = Wait::Try,

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use leasehold_reference::Model;
 use leasehold_state_machine::storage::SnapshotFile;
 use leasehold_state_machine::{
-    AccessEntry, Batch, BootstrapCluster, Bounds, ClusterId, Command, Effects, EntryId, Event, EventKind, LeaderStamp,
-    LeaseId, Limit, Limits, LogTime, LossReason, Mode, OpenSession, Operation, Outcome, Rejection, ReplacedCluster,
-    RestoreCluster, RowChange, StateMachine, codec,
+    AccessEntry, ApplyEffects, Batch, BootstrapCluster, Bounds, ClusterId, Command, EntryId, Event, EventKind,
+    LeaderStamp, LeaseId, Limit, Limits, LogTime, LossReason, Mode, OpenSession, Operation, Outcome, Rejection,
+    ReplacedCluster, RestoreCluster, RowChange, StateMachine, codec,
 };
 
 use crate::coverage::Coverage;
 use crate::resolve::{StepResolver, session_id};
 use crate::steps::{
-    EntrySpec, FollowUp, LOCK_NAMES, LogSpec, NAMESPACES, SESSION_COUNT, Sender, StampedBy, Step, TimeSpec,
+    EntrySpec, LOCK_NAMES, LogSpec, NAMESPACES, PostCheck, SESSION_COUNT, Sender, StampSource, Step, TimeSpec,
 };
 use crate::strategies::{bootstrap_limits, high_contention_limits};
 use crate::transcript::Transcript;
@@ -28,16 +28,16 @@ pub fn bootstrap_command(level: u32, limits: Limits) -> BootstrapCluster {
 
 /// Builds a restore command that includes limit overrides for one namespace.
 fn restore_command(
-    found: BootstrapCluster,
-    quiet_ms: u64,
-    access: Vec<AccessEntry>,
-    access_required: bool,
+    bootstrap: BootstrapCluster,
+    grace_period_ms: u64,
+    access_entries: Vec<AccessEntry>,
+    token_required: bool,
 ) -> RestoreCluster {
     let overrides = BTreeMap::from([(Limit::LeasesMax, 5), (Limit::TtlMsMax, 70_000)]);
-    let own_limits =
+    let limit_overrides =
         BTreeMap::from([(NAMESPACES[0].to_owned(), overrides), (NAMESPACES[1].to_owned(), BTreeMap::new())]);
-    let replaced = vec![ReplacedCluster { cluster: ClusterId(8), addresses: vec!["a:1".into()] }];
-    RestoreCluster { found, own_limits, quiet_ms, replaced, access, access_required }
+    let replaced_clusters = vec![ReplacedCluster { cluster: ClusterId(8), addresses: vec!["a:1".into()] }];
+    RestoreCluster { bootstrap, limit_overrides, grace_period_ms, replaced_clusters, access_entries, token_required }
 }
 
 fn open_session_operation(number: u64) -> Operation {
@@ -55,7 +55,7 @@ fn open_session_operation(number: u64) -> Operation {
 fn tight_bounds() -> Bounds {
     Bounds {
         expiries_per_entry_max: 3,
-        expiries_with_commands_max: 2,
+        command_entry_expiries_max: 2,
         expiries_per_command: 1,
         side_effects_per_entry_max: 2,
         expiry_checks_per_lock_max: 2,
@@ -111,18 +111,18 @@ impl ComparisonRun {
     }
 
     /// Bootstraps the cluster and runs the whole log.
-    pub fn log(&mut self, log: &LogSpec) -> CheckResult {
+    pub fn run_log(&mut self, log: &LogSpec) -> CheckResult {
         let leader = self.leader;
         let limits = if log.high_contention { high_contention_limits() } else { bootstrap_limits() };
         let bootstrap = match log.grace_period_ms {
-            None => Operation::Found(bootstrap_command(log.level, limits)),
+            None => Operation::Bootstrap(bootstrap_command(log.level, limits)),
             Some(quiet_ms) => {
-                let access = if log.restores_access { access::backup_entries() } else { Vec::new() };
-                Operation::Refound(restore_command(
+                let access = if log.restores_principals { access::backup_entries() } else { Vec::new() };
+                Operation::Restore(restore_command(
                     bootstrap_command(log.level, limits),
                     quiet_ms,
                     access,
-                    log.restores_access && log.tight_bounds,
+                    log.restores_principals && log.tight_bounds,
                 ))
             }
         };
@@ -132,7 +132,7 @@ impl ComparisonRun {
         }
         let command = |operation| Command { principal: None, not_after: None, operation };
         let commands = first.into_iter().map(command).collect();
-        self.apply_and_compare(Batch { at: LogTime(0), stamped_by: leader, commands })?;
+        self.apply_and_compare(Batch { time: LogTime(0), stamped_by: leader, commands })?;
         for entry in &log.entries {
             self.run_entry(entry, log.time_divisor)?;
         }
@@ -141,27 +141,30 @@ impl ComparisonRun {
     }
 
     fn run_entry(&mut self, entry: &EntrySpec, time_divisor: u64) -> CheckResult {
-        if entry.stamped_by == StampedBy::NewLeader {
+        if entry.stamp_source == StampSource::NewLeader {
             self.leader.term += 1;
         }
         let shift = |by: i64| LogTime(self.model.now().0.saturating_add_signed(by));
-        let at = match entry.time {
+        let time = match entry.time {
             TimeSpec::Advance(ms) => shift(ms / time_divisor as i64),
             TimeSpec::NearDeadline(offset_ms) => LogTime(
                 self.model.earliest_deadline().map_or(0, |deadline| deadline.0.saturating_add_signed(offset_ms)),
             ),
         };
-        let not_after = entry.not_after.map(shift);
-        let stamped_by =
-            if entry.stamped_by == StampedBy::DeposedLeader { LeaderStamp { term: 0, node: 1 } } else { self.leader };
+        let not_after = entry.deadline_offset_ms.map(shift);
+        let stamped_by = if entry.stamp_source == StampSource::DeposedLeader {
+            LeaderStamp { term: 0, node: 1 }
+        } else {
+            self.leader
+        };
         let commands = entry.steps.iter().map(|(by, step)| self.build_command(by, step, not_after)).collect();
-        self.apply_and_compare(Batch { at, stamped_by, commands })?;
-        match entry.follow_up {
-            FollowUp::Nothing => Ok(()),
-            FollowUp::Checkpoint => self.check_checkpoint(),
-            FollowUp::Replay => self.check_replay(),
-            FollowUp::Restore => self.check_restore(),
-            FollowUp::Snapshot => self.check_snapshot(),
+        self.apply_and_compare(Batch { time, stamped_by, commands })?;
+        match entry.post_check {
+            PostCheck::Skip => Ok(()),
+            PostCheck::Checkpoint => self.check_checkpoint(),
+            PostCheck::Replay => self.check_replay(),
+            PostCheck::Restore => self.check_restore(),
+            PostCheck::Snapshot => self.check_snapshot(),
         }
     }
 
@@ -178,19 +181,21 @@ impl ComparisonRun {
         if let Some(transcript) = &mut self.transcript {
             transcript.append_entry(id, &batch);
         }
-        let decoded = round_trip(&batch)?;
+        let decoded = round_trip_batch(&batch)?;
         let before = invariants::StateBeforeEntry::capture(&self.machine);
         let precheck = self.precheck_label(&decoded);
         let level = self.machine.level();
         let actual = self.machine.apply(id, &decoded);
-        let actual =
-            Effects { outcomes: actual.outcomes.into_iter().map(strip_error_text).collect(), events: actual.events };
+        let actual = ApplyEffects {
+            outcomes: actual.outcomes.into_iter().map(strip_error_text).collect(),
+            events: actual.events,
+        };
         if let Some(transcript) = &mut self.transcript {
             transcript.append_effects(&actual);
         }
         if let (Some(holders), Some(outcome)) = (precheck, actual.outcomes.first()) {
             self.coverage.record(format!("busy before the entry: {holders}"));
-            if !matches!(outcome, Outcome::Held(_) | Outcome::Refused(_)) {
+            if !matches!(outcome, Outcome::Held(_) | Outcome::Rejected(_)) {
                 return Err(format!("a try that needed no entry, as it could only be refused, came to {outcome:?}"));
             }
         }
@@ -205,7 +210,7 @@ impl ComparisonRun {
         ensure_equal("number of outcomes", &actual.outcomes.len(), &expected.outcomes.len())?;
         ensure_equal("events", &actual.events, &expected.events)?;
         self.coverage.record_effects(&actual);
-        if batch.commands.iter().all(access::cannot_cancel_wait) && actual.events.iter().any(is_cancelled_wait) {
+        if batch.commands.iter().all(access::never_cancels_wait) && actual.events.iter().any(is_cancelled_wait) {
             self.coverage.record("a wait ended with the rights of its caller".into());
         }
         self.compare_views()?;
@@ -224,7 +229,7 @@ impl ComparisonRun {
     /// entry.
     fn precheck_label(&self, batch: &Batch) -> Option<&'static str> {
         let Operation::Acquire(acquire) = &batch.commands.first()?.operation else { return None };
-        let held = self.machine.precheck_try_lock(acquire, batch.at)?;
+        let held = self.machine.precheck_try_lock(acquire, batch.time)?;
         Some(match held.holders.first().map(|holder| holder.mode) {
             None => "a lock-delay",
             Some(Mode::Exclusive) => "exclusive",
@@ -245,16 +250,16 @@ impl ComparisonRun {
         for namespace in NAMESPACES {
             ensure_equal("limits", &*machine.limits(namespace), model.limits_of(namespace))?;
             for name in LOCK_NAMES {
-                let view = model.lock(namespace, name);
-                ensure_equal("lock", &machine.lock(namespace, name), &view)?;
+                let view = model.lock_view(namespace, name);
+                ensure_equal("lock", &machine.get_lock(namespace, name), &view)?;
                 let waiters = view.as_ref().map_or(0, |view| view.waiter_count);
                 ensure_equal("waiter count", &machine.waiter_count(namespace, name), &waiters)?;
             }
-            ensure_equal("listed locks", &machine.locks(namespace, "", None, 99), &model.locks(namespace))?;
+            ensure_equal("listed locks", &machine.list_locks(namespace, "", None, 99), &model.locks(namespace))?;
             let mut sessions =
-                (0..SESSION_COUNT).filter_map(|number| model.session(session_id(number))).collect::<Vec<_>>();
+                (0..SESSION_COUNT).filter_map(|number| model.session_view(session_id(number))).collect::<Vec<_>>();
             sessions.retain(|view| view.namespace == namespace);
-            ensure_equal("sessions", &machine.sessions(namespace, None, 99), &sessions)?;
+            ensure_equal("sessions", &machine.list_sessions(namespace, None, 99), &sessions)?;
         }
         self.compare_lookups_by_id()
     }
@@ -263,7 +268,7 @@ impl ComparisonRun {
     fn compare_lookups_by_id(&self) -> CheckResult {
         let (machine, model) = (&self.machine, &self.model);
         for acquire in self.resolver.acquires.iter().rev().take(10).chain(self.resolver.holds.iter().rev().take(5)) {
-            ensure_equal("request", &machine.request(acquire.request), &model.request(acquire.request))?;
+            ensure_equal("request", &machine.request_status(acquire.request), &model.request_view(acquire.request))?;
         }
         let last = model.next_lease().0;
         let numbered = (last.saturating_sub(6)..=last).map(LeaseId);
@@ -271,7 +276,7 @@ impl ComparisonRun {
         access::compare_access(machine, model, &leases)?;
         for lease in leases {
             ensure_equal("lease", &machine.lease_left_ms(lease), &model.lease_left_ms(lease))?;
-            ensure_equal("session", &machine.session(lease), &model.session(lease))?;
+            ensure_equal("session", &machine.get_session(lease), &model.session_view(lease))?;
             ensure_equal("end of lease", &machine.lease_end_reason(lease), &model.lease_end_reason(lease))?;
         }
         for nth_last in 0..6 {
@@ -286,7 +291,7 @@ impl ComparisonRun {
     /// Checks that the accumulated changes reproduce the full set of rows.
     fn check_checkpoint(&mut self) -> CheckResult {
         let changes = self.machine.take_changes();
-        ensure_equal("applied in the changes", &changes.applied, &self.machine.applied())?;
+        ensure_equal("applied in the changes", &changes.last_applied, &self.machine.last_applied())?;
         if !changes.rows.windows(2).all(|pair| pair[0].key < pair[1].key) {
             return Err("changed rows are not in key order".into());
         }
@@ -298,7 +303,7 @@ impl ComparisonRun {
             }
         }
         self.log.clear();
-        let rows: BTreeMap<_, _> = self.machine.rows().into_iter().collect();
+        let rows: BTreeMap<_, _> = self.machine.to_rows().into_iter().collect();
         if rows == self.checkpoint_rows {
             Ok(())
         } else {
@@ -310,7 +315,7 @@ impl ComparisonRun {
     fn check_replay(&mut self) -> CheckResult {
         let mut copy = match self.checkpoint_rows.is_empty() {
             true => StateMachine::new(),
-            false => from_rows(self.checkpoint_rows.clone())?,
+            false => machine_from_rows(self.checkpoint_rows.clone())?,
         }
         .with_bounds(self.bounds);
         for (id, batch) in &self.log {
@@ -320,27 +325,27 @@ impl ComparisonRun {
     }
 
     fn check_restore(&mut self) -> CheckResult {
-        let copy = from_rows(self.machine.rows())?;
+        let copy = machine_from_rows(self.machine.to_rows())?;
         self.compare_and_replace_machine(copy.with_bounds(self.bounds))?;
         // The copy has no pending changes, so its rows become the checkpoint.
-        self.checkpoint_rows = self.machine.rows().into_iter().collect();
+        self.checkpoint_rows = self.machine.to_rows().into_iter().collect();
         self.log.clear();
         Ok(())
     }
 
     fn check_snapshot(&mut self) -> CheckResult {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let file = SnapshotFile::write_state(dir.path(), &mut self.machine).map_err(|error| error.to_string())?;
+        let file = SnapshotFile::write_from_state(dir.path(), &mut self.machine).map_err(|error| error.to_string())?;
         let copy = file.load().map_err(|error| error.to_string())?.with_bounds(self.bounds);
         self.compare_and_replace_machine(copy)?;
-        self.checkpoint_rows = self.machine.rows().into_iter().collect();
+        self.checkpoint_rows = self.machine.to_rows().into_iter().collect();
         self.log.clear();
         Ok(())
     }
 
     fn compare_and_replace_machine(&mut self, mut copy: StateMachine) -> CheckResult {
         ensure_equal("state hash of the copy", &copy.state_hash(), &self.machine.state_hash())?;
-        if copy.rows() != self.machine.rows() {
+        if copy.to_rows() != self.machine.to_rows() {
             return Err("the copy has other rows".into());
         }
         self.machine = copy;
@@ -352,23 +357,23 @@ fn is_cancelled_wait(event: &Event) -> bool {
     matches!(event.kind, EventKind::WaitEnded { reason: LossReason::Cancelled, .. })
 }
 
-fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<StateMachine, String> {
+fn machine_from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<StateMachine, String> {
     StateMachine::from_rows(rows).map_err(|error| format!("rows make no machine: {error}"))
 }
 
 /// Removes the human-readable error text, which the model does not produce.
 fn strip_error_text(outcome: Outcome) -> Outcome {
     match outcome {
-        Outcome::Refused(Rejection::Invalid { field, .. }) => {
-            Outcome::Refused(Rejection::Invalid { field, problem: String::new() })
+        Outcome::Rejected(Rejection::Invalid { field, .. }) => {
+            Outcome::Rejected(Rejection::Invalid { field, problem: String::new() })
         }
         other => other,
     }
 }
 
-fn round_trip(batch: &Batch) -> Result<Batch, String> {
+fn round_trip_batch(batch: &Batch) -> Result<Batch, String> {
     let commands: Vec<_> = batch.commands.iter().map(codec::encode_command).collect();
-    let decoded = codec::decode_batch(&codec::encode_batch(batch.at, batch.stamped_by, &commands));
+    let decoded = codec::decode_batch(&codec::encode_batch(batch.time, batch.stamped_by, &commands));
     let decoded = decoded.map_err(|error| format!("what was encoded does not decode: {error}"))?;
     ensure_equal("batch after its bytes", &decoded, batch)?;
     Ok(decoded)

@@ -24,18 +24,18 @@ pub struct LogSpec {
     /// If set, the cluster starts from a restore with a grace period of this length.
     pub grace_period_ms: Option<u64>,
     /// Whether the restore includes principals.
-    pub restores_access: bool,
+    pub restores_principals: bool,
     pub entries: Vec<EntrySpec>,
 }
 
 #[derive(Debug, Clone)]
 pub struct EntrySpec {
     pub time: TimeSpec,
-    pub stamped_by: StampedBy,
+    pub stamp_source: StampSource,
     /// Relative to log time before the entry.
-    pub not_after: Option<i64>,
+    pub deadline_offset_ms: Option<i64>,
     pub steps: Vec<(Sender, Step)>,
-    pub follow_up: FollowUp,
+    pub post_check: PostCheck,
 }
 
 /// The timestamp of an entry.
@@ -49,7 +49,7 @@ pub enum TimeSpec {
 
 /// Which leader stamped the entry.
 #[derive(Debug, Clone, PartialEq)]
-pub enum StampedBy {
+pub enum StampSource {
     Leader,
     NewLeader,
     /// A leader of an earlier term.
@@ -58,8 +58,8 @@ pub enum StampedBy {
 
 /// A check to run after the entry.
 #[derive(Debug, Clone, PartialEq)]
-pub enum FollowUp {
-    Nothing,
+pub enum PostCheck {
+    Skip,
     /// Takes the changed rows.
     Checkpoint,
     /// Continues with a state machine rebuilt from the last checkpoint and the subsequent entries.
@@ -73,7 +73,7 @@ pub enum FollowUp {
 #[derive(Debug, Clone)]
 pub enum Sender {
     Anonymous,
-    Secret,
+    ClusterSecret,
     /// An access token, which may or may not be registered.
     Token(u8),
     /// A registered principal, if there is one.
@@ -91,7 +91,7 @@ pub enum Step {
         /// Overrides the target mode, possibly with the current mode or with permits.
         invalid_mode: Option<ModeSpec>,
         wait_ms: Option<u64>,
-        low_water_mark_distance: u64,
+        low_water_mark_lag: u64,
         actor: Option<usize>,
         mutation: Option<Index>,
     },
@@ -100,11 +100,11 @@ pub enum Step {
         nth_last: usize,
     },
     /// A different attempt of an earlier acquire, possibly with a different wait or body.
-    OtherAttempt {
+    Retry {
         nth_last: usize,
         attempt_delta: i32,
         wait_ms: Option<Option<u64>>,
-        low_water_mark_distance: u64,
+        low_water_mark_lag: u64,
         change_body: bool,
     },
     /// A cancel sent by the client.
@@ -125,7 +125,7 @@ pub enum Step {
     /// Repeats an earlier hold or starts a new one.
     Hold {
         /// Selects which field differs from the hold's first request.
-        variation: u8,
+        varied_field: u8,
         nth_last: Option<usize>,
         new_acquire: AcquireSpec,
         send_number: u32,
@@ -202,7 +202,7 @@ pub struct AcquireSpec {
     pub locks: Vec<(usize, ModeSpec)>,
     pub lease: LeaseRequestSpec,
     pub wait_ms: Option<u64>,
-    pub low_water_mark_distance: u64,
+    pub low_water_mark_lag: u64,
     pub actor: Option<usize>,
     pub lock_delay_ms: u64,
     pub value: u8,
@@ -250,12 +250,12 @@ pub enum LeaseSelector {
 pub struct RenewalSpec {
     pub lease: LeaseSelector,
     pub ttl_ms: Option<u64>,
-    pub exact: ExactRenewal,
+    pub exact_deadline: ExactDeadline,
 }
 
 /// Whether a renewal sets an exact deadline, and with which token.
 #[derive(Debug, Clone)]
-pub enum ExactRenewal {
+pub enum ExactDeadline {
     Disabled,
     /// Uses one of the lease's own tokens.
     LeaseToken(Index),

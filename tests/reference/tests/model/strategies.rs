@@ -6,8 +6,8 @@ use proptest::sample::Index;
 
 use crate::access::{anonymous_steps, authenticated_steps};
 use crate::steps::{
-    ACTORS, AcquireSpec, CLIENT_COUNT, EntrySpec, ExactRenewal, FollowUp, LOCK_NAMES, LeaseRequestSpec, LeaseSelector,
-    LogSpec, ModeSpec, NAMESPACES, RenewalSpec, SESSION_COUNT, Sender, StampedBy, Step, TimeSpec, TokenSelector,
+    ACTORS, AcquireSpec, CLIENT_COUNT, EntrySpec, ExactDeadline, LOCK_NAMES, LeaseRequestSpec, LeaseSelector, LogSpec,
+    ModeSpec, NAMESPACES, PostCheck, RenewalSpec, SESSION_COUNT, Sender, StampSource, Step, TimeSpec, TokenSelector,
 };
 
 const ENTRIES_PER_LOG_MAX: usize = 100;
@@ -15,10 +15,10 @@ const ENTRIES_PER_LOG_MAX: usize = 100;
 pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
     let time_divisor = prop_oneof![Just(1u64), Just(4), Just(20)];
     prop_oneof![
-        6 => log_with(any::<bool>(), time_divisor.clone(), Just(false), grace_period_ms(0.08), anonymous_steps(step_strategy())),
+        6 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(false), grace_period_ms(0.08), anonymous_steps(step_strategy())),
         // Slow down time so that queues can build up.
-        4 => log_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
-        3 => log_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
+        4 => log_strategy_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
+        3 => log_strategy_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
     ]
 }
 
@@ -26,7 +26,7 @@ fn grace_period_ms(weight: f64) -> impl Strategy<Value = Option<u64>> {
     prop::option::weighted(weight, 0..600u64)
 }
 
-fn log_with(
+fn log_strategy_with(
     tight_bounds: impl Strategy<Value = bool>,
     time_divisor: impl Strategy<Value = u64>,
     high_contention: impl Strategy<Value = bool>,
@@ -44,14 +44,16 @@ fn log_with(
         prop::collection::vec(entry_strategy(step), 1..ENTRIES_PER_LOG_MAX),
     )
         .prop_map(
-            |(tight_bounds, time_divisor, level, high_contention, grace_period_ms, restores_access, entries)| LogSpec {
-                tight_bounds,
-                time_divisor,
-                level,
-                high_contention,
-                grace_period_ms,
-                restores_access,
-                entries,
+            |(tight_bounds, time_divisor, level, high_contention, grace_period_ms, restores_principals, entries)| {
+                LogSpec {
+                    tight_bounds,
+                    time_divisor,
+                    level,
+                    high_contention,
+                    grace_period_ms,
+                    restores_principals,
+                    entries,
+                }
             },
         )
 }
@@ -59,7 +61,7 @@ fn log_with(
 /// Generates acquires that tend to deadlock: one lock, a session, an actor and a long wait.
 fn deadlock_step() -> impl Strategy<Value = Step> {
     let mode = prop_oneof![3 => Just(ModeSpec::Exclusive), 1 => Just(ModeSpec::Shared)];
-    (client(), 0..LOCK_NAMES.len(), mode, any::<Index>(), 0..ACTORS.len(), 1_000..2_000u64).prop_map(
+    (client_strategy(), 0..LOCK_NAMES.len(), mode, any::<Index>(), 0..ACTORS.len(), 1_000..2_000u64).prop_map(
         |(client, name, mode, open_session_index, actor, wait_ms)| {
             Step::Acquire(AcquireSpec {
                 client,
@@ -67,7 +69,7 @@ fn deadlock_step() -> impl Strategy<Value = Step> {
                 locks: vec![(name, mode)],
                 lease: LeaseRequestSpec::Session { open_session_index, session: SESSION_COUNT, sets_owner: false },
                 wait_ms: Some(wait_ms),
-                low_water_mark_distance: 0,
+                low_water_mark_lag: 0,
                 actor: Some(actor),
                 lock_delay_ms: 0,
                 value: 0,
@@ -85,59 +87,73 @@ fn entry_strategy(step: impl Strategy<Value = (Sender, Step)>) -> impl Strategy<
         1 => (10_000..70_000i64).prop_map(TimeSpec::Advance),
         4 => (-1..=1i64).prop_map(TimeSpec::NearDeadline),
     ];
-    let stamped_by = prop_oneof![30 => Just(StampedBy::Leader), 1 => Just(StampedBy::NewLeader), 2 => Just(StampedBy::DeposedLeader)];
-    let not_after = prop_oneof![5 => Just(None), 1 => (-500..62_000i64).prop_map(Some)];
-    let follow_up = prop_oneof![
-        400 => Just(FollowUp::Nothing),
-        50 => Just(FollowUp::Checkpoint),
-        20 => Just(FollowUp::Replay),
-        20 => Just(FollowUp::Restore),
-        1 => Just(FollowUp::Snapshot),
+    let stamp_source = prop_oneof![30 => Just(StampSource::Leader), 1 => Just(StampSource::NewLeader), 2 => Just(StampSource::DeposedLeader)];
+    let deadline_offset_ms = prop_oneof![5 => Just(None), 1 => (-500..62_000i64).prop_map(Some)];
+    let post_check = prop_oneof![
+        400 => Just(PostCheck::Skip),
+        50 => Just(PostCheck::Checkpoint),
+        20 => Just(PostCheck::Replay),
+        20 => Just(PostCheck::Restore),
+        1 => Just(PostCheck::Snapshot),
     ];
-    (time, stamped_by, not_after, prop::collection::vec(step, 0..7), follow_up).prop_map(
-        |(time, stamped_by, not_after, steps, follow_up)| EntrySpec { time, stamped_by, not_after, steps, follow_up },
+    (time, stamp_source, deadline_offset_ms, prop::collection::vec(step, 0..7), post_check).prop_map(
+        |(time, stamp_source, deadline_offset_ms, steps, post_check)| EntrySpec {
+            time,
+            stamp_source,
+            deadline_offset_ms,
+            steps,
+            post_check,
+        },
     )
 }
 
 fn step_strategy() -> impl Strategy<Value = Step> {
     let mutation = || prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
-    let convert =
-        (client(), token(), invalid_conversion_mode(), wait_ms(), low_water_mark_distance(), actor(), mutation())
-            .prop_map(|(client, token, invalid_mode, wait_ms, mark_distance, actor, mutation)| Step::Convert {
-                client,
-                token,
-                invalid_mode,
-                wait_ms,
-                low_water_mark_distance: mark_distance,
-                actor,
-                mutation,
-            });
-    let later_wait = prop_oneof![Just(None), wait_ms().prop_map(Some)];
+    let convert = (
+        client_strategy(),
+        token_strategy(),
+        invalid_conversion_mode(),
+        wait_strategy(),
+        low_water_mark_lag(),
+        actor_strategy(),
+        mutation(),
+    )
+        .prop_map(|(client, token, invalid_mode, wait_ms, mark_distance, actor, mutation)| Step::Convert {
+            client,
+            token,
+            invalid_mode,
+            wait_ms,
+            low_water_mark_lag: mark_distance,
+            actor,
+            mutation,
+        });
+    let later_wait = prop_oneof![Just(None), wait_strategy().prop_map(Some)];
     let later_attempt = (
         0..10usize,
         prop_oneof![1 => Just(-1i32), 10 => 0..3i32],
         later_wait,
-        low_water_mark_distance(),
+        low_water_mark_lag(),
         prop::bool::weighted(0.05),
     )
-        .prop_map(|(nth_last, attempt_delta, wait_ms, mark_distance, change_body)| Step::OtherAttempt {
+        .prop_map(|(nth_last, attempt_delta, wait_ms, mark_distance, change_body)| Step::Retry {
             nth_last,
             attempt_delta,
             wait_ms,
-            low_water_mark_distance: mark_distance,
+            low_water_mark_lag: mark_distance,
             change_body,
         });
     let release = (
-        prop_oneof![8 => prop::collection::vec(token(), 1), 2 => prop::collection::vec(token(), 1..4)],
+        prop_oneof![8 => prop::collection::vec(token_strategy(), 1), 2 => prop::collection::vec(token_strategy(), 1..4)],
         any::<bool>(),
         mutation(),
     )
         .prop_map(|(tokens, all_or_nothing, mutation)| Step::Release { tokens, all_or_nothing, mutation });
     let renewal_count_lag = prop_oneof![2 => Just(None), 2 => Just(Some(0u32)), 1 => Just(Some(1u32))];
-    let renew = (prop::collection::vec(renew_lease(), 0..4), prop::bool::weighted(0.3), renewal_count_lag).prop_map(
-        |(leases, all_or_nothing, renewal_count_lag)| Step::Renew { leases, all_or_nothing, renewal_count_lag },
-    );
-    let open = (0..SESSION_COUNT, namespace(), ttl_ms(), 0..8u64, mutation()).prop_map(
+    let renew =
+        (prop::collection::vec(renewal_strategy(), 0..4), prop::bool::weighted(0.3), renewal_count_lag).prop_map(
+            |(leases, all_or_nothing, renewal_count_lag)| Step::Renew { leases, all_or_nothing, renewal_count_lag },
+        );
+    let open = (0..SESSION_COUNT, namespace_strategy(), ttl_strategy(), 0..8u64, mutation()).prop_map(
         |(session, namespace, ttl_ms, owner, mutation)| Step::OpenSession {
             session,
             namespace,
@@ -146,21 +162,21 @@ fn step_strategy() -> impl Strategy<Value = Step> {
             mutation,
         },
     );
-    let set_value = (token(), prop_oneof![6 => Just(0i64), 1 => -1..3i64], 0..3u8, mutation())
+    let set_value = (token_strategy(), prop_oneof![6 => Just(0i64), 1 => -1..3i64], 0..3u8, mutation())
         .prop_map(|(token, version, value, mutation)| Step::SetValue { token, version, value, mutation });
     let hold = (
         prop::option::weighted(0.65, 0..5usize),
         acquire_strategy(),
         prop_oneof![3 => Just(0u32), 3 => 1..5u32],
-        prop::option::weighted(0.15, token()),
+        prop::option::weighted(0.15, token_strategy()),
         0..7u8,
     )
-        .prop_map(|(nth_last, new_acquire, send_number, token, variation)| Step::Hold {
+        .prop_map(|(nth_last, new_acquire, send_number, token, varied_field)| Step::Hold {
             nth_last,
             new_acquire,
             send_number,
             token,
-            variation,
+            varied_field,
         });
     prop_oneof![
         30 => acquire_strategy().prop_map(Step::Acquire),
@@ -170,17 +186,17 @@ fn step_strategy() -> impl Strategy<Value = Step> {
         6 => (0..8usize, prop_oneof![99 => 1..4u32, 1 => Just(0u32)], any::<bool>())
             .prop_map(|(nth_last, attempt, unless_renewed)| Step::Cancel { nth_last, attempt, unless_renewed }),
         4 => (0..8usize).prop_map(|nth_last| Step::AbortCall { nth_last }),
-        1 => (client(), 0..4u64, 1..4u32)
+        1 => (client_strategy(), 0..4u64, 1..4u32)
             .prop_map(|(client, counter_offset, attempt)| Step::CancelUnknown { client, counter_offset, attempt }),
         9 => hold,
         3 => prop::option::weighted(0.8, 0..6usize).prop_map(|nth_last| Step::EndHold { nth_last }),
         11 => release,
         6 => renew,
-        2 => lease().prop_map(|lease| Step::CloseLease { lease }),
+        2 => lease_strategy().prop_map(|lease| Step::CloseLease { lease }),
         5 => open,
         3 => set_value,
-        3 => (token(), mutation()).prop_map(|(token, mutation)| Step::ForceRelease { token, mutation }),
-        1 => (prop::option::of(0..NAMESPACES.len()), limits(), mutation())
+        3 => (token_strategy(), mutation()).prop_map(|(token, mutation)| Step::ForceRelease { token, mutation }),
+        1 => (prop::option::of(0..NAMESPACES.len()), limits_strategy(), mutation())
             .prop_map(|(namespace, limits, mutation)| Step::SetLimits { namespace, limits, mutation }),
         2 => (prop::option::weighted(0.8, 0..NAMESPACES.len()), limit_changes(), mutation())
             .prop_map(|(namespace, changes, mutation)| Step::ChangeLimits { namespace, changes, mutation }),
@@ -194,15 +210,15 @@ fn step_strategy() -> impl Strategy<Value = Step> {
 }
 
 fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
-    let lock_request = || (0..LOCK_NAMES.len(), mode());
+    let lock_request = || (0..LOCK_NAMES.len(), mode_strategy());
     let locks = prop_oneof![
         5 => prop::collection::vec(lock_request(), 1),
         2 => prop::collection::vec(lock_request(), 2..4),
-        1 => mode().prop_map(|mode| vec![(0, mode), (1, mode), (2, mode)]),
-        1 => mode().prop_map(|mode| vec![(3, mode), (1, mode)]),
+        1 => mode_strategy().prop_map(|mode| vec![(0, mode), (1, mode), (2, mode)]),
+        1 => mode_strategy().prop_map(|mode| vec![(3, mode), (1, mode)]),
     ];
     let lease = prop_oneof![
-        3 => ttl_ms().prop_map(|ttl_ms| LeaseRequestSpec::Dedicated { ttl_ms }),
+        3 => ttl_strategy().prop_map(|ttl_ms| LeaseRequestSpec::Dedicated { ttl_ms }),
         5 => (any::<Index>(), 0..SESSION_COUNT * 8, prop::bool::weighted(0.9))
             .prop_map(|(open_session_index, session, sets_owner)| LeaseRequestSpec::Session { open_session_index, session, sets_owner }),
     ];
@@ -210,8 +226,8 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
     let value = prop_oneof![8 => Just(0u8), 1 => 1..3u8];
     let mutation = prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
     (
-        (client(), namespace(), locks, lease, wait_ms()),
-        (low_water_mark_distance(), actor(), lock_delay_ms, value, mutation),
+        (client_strategy(), namespace_strategy(), locks, lease, wait_strategy()),
+        (low_water_mark_lag(), actor_strategy(), lock_delay_ms, value, mutation),
     )
         .prop_map(
             |((client, namespace, locks, lease, wait_ms), (mark_distance, actor, lock_delay_ms, value, mutation))| {
@@ -221,7 +237,7 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
                     locks,
                     lease,
                     wait_ms,
-                    low_water_mark_distance: mark_distance,
+                    low_water_mark_lag: mark_distance,
                     actor,
                     lock_delay_ms,
                     value,
@@ -232,11 +248,11 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
 }
 
 /// The last client is rare, because the tight bounds have no room for it.
-fn client() -> impl Strategy<Value = u64> {
+fn client_strategy() -> impl Strategy<Value = u64> {
     prop_oneof![20 => 0..CLIENT_COUNT - 1, 1 => Just(CLIENT_COUNT - 1)]
 }
 
-fn mode() -> impl Strategy<Value = ModeSpec> {
+fn mode_strategy() -> impl Strategy<Value = ModeSpec> {
     prop_oneof![
         4 => Just(ModeSpec::Exclusive),
         5 => Just(ModeSpec::Shared),
@@ -246,33 +262,33 @@ fn mode() -> impl Strategy<Value = ModeSpec> {
 }
 
 fn invalid_conversion_mode() -> impl Strategy<Value = Option<ModeSpec>> {
-    prop_oneof![20 => Just(None), 1 => mode().prop_map(Some)]
+    prop_oneof![20 => Just(None), 1 => mode_strategy().prop_map(Some)]
 }
 
 /// `None` means a try-lock.
-fn wait_ms() -> impl Strategy<Value = Option<u64>> {
+fn wait_strategy() -> impl Strategy<Value = Option<u64>> {
     prop_oneof![6 => Just(None), 24 => (1..2_000u64).prop_map(Some)]
 }
 
-fn ttl_ms() -> impl Strategy<Value = u64> {
+fn ttl_strategy() -> impl Strategy<Value = u64> {
     prop_oneof![50 => 100..3_000u64, 2 => Just(80_000u64)]
 }
 
-fn namespace() -> impl Strategy<Value = usize> {
+fn namespace_strategy() -> impl Strategy<Value = usize> {
     prop_oneof![12 => Just(0usize), 1 => Just(1usize)]
 }
 
-fn actor() -> impl Strategy<Value = Option<usize>> {
+fn actor_strategy() -> impl Strategy<Value = Option<usize>> {
     prop::option::weighted(0.7, 0..ACTORS.len())
 }
 
 /// Generates the position of the low-water mark: 1 puts it at the request's counter, and each further step one lower. 0
 /// means that no mark is sent.
-fn low_water_mark_distance() -> impl Strategy<Value = u64> {
+fn low_water_mark_lag() -> impl Strategy<Value = u64> {
     prop_oneof![40 => Just(0u64), 40 => 1..6u64]
 }
 
-fn token() -> impl Strategy<Value = TokenSelector> {
+fn token_strategy() -> impl Strategy<Value = TokenSelector> {
     prop_oneof![
         30 => any::<Index>().prop_map(TokenSelector::Held),
         4 => (0..8u64).prop_map(TokenSelector::Recent),
@@ -280,7 +296,7 @@ fn token() -> impl Strategy<Value = TokenSelector> {
     ]
 }
 
-fn lease() -> impl Strategy<Value = LeaseSelector> {
+fn lease_strategy() -> impl Strategy<Value = LeaseSelector> {
     prop_oneof![
         4 => any::<Index>().prop_map(LeaseSelector::Live),
         1 => (0..6u64).prop_map(LeaseSelector::Recent),
@@ -288,14 +304,18 @@ fn lease() -> impl Strategy<Value = LeaseSelector> {
     ]
 }
 
-fn renew_lease() -> impl Strategy<Value = RenewalSpec> {
-    let ttl_ms = prop_oneof![3 => Just(None), 3 => ttl_ms().prop_map(Some), 1 => (1..150u64).prop_map(Some)];
-    let exact = prop_oneof![
-        4 => Just(ExactRenewal::Disabled),
-        2 => any::<Index>().prop_map(ExactRenewal::LeaseToken),
-        1 => token().prop_map(ExactRenewal::AnyToken),
+fn renewal_strategy() -> impl Strategy<Value = RenewalSpec> {
+    let ttl_ms = prop_oneof![3 => Just(None), 3 => ttl_strategy().prop_map(Some), 1 => (1..150u64).prop_map(Some)];
+    let exact_deadline = prop_oneof![
+        4 => Just(ExactDeadline::Disabled),
+        2 => any::<Index>().prop_map(ExactDeadline::LeaseToken),
+        1 => token_strategy().prop_map(ExactDeadline::AnyToken),
     ];
-    (lease(), ttl_ms, exact).prop_map(|(lease, ttl_ms, exact)| RenewalSpec { lease, ttl_ms, exact })
+    (lease_strategy(), ttl_ms, exact_deadline).prop_map(|(lease, ttl_ms, exact_deadline)| RenewalSpec {
+        lease,
+        ttl_ms,
+        exact_deadline,
+    })
 }
 
 pub fn bootstrap_limits() -> Limits {
@@ -324,7 +344,7 @@ fn limit_changes() -> impl Strategy<Value = Vec<(Index, Option<Index>)>> {
     prop::collection::vec((any::<Index>(), prop::option::weighted(0.7, any::<Index>())), 1..4)
 }
 
-fn limits() -> impl Strategy<Value = Limits> {
+fn limits_strategy() -> impl Strategy<Value = Limits> {
     let leases_max_range = 2..10u64;
     (50..200u64, 2_000..90_000u64, leases_max_range, 1..5u32, (2..5u32, 2..7u32), (1..4u32, 300..500u64)).prop_map(
         |(ttl_ms_min, ttl_ms_max, leases_max, waiters_per_lock_max, locks, (name_bytes_max, lock_delay_ms_max))| {

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use leasehold_state_machine::{
-    Acquire, Batch, ConditionalRenew, Effects, EntryId, LeaseRequest, Mode, Operation, Wait,
+    Acquire, ApplyEffects, Batch, ConditionalRenew, EntryId, LeaseRequest, Mode, Operation, Wait,
 };
 
 #[derive(Default)]
@@ -12,7 +12,7 @@ pub struct Transcript(pub String);
 impl Transcript {
     pub fn append_entry(&mut self, id: EntryId, batch: &Batch) {
         let deposed = if batch.stamped_by == id.leader { "" } else { ", by a deposed leader" };
-        let _ = writeln!(self.0, "entry {} (term {}) at {}{deposed}", id.index, id.leader.term, batch.at);
+        let _ = writeln!(self.0, "entry {} (term {}) at {}{deposed}", id.index, id.leader.term, batch.time);
         for command in &batch.commands {
             let _ = write!(self.0, "    {}", format_operation(&command.operation));
             if let Some(principal) = &command.principal {
@@ -25,7 +25,7 @@ impl Transcript {
         }
     }
 
-    pub fn append_effects(&mut self, effects: &Effects) {
+    pub fn append_effects(&mut self, effects: &ApplyEffects) {
         for outcome in &effects.outcomes {
             let _ = writeln!(self.0, "      -> {outcome:?}");
         }
@@ -51,14 +51,19 @@ fn format_operation(operation: &Operation) -> String {
                 .leases
                 .iter()
                 .map(|renewal| {
-                    format!("{} ttl {:?} exact {:?}", renewal.lease, renewal.ttl_ms, renewal.exact.map(|token| token.0))
+                    format!(
+                        "{} ttl {:?} exact {:?}",
+                        renewal.lease,
+                        renewal.ttl_ms,
+                        renewal.exact_for_token.map(|token| token.0)
+                    )
                 })
                 .collect();
             let all = if renew.all_or_nothing { " all or nothing" } else { "" };
             format!("renew {}{all}", leases.join(", "))
         }
-        Operation::RenewSeen(ConditionalRenew { renew, seen }) => {
-            format!("{} if renewed {seen:?} times", format_operation(&Operation::Renew(renew.clone())))
+        Operation::ConditionalRenew(ConditionalRenew { renew, renewal_counts }) => {
+            format!("{} if renewed {renewal_counts:?} times", format_operation(&Operation::Renew(renew.clone())))
         }
         Operation::CloseLease(close) => format!("close {}", close.lease),
         Operation::OpenSession(open) => {
@@ -82,7 +87,7 @@ fn format_acquire(acquire: &Acquire) -> String {
     };
     let locks: Vec<String> = acquire.locks.iter().map(|lock| format!("{}:{}", lock.name, mode(lock.mode))).collect();
     let lease = match acquire.lease {
-        LeaseRequest::Own { ttl_ms } => format!("ttl {ttl_ms}"),
+        LeaseRequest::Dedicated { ttl_ms } => format!("ttl {ttl_ms}"),
         LeaseRequest::Hold { ttl_ms } => format!("held for {ttl_ms}"),
         LeaseRequest::Session { session } => format!("under {session}"),
         LeaseRequest::Convert { token } => format!("converts {token}"),

@@ -141,10 +141,10 @@ fn dispatch(args: ChaosArgs) -> Result<bool> {
             build_runtime()?.block_on(client_process::run_full_workload(client)).map(|()| true)
         }
         Some(ChaosCommand::CompeteClient { target, client }) => {
-            build_runtime()?.block_on(client_process::run_compete_workload(target, client)).map(|()| true)
+            build_runtime()?.block_on(client_process::run_contention_workload(target, client)).map(|()| true)
         }
         None if args.runs.is_some() => run_short_batch(&args),
-        None => run_single(&args),
+        None => run_single_seed(&args),
     }
 }
 
@@ -167,19 +167,22 @@ fn output_dir(args: &ChaosArgs, name: &str) -> PathBuf {
     args.out.clone().unwrap_or_else(|| target.join("chaos").join(name))
 }
 
-fn run_single(args: &ChaosArgs) -> Result<bool> {
+fn run_single_seed(args: &ChaosArgs) -> Result<bool> {
     let seed = args.seed.unwrap_or_else(random_seed);
     let binary = if args.target == TargetName::Etcd { PathBuf::from("etcd") } else { resolve_binary(args)? };
     let capabilities = Capabilities::probe();
     if capabilities.has(Capability::NetworkNamespaces) {
-        net::remove_leftovers()?;
-        // Pass the path on, so that the process can use it after re-executing itself in the hub namespace.
-        net::enter_hub(&[("LEASEHOLD_CHAOS_SEED", seed.to_string()), ("LEASEHOLD_BIN", binary.display().to_string())])?;
+        net::remove_stale_namespaces()?;
+        // Pass the path on, so that the process can use it after re-executing itself in its network namespace.
+        net::enter_driver_netns(&[
+            ("LEASEHOLD_CHAOS_SEED", seed.to_string()),
+            ("LEASEHOLD_BIN", binary.display().to_string()),
+        ])?;
     } else {
         print_progress("SKIPPED: the network: no root, or no `nft`: everything runs on loopback");
     }
     let seed = std::env::var("LEASEHOLD_CHAOS_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(seed);
-    if disk::check_available().is_ok() {
+    if disk::check_disk_support().is_ok() {
         disk::remove_leftover_disks()?;
     }
     let options = build_run_options(args, seed)?;
@@ -210,7 +213,7 @@ fn supported_fault_filter(
     target_capabilities: &[Capability],
 ) -> impl Fn(ChaosFault) -> bool + use<> {
     target_capabilities.iter().for_each(|capability| capabilities.add(*capability));
-    if disk::check_available().is_ok() {
+    if disk::check_disk_support().is_ok() {
         capabilities.add(Capability::PowerCuts);
     }
     move |fault| capabilities.supports(fault)
@@ -227,7 +230,7 @@ fn build_run_options(args: &ChaosArgs, seed: u64) -> Result<RunOptions> {
         coverage: coverage.map_or_else(|| Ok(Coverage::default()), |file| Coverage::load(file))?,
         plan: plan.transpose().context("the plan")?,
         fault_filter: args.only.clone(),
-        beyond_drift: args.beyond_drift,
+        excessive_drift: args.beyond_drift,
         expect_violation: args.expect_violation,
         environment: args.node_env.iter().map(|assignment| parse_env_var(assignment)).collect::<Result<_>>()?,
         clients: args.clients,
@@ -288,13 +291,13 @@ fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
     let binary = resolve_binary(args)?;
     // Halve the seed so that the following seeds cannot overflow.
     let seed = args.seed.unwrap_or_else(|| random_seed() >> 1);
-    let mut arguments = vec!["--short".to_owned(), "--binary".into(), binary.display().to_string()];
+    let mut child_args = vec!["--short".to_owned(), "--binary".into(), binary.display().to_string()];
     for (name, value) in [("--clients", args.clients), ("--workers", args.workers), ("--locks", args.locks)] {
-        arguments.extend([name.to_owned(), value.to_string()]);
+        child_args.extend([name.to_owned(), value.to_string()]);
     }
     if !args.only.is_empty() {
         let only = args.only.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        arguments.extend(["--only".to_owned(), only]);
+        child_args.extend(["--only".to_owned(), only]);
     }
     let options = BatchOptions {
         seed,
@@ -303,7 +306,7 @@ fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
         concurrency: args.at_once,
         dir: output_dir(args, "short"),
         coverage_file: args.coverage.clone(),
-        arguments,
+        child_args,
     };
     let interrupted = Arc::new(AtomicBool::new(false));
     let runtime = build_runtime()?;
@@ -323,13 +326,13 @@ fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
 }
 
 fn format_summary(outcome: &BatchOutcome, elapsed: Duration) -> String {
-    let BatchOutcome { passed, failed_seeds, operations, faults, coverage } = outcome;
-    let total_runs = passed + failed_seeds.len() as u64;
-    let cells = Coverage::cells().count();
-    let hit = cells - coverage.missing(|_| true).len();
+    let BatchOutcome { passed_runs, failed_seeds, operations, faults, coverage } = outcome;
+    let total_runs = passed_runs + failed_seeds.len() as u64;
+    let cells = Coverage::all_cells().count();
+    let hit = cells - coverage.missing_cells(|_| true).len();
     let seconds = elapsed.as_secs_f64();
     format!(
-        "{passed} of {total_runs} runs good in {seconds:.0} s: {faults} faults, {operations} operations, \
+        "{passed_runs} of {total_runs} runs good in {seconds:.0} s: {faults} faults, {operations} operations, \
          {hit} of {cells} cells hit; bad seeds: {failed_seeds:?}"
     )
 }

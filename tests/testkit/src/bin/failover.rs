@@ -21,7 +21,7 @@ use leasehold_testkit::failover::{TargetCluster, spurious_elections};
 use serde_json::{Map, Value};
 
 /// The closest to Leasehold's timing that etcd allows: its election timeout must be at least five heartbeats.
-const ETCD_COMPARABLE_TIMING: ElectionTiming = ElectionTiming { heartbeat_ms: 50, election_ms: (250, 250) };
+const ETCD_COMPARABLE_TIMING: ElectionTiming = ElectionTiming { heartbeat_ms: 50, election_timeout_ms: (250, 250) };
 
 /// Measures the gaps in service caused by leader failures. Writes text to stderr and JSON to stdout.
 #[derive(Debug, Clone, Parser)]
@@ -70,7 +70,7 @@ enum FailoverTarget {
 fn parse_timing(text: &str) -> Result<ElectionTiming> {
     let times = text.split(',').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
     let [heartbeat_ms, election_min, election_max] = times[..] else { bail!("three times are needed") };
-    Ok(ElectionTiming { heartbeat_ms, election_ms: (election_min, election_max) })
+    Ok(ElectionTiming { heartbeat_ms, election_timeout_ms: (election_min, election_max) })
 }
 
 #[tokio::main]
@@ -107,7 +107,8 @@ async fn run<L: Locker>(mut cluster: TargetCluster, args: &FailoverArgs, report:
     if args.calm > 0 {
         let burners = args.burners.unwrap_or(std::thread::available_parallelism()?.get());
         let calm =
-            spurious_elections::measure::<L>(&cluster, Duration::from_secs(args.calm), args.clients, burners).await?;
+            spurious_elections::measure_elections::<L>(&cluster, Duration::from_secs(args.calm), args.clients, burners)
+                .await?;
         eprint!("{}", calm.to_text());
         results.insert("calm".into(), calm.to_json());
     }
@@ -118,7 +119,7 @@ async fn run<L: Locker>(mut cluster: TargetCluster, args: &FailoverArgs, report:
     ];
     for (label, fault, rounds) in faults {
         if rounds > 0 {
-            let gaps = gaps::measure::<L>(&mut cluster, fault, rounds, args.clients).await?;
+            let gaps = gaps::measure_failovers::<L>(&mut cluster, fault, rounds, args.clients).await?;
             eprint!("  {label} of the leader:\n{}", gaps.to_text());
             results.insert(label.into(), gaps.to_json());
         }

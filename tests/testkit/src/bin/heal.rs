@@ -59,7 +59,7 @@ async fn main() -> Result<()> {
 async fn run<L: Locker>(target: Arc<dyn Target>, args: &HealArgs, report: &mut Map<String, Value>) -> Result<()> {
     let name = target.display_name();
     let mut cluster = TargetCluster::start(target, None).await?;
-    let result = heal::measure::<L>(&mut cluster, args.locks, args.clients).await?;
+    let result = heal::measure_heal_time::<L>(&mut cluster, args.locks, args.clients).await?;
     eprintln!("{name}: {}", result.to_text());
     report.insert(name, result.to_json());
     Ok(())

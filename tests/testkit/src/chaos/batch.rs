@@ -30,13 +30,13 @@ pub struct BatchOptions {
     /// File in which coverage is accumulated.
     pub coverage_file: Option<PathBuf>,
     /// Extra command-line arguments for each run.
-    pub arguments: Vec<String>,
+    pub child_args: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct BatchOutcome {
     /// Number of runs that ended as expected.
-    pub passed: u64,
+    pub passed_runs: u64,
     pub failed_seeds: Vec<u64>,
     /// Total number of operations in all runs.
     pub operations: u64,
@@ -90,7 +90,7 @@ pub fn run_batch(
             // Save now so that later runs target the cells that are still uncovered.
             outcome.coverage.save(&file)?;
             let last = next == runs && runs < options.runs + options.extra_runs_max;
-            runs += u64::from(last && !outcome.coverage.missing(&is_supported).is_empty());
+            runs += u64::from(last && !outcome.coverage.missing_cells(&is_supported).is_empty());
         }
     }
     Ok(outcome)
@@ -105,7 +105,7 @@ fn spawn_run(options: &BatchOptions, seed: u64, coverage_file: &Path, monitor: &
     let output = File::create(dir.join("output.txt"))?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--seed", &seed.to_string(), "--out"]).arg(&dir).arg("--aim-beside").arg(coverage_file);
-    command.args(&options.arguments).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+    command.args(&options.child_args).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     let child = command.spawn().context("a run does not start")?;
     Ok(ChildRun { seed, child, deadline: monitor.deadline(RUN_TIMEOUT), dir })
 }
@@ -123,7 +123,7 @@ fn record_run(outcome: &mut BatchOutcome, finished: &ChildRun, status: ExitStatu
     outcome.faults += report["faults"].as_array().map_or(0, |faults| faults.len() as u64);
     outcome.coverage.merge(&Coverage::load(&finished.dir.join("coverage.json"))?);
     if status.success() {
-        outcome.passed += 1;
+        outcome.passed_runs += 1;
         let summary = output.lines().rev().find(|line| line.starts_with("seed ")).unwrap_or("no summary");
         print_progress(summary);
     } else {
@@ -135,7 +135,7 @@ fn record_run(outcome: &mut BatchOutcome, finished: &ChildRun, status: ExitStatu
 
 /// Prints the uncovered cells of all supported faults. Returns `true` if there are none.
 pub fn check_coverage(coverage: &Coverage, is_supported: impl Fn(ChaosFault) -> bool) -> bool {
-    let missing = coverage.missing(is_supported);
+    let missing = coverage.missing_cells(is_supported);
     for cell in &missing {
         print_progress(&format!("never hit: {} of {} while {}", cell.fault, cell.role, cell.phase));
     }

@@ -10,7 +10,7 @@ use super::fault::{Capability, ChaosFault};
 use super::print_progress;
 
 /// If this variable is `1`, an unsupported fault is an error instead of being skipped.
-pub const REQUIRED_ENV_VAR: &str = "LEASEHOLD_CHAOS_REQUIRED";
+pub const STRICT_ENV_VAR: &str = "LEASEHOLD_CHAOS_REQUIRED";
 
 /// The capabilities that are available for injecting faults.
 #[derive(Debug, Clone, Default)]
@@ -32,7 +32,7 @@ impl Capabilities {
             (Capability::PacketDuplication, succeeds_in_netns(&duplication_script)),
             (Capability::Nat, succeeds_in_netns(&nat_rule_script())),
             (Capability::RateLimit, succeeds_in_netns(rate_limit_script)),
-            (Capability::TrafficClasses, succeeds_in_netns(&htb_script())),
+            (Capability::TrafficClasses, succeeds_in_netns(&traffic_class_script())),
             (Capability::TimeNamespaces, command_succeeds("unshare", &["--time", "--monotonic", "1000", "true"])),
             (Capability::ProcessLimits, command_succeeds("prlimit", &["--version"])),
             (Capability::FakeTime, capabilities.faketime_library.is_some()),
@@ -81,12 +81,12 @@ impl Capabilities {
             print_progress(&format!("SKIPPED: {fault}: it needs {missing}"));
         }
         print_progress("SKIPPED: adding and removing voters: only the simulation does that");
-        let required = std::env::var_os(REQUIRED_ENV_VAR).is_some_and(|value| value == "1");
+        let required = std::env::var_os(STRICT_ENV_VAR).is_some_and(|value| value == "1");
         let missing = unsupported
             .iter()
             .find(|(fault, _)| !fault.required_capabilities().iter().any(|capability| capability.is_target_specific()));
         match missing.filter(|_| required) {
-            Some((fault, missing)) => bail!("{REQUIRED_ENV_VAR}=1, and {fault} cannot be brought: it needs {missing}"),
+            Some((fault, missing)) => bail!("{STRICT_ENV_VAR}=1, and {fault} cannot be brought: it needs {missing}"),
             None => Ok(()),
         }
     }
@@ -113,7 +113,7 @@ fn nat_rule_script() -> String {
 }
 
 /// Returns a script that sets up HTB classes and a packet filter rule that selects one of them.
-fn htb_script() -> String {
+fn traffic_class_script() -> String {
     let queue = "tc qdisc add dev lo root handle 1: htb default 1";
     let class = "tc class add dev lo parent 1: classid 1:2 htb rate 64kbit";
     format!("{queue} && {class} && {}", output_rule_script("numgen random mod 1000 < 9 meta priority set 1:2"))

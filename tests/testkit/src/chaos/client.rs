@@ -82,7 +82,7 @@ pub struct ClientProcess {
     incarnation: u32,
     /// Number of grants in the current incarnation.
     grant_count: Arc<AtomicU64>,
-    earlier_grant_count: u64,
+    grants_before_restart: u64,
     phase_events: Sender<PhaseEvent>,
 }
 
@@ -98,7 +98,7 @@ impl ClientProcess {
             stdin: None,
             incarnation: 0,
             grant_count: Arc::default(),
-            earlier_grant_count: 0,
+            grants_before_restart: 0,
             phase_events: events,
         }
     }
@@ -124,7 +124,7 @@ impl ClientProcess {
     /// Returns the total number of grants across all incarnations.
     #[must_use]
     pub fn grant_count(&self) -> u64 {
-        self.earlier_grant_count + self.grant_count.load(Ordering::Relaxed)
+        self.grants_before_restart + self.grant_count.load(Ordering::Relaxed)
     }
 
     /// Starts a new incarnation with its own history journal.
@@ -133,7 +133,7 @@ impl ClientProcess {
         let settings = &self.settings;
         let journal = settings.dir.join(format!("client-{}-{}.journal", self.number, self.incarnation));
         self.incarnation += 1;
-        self.earlier_grant_count = self.grant_count();
+        self.grants_before_restart = self.grant_count();
         self.grant_count = Arc::default();
         let mut argv = self.command_prefix.clone();
         argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));

@@ -20,7 +20,7 @@ use super::observer::{JournalObserver, PhaseTracker, send_to_driver};
 use super::phase::Phase;
 use super::resource::{self, SharedResources};
 use super::target::TargetName;
-use super::{Competitor, CompetitorProfile};
+use super::{Contender, ContenderProfile};
 use crate::history::Journal;
 use crate::workload::{WorkloadOptions, is_raw_grpc_client, run_raw_grpc_client, run_worker, spread_over_nodes};
 
@@ -63,8 +63,8 @@ pub struct ClientArgs {
 }
 
 /// Returns the profile used to compare targets. Most holds are brief, so that gaps in service are visible.
-fn comparison_profile(locks: u32) -> CompetitorProfile {
-    CompetitorProfile {
+fn comparison_profile(locks: u32) -> ContenderProfile {
+    ContenderProfile {
         lock_count: locks,
         // The minimum TTL that etcd grants with its default timing, in whole seconds.
         ttl: Duration::from_secs(2),
@@ -81,8 +81,8 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
     let dir = args.journal.parent().unwrap_or(Path::new("."));
     let resources = SharedResources::open(&resource::log_path(dir))?;
     let options = WorkloadOptions {
-        clients: args.workers,
-        locks: args.locks,
+        client_count: args.workers,
+        lock_count: args.locks,
         sends_duplicates: !args.no_copies,
         external_resources: Some(Arc::new(resources)),
         ..WorkloadOptions::new(args.seed)
@@ -112,23 +112,23 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
 }
 
 /// Contends for locks, in the same way on every target, until the driver requests a stop.
-pub async fn run_compete_workload(target: TargetName, args: ClientArgs) -> Result<()> {
+pub async fn run_contention_workload(target: TargetName, args: ClientArgs) -> Result<()> {
     run_workers(&args, |number, observer, _, stop| {
         let args = args.clone();
         async move {
             match target {
-                TargetName::Leasehold => run_competitor::<LeaseholdLocker>(args, number, observer, stop).await,
-                TargetName::Etcd => run_competitor::<EtcdLocker>(args, number, observer, stop).await,
+                TargetName::Leasehold => run_contender::<LeaseholdLocker>(args, number, observer, stop).await,
+                TargetName::Etcd => run_contender::<EtcdLocker>(args, number, observer, stop).await,
             }
         }
     })
     .await
 }
 
-async fn run_competitor<L: Locker>(args: ClientArgs, id: u32, observer: Arc<JournalObserver>, stop: CancellationToken) {
+async fn run_contender<L: Locker>(args: ClientArgs, id: u32, observer: Arc<JournalObserver>, stop: CancellationToken) {
     let dialer = Dialer::tcp();
     if let Some(locker) = connect_with_retry(&stop, || L::connect(&args.endpoints, &dialer, id as usize)).await {
-        Competitor::new(locker, id, comparison_profile(args.locks), args.seed, observer).run(stop).await;
+        Contender::new(locker, id, comparison_profile(args.locks), args.seed, observer).run(stop).await;
     }
 }
 

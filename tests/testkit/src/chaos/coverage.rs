@@ -33,7 +33,7 @@ struct CellHits {
 
 impl Coverage {
     /// Returns all cells whose fault applies to their role.
-    pub fn cells() -> impl Iterator<Item = CoverageCell> {
+    pub fn all_cells() -> impl Iterator<Item = CoverageCell> {
         let pairs = ChaosFault::all().flat_map(|fault| fault.roles().into_iter().map(move |role| (fault, role)));
         pairs.flat_map(|(fault, role)| Phase::ALL.into_iter().map(move |phase| CoverageCell { fault, role, phase }))
     }
@@ -55,8 +55,8 @@ impl Coverage {
     }
 
     /// Returns the cells that were never hit, considering only faults for which `include` returns true.
-    pub fn missing(&self, include: impl Fn(ChaosFault) -> bool) -> Vec<CoverageCell> {
-        Self::cells().filter(|cell| include(cell.fault) && self.hits(*cell) == 0).collect()
+    pub fn missing_cells(&self, include: impl Fn(ChaosFault) -> bool) -> Vec<CoverageCell> {
+        Self::all_cells().filter(|cell| include(cell.fault) && self.hits(*cell) == 0).collect()
     }
 
     /// Reads a file written by [`Coverage::save`]. A missing file yields empty coverage.
@@ -87,8 +87,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("coverage.json");
         let mut coverage = Coverage::load(&path).unwrap();
-        let all = coverage.missing(|_| true).len();
-        assert_eq!(all, Coverage::cells().count());
+        let all = coverage.missing_cells(|_| true).len();
+        assert_eq!(all, Coverage::all_cells().count());
         let cell = CoverageCell { fault: ChaosFault::Kill, role: VictimRole::Leader, phase: Phase::Renewing };
         coverage.record_hit(cell);
         coverage.save(&path).unwrap();
@@ -96,8 +96,8 @@ mod tests {
         assert_eq!(read, coverage);
         read.merge(&coverage);
         assert_eq!(read.hits(cell), 2);
-        assert_eq!(read.missing(|_| true).len(), all - 1);
-        assert!(!read.missing(|_| true).contains(&cell));
+        assert_eq!(read.missing_cells(|_| true).len(), all - 1);
+        assert!(!read.missing_cells(|_| true).contains(&cell));
     }
 
     #[test]
@@ -105,6 +105,6 @@ mod tests {
         for fault in ChaosFault::all() {
             assert!(!fault.roles().is_empty(), "{fault} targets no role");
         }
-        assert!(Coverage::cells().all(|cell| cell.fault.inapplicable_reason(cell.role).is_none()));
+        assert!(Coverage::all_cells().all(|cell| cell.fault.inapplicable_reason(cell.role).is_none()));
     }
 }

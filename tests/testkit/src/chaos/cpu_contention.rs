@@ -137,7 +137,8 @@ fn sample_loop(samples: &Mutex<ContentionSamples>, stop: &AtomicBool) {
         if before.0.elapsed() >= SAMPLE_INTERVAL {
             let now = (Moment::now(), CpuUsage::read().ok());
             if let (Some(earlier), Some(usage)) = (before.1, now.1) {
-                stolen_time = now.0.since(before.0).mul_f64(usage.stolen_share_since(earlier).min(1.0 - CPU_SHARE_MIN));
+                stolen_time =
+                    now.0.duration_since(before.0).mul_f64(usage.stolen_share_since(earlier).min(1.0 - CPU_SHARE_MIN));
             }
             before = now;
         }
@@ -151,65 +152,65 @@ fn sample_loop(samples: &Mutex<ContentionSamples>, stop: &AtomicBool) {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct CpuUsage {
     /// Sum of idle and busy time.
-    total: u64,
-    busy: u64,
+    total_ticks: u64,
+    busy_ticks: u64,
     /// Time used by this process and its descendants.
-    process_tree: u64,
+    own_ticks: u64,
 }
 
 impl CpuUsage {
     fn read() -> Result<Self> {
-        let CpuTicks { total, busy } = CpuTicks::now()?;
+        let CpuTicks { total: total_ticks, busy: busy_ticks } = CpuTicks::now()?;
         let mut processes = HashMap::new();
         for entry in fs::read_dir("/proc")? {
             let path = entry?.path();
             let is_process = path.file_name().is_some_and(|name| name.as_encoded_bytes()[0].is_ascii_digit());
             // If the process has just exited, its time is attributed to its parent.
             if let Some(process) = is_process.then(|| fs::read_to_string(path.join("stat")).ok()).flatten() {
-                processes.extend(ProcessStat::parse(&process).map(|process| (process.id, process)));
+                processes.extend(ProcessStat::parse(&process).map(|process| (process.pid, process)));
             }
         }
-        Ok(Self { total, busy, process_tree: process_tree_ticks(&processes, std::process::id()) })
+        Ok(Self { total_ticks, busy_ticks, own_ticks: process_tree_ticks(&processes, std::process::id()) })
     }
 
     /// Returns the fraction of CPU time used by unrelated processes since `earlier`.
     fn stolen_share_since(self, earlier: Self) -> f64 {
-        let all = self.total.saturating_sub(earlier.total).max(1);
-        let own = self.process_tree.saturating_sub(earlier.process_tree);
-        let others = self.busy.saturating_sub(earlier.busy).saturating_sub(own);
+        let all = self.total_ticks.saturating_sub(earlier.total_ticks).max(1);
+        let own = self.own_ticks.saturating_sub(earlier.own_ticks);
+        let others = self.busy_ticks.saturating_sub(earlier.busy_ticks).saturating_sub(own);
         others as f64 / all as f64
     }
 }
 
 #[derive(Debug)]
 struct ProcessStat {
-    id: u32,
-    parent: u32,
+    pid: u32,
+    parent_pid: u32,
     /// CPU time of the process and its reaped children.
-    ticks: u64,
+    cpu_ticks: u64,
 }
 
 impl ProcessStat {
     fn parse(stat: &str) -> Option<Self> {
-        let id = stat.split(' ').next()?.parse().ok()?;
+        let pid = stat.split(' ').next()?.parse().ok()?;
         let rest = proc_stat_fields(stat)?;
-        let ticks = rest.get(11..15)?.iter().filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-        Some(Self { id, parent: rest.get(1)?.parse().ok()?, ticks })
+        let cpu_ticks = rest.get(11..15)?.iter().filter_map(|cpu_ticks| cpu_ticks.parse::<u64>().ok()).sum();
+        Some(Self { pid, parent_pid: rest.get(1)?.parse().ok()?, cpu_ticks })
     }
 }
 
 fn process_tree_ticks(processes: &HashMap<u32, ProcessStat>, root: u32) -> u64 {
     let is_in_tree = |process: &ProcessStat| {
-        let mut pid = process.id;
+        let mut pid = process.pid;
         while pid != root {
             match processes.get(&pid) {
-                Some(process) if process.parent != pid && process.parent != 0 => pid = process.parent,
+                Some(process) if process.parent_pid != pid && process.parent_pid != 0 => pid = process.parent_pid,
                 _ => return false,
             }
         }
         true
     };
-    processes.values().filter(|process| is_in_tree(process)).map(|process| process.ticks).sum()
+    processes.values().filter(|process| is_in_tree(process)).map(|process| process.cpu_ticks).sum()
 }
 
 #[cfg(test)]
@@ -218,10 +219,10 @@ mod tests {
 
     #[test]
     fn stolen_share_excludes_own_process_tree() {
-        let earlier = CpuUsage { total: 100, busy: 50, process_tree: 10 };
-        let now = CpuUsage { total: 200, busy: 130, process_tree: 30 };
+        let earlier = CpuUsage { total_ticks: 100, busy_ticks: 50, own_ticks: 10 };
+        let now = CpuUsage { total_ticks: 200, busy_ticks: 130, own_ticks: 30 };
         assert!((now.stolen_share_since(earlier) - 0.6).abs() < 1e-9);
-        let alone = CpuUsage { total: 200, busy: 150, process_tree: 110 };
+        let alone = CpuUsage { total_ticks: 200, busy_ticks: 150, own_ticks: 110 };
         assert!(alone.stolen_share_since(earlier).abs() < 1e-9, "own CPU usage is not stolen time");
     }
 
@@ -230,7 +231,7 @@ mod tests {
         let stat = |id, parent, ticks| format!("{id} (a (b) c) S {parent} 1 1 0 -1 0 0 0 0 0 {ticks} 1 1 0 20 0 1 0 5");
         let lines = [stat(1, 0, 100), stat(7, 1, 10), stat(8, 7, 20), stat(9, 8, 30), stat(10, 1, 40)];
         let processes: HashMap<u32, ProcessStat> =
-            lines.iter().filter_map(|line| ProcessStat::parse(line)).map(|process| (process.id, process)).collect();
+            lines.iter().filter_map(|line| ProcessStat::parse(line)).map(|process| (process.pid, process)).collect();
         assert_eq!(process_tree_ticks(&processes, 7), 66);
     }
 
@@ -249,6 +250,6 @@ mod tests {
     #[test]
     fn cpu_usage_from_proc_is_consistent() {
         let usage = CpuUsage::read().unwrap();
-        assert!(usage.total >= usage.busy && usage.busy >= usage.process_tree, "{usage:?}");
+        assert!(usage.total_ticks >= usage.busy_ticks && usage.busy_ticks >= usage.own_ticks, "{usage:?}");
     }
 }

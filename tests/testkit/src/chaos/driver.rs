@@ -23,7 +23,7 @@ const PHASE_WAIT_MAX: Duration = Duration::from_millis(1_200);
 /// A longer gap between two ticks means that the whole machine stalled, including all other processes.
 const STALL_THRESHOLD: Duration = Duration::from_millis(400);
 /// Nodes that exit unexpectedly are no longer restarted once the run has more than this many violations.
-const RESTARTS_MAX: usize = 2;
+const TOLERATED_VIOLATIONS_MAX: usize = 2;
 /// Interval between progress messages during a long run.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of lines of a node's output that a violation includes.
@@ -44,7 +44,7 @@ struct PendingStep {
     step: FaultStep,
     due_at: Moment,
     /// When the clients were instructed to watch for the step's phase.
-    watching_since: Option<Moment>,
+    phase_wait_start: Option<Moment>,
 }
 
 /// The result of executing a plan.
@@ -59,16 +59,16 @@ pub(super) struct PlanOutcome {
 
 pub(super) struct Driver<'a> {
     testbed: &'a mut Testbed,
-    started: Moment,
+    started_at: Moment,
     active_faults: Vec<OngoingFault>,
-    pending: Option<PendingStep>,
+    pending_step: Option<PendingStep>,
     outcome: PlanOutcome,
 }
 
 impl<'a> Driver<'a> {
     pub(super) fn new(testbed: &'a mut Testbed) -> Self {
-        let started = Moment::now();
-        Self { testbed, started, active_faults: Vec::new(), pending: None, outcome: PlanOutcome::default() }
+        let started_at = Moment::now();
+        Self { testbed, started_at, active_faults: Vec::new(), pending_step: None, outcome: PlanOutcome::default() }
     }
 
     /// Runs until the plan is complete and all faults are healed.
@@ -85,16 +85,17 @@ impl<'a> Driver<'a> {
                 phase_event = self.testbed.phase_events.recv() => phase_event,
                 _ = tick.tick() => None,
             };
-            let elapsed_ms = u64::try_from(self.started.elapsed().as_millis())?;
-            if self.pending.is_none()
+            let elapsed_ms = u64::try_from(self.started_at.elapsed().as_millis())?;
+            if self.pending_step.is_none()
                 && let Some(step) = next.filter(|step| step.at_ms <= elapsed_ms)
             {
-                self.pending = Some(PendingStep { step: step.clone(), due_at: Moment::now(), watching_since: None });
+                self.pending_step =
+                    Some(PendingStep { step: step.clone(), due_at: Moment::now(), phase_wait_start: None });
                 next = steps.next();
             }
             self.inject_if_due(phase_event).await?;
             self.tick_active_faults().await?;
-            let is_finished = next.is_none() && self.pending.is_none() && self.active_faults.is_empty();
+            let is_finished = next.is_none() && self.pending_step.is_none() && self.active_faults.is_empty();
             if elapsed_ms >= plan.duration_ms && is_finished {
                 return Ok(self.outcome);
             }
@@ -109,46 +110,46 @@ impl<'a> Driver<'a> {
     /// brief.
     fn detect_stall(&mut self, last_tick: Moment) {
         let now = Moment::now();
-        if now.since(last_tick) > STALL_THRESHOLD {
+        if now.duration_since(last_tick) > STALL_THRESHOLD {
             self.outcome.stalls.push((last_tick, now));
         }
     }
 
     fn report_progress(&self, plan: &FaultPlan) {
         let grants: u64 = self.testbed.clients.iter().map(super::client::ClientProcess::grant_count).sum();
-        let (elapsed, total) = (self.started.elapsed().as_secs(), plan.duration_ms / 1_000);
+        let (elapsed, total) = (self.started_at.elapsed().as_secs(), plan.duration_ms / 1_000);
         print_progress(&format!("{elapsed} of {total} s: {} faults, {grants} grants", self.outcome.faults.len()));
     }
 
     async fn inject_if_due(&mut self, phase_event: Option<PhaseEvent>) -> Result<()> {
-        let Some(mut pending) = self.pending.take() else { return Ok(()) };
+        let Some(mut pending) = self.pending_step.take() else { return Ok(()) };
         let Some(victim) = choose_victim(self.testbed, &pending.step, &self.active_faults) else {
             if pending.due_at.elapsed() > VICTIM_WAIT_MAX {
                 let (fault, role) = (pending.step.fault, pending.step.role);
                 self.outcome.skipped_steps.push(format!("{fault} of {role}: nobody to hit at that moment"));
             } else {
-                self.pending = Some(pending);
+                self.pending_step = Some(pending);
             }
             return Ok(());
         };
-        let Some(watching_since) = pending.watching_since else {
+        let Some(watching_since) = pending.phase_wait_start else {
             self.watch_phase(&pending.step, victim);
-            pending.watching_since = Some(Moment::now());
-            self.pending = Some(pending);
+            pending.phase_wait_start = Some(Moment::now());
+            self.pending_step = Some(pending);
             return Ok(());
         };
         let phase_reached = phase_event.is_some_and(|(client, phase)| {
             phase == pending.step.phase && (pending.step.role != VictimRole::Client || victim == Victim::Client(client))
         });
         if !phase_reached && watching_since.elapsed() <= PHASE_WAIT_MAX {
-            self.pending = Some(pending);
+            self.pending_step = Some(pending);
             return Ok(());
         }
         let step = &pending.step;
         let active = OngoingFault::inject(self.testbed, step, victim).await;
         let active = active.with_context(|| format!("{} of {victim} cannot be brought", step.fault))?;
         let FaultStep { fault, role, phase, .. } = step;
-        let seconds = self.started.elapsed().as_secs_f64();
+        let seconds = self.started_at.elapsed().as_secs_f64();
         let notes: String = active.notes.iter().map(|note| format!(", {note}")).collect();
         print_progress(&format!("{seconds:>8.3} s  {fault} of {role} ({victim}), aimed at {phase}{notes}"));
         self.active_faults.push(active);
@@ -197,7 +198,7 @@ impl<'a> Driver<'a> {
                 let output = last_lines(&self.testbed.node(id).log_tail()?, LOG_TAIL_LINES);
                 let exit = describe_exit(status);
                 self.outcome.violations.push(format!("node {id} ended by itself: {exit}:\n{output}"));
-                if self.outcome.violations.len() <= RESTARTS_MAX {
+                if self.outcome.violations.len() <= TOLERATED_VIOLATIONS_MAX {
                     self.testbed.start_node(id)?;
                 }
             }

@@ -31,7 +31,7 @@ const MEMBER_CHANGE_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub struct EtcdTarget {
     version: String,
     /// Maps etcd's member ids to node ids.
-    members: Mutex<BTreeMap<u64, u64>>,
+    node_by_member_id: Mutex<BTreeMap<u64, u64>>,
 }
 
 impl EtcdTarget {
@@ -41,18 +41,18 @@ impl EtcdTarget {
         let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
         let text = text.context("etcd is not installed (Debian: etcd-server)")?;
         let version = text.lines().next().and_then(|line| line.rsplit(' ').next()).unwrap_or_default().to_owned();
-        Ok(Self { version, members: Mutex::default() })
+        Ok(Self { version, node_by_member_id: Mutex::default() })
     }
 
     async fn fetch_status(&self, node: &NodeSpec) -> Option<NodeStatus> {
         let mut client = EtcdClient::connect_lazy(&node.client_address()).ok()?;
         let status = timeout(RESPONSE_TIMEOUT, client.status()).await.ok()?.ok()?;
         let header = status.header?;
-        let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut members = self.node_by_member_id.lock().unwrap_or_else(PoisonError::into_inner);
         members.insert(header.member_id, node.id);
         // If there is no leader, `status.leader` is 0, which matches no member.
         let leader = members.get(&status.leader).copied();
-        Some(NodeStatus { term: header.raft_term, leader, applied: status.applied_index })
+        Some(NodeStatus { term: header.raft_term, leader, applied_index: status.applied_index })
     }
 
     /// Follows etcd's documented procedure for a member that lost its data: `member remove`, then `member add`.
@@ -60,7 +60,7 @@ impl EtcdTarget {
         let mut client =
             EtcdClient::connect_lazy(&others.first().context("others run")?.client_address()).map_err(Error::msg)?;
         let member = {
-            let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut members = self.node_by_member_id.lock().unwrap_or_else(PoisonError::into_inner);
             let member = members.iter().find(|(_, id)| **id == node.id).map(|(member, _)| *member);
             let member = member.context("it has never answered")?;
             members.remove(&member);
@@ -93,7 +93,11 @@ impl EtcdTarget {
         let Some(status) = self.fetch_status(node).await else { return FinalNodeState::default() };
         let hash = async { EtcdClient::connect_lazy(&node.client_address())?.hash_kv().await };
         let hash = timeout(RESPONSE_TIMEOUT, hash).await.ok().and_then(Result::ok);
-        FinalNodeState { leader: status.leader, applied: status.applied, hash: hash.map(|hash| format!("{hash:08x}")) }
+        FinalNodeState {
+            leader: status.leader,
+            applied_index: status.applied_index,
+            state_hash: hash.map(|hash| format!("{hash:08x}")),
+        }
     }
 }
 
@@ -125,9 +129,9 @@ impl Target for EtcdTarget {
         if options.log_retention == LogRetention::Short {
             argv.push("--snapshot-count=200".into());
         }
-        if let Some(ElectionTiming { heartbeat_ms, election_ms }) = options.timing {
+        if let Some(ElectionTiming { heartbeat_ms, election_timeout_ms }) = options.timing {
             argv.push(format!("--heartbeat-interval={heartbeat_ms}"));
-            argv.push(format!("--election-timeout={}", election_ms.0));
+            argv.push(format!("--election-timeout={}", election_timeout_ms.0));
         }
         Ok(argv)
     }

@@ -88,6 +88,6 @@ fn record_sample(observations: &Mutex<LeaderObservations>, node: u64, sample: St
 /// newer term.
 fn current_leader(observations: &LeaderObservations) -> Option<u64> {
     let now = Moment::now();
-    let fresh = observations.samples.values().filter(|sample| now.since(sample.sampled_at) < STATUS_AGE_MAX);
+    let fresh = observations.samples.values().filter(|sample| now.duration_since(sample.sampled_at) < STATUS_AGE_MAX);
     fresh.max_by_key(|sample| (sample.term, sample.leader.is_some())).and_then(|sample| sample.leader)
 }

@@ -98,7 +98,7 @@ impl Locker for LeaseholdLocker {
 #[derive(Debug)]
 pub struct EtcdLocker {
     clients: Vec<EtcdClient>,
-    current: usize,
+    current_index: usize,
 }
 
 /// An etcd lock with its own lease.
@@ -117,13 +117,13 @@ impl EtcdLocker {
     {
         let attempts = async {
             loop {
-                match timeout(ATTEMPT_TIMEOUT, call(self.clients[self.current].clone())).await {
+                match timeout(ATTEMPT_TIMEOUT, call(self.clients[self.current_index].clone())).await {
                     Ok(Ok(response)) => return Ok(response),
                     Ok(Err(error)) if error.contains(LEASE_NOT_FOUND) => return Err(Error::msg(error)),
                     Ok(Err(_)) => tokio::time::sleep(RETRY_DELAY).await,
                     Err(_) => {}
                 }
-                self.current = (self.current + 1) % self.clients.len();
+                self.current_index = (self.current_index + 1) % self.clients.len();
             }
         };
         timeout(time_limit, attempts).await.unwrap_or_else(|_| bail!("no node answered in time"))
@@ -136,15 +136,15 @@ impl Locker for EtcdLocker {
     async fn connect(endpoints: &[String], _: &Dialer, number: usize) -> Result<Self> {
         let clients = endpoints.iter().map(|address| EtcdClient::connect_lazy(address));
         let clients = clients.collect::<Result<Vec<_>, _>>().map_err(Error::msg)?;
-        let current = number % clients.len().max(1);
-        Ok(Self { clients, current })
+        let current_index = number % clients.len().max(1);
+        Ok(Self { clients, current_index })
     }
 
     async fn lock(&mut self, name: &str, ttl: Duration, wait: Duration, keep_alive: bool) -> Result<Option<EtcdHold>> {
         // etcd TTLs are in whole seconds.
         let ttl_s = i64::try_from(ttl.as_secs())?;
         let lease = self.call_with_retry(wait, |mut etcd| async move { etcd.lease_grant(ttl_s).await }).await?;
-        let mut etcd = self.clients[self.current].clone();
+        let mut etcd = self.clients[self.current_index].clone();
         let mut locking = pin!(timeout(wait, etcd.lock(name, lease)));
         let locked = loop {
             tokio::select! {
@@ -161,7 +161,7 @@ impl Locker for EtcdLocker {
             let revision = locked.header.map_or(0, |header| header.revision.unsigned_abs());
             return Ok(Some(EtcdHold { lease, key: locked.key, revision }));
         }
-        self.current = (self.current + 1) % self.clients.len();
+        self.current_index = (self.current_index + 1) % self.clients.len();
         // Revoking the lease also cancels the wait.
         let _revoked = self.call_with_retry(wait, |mut etcd| async move { etcd.lease_revoke(lease).await }).await;
         Ok(None)

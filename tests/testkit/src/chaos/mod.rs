@@ -16,7 +16,7 @@ pub mod batch;
 pub mod capabilities;
 pub mod client;
 pub mod client_process;
-mod competitor;
+mod contender;
 pub mod coverage;
 pub mod cpu_contention;
 mod driver;
@@ -43,7 +43,7 @@ pub mod testbed;
 mod verify;
 
 pub use capabilities::Capabilities;
-pub use competitor::{Competitor, CompetitorProfile};
+pub use contender::{Contender, ContenderProfile};
 pub use coverage::Coverage;
 pub use plan::FaultPlan;
 pub use verify::recheck_run;

@@ -19,12 +19,12 @@ const EXAMPLES_MAX: usize = 10;
 /// An interval during which a client considered a lock held.
 #[derive(Debug, Clone)]
 struct HoldInterval {
-    name: Arc<str>,
+    lock: Arc<str>,
     client: u32,
     token: u64,
     requested_at: Moment,
-    from: Moment,
-    until: Moment,
+    start: Moment,
+    end: Moment,
     /// When the first successful renewal of the grant completed.
     confirmed_at: Option<Moment>,
     /// Whether the lease had already expired when the client first renewed it.
@@ -33,8 +33,8 @@ struct HoldInterval {
 
 impl fmt::Display for HoldInterval {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, client, token, from, until, .. } = self;
-        write!(f, "client {client} on {name} under {token} from {from} until {until}")
+        let Self { lock, client, token, start, end, .. } = self;
+        write!(f, "client {client} on {lock} under {token} from {start} until {end}")
     }
 }
 
@@ -63,20 +63,20 @@ impl HoldInterval {
 
     fn from_grant(grant: &Record, renewals: &[&Record], released: Option<Moment>) -> Self {
         let (ttl_ms, token) = grant.as_grant().map_or((0, 0), |(acquire, token, _)| (acquire.ttl_ms, token));
-        let from = grant.completed_at.unwrap_or(grant.sent_at());
+        let start = grant.completed_at.unwrap_or(grant.sent_at());
         let alive = || renewals.iter().filter(|record| matches!(record.response, Response::Renewed { .. }));
         let expiry_reported = renewals.iter().find(|record| record.response == Response::LeaseGone);
         let expiry_reported = expiry_reported.and_then(|record| record.completed_at);
         let local_deadline = alive().map(|record| record.sent_at().plus_ms(ttl_ms)).max();
         // Until the first renewal completes, the client can only rely on the grant response.
-        let unconfirmed = || renewals.first().and_then(|record| record.completed_at).unwrap_or(from);
+        let unconfirmed = || renewals.first().and_then(|record| record.completed_at).unwrap_or(start);
         let until = local_deadline.unwrap_or_else(unconfirmed);
         let until = until.min(released.unwrap_or(until)).min(expiry_reported.unwrap_or(until));
         let confirmed_at = alive().filter_map(|record| record.completed_at).min();
-        let expired_on_arrival =
-            confirmed_at.is_none() && expiry_reported.is_some_and(|reported_at| reported_at < from.plus_ms(ttl_ms / 2));
-        let (name, client, requested_at) = (grant.lock.clone(), grant.worker, grant.sent_at());
-        Self { name, client, token, requested_at, from, until: until.max(from), confirmed_at, expired_on_arrival }
+        let expired_on_arrival = confirmed_at.is_none()
+            && expiry_reported.is_some_and(|reported_at| reported_at < start.plus_ms(ttl_ms / 2));
+        let (lock, client, requested_at) = (grant.lock.clone(), grant.worker, grant.sent_at());
+        Self { lock, client, token, requested_at, start, end: until.max(start), confirmed_at, expired_on_arrival }
     }
 }
 
@@ -106,10 +106,10 @@ impl ExclusionVerdict {
         let mut verdict = Self { grants: intervals.len(), ..Self::default() };
         let mut by_name: BTreeMap<Arc<str>, Vec<HoldInterval>> = BTreeMap::new();
         for held in intervals {
-            by_name.entry(held.name.clone()).or_default().push(held);
+            by_name.entry(held.lock.clone()).or_default().push(held);
         }
         for mut lock_intervals in by_name.into_values() {
-            lock_intervals.sort_by_key(|held| held.from);
+            lock_intervals.sort_by_key(|held| held.start);
             verdict.check_overlaps(&lock_intervals);
             verdict.check_token_order(&lock_intervals);
         }
@@ -118,7 +118,7 @@ impl ExclusionVerdict {
 
     /// Returns whether no violation was found.
     #[must_use]
-    pub fn is_clean(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.overlaps + self.expired_grants + self.tokens_out_of_order == 0
     }
 
@@ -129,16 +129,16 @@ impl ExclusionVerdict {
                 self.expired_grants += 1;
                 self.add_example(|| format!("dead lease: {held}"));
             }
-            for other in intervals[index + 1..].iter().take_while(|other| other.from < held.until) {
-                let until = held.until.min(other.until);
-                if until <= other.from {
+            for other in intervals[index + 1..].iter().take_while(|other| other.start < held.end) {
+                let until = held.end.min(other.end);
+                if until <= other.start {
                     // The other interval is empty.
                     continue;
                 }
                 let both_confirmed = held.confirmed_at.zip(other.confirmed_at).map(|(one, other)| one.max(other));
                 self.overlaps += 1;
                 self.confirmed_overlaps += usize::from(both_confirmed.is_some_and(|both| both < until));
-                let overlap = until.since(other.from);
+                let overlap = until.duration_since(other.start);
                 self.overlap_ms_max = self.overlap_ms_max.max(u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX));
                 self.add_example(|| format!("both for {overlap:.0?}: {held}, and {other}"));
             }
@@ -151,7 +151,7 @@ impl ExclusionVerdict {
         let mut granted = intervals.iter().peekable();
         let mut greatest: Option<&HoldInterval> = None;
         for held in by_request_time {
-            while let Some(before) = granted.next_if(|before| before.from < held.requested_at) {
+            while let Some(before) = granted.next_if(|before| before.start < held.requested_at) {
                 if greatest.is_none_or(|greatest| before.token > greatest.token) {
                     greatest = Some(before);
                 }
@@ -193,7 +193,7 @@ mod tests {
         Moment::default().plus_ms(ms)
     }
 
-    fn record(worker: u32, sent: u64, done: u64, call: Call, response: Response) -> Record {
+    fn make_record(worker: u32, sent: u64, done: u64, call: Call, response: Response) -> Record {
         let completed_at = (response != Response::Unknown).then(|| at_ms(done));
         let (invoked_at, first_sent_at) = (at_ms(sent), Some(at_ms(sent)));
         Record { worker, lock: "default/a".into(), invoked_at, first_sent_at, completed_at, call, response }
@@ -213,45 +213,60 @@ mod tests {
         };
         let lease = token.to_string().into();
         let response = Response::Granted { token, lease, left_ms: TTL_MS, needs_confirmation: false };
-        record(worker, requested_at, from, Call::Acquire(acquire), response)
+        make_record(worker, requested_at, from, Call::Acquire(acquire), response)
     }
 
     fn renewal(worker: u32, token: u64, sent: u64, done: u64, response: Response) -> Record {
         let renew = Renew { lease: token.to_string().into(), token: Some(token), ttl_ms: TTL_MS };
-        record(worker, sent, done, Call::Renew(renew), response)
+        make_record(worker, sent, done, Call::Renew(renew), response)
     }
 
-    fn renewed(worker: u32, token: u64, sent: u64, done: u64) -> Record {
+    fn successful_renewal(worker: u32, token: u64, sent: u64, done: u64) -> Record {
         renewal(worker, token, sent, done, Response::Renewed { left_ms: TTL_MS })
     }
 
     fn release(worker: u32, token: u64, sent: u64) -> Record {
-        record(worker, sent, sent, Call::Release(Release { token }), Response::Unknown)
+        make_record(worker, sent, sent, Call::Release(Release { token }), Response::Unknown)
     }
 
     #[test]
     fn sequential_holds_do_not_overlap() {
-        let records =
-            [grant(1, 1, 0, 10), renewed(1, 1, 10, 11), release(1, 1, 50), grant(2, 2, 5, 51), renewed(2, 2, 51, 52)];
+        let records = [
+            grant(1, 1, 0, 10),
+            successful_renewal(1, 1, 10, 11),
+            release(1, 1, 50),
+            grant(2, 2, 5, 51),
+            successful_renewal(2, 2, 51, 52),
+        ];
         let verdict = ExclusionVerdict::from_records(&records);
-        assert!(verdict.is_clean() && verdict.grants == 2, "{verdict:?}");
+        assert!(verdict.passed() && verdict.grants == 2, "{verdict:?}");
         // A late response does not extend the lease.
-        let records = [grant(1, 1, 0, 10), renewed(1, 1, 10, 100), grant(2, 2, 5, 110), renewed(2, 2, 110, 111)];
-        assert!(ExclusionVerdict::from_records(&records).is_clean());
+        let records = [
+            grant(1, 1, 0, 10),
+            successful_renewal(1, 1, 10, 100),
+            grant(2, 2, 5, 110),
+            successful_renewal(2, 2, 110, 111),
+        ];
+        assert!(ExclusionVerdict::from_records(&records).passed());
     }
 
     #[test]
     fn overlapping_holds_are_detected() {
-        let records = [grant(2, 2, 5, 109), grant(1, 1, 0, 10), renewed(1, 1, 10, 11), renewed(2, 2, 109, 111)];
+        let records = [
+            grant(2, 2, 5, 109),
+            grant(1, 1, 0, 10),
+            successful_renewal(1, 1, 10, 11),
+            successful_renewal(2, 2, 109, 111),
+        ];
         let verdict = ExclusionVerdict::from_records(&records);
         assert_eq!((verdict.overlaps, verdict.confirmed_overlaps, verdict.tokens_out_of_order), (1, 0, 0));
         let mut records = records.to_vec();
-        records.push(renewed(1, 1, 40, 41));
+        records.push(successful_renewal(1, 1, 40, 41));
         let verdict = ExclusionVerdict::from_records(&records);
         assert_eq!((verdict.overlaps, verdict.confirmed_overlaps, verdict.overlap_ms_max), (1, 1, 31));
         // The interval ends once the client learns that its lease is gone.
         records.push(renewal(1, 1, 80, 90, Response::LeaseGone));
-        assert!(ExclusionVerdict::from_records(&records).is_clean());
+        assert!(ExclusionVerdict::from_records(&records).passed());
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub struct NodeProcess {
     pub options: StartOptions,
     /// Wrapper for the next start.
     pub wrapper: LaunchWrapper,
-    log: PathBuf,
+    log_path: PathBuf,
     child: Option<Child>,
     /// Offset in the log file at which the current process's output begins.
     log_start_offset: u64,
@@ -64,13 +64,13 @@ impl NodeProcess {
     /// Creates the handle without starting the process.
     #[must_use]
     pub fn new(spec: NodeSpec, options: StartOptions, wrapper: LaunchWrapper) -> Self {
-        let log = spec.run_dir.join(format!("node-{}.log", spec.id));
-        Self { spec, options, wrapper, log, child: None, log_start_offset: 0 }
+        let log_path = spec.run_dir.join(format!("node-{}.log", spec.id));
+        Self { spec, options, wrapper, log_path, child: None, log_start_offset: 0 }
     }
 
     pub fn start(&mut self, target: &dyn Target) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs already", self.spec.id);
-        let output = OpenOptions::new().create(true).append(true).open(&self.log)?;
+        let output = OpenOptions::new().create(true).append(true).open(&self.log_path)?;
         self.log_start_offset = output.metadata()?.len();
         let mut argv = self.wrapper.command_prefix();
         argv.extend(target.node_command(&self.spec, &self.options)?);
@@ -142,7 +142,7 @@ impl NodeProcess {
 
     /// Returns the end of the output of the current or most recent process.
     pub fn log_tail(&self) -> Result<String> {
-        let mut file = File::open(&self.log)?;
+        let mut file = File::open(&self.log_path)?;
         let length = file.metadata()?.len();
         file.seek(SeekFrom::Start(self.log_start_offset.max(length.saturating_sub(LOG_TAIL_BYTES_MAX))))?;
         let mut bytes = Vec::new();
@@ -153,12 +153,12 @@ impl NodeProcess {
     /// Returns the output of all of this node's processes.
     #[must_use]
     pub fn log_text(&self) -> String {
-        fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        fs::read(&self.log_path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
     /// Returns the path of an auxiliary directory for this node in the run directory.
     #[must_use]
-    pub fn sibling_dir(&self, suffix: &str) -> PathBuf {
+    pub fn aux_dir(&self, suffix: &str) -> PathBuf {
         self.spec.run_dir.join(format!("node-{}-{suffix}", self.spec.id))
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn send_to_driver(line: &str) {
 /// Tracks the phases of this process's locks.
 #[derive(Debug, Default)]
 pub(super) struct PhaseTracker {
-    record_grant: AtomicU64,
+    grant_count: AtomicU64,
     state: Mutex<PhaseTrackerState>,
 }
 
@@ -44,7 +44,7 @@ struct PhaseTrackerState {
 
 impl PhaseTracker {
     pub(super) fn grant_count(&self) -> u64 {
-        self.record_grant.load(Ordering::Relaxed)
+        self.grant_count.load(Ordering::Relaxed)
     }
 
     /// Notifies the driver the next time a lock enters `phase`.
@@ -70,7 +70,7 @@ impl PhaseTracker {
 
     /// Records a grant. `ttl_ms` is set if the grant has its own lease.
     fn record_grant(self: &Arc<Self>, granted: &v1::Granted, ttl_ms: Option<u64>) {
-        self.record_grant.fetch_add(1, Ordering::Relaxed);
+        self.grant_count.fetch_add(1, Ordering::Relaxed);
         self.enter_phase(Phase::Granted);
         let Some(ttl_ms) = ttl_ms else { return };
         let tokens = granted.grants.iter().map(|grant| grant.token).collect();

@@ -53,17 +53,17 @@ impl fmt::Display for Phase {
 /// How long a request without a response is considered to be in flight.
 const ASSUMED_IN_FLIGHT_MS: u64 = 5_000;
 /// The expiring phase starts this long before the lease expires.
-const BEFORE_EXPIRY_MS: u64 = 100;
+const EXPIRY_LEAD_MS: u64 = 100;
 /// The expiring phase ends this long after the lease expires, while the cluster processes the expiry.
-const AFTER_EXPIRY_MS: u64 = 250;
+const EXPIRY_SLACK_MS: u64 = 250;
 /// Phase intervals are truncated to this length.
 const INTERVAL_MS_MAX: u64 = 10_000;
 
 /// An interval during which a worker was in a phase.
 #[derive(Debug, Clone, Copy)]
 struct PhaseInterval {
-    from: Moment,
-    until: Moment,
+    start: Moment,
+    end: Moment,
     worker: u32,
 }
 
@@ -85,13 +85,13 @@ impl PhaseTimeline {
                         timeline.add(Phase::Waiting, record.worker, from, until);
                     }
                     if let Some((_, token, lease)) = record.as_grant() {
-                        let released_at = end_times.released_at.get(&token).copied();
+                        let released_at = end_times.release_times.get(&token).copied();
                         let expires_at = end_times.lease_expiries.get(lease).copied();
                         let ended_at = released_at.into_iter().chain(expires_at).min();
                         timeline.add(Phase::Granted, record.worker, until, ended_at.unwrap_or(until));
                         if let Some(end) = expires_at.filter(|end| released_at.is_none_or(|at| at > *end)) {
-                            let before = Moment(end.0.saturating_sub(BEFORE_EXPIRY_MS * 1_000_000));
-                            timeline.add(Phase::Expiring, record.worker, before, end.plus_ms(AFTER_EXPIRY_MS));
+                            let before = Moment(end.0.saturating_sub(EXPIRY_LEAD_MS * 1_000_000));
+                            timeline.add(Phase::Expiring, record.worker, before, end.plus_ms(EXPIRY_SLACK_MS));
                         }
                     }
                 }
@@ -108,14 +108,14 @@ impl PhaseTimeline {
             }
         }
         for intervals in timeline.0.values_mut() {
-            intervals.sort_by_key(|interval| interval.from);
+            intervals.sort_by_key(|interval| interval.start);
         }
         timeline
     }
 
-    fn add(&mut self, phase: Phase, worker: u32, from: Moment, until: Moment) {
-        let until = until.min(from.plus_ms(INTERVAL_MS_MAX));
-        self.0.entry(phase).or_default().push(PhaseInterval { from, until, worker });
+    fn add(&mut self, phase: Phase, worker: u32, start: Moment, end: Moment) {
+        let end = end.min(start.plus_ms(INTERVAL_MS_MAX));
+        self.0.entry(phase).or_default().push(PhaseInterval { start, end, worker });
     }
 
     /// Returns whether any worker selected by `is_included` was in `phase` between `from` and `until`.
@@ -123,27 +123,27 @@ impl PhaseTimeline {
     pub fn was_in_phase(&self, phase: Phase, from: Moment, until: Moment, is_included: impl Fn(u32) -> bool) -> bool {
         let Some(intervals) = self.0.get(&phase) else { return false };
         let earliest = Moment(from.0.saturating_sub(INTERVAL_MS_MAX * 1_000_000));
-        let first = intervals.partition_point(|interval| interval.from < earliest);
-        let mut candidates = intervals[first..].iter().take_while(|interval| interval.from <= until);
-        candidates.any(|interval| interval.until >= from && is_included(interval.worker))
+        let first = intervals.partition_point(|interval| interval.start < earliest);
+        let mut candidates = intervals[first..].iter().take_while(|interval| interval.start <= until);
+        candidates.any(|interval| interval.end >= from && is_included(interval.worker))
     }
 }
 
 /// End times of grants and leases, derived from the clients' calls.
 struct GrantEndTimes<'a> {
     /// When the first release of each token was sent.
-    released_at: BTreeMap<u64, Moment>,
+    release_times: BTreeMap<u64, Moment>,
     /// When each lease expires after its last renewal.
     lease_expiries: BTreeMap<&'a str, Moment>,
 }
 
 impl<'a> GrantEndTimes<'a> {
     fn from_records(records: &'a [Record]) -> Self {
-        let mut end_times = Self { released_at: BTreeMap::new(), lease_expiries: BTreeMap::new() };
+        let mut end_times = Self { release_times: BTreeMap::new(), lease_expiries: BTreeMap::new() };
         for record in records {
             let lease_and_ttl = match (&record.call, &record.response) {
                 (Call::Release(release) | Call::ForceRelease(release), _) => {
-                    let first = end_times.released_at.entry(release.token).or_insert(record.sent_at());
+                    let first = end_times.release_times.entry(release.token).or_insert(record.sent_at());
                     *first = record.sent_at().min(*first);
                     None
                 }
@@ -179,7 +179,7 @@ mod tests {
     use crate::history::{Acquire, Release};
     use leasehold_state_machine::Mode;
 
-    fn record(worker: u32, from: u64, until: u64, call: Call, response: Response) -> Record {
+    fn make_record(worker: u32, from: u64, until: u64, call: Call, response: Response) -> Record {
         let (invoked_at, completed_at) = (Moment(0).plus_ms(from), Some(Moment(0).plus_ms(until)));
         Record {
             worker,
@@ -192,7 +192,7 @@ mod tests {
         }
     }
 
-    fn granted(worker: u32, token: u64, from: u64, until: u64) -> Record {
+    fn grant_record(worker: u32, token: u64, from: u64, until: u64) -> Record {
         let acquire = Acquire {
             request: None,
             attempts: 1,
@@ -206,7 +206,7 @@ mod tests {
         };
         let response =
             Response::Granted { token, lease: token.to_string().into(), left_ms: 1_000, needs_confirmation: false };
-        record(worker, from, until, Call::Acquire(acquire), response)
+        make_record(worker, from, until, Call::Acquire(acquire), response)
     }
 
     fn phases_at(timeline: &PhaseTimeline, ms: u64) -> Vec<&'static str> {
@@ -220,8 +220,8 @@ mod tests {
 
     #[test]
     fn released_lock_passes_through_waiting_granted_releasing() {
-        let release = record(1, 500, 510, Call::Release(Release { token: 1 }), Response::Released(true));
-        let timeline = PhaseTimeline::from_records(&[granted(1, 1, 100, 200), release]);
+        let release = make_record(1, 500, 510, Call::Release(Release { token: 1 }), Response::Released(true));
+        let timeline = PhaseTimeline::from_records(&[grant_record(1, 1, 100, 200), release]);
         assert_eq!(phases_at(&timeline, 50), Vec::<&str>::new());
         assert_eq!(phases_at(&timeline, 150), ["waiting"]);
         assert_eq!(phases_at(&timeline, 300), ["granted"]);
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn unreleased_lock_enters_expiring_phase() {
-        let timeline = PhaseTimeline::from_records(&[granted(1, 1, 100, 200)]);
+        let timeline = PhaseTimeline::from_records(&[grant_record(1, 1, 100, 200)]);
         assert_eq!(phases_at(&timeline, 1_050), ["granted", "expiring"]);
         assert_eq!(phases_at(&timeline, 1_200), ["expiring"]);
         assert!(!timeline.was_in_phase(

@@ -45,9 +45,9 @@ const FAULT_GAP_MS: u64 = 700;
 /// Range of the delay between the starts of overlapping faults.
 const OVERLAP_OFFSET_MS: (u64, u64) = (250, 1_500);
 /// One in this many generated plans sets `small_logs`.
-const SMALL_LOGS_ONE_IN: u32 = 5;
+const SMALL_LOGS_ODDS: u32 = 5;
 /// Fraction of a run in which faults are sequential. In the remainder they overlap.
-const SEQUENTIAL_SHARE: f64 = 0.5;
+const SEQUENTIAL_FRACTION: f64 = 0.5;
 
 impl FaultPlan {
     /// Returns a plan of the given duration with no faults.
@@ -66,13 +66,14 @@ impl FaultPlan {
     ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let mut planned = coverage.clone();
-        let mut plan = Self { small_logs: random.random_ratio(1, SMALL_LOGS_ONE_IN), ..Self::empty(duration) };
+        let mut plan = Self { small_logs: random.random_ratio(1, SMALL_LOGS_ODDS), ..Self::empty(duration) };
         let duration_ms = plan.duration_ms;
         let mut at_ms = 300;
         while at_ms + FAULT_GAP_MS < duration_ms {
             let remaining_ms = duration_ms - at_ms;
-            let fits =
-                |fault| is_allowed(fault) && duration_range_ms(fault).0 <= remaining_ms && can_append(&plan, fault);
+            let fits = |fault| {
+                is_allowed(fault) && duration_range_ms(fault).0 <= remaining_ms && can_append_fault(&plan, fault)
+            };
             let Some(cell) = choose_initial_level_raise(&mut random, &planned, &plan, &fits)
                 .or_else(|| choose_least_hit_cell(&mut random, &planned, fits))
             else {
@@ -95,7 +96,7 @@ impl FaultPlan {
                 }
             }
             let is_sequential =
-                (at_ms as f64) < duration_ms as f64 * SEQUENTIAL_SHARE || step.fault.scope() == FaultScope::Cluster;
+                (at_ms as f64) < duration_ms as f64 * SEQUENTIAL_FRACTION || step.fault.scope() == FaultScope::Cluster;
             at_ms += if is_sequential {
                 step.duration_ms + FAULT_GAP_MS
             } else {
@@ -108,7 +109,7 @@ impl FaultPlan {
 }
 
 /// Allows a level raise only as the first step: it can happen only once, and the workload is limited until then.
-fn can_append(plan: &FaultPlan, fault: ChaosFault) -> bool {
+fn can_append_fault(plan: &FaultPlan, fault: ChaosFault) -> bool {
     fault != ChaosFault::LevelRaise || plan.steps.is_empty()
 }
 
@@ -123,7 +124,7 @@ fn choose_initial_level_raise(
     if !plan.steps.is_empty() || random.random() {
         return None;
     }
-    let missing = planned.missing(|fault| fault == ChaosFault::LevelRaise && is_allowed(fault));
+    let missing = planned.missing_cells(|fault| fault == ChaosFault::LevelRaise && is_allowed(fault));
     missing.choose(random).copied()
 }
 
@@ -133,7 +134,7 @@ fn choose_least_hit_cell(
     planned: &Coverage,
     is_allowed: impl Fn(ChaosFault) -> bool,
 ) -> Option<CoverageCell> {
-    let cells: Vec<CoverageCell> = Coverage::cells().filter(|cell| is_allowed(cell.fault)).collect();
+    let cells: Vec<CoverageCell> = Coverage::all_cells().filter(|cell| is_allowed(cell.fault)).collect();
     let least = cells.iter().map(|cell| planned.hits(*cell)).min()?;
     let candidates: Vec<CoverageCell> = cells.into_iter().filter(|cell| planned.hits(*cell) == least).collect();
     candidates.choose(random).copied()
@@ -172,7 +173,7 @@ mod tests {
     #[test]
     fn plan_prefers_uncovered_cells() {
         let mut coverage = Coverage::default();
-        for cell in Coverage::cells().filter(|cell| cell.fault != ChaosFault::Bridge) {
+        for cell in Coverage::all_cells().filter(|cell| cell.fault != ChaosFault::Bridge) {
             coverage.record_hit(cell);
         }
         let plan = FaultPlan::generate(1, SHORT_RUN_DURATION, &coverage, |_| true);

@@ -23,7 +23,7 @@ const REVOCATION_DURATION: Duration = Duration::from_millis(1_500);
 pub(super) struct ClientPrincipals {
     operator_options: ClientOptions,
     dir: PathBuf,
-    clients: u32,
+    client_count: u32,
 }
 
 /// Writes a new cluster secret and its CA certificate to `dir`. Returns the path of the secret.
@@ -56,11 +56,16 @@ pub(super) fn client_auth_args(dir: &Path, client: u32) -> Vec<String> {
 
 impl ClientPrincipals {
     /// Grants access to every client, then makes the cluster require access tokens.
-    pub(super) async fn provision(target: &dyn Target, nodes: &[NodeSpec], dir: &Path, clients: u32) -> Result<Self> {
+    pub(super) async fn provision(
+        target: &dyn Target,
+        nodes: &[NodeSpec],
+        dir: &Path,
+        client_count: u32,
+    ) -> Result<Self> {
         let endpoints = nodes.iter().map(NodeSpec::client_address);
         let operator_options = ClientOptions { dialer: target.dialer(), ..ClientOptions::new(endpoints) };
-        let principals = Self { operator_options, dir: dir.to_owned(), clients };
-        for client in 1..=principals.clients {
+        let principals = Self { operator_options, dir: dir.to_owned(), client_count };
+        for client in 1..=principals.client_count {
             principals.grant_access(client).await?;
         }
         principals.apply_change(AccessChange::Require(RequireAccess { on: true, dry_run: false })).await?;

@@ -59,8 +59,8 @@ impl ExternalResources for SharedResources {
     }
 
     fn write(&self, lock: &str, token: u64, read: ResourceVersions) {
-        let guarded = read.fenced.map_or("-".to_owned(), |version| version.to_string());
-        self.with_log(|log| log.append_line(&format!("W {lock} {token} {guarded} {}\n", read.unfenced)));
+        let guarded = read.fenced_version.map_or("-".to_owned(), |version| version.to_string());
+        self.with_log(|log| log.append_line(&format!("W {lock} {token} {guarded} {}\n", read.unfenced_version)));
     }
 }
 
@@ -82,16 +82,16 @@ impl ResourceLog {
 #[derive(Debug, Clone)]
 pub struct ResourcePair {
     /// Checks fencing tokens.
-    pub guarded: Resource,
+    pub fenced: Resource,
     /// Accepts every write.
-    pub unguarded: Resource,
+    pub unfenced: Resource,
 }
 
 /// The state obtained by applying all accesses in log order.
 #[derive(Debug, Default)]
 struct ResourceReplay {
     partial_line: String,
-    pairs: BTreeMap<String, ResourcePair>,
+    resources_by_lock: BTreeMap<String, ResourcePair>,
     /// The result of each worker's latest read.
     last_reads: BTreeMap<u32, ResourceVersions>,
 }
@@ -110,19 +110,20 @@ impl ResourceReplay {
     fn apply_line(&mut self, line: &str) -> Option<()> {
         let fields: Vec<&str> = line.split(' ').collect();
         let (lock, token) = (*fields.get(1)?, fields.get(2)?.parse().ok()?);
-        let new_pair = || ResourcePair { guarded: Resource::fenced(), unguarded: Resource::unfenced() };
-        let pair = self.pairs.entry(lock.to_owned()).or_insert_with(new_pair);
+        let new_pair = || ResourcePair { fenced: Resource::fenced(), unfenced: Resource::unfenced() };
+        let pair = self.resources_by_lock.entry(lock.to_owned()).or_insert_with(new_pair);
         match fields.as_slice() {
             ["R", _, _, worker] => {
-                let guarded = pair.guarded.read(token);
-                let unfenced = pair.unguarded.read(token).unwrap_or_default();
-                self.last_reads.insert(worker.parse().ok()?, ResourceVersions { fenced: guarded, unfenced });
+                let guarded = pair.fenced.read(token);
+                let unfenced_version = pair.unfenced.read(token).unwrap_or_default();
+                self.last_reads
+                    .insert(worker.parse().ok()?, ResourceVersions { fenced_version: guarded, unfenced_version });
             }
-            ["W", _, _, guarded, unfenced] => {
+            ["W", _, _, guarded, unfenced_version] => {
                 if let Ok(read) = guarded.parse() {
-                    pair.guarded.write(token, read);
+                    pair.fenced.write(token, read);
                 }
-                pair.unguarded.write(token, unfenced.parse().ok()?);
+                pair.unfenced.write(token, unfenced_version.parse().ok()?);
             }
             _ => {}
         }
@@ -136,7 +137,7 @@ pub fn replay_log(path: &Path) -> io::Result<BTreeMap<String, ResourcePair>> {
     if path.exists() {
         replay.feed(&std::fs::read_to_string(path)?);
     }
-    Ok(replay.pairs)
+    Ok(replay.resources_by_lock)
 }
 
 #[cfg(test)]
@@ -151,23 +152,27 @@ mod tests {
         let first = one.read(1, "a", 7);
         one.write("a", 7, first);
         let second = other.read(2, "a", 8);
-        assert_eq!(second, ResourceVersions { fenced: Some(1), unfenced: 1 });
-        assert_eq!(other.read(3, "b", 9), ResourceVersions { fenced: Some(0), unfenced: 0 }, "another lock");
+        assert_eq!(second, ResourceVersions { fenced_version: Some(1), unfenced_version: 1 });
+        assert_eq!(
+            other.read(3, "b", 9),
+            ResourceVersions { fenced_version: Some(0), unfenced_version: 0 },
+            "another lock"
+        );
         other.write("a", 8, second);
         // The first client resumes after a pause and writes with its stale token.
         one.write("a", 7, first);
-        assert_eq!(one.read(1, "a", 7), ResourceVersions { fenced: None, unfenced: 3 });
+        assert_eq!(one.read(1, "a", 7), ResourceVersions { fenced_version: None, unfenced_version: 3 });
         let pairs = replay_log(&path).unwrap();
-        assert_eq!((pairs["a"].guarded.lost_updates(), pairs["a"].guarded.accepted_writes()), (0, 2));
-        assert_eq!((pairs["a"].unguarded.lost_updates(), pairs["a"].unguarded.accepted_writes()), (1, 3));
+        assert_eq!((pairs["a"].fenced.lost_updates(), pairs["a"].fenced.accepted_writes()), (0, 2));
+        assert_eq!((pairs["a"].unfenced.lost_updates(), pairs["a"].unfenced.accepted_writes()), (1, 3));
     }
 
     #[test]
     fn partial_line_is_applied_once_complete() {
         let mut replay = ResourceReplay::default();
         replay.feed("R a 1 5\nW a 1 0");
-        assert_eq!(replay.pairs["a"].guarded.accepted_writes(), 0);
+        assert_eq!(replay.resources_by_lock["a"].fenced.accepted_writes(), 0);
         replay.feed(" 0\n");
-        assert_eq!(replay.pairs["a"].guarded.accepted_writes(), 1);
+        assert_eq!(replay.resources_by_lock["a"].fenced.accepted_writes(), 1);
     }
 }

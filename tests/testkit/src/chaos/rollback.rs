@@ -90,7 +90,7 @@ impl DataRollbackScenario<'_> {
     fn back_up_data_dirs(&mut self) -> Result<()> {
         for id in 1..=3 {
             let node = self.testbed.node(id);
-            copy_dir(&node.spec.data_dir, &node.sibling_dir(BACKUP_SUFFIX))?;
+            copy_dir(&node.spec.data_dir, &node.aux_dir(BACKUP_SUFFIX))?;
         }
         Ok(())
     }
@@ -98,8 +98,8 @@ impl DataRollbackScenario<'_> {
     fn roll_back(&mut self, id: u64) -> Result<()> {
         let node = self.testbed.node(id);
         clear_dir(&node.spec.data_dir)?;
-        copy_dir(&node.sibling_dir(BACKUP_SUFFIX), &node.spec.data_dir)?;
-        Ok(std::fs::remove_dir_all(node.sibling_dir(BACKUP_SUFFIX))?)
+        copy_dir(&node.aux_dir(BACKUP_SUFFIX), &node.spec.data_dir)?;
+        Ok(std::fs::remove_dir_all(node.aux_dir(BACKUP_SUFFIX))?)
     }
 
     /// Restarts nodes that have exited, as a service manager would.
@@ -117,10 +117,10 @@ impl DataRollbackScenario<'_> {
         let mut options = ClientOptions::new(self.testbed.node_specs().iter().map(NodeSpec::client_address));
         options.dialer = self.testbed.target.dialer();
         let (goal, deadline) =
-            (self.audit.grants + GRANTS_PER_CHECK, self.testbed.contention_monitor.deadline(RECOVERY_TIMEOUT));
-        while self.audit.grants < goal {
+            (self.audit.grant_count + GRANTS_PER_CHECK, self.testbed.contention_monitor.deadline(RECOVERY_TIMEOUT));
+        while self.audit.grant_count < goal {
             self.restart_exited_nodes()?;
-            match acquire_token(&options, &format!("audit-{}", self.audit.grants)).await {
+            match acquire_token(&options, &format!("audit-{}", self.audit.grant_count)).await {
                 Some(token) => {
                     let violation = self.audit.record(token).filter(|_| self.wall_clocks_were_correct);
                     self.violations.extend(violation.map(|violation| format!("{violation}, {stage}")));

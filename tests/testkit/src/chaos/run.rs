@@ -27,7 +27,7 @@ use crate::clock::Moment;
 use crate::disk;
 
 /// Far beyond the drift bound: leases expire 20% early.
-const BEYOND_DRIFT_PPM: i64 = 250_000;
+const EXCESSIVE_DRIFT_PPM: i64 = 250_000;
 
 #[derive(Debug, Clone)]
 pub struct RunOptions {
@@ -44,7 +44,7 @@ pub struct RunOptions {
     /// If not empty, only these faults are injected.
     pub fault_filter: Vec<ChaosFault>,
     /// Runs all clocks far too fast and injects no other fault. The run passes only if C4 is violated.
-    pub beyond_drift: bool,
+    pub excessive_drift: bool,
     /// The run passes only if some violation is found.
     pub expect_violation: bool,
     /// Extra environment variables for the nodes.
@@ -71,7 +71,8 @@ pub struct ChaosOutcome {
     pub matches_expectation: bool,
 }
 
-/// Performs a run. If network namespaces are used, the process must be in the hub. An interrupted run cleans up after itself.
+/// Performs a run. If network namespaces are used, the process must be in the driver's namespace. An interrupted run
+/// cleans up after itself.
 pub async fn run(target: Arc<dyn Target>, capabilities: Capabilities, options: &RunOptions) -> Result<ChaosOutcome> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
@@ -91,12 +92,12 @@ async fn run_to_completion(
     let plan = prepare_plan(&target, &mut capabilities, options)?;
     let setup_started = Moment::now();
     let mut testbed = Testbed::start(target, capabilities, options, &plan).await?;
-    if options.beyond_drift {
+    if options.excessive_drift {
         for id in 1..=NODES {
-            testbed.set_clock(id, BEYOND_DRIFT_PPM, 0)?;
+            testbed.set_clock(id, EXCESSIVE_DRIFT_PPM, 0)?;
         }
     }
-    let started = Moment::now();
+    let started_at = Moment::now();
     let principals = testbed.principals.take();
     let revoking = async {
         match &principals {
@@ -106,7 +107,7 @@ async fn run_to_completion(
     };
     let mut plan_outcome = tokio::try_join!(Driver::new(&mut testbed).execute(&plan), revoking)?.0;
     plan_outcome.faults.sort_by_key(|completed_fault| completed_fault.injection_window.0);
-    let elapsed = started.elapsed();
+    let elapsed = started_at.elapsed();
     let mut verdict = verify::verify_run(&mut testbed, &plan_outcome, options).await?;
     verdict.violations.append(&mut plan_outcome.violations);
     if options.workload == WorkloadKind::Everything && testbed.target.capabilities().contains(&Capability::FormatLevels)
@@ -126,7 +127,7 @@ async fn run_to_completion(
         cpu_contention,
         options,
         plan: &plan,
-        started,
+        started_at,
         elapsed,
         plan_outcome: &plan_outcome,
         verdict: &verdict,
@@ -137,7 +138,7 @@ async fn run_to_completion(
     report.total_seconds = setup_started.elapsed().as_secs_f64();
     let is_clean = verdict.report.is_clean() && verdict.violations.is_empty();
     let violated_c4 = verdict.report.violations().iter().any(|violation| violation.invariant == Invariant::C4);
-    let matches_expectation = match (options.beyond_drift, options.expect_violation) {
+    let matches_expectation = match (options.excessive_drift, options.expect_violation) {
         (true, _) => violated_c4,
         (false, true) => !is_clean,
         (false, false) => is_clean,
@@ -151,7 +152,7 @@ pub(super) struct ReportInput<'a> {
     pub(super) cpu_contention: ContentionStats,
     pub(super) options: &'a RunOptions,
     pub(super) plan: &'a FaultPlan,
-    pub(super) started: Moment,
+    pub(super) started_at: Moment,
     pub(super) elapsed: Duration,
     pub(super) plan_outcome: &'a PlanOutcome,
     pub(super) verdict: &'a ChaosVerdict,
@@ -162,7 +163,7 @@ pub(super) struct ReportInput<'a> {
 /// Determines the supported faults, reports the unsupported ones and generates the plan.
 fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, options: &RunOptions) -> Result<FaultPlan> {
     target.capabilities().into_iter().for_each(|capability| capabilities.add(capability));
-    if disk::check_available().is_ok() {
+    if disk::check_disk_support().is_ok() {
         capabilities.add(Capability::PowerCuts);
     }
     if options.workload == WorkloadKind::Compete {
@@ -176,7 +177,7 @@ fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, optio
     capabilities.report_unsupported()?;
     let plan = match &options.plan {
         Some(plan) => plan.clone(),
-        None if options.beyond_drift => FaultPlan::empty(options.duration),
+        None if options.excessive_drift => FaultPlan::empty(options.duration),
         None => {
             let is_selected = |fault| options.fault_filter.is_empty() || options.fault_filter.contains(&fault);
             let is_allowed = |fault| capabilities.supports(fault) && is_selected(fault);

@@ -13,7 +13,7 @@ use leasehold_platform::net::Dialer;
 use leasehold_proto::v1::StatusResponse;
 
 use super::fault::Capability;
-use super::net::names_are_possible;
+use super::net::can_redirect_dns;
 use crate::checker::FinalNodeState;
 use crate::cluster::{StatusClient, dialer_from_secret, dump_raft_log};
 use crate::dump::NodeLog;
@@ -54,7 +54,7 @@ pub struct NodeStatus {
     /// The leader according to this node, if any.
     pub leader: Option<u64>,
     /// Index of the last applied log entry.
-    pub applied: u64,
+    pub applied_index: u64,
 }
 
 /// How much of its Raft log a node retains.
@@ -74,12 +74,12 @@ pub struct ElectionTiming {
     /// Interval between heartbeats.
     pub heartbeat_ms: u64,
     /// Minimum and maximum election timeout. A target with a single timeout setting uses the minimum.
-    pub election_ms: (u64, u64),
+    pub election_timeout_ms: (u64, u64),
 }
 
 impl fmt::Display for ElectionTiming {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { heartbeat_ms, election_ms: (election_min, election_max) } = self;
+        let Self { heartbeat_ms, election_timeout_ms: (election_min, election_max) } = self;
         write!(f, "heartbeat {heartbeat_ms} ms, election {election_min} to {election_max} ms")
     }
 }
@@ -161,7 +161,7 @@ pub async fn agreed_leader_and_term(target: &dyn Target, nodes: &[NodeSpec], lag
         statuses.push(target.status(node).await?);
     }
     let leader = statuses.first()?.leader?;
-    let applied = || statuses.iter().map(|status| status.applied);
+    let applied = || statuses.iter().map(|status| status.applied_index);
     let agreed =
         statuses.iter().all(|status| status.leader == Some(leader)) && applied().max()? - applied().min()? <= lag_max;
     agreed.then_some((leader, statuses.iter().map(|status| status.term).max()?))
@@ -173,7 +173,7 @@ pub struct LeaseholdTarget {
     has_test_clock: bool,
     has_failpoints: bool,
     /// For an encrypted cluster, the secret file and a dialer that trusts it.
-    secret: Option<(PathBuf, Dialer)>,
+    encryption: Option<(PathBuf, Dialer)>,
 }
 
 impl LeaseholdTarget {
@@ -187,12 +187,12 @@ impl LeaseholdTarget {
         let content = fs::read(binary).unwrap_or_default();
         let route = b"/failpoints/{name}";
         let has_failpoints = content.windows(route.len()).any(|window| window == route);
-        Self { binary: binary.to_owned(), has_test_clock, has_failpoints, secret: None }
+        Self { binary: binary.to_owned(), has_test_clock, has_failpoints, encryption: None }
     }
 
     /// Encrypts all connections with the secret in `secret_file`.
     pub fn with_encryption(self, secret_file: &Path) -> Result<Self> {
-        Ok(Self { secret: Some((secret_file.canonicalize()?, dialer_from_secret(secret_file)?)), ..self })
+        Ok(Self { encryption: Some((secret_file.canonicalize()?, dialer_from_secret(secret_file)?)), ..self })
     }
 
     fn write_config(spec: &NodeSpec, options: &StartOptions) -> Result<PathBuf> {
@@ -202,7 +202,8 @@ impl LeaseholdTarget {
             LogRetention::Full => "snapshot-entries = 2000\nkeep-entries = 100000000\n",
             LogRetention::Short => "snapshot-entries = 200\nkeep-entries = 50\n",
         });
-        if let Some(ElectionTiming { heartbeat_ms, election_ms: (election_min, election_max) }) = options.timing {
+        if let Some(ElectionTiming { heartbeat_ms, election_timeout_ms: (election_min, election_max) }) = options.timing
+        {
             let times = [("heartbeat", heartbeat_ms), ("election-min", election_min), ("election-max", election_max)];
             tuning.extend(times.map(|(name, ms)| format!("{name} = \"{ms}ms\"\n")));
         }
@@ -222,11 +223,11 @@ impl Target for LeaseholdTarget {
     }
 
     fn display_name(&self) -> String {
-        if self.secret.is_some() { "Leasehold, encrypted" } else { "Leasehold" }.into()
+        if self.encryption.is_some() { "Leasehold, encrypted" } else { "Leasehold" }.into()
     }
 
     fn dialer(&self) -> Dialer {
-        self.secret.as_ref().map_or_else(Dialer::tcp, |(_, dialer)| dialer.clone())
+        self.encryption.as_ref().map_or_else(Dialer::tcp, |(_, dialer)| dialer.clone())
     }
 
     fn capabilities(&self) -> Vec<Capability> {
@@ -234,7 +235,7 @@ impl Target for LeaseholdTarget {
             (Capability::TestClock, self.has_test_clock),
             (Capability::Failpoints, self.has_failpoints),
             (Capability::FormatLevels, true),
-            (Capability::Dns, names_are_possible()),
+            (Capability::Dns, can_redirect_dns()),
             (Capability::RejoinAfterWipe, true),
         ];
         has.into_iter().filter(|(_, has)| *has).map(|(capability, _)| capability).collect()
@@ -250,7 +251,7 @@ impl Target for LeaseholdTarget {
         argv.extend(["--peer-listen".into(), format!("{address}:{}", spec.peer_port)]);
         argv.extend(["--http-listen".into(), format!("{address}:{}", spec.http_port)]);
         argv.extend(["--peers".into(), spec.peers.clone(), "--bootstrap".into()]);
-        if let Some((file, _)) = &self.secret {
+        if let Some((file, _)) = &self.encryption {
             argv.extend(["--secret-file".into(), file.display().to_string()]);
         }
         if let Some(level) = options.level_max {
@@ -265,8 +266,8 @@ impl Target for LeaseholdTarget {
     fn status<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, Option<NodeStatus>> {
         Box::pin(async move {
             let status = self.fetch_status(node).await?;
-            let applied = status.nodes.iter().find(|state| state.id == node.id).map_or(0, |state| state.applied);
-            Some(NodeStatus { term: status.term, leader: status.leader, applied })
+            let applied_index = status.nodes.iter().find(|state| state.id == node.id).map_or(0, |state| state.applied);
+            Some(NodeStatus { term: status.term, leader: status.leader, applied_index })
         })
     }
 

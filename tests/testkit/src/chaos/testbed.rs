@@ -132,7 +132,7 @@ impl Testbed {
         }
         testbed.clients.iter_mut().try_for_each(ClientProcess::start)?;
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
-        let fewest_grants = testbed.wait_for_fresh_grants(1, &deadline).await;
+        let fewest_grants = testbed.wait_for_new_grants(1, &deadline).await;
         ensure!(fewest_grants > 0, "a client process has no first grant within {:?}", deadline.effective_timeout());
         Ok(testbed)
     }
@@ -198,7 +198,7 @@ impl Testbed {
 
     /// Waits until every client process has received `grants_min` new grants, or the deadline expires. Returns the
     /// smallest number of new grants among the clients.
-    pub async fn wait_for_fresh_grants(&mut self, grants_min: u64, deadline: &AdaptiveDeadline) -> u64 {
+    pub async fn wait_for_new_grants(&mut self, grants_min: u64, deadline: &AdaptiveDeadline) -> u64 {
         let before: Vec<u64> = self.clients.iter().map(ClientProcess::grant_count).collect();
         loop {
             let new_grants = self.clients.iter().zip(&before).map(|(client, before)| client.grant_count() - before);

@@ -28,7 +28,7 @@ use crate::dump::NodeLog;
 use crate::history::{self, History, Journal};
 
 /// Number of new grants that each client process needs to show that the cluster is available.
-const FRESH_GRANTS_MIN: u64 = 5;
+const NEW_GRANTS_MIN: u64 = 5;
 /// How long a healed cluster may take to grant locks again and to converge.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a graceful shutdown may take.
@@ -49,12 +49,12 @@ pub(super) struct ChaosVerdict {
     /// Violations found outside the checker.
     pub(super) violations: Vec<String>,
     /// Number of updates lost by the unguarded resources. Locks alone do not prevent such losses.
-    pub(super) unguarded_lost_updates: usize,
+    pub(super) unfenced_lost_updates: usize,
     /// The result of the client-side mutual exclusion check. Only set for the compete workload.
-    pub(super) exclusion: Option<ExclusionVerdict>,
+    pub(super) mutual_exclusion: Option<ExclusionVerdict>,
     /// Time from healing the last fault until all nodes converged.
     pub(super) time_to_converge: Option<Duration>,
-    pub(super) time_to_fresh_grants: Option<Duration>,
+    pub(super) time_to_new_grants: Option<Duration>,
 }
 
 /// Waits for progress, stops all processes and checks the histories and logs.
@@ -65,15 +65,16 @@ pub(super) async fn verify_run(
 ) -> Result<ChaosVerdict> {
     let mut violations = Vec::new();
     let deadline = testbed.contention_monitor.deadline(PROGRESS_TIMEOUT);
-    let new_grants = testbed.wait_for_fresh_grants(FRESH_GRANTS_MIN, &deadline).await;
-    let time_to_fresh_grants = (new_grants >= FRESH_GRANTS_MIN).then(|| deadline.started_at().elapsed());
+    let new_grants = testbed.wait_for_new_grants(NEW_GRANTS_MIN, &deadline).await;
+    let time_to_new_grants = (new_grants >= NEW_GRANTS_MIN).then(|| deadline.started_at().elapsed());
     stop_clients(testbed, &mut violations).await?;
     let (has_converged, mut final_states) = wait_for_final_states(testbed, &deadline).await;
     let (converged_at, mut time_limit) = (Moment::now(), deadline.effective_timeout());
-    if time_to_fresh_grants.is_none() || !has_converged {
+    if time_to_new_grants.is_none() || !has_converged {
         // The wait timed out. Cap the limit so that the checker reports this even if contention has since extended the
         // deadline.
-        time_limit = time_limit.min(converged_at.since(deadline.started_at()).saturating_sub(Duration::from_millis(1)));
+        time_limit =
+            time_limit.min(converged_at.duration_since(deadline.started_at()).saturating_sub(Duration::from_millis(1)));
     }
     let shutdown_deadline = testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
     for id in testbed.terminate_nodes(&shutdown_deadline).await? {
@@ -95,26 +96,26 @@ pub(super) async fn verify_run(
     let (expiry_slack_ms, notification_slack_ms) = (scaled_ms(EXPIRY_SLACK), scaled_ms(notification_slack));
     let bounds = TimingBounds { expiry_slack_ms, notification_slack_ms, ..TimingBounds::default() };
     let mut checker_input = CheckerInput { history, node_logs: nodes, bounds };
-    let (mut report, exclusion) = check_workload(options.workload, &mut checker_input);
+    let (mut report, mutual_exclusion) = check_workload(options.workload, &mut checker_input);
     check_progress(&recovery, &mut report);
     let resources = resource::replay_log(&resource::log_path(&options.dir))?;
-    let mut unguarded_lost_updates = 0;
+    let mut unfenced_lost_updates = 0;
     for (lock, pair) in &resources {
-        check_fencing(lock, &pair.guarded, &mut report);
-        unguarded_lost_updates += pair.unguarded.lost_updates();
+        check_fencing(lock, &pair.fenced, &mut report);
+        unfenced_lost_updates += pair.unfenced.lost_updates();
     }
-    if let Some(exclusion) = exclusion.as_ref().filter(|exclusion| !exclusion.is_clean()) {
-        violations.push(exclusion.to_string());
-        violations.extend(exclusion.examples.iter().cloned());
+    if let Some(mutual_exclusion) = mutual_exclusion.as_ref().filter(|mutual_exclusion| !mutual_exclusion.passed()) {
+        violations.push(mutual_exclusion.to_string());
+        violations.extend(mutual_exclusion.examples.iter().cloned());
     }
     Ok(ChaosVerdict {
         checker_input,
         report,
         violations,
-        time_to_converge: has_converged.then(|| converged_at.since(deadline.started_at())),
-        time_to_fresh_grants,
-        exclusion,
-        unguarded_lost_updates,
+        time_to_converge: has_converged.then(|| converged_at.duration_since(deadline.started_at())),
+        time_to_new_grants,
+        mutual_exclusion,
+        unfenced_lost_updates,
     })
 }
 
@@ -192,10 +193,10 @@ fn outages_of(outcome: &PlanOutcome) -> Vec<history::FaultRecord> {
         begin: *begin,
         end: Some(end.plus_ms(RECOVERY_MARGIN_MS)),
     };
-    outcome.faults.iter().map(fault_outage).chain(outcome.stalls.iter().map(stall)).collect()
+    outcome.faults.iter().map(outage_for_fault).chain(outcome.stalls.iter().map(stall)).collect()
 }
 
-fn fault_outage(fault: &CompletedFault) -> history::FaultRecord {
+fn outage_for_fault(fault: &CompletedFault) -> history::FaultRecord {
     let node = match fault.victim {
         Victim::Node(id) => Some(id),
         Victim::Client(_) | Victim::AllNodes => None,
@@ -211,13 +212,13 @@ fn fault_outage(fault: &CompletedFault) -> history::FaultRecord {
 /// Sets each node's final state from its log, at the last index that all nodes have reached. The leader may append
 /// another entry while the nodes are shutting down.
 fn update_final_states_from_logs(final_states: &mut FinalStates, nodes: &[NodeLog]) {
-    let common = nodes.iter().map(|log| log.last_committed().map(|end| end.index)).min().flatten();
+    let common = nodes.iter().map(|log| log.last_committed_entry().map(|end| end.index)).min().flatten();
     for log in nodes {
         let entry = common.and_then(|index| log.entry_at(index)).map(|entry| &**entry);
-        let last = entry.or_else(|| log.last_committed());
+        let last = entry.or_else(|| log.last_committed_entry());
         let end = final_states.entry(log.node).or_default();
-        end.applied = last.map_or(0, |entry| entry.index);
-        end.hash = last.map(|entry| entry.hash.clone());
+        end.applied_index = last.map_or(0, |entry| entry.index);
+        end.state_hash = last.map(|entry| entry.hash.clone());
     }
 }
 
@@ -260,7 +261,7 @@ mod tests {
         let ends = |logs: &[NodeLog]| {
             let mut ends = BTreeMap::new();
             update_final_states_from_logs(&mut ends, logs);
-            ends.into_values().map(|end| (end.applied, end.hash.unwrap_or_default())).collect::<Vec<_>>()
+            ends.into_values().map(|end| (end.applied_index, end.state_hash.unwrap_or_default())).collect::<Vec<_>>()
         };
         let same = (8, "a8".to_owned());
         assert_eq!(ends(&[log(1, 9, "a"), log(2, 8, "a"), log(3, 9, "a")]), [same.clone(), same.clone(), same.clone()]);

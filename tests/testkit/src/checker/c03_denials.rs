@@ -35,7 +35,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 }
 
 fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
-    let superseded = superseded_times(facts);
+    let superseded = grant_end_bounds(facts);
     let (cancelled, request_ends) = (facts.cancel_times(), request_end_times(facts));
     // If the client never received the outcome, take the end of the request from the log.
     let unobserved_end = |acquire: &Acquire| match (&request_ends, acquire.request) {
@@ -83,12 +83,12 @@ fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> M
         };
         record.completed_at.filter(|_| has_ended)
     };
-    facts.ending_calls(token_history).filter_map(ended).min().unwrap_or(FOREVER)
+    facts.calls_ending_grant(token_history).filter_map(ended).min().unwrap_or(FOREVER)
 }
 
 /// Returns, per token, the time by which the grant had definitely ended because a later conflicting grant had
 /// completed.
-fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
+fn grant_end_bounds(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     let mut earliest: BTreeMap<&str, Moment> = BTreeMap::new();
     let mut superseded = BTreeMap::new();
     for (token, record) in facts.acquires().rev() {
@@ -109,8 +109,8 @@ fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
 fn request_end_times(facts: &Facts<'_>) -> Option<BTreeMap<RequestId, (Moment, bool)>> {
     let replay = facts.replay.as_ref()?;
     let apply_times = LatestApplyTimes::from_facts(facts);
-    let end_time = |end: RequestEnd| end.index.and_then(|index| apply_times.latest(index)).unwrap_or(FOREVER);
-    let ends = replay.request_ends().into_iter();
+    let end_time = |end: RequestEnd| end.index.and_then(|index| apply_times.upper_bound(index)).unwrap_or(FOREVER);
+    let ends = replay.ends_by_request().into_iter();
     Some(ends.map(|(request, end)| (request, (end_time(end), end.may_start_lock_delay))).collect())
 }
 
@@ -120,23 +120,23 @@ mod tests {
     use super::*;
 
     fn with_denial(fixture: Fixture, sent: u64, done: u64) -> Fixture {
-        fixture.call("a", sent, Some(done), Call::Acquire(default_acquire(900 + sent)), Response::Held)
+        fixture.with_call("a", sent, Some(done), Call::Acquire(default_acquire(900 + sent)), Response::Held)
     }
 
-    fn held_then_released() -> Fixture {
-        Fixture::default().granted("a", 1, 0, 10).released("a", 1, 50, 60)
+    fn released_lock_fixture() -> Fixture {
+        Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 50, 60)
     }
 
     #[test]
     fn denial_while_lock_may_be_held_passes() {
-        let fixture = with_denial(with_denial(held_then_released(), 5, 6), 59, 70);
-        with_denial(fixture.granted("a", 2, 80, 90), 75, 81).assert_holds(C3);
+        let fixture = with_denial(with_denial(released_lock_fixture(), 5, 6), 59, 70);
+        with_denial(fixture.with_grant("a", 2, 80, 90), 75, 81).assert_holds(C3);
     }
 
     #[test]
     fn denial_of_free_lock_is_detected() {
-        with_denial(held_then_released(), 61, 70).assert_violated(C3, &["default/a", "told held", "0.061000 s"]);
-        let between = held_then_released().granted("a", 2, 80, 90);
+        with_denial(released_lock_fixture(), 61, 70).assert_violated(C3, &["default/a", "told held", "0.061000 s"]);
+        let between = released_lock_fixture().with_grant("a", 2, 80, 90);
         with_denial(between, 65, 79).assert_violated(C3, &["told held"]);
     }
 
@@ -146,7 +146,7 @@ mod tests {
         let failed = |attempts| {
             let wait = Acquire { wait_ms: Some(1_000), attempts, ..default_acquire(5) };
             let failed = Response::Failed { error: "BEHIND".into() };
-            with_denial(Fixture::default().call("a", 0, Some(90), Call::Acquire(wait), failed), 100, 110)
+            with_denial(Fixture::default().with_call("a", 0, Some(90), Call::Acquire(wait), failed), 100, 110)
         };
         failed(2).assert_holds(C3);
         failed(1).assert_violated(C3, &["told held"]);
@@ -154,26 +154,28 @@ mod tests {
 
     #[test]
     fn superseded_grant_does_not_justify_denial() {
-        let expired =
-            Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 2_000, 2_010).released("a", 2, 2_020, 2_030);
+        let expired = Fixture::default()
+            .with_grant("a", 1, 0, 10)
+            .with_grant("a", 2, 2_000, 2_010)
+            .with_release("a", 2, 2_020, 2_030);
         with_denial(expired, 2_040, 2_050).assert_violated(C3, &["told held"]);
     }
 
     #[test]
     fn unreleased_lease_or_lock_delay_justifies_any_later_denial() {
-        with_denial(Fixture::default().granted("a", 1, 0, 10), 90_000, 90_001).assert_holds(C3);
-        let delayed = Fixture::default().granted_with("a", 1, 0, 10, |acquire| acquire.lock_delay_ms = 500);
-        with_denial(delayed.force_released("a", 1, 20, 30), 40, 50).assert_holds(C3);
+        with_denial(Fixture::default().with_grant("a", 1, 0, 10), 90_000, 90_001).assert_holds(C3);
+        let delayed = Fixture::default().with_custom_grant("a", 1, 0, 10, |acquire| acquire.lock_delay_ms = 500);
+        with_denial(delayed.with_force_release("a", 1, 20, 30), 40, 50).assert_holds(C3);
     }
 
     #[test]
     fn waiter_justifies_denial_until_wait_ends() {
         let wait = || Acquire { wait_ms: Some(1_000), ..default_acquire(5) };
-        let ended = Fixture::default().call("a", 0, Some(100), Call::Acquire(wait()), Response::WaitEnded);
+        let ended = Fixture::default().with_call("a", 0, Some(100), Call::Acquire(wait()), Response::WaitEnded);
         with_denial(ended, 90, 95).assert_holds(C3);
-        let unknown = || Fixture::default().call("a", 0, Some(100), Call::Acquire(wait()), Response::Unknown);
+        let unknown = || Fixture::default().with_call("a", 0, Some(100), Call::Acquire(wait()), Response::Unknown);
         with_denial(unknown(), 500, 510).assert_holds(C3);
-        let cancelled = unknown().call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
+        let cancelled = unknown().with_call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
         with_denial(cancelled, 500, 510).assert_violated(C3, &["told held"]);
     }
 
@@ -181,18 +183,21 @@ mod tests {
     #[test]
     fn unobserved_grant_justifies_denial_until_it_ends_in_log() {
         let log = || {
-            let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1)).tick(1_010);
+            let log = Fixture::default()
+                .log_bootstrap()
+                .log_acquire(10, "a", 1, None, granted_outcome("a", 1))
+                .log_tick(1_010);
             let log = log
-                .acquire(1_020, "b", 2, None, granted_outcome("b", 2))
-                .release(1_030, "b", 2, true)
+                .log_acquire(1_020, "b", 2, None, granted_outcome("b", 2))
+                .log_release(1_030, "b", 2, true)
                 .finish_node_log(1);
-            let log = log.granted("b", 2, 1_015, 1_025).released("b", 2, 1_028, 1_040);
-            log.call("a", 5, None, Call::Acquire(default_acquire(1)), Response::Unknown)
+            let log = log.with_grant("b", 2, 1_015, 1_025).with_release("b", 2, 1_028, 1_040);
+            log.with_call("a", 5, None, Call::Acquire(default_acquire(1)), Response::Unknown)
         };
         with_denial(log(), 1_024, 1_030).assert_holds_with_valid_log(C3);
         with_denial(log(), 1_026, 1_030).assert_violated(C3, &["default/a", "told held"]);
-        let never_logged = log().call("c", 1_000, None, Call::Acquire(default_acquire(3)), Response::Unknown);
-        let denied = never_logged.call("c", 1_005, Some(1_010), Call::Acquire(default_acquire(4)), Response::Held);
+        let never_logged = log().with_call("c", 1_000, None, Call::Acquire(default_acquire(3)), Response::Unknown);
+        let denied = never_logged.with_call("c", 1_005, Some(1_010), Call::Acquire(default_acquire(4)), Response::Held);
         denied.assert_violated(C3, &["default/c", "told held"]);
     }
 
@@ -200,8 +205,8 @@ mod tests {
     #[test]
     fn lock_delay_of_canceled_request_justifies_denial() {
         let delayed = Acquire { lock_delay_ms: 1_400, ..default_acquire(5) };
-        let unknown = Fixture::default().call("a", 0, None, Call::Acquire(delayed), Response::Unknown);
-        let cancelled = unknown.call("a", 1_300, Some(1_310), Call::Cancel(request_id(5)), Response::Cancelled);
+        let unknown = Fixture::default().with_call("a", 0, None, Call::Acquire(delayed), Response::Unknown);
+        let cancelled = unknown.with_call("a", 1_300, Some(1_310), Call::Cancel(request_id(5)), Response::Cancelled);
         with_denial(cancelled, 1_600, 1_610).assert_holds(C3);
     }
 
@@ -209,9 +214,14 @@ mod tests {
     #[test]
     fn canceled_conversion_with_unknown_outcome_justifies_denial() {
         let convert = Acquire { wait_ms: Some(1_000), replaces: Some(1), ..default_acquire(5) };
-        let unknown =
-            Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, Call::Acquire(convert), Response::Unknown);
-        let cancelled = unknown.call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
-        with_denial(cancelled.released("a", 1, 210, 220), 500, 510).assert_holds(C3);
+        let unknown = Fixture::default().with_grant("a", 1, 0, 10).with_call(
+            "a",
+            20,
+            None,
+            Call::Acquire(convert),
+            Response::Unknown,
+        );
+        let cancelled = unknown.with_call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
+        with_denial(cancelled.with_release("a", 1, 210, 220), 500, 510).assert_holds(C3);
     }
 }

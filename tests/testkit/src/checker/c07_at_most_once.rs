@@ -38,7 +38,7 @@ fn count_canceled_grants(facts: &Facts<'_>, request: RequestId, tokens: &BTreeSe
         return grants.filter(|grant| grant.end.is_some_and(|end| end.reason == LossReason::Cancelled)).count();
     }
     let cancels = facts.log.as_ref().and_then(|log| log.cancels.get(&request));
-    let undid_grant = |outcome: &Outcome| *outcome == Outcome::Cancelled(CancelOutcome::UndidGrant);
+    let undid_grant = |outcome: &Outcome| *outcome == Outcome::Cancelled(CancelOutcome::GrantReleased);
     cancels.map_or(0, |cancels| cancels.iter().filter(|applied| undid_grant(applied.outcome)).count())
 }
 
@@ -53,9 +53,9 @@ mod tests {
 
     #[test]
     fn duplicate_request_with_same_token_passes() {
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
         let again = granted_outcome_with("a", 1, Mode::Exclusive, LeaseId(1), 990);
-        let fixture = fixture.acquire(20, "a", 1, None, again).finish_node_log(1).granted("a", 1, 0, 30);
+        let fixture = fixture.log_acquire(20, "a", 1, None, again).finish_node_log(1).with_grant("a", 1, 0, 30);
         fixture.assert_holds_with_valid_log(C7);
     }
 
@@ -71,26 +71,27 @@ mod tests {
             ..granted.grants[0].clone()
         };
         granted.grants = granted.grants.iter().cloned().chain([second]).collect();
-        let fixture = Fixture::default().bootstrapped().entry(10, both, Outcome::Granted(granted)).finish_node_log(1);
+        let fixture =
+            Fixture::default().log_bootstrap().log_entry(10, both, Outcome::Granted(granted)).finish_node_log(1);
         fixture.assert_holds_with_valid_log(C7);
     }
 
     #[test]
     fn second_grant_for_same_request_is_detected() {
         let fixture = Fixture::default()
-            .bootstrapped()
-            .acquire(10, "a", 1, None, granted_outcome("a", 1))
-            .release(20, "a", 1, true);
-        let fixture = fixture.acquire(30, "a", 1, None, granted_outcome("a", 2)).finish_node_log(1);
+            .log_bootstrap()
+            .log_acquire(10, "a", 1, None, granted_outcome("a", 1))
+            .log_release(20, "a", 1, true);
+        let fixture = fixture.log_acquire(30, "a", 1, None, granted_outcome("a", 2)).finish_node_log(1);
         fixture.assert_violated(C7, &["C7", &request_id(1).to_string(), "2 times", "token 1", "token 2"]);
     }
 
     #[test]
     fn second_grant_after_cancel_passes() {
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
-        let fixture = fixture.entry(20, cancel_op(1), Outcome::Cancelled(CancelOutcome::UndidGrant));
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let fixture = fixture.log_entry(20, cancel_op(1), Outcome::Cancelled(CancelOutcome::GrantReleased));
         let again = acquire_op("a", 1, 2, None);
         let second = granted_outcome_with("a", 2, Mode::Exclusive, LeaseId(2), 1_000);
-        fixture.entry(30, again, second).finish_node_log(1).assert_holds_with_valid_log(C7);
+        fixture.log_entry(30, again, second).finish_node_log(1).assert_holds_with_valid_log(C7);
     }
 }

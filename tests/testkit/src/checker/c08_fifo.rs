@@ -14,7 +14,7 @@ use super::report::{Invariant::C8, Report};
 const DUPLICATE_SEND_WINDOW_MS: u64 = 5_000;
 
 /// The point at which a request joined a lock's queue or was granted immediately.
-struct Arrival<'a> {
+struct QueueArrival<'a> {
     command: AppliedCommand<'a>,
     /// The most recent wait deadline, or `None` if the request was granted immediately.
     deadline: Option<u64>,
@@ -22,20 +22,20 @@ struct Arrival<'a> {
 }
 
 /// A grant and the arrival of its request.
-struct OrderedGrant<'a> {
+struct GrantWithArrival<'a> {
     lock: String,
     request: RequestId,
     token: u64,
-    arrival: Arrival<'a>,
+    arrival: QueueArrival<'a>,
 }
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(log) = &facts.log else { return };
-    let mut locks: BTreeMap<String, Vec<OrderedGrant<'_>>> = BTreeMap::new();
+    let mut locks: BTreeMap<String, Vec<GrantWithArrival<'_>>> = BTreeMap::new();
     let granted_at = grant_log_times(facts, log);
     for ((request, lock), token) in tokens_by_request(facts, log) {
         let Some(arrival) = arrival_of(facts, log, request, &lock, token) else { continue };
-        let grant = OrderedGrant { lock: lock.clone(), request, token, arrival };
+        let grant = GrantWithArrival { lock: lock.clone(), request, token, arrival };
         check_wait_was_active(log, report, &grant, &granted_at);
         locks.entry(lock).or_default().push(grant);
     }
@@ -56,18 +56,18 @@ fn tokens_by_request(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<(Request
 fn grant_log_times(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, u64> {
     match &facts.replay {
         Some(replay) => replay.grants.values().map(|grant| (grant.token, grant.log_time)).collect(),
-        None => log.newly_issued_grants().map(|grant| (grant.token, grant.applied.entry.now)).collect(),
+        None => log.newly_issued_grants().map(|grant| (grant.token, grant.command.entry.now)).collect(),
     }
 }
 
-fn check_order(mut grants: Vec<OrderedGrant<'_>>, report: &mut Report) {
+fn check_order(mut grants: Vec<GrantWithArrival<'_>>, report: &mut Report) {
     grants.sort_by_key(|grant| grant.arrival.command.log_position());
     // The highest token among earlier arrivals, per mode. There are only a few modes.
-    let mut greatest: BTreeMap<Mode, &OrderedGrant<'_>> = BTreeMap::new();
+    let mut greatest: BTreeMap<Mode, &GrantWithArrival<'_>> = BTreeMap::new();
     for next in &grants {
         let conflicting = greatest.values().filter(|first| !are_compatible(first.arrival.mode, next.arrival.mode));
         let overtaken = conflicting.max_by_key(|first| first.token).filter(|first| first.token >= next.token);
-        report.check_none(C8, overtaken, |OrderedGrant { lock, request, token, arrival }| {
+        report.check_none(C8, overtaken, |GrantWithArrival { lock, request, token, arrival }| {
             let (index, next_index) = (arrival.command.entry.index, next.arrival.command.entry.index);
             format!(
                 "{lock}: request {request} came first (index {index}), but has token {token}; request {}, which came \
@@ -89,8 +89,8 @@ fn arrival_of<'a>(
     request: RequestId,
     lock: &str,
     token: u64,
-) -> Option<Arrival<'a>> {
-    let mut arrival: Option<Arrival<'a>> = None;
+) -> Option<QueueArrival<'a>> {
+    let mut arrival: Option<QueueArrival<'a>> = None;
     let sends = log.acquires.get(&request)?;
     // An earlier attempt, or a duplicate sent through another node, may have been queued in the purged part of the log.
     let may_be_repeated = |(acquire, applied): &(&Acquire, AppliedCommand<'_>)| {
@@ -105,24 +105,25 @@ fn arrival_of<'a>(
         if matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             return None;
         }
-        let has_left = |arrival: &Arrival<'_>| left_queue_between(facts, log, request, arrival, applied);
+        let has_left = |arrival: &QueueArrival<'_>| was_dequeued_between(facts, log, request, arrival, applied);
         match applied.outcome {
             Outcome::Queued(queued) => {
                 // A later attempt keeps the queue position if the wait has neither expired nor been canceled in
                 // between.
-                let is_open = |arrival: &Arrival<'_>| arrival.deadline.is_some_and(|last| applied.entry.now <= last);
+                let is_open =
+                    |arrival: &QueueArrival<'_>| arrival.deadline.is_some_and(|last| applied.entry.now <= last);
                 let kept = arrival.take().filter(|arrival| is_open(arrival) && !has_left(arrival));
                 let command = kept.map_or(*applied, |kept| kept.command);
-                arrival = Some(Arrival { command, deadline: Some(queued.deadline.0), mode });
+                arrival = Some(QueueArrival { command, deadline: Some(queued.deadline.0), mode });
             }
             Outcome::Granted(granted) if granted.grants.iter().any(|grant| grant.token.0 == token) => {
                 // A request that is retried and granted immediately after its wait expired or was canceled counts as a
                 // new arrival. A response that only repeats an earlier grant does not show when the wait ended.
                 let deadline = arrival.as_ref().and_then(|arrival| arrival.deadline);
                 let wait_expired = deadline.is_some_and(|last| last < applied.entry.now);
-                let wait_expired = wait_expired && !granted.confirm && is_granted_by(facts, token, applied)?;
+                let wait_expired = wait_expired && !granted.confirm && is_granting_command(facts, token, applied)?;
                 let kept = arrival.filter(|arrival| !wait_expired && (granted.confirm || !has_left(arrival)));
-                return kept.or((!granted.confirm).then_some(Arrival { command: *applied, deadline: None, mode }));
+                return kept.or((!granted.confirm).then_some(QueueArrival { command: *applied, deadline: None, mode }));
             }
             _ => {}
         }
@@ -132,24 +133,24 @@ fn arrival_of<'a>(
 
 /// Returns whether this command made the grant, as opposed to repeating an earlier one. Returns `None` if the log does
 /// not show that.
-fn is_granted_by(facts: &Facts<'_>, token: u64, applied: &AppliedCommand<'_>) -> Option<bool> {
+fn is_granting_command(facts: &Facts<'_>, token: u64, applied: &AppliedCommand<'_>) -> Option<bool> {
     Some(facts.replay.as_ref()?.grant(token)?.index == applied.entry.index)
 }
 
 /// Returns whether a request left the queue between its arrival and `until`. The logged outcomes show only cancels.
 /// Other causes, such as revoked access, are visible only in the replay.
-fn left_queue_between(
+fn was_dequeued_between(
     facts: &Facts<'_>,
     log: &LogFacts<'_>,
     request: RequestId,
-    arrival: &Arrival<'_>,
+    arrival: &QueueArrival<'_>,
     until: &AppliedCommand<'_>,
 ) -> bool {
     let (after, index) = (arrival.command.entry.index, until.entry.index);
-    if facts.replay.as_ref().is_some_and(|replay| replay.wait_ended_between(request, after, index)) {
+    if facts.replay.as_ref().is_some_and(|replay| replay.has_wait_ended_between(request, after, index)) {
         return true;
     }
-    let effective = [CancelOutcome::LeftQueue, CancelOutcome::UndidGrant].map(Outcome::Cancelled);
+    let effective = [CancelOutcome::LeftQueue, CancelOutcome::GrantReleased].map(Outcome::Cancelled);
     let cancels = log.cancels.get(&request).into_iter().flatten();
     let (arrived, until) = (arrival.command.log_position(), until.log_position());
     let mut positions = cancels.filter(|cancel| effective.contains(cancel.outcome)).map(AppliedCommand::log_position);
@@ -159,10 +160,10 @@ fn left_queue_between(
 fn check_wait_was_active(
     log: &LogFacts<'_>,
     report: &mut Report,
-    grant: &OrderedGrant<'_>,
+    grant: &GrantWithArrival<'_>,
     granted_at: &BTreeMap<u64, u64>,
 ) {
-    let OrderedGrant { lock, request, token, arrival } = grant;
+    let GrantWithArrival { lock, request, token, arrival } = grant;
     let Some(deadline) = arrival.deadline else { return };
     // Use this grant's log time if it is known, and otherwise that of the closest earlier grant.
     let before = granted_at.range(..=token).next_back();
@@ -194,8 +195,8 @@ mod tests {
 
     /// Token 1 holds the lock, and requests 2 and 3 are queued in that order.
     fn holder_with_two_waiters() -> Fixture {
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
-        fixture.acquire(20, "a", 2, Some(500), queued_outcome(0, 520)).acquire(
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        fixture.log_acquire(20, "a", 2, Some(500), queued_outcome(0, 520)).log_acquire(
             30,
             "a",
             3,
@@ -206,8 +207,11 @@ mod tests {
 
     #[test]
     fn grants_in_queue_order_pass() {
-        let fixture = holder_with_two_waiters().release(40, "a", 1, true).finish_node_log(1);
-        fixture.granted_after_wait("a", 2, 0, 50).granted_after_wait("a", 3, 0, 60).assert_holds_with_valid_log(C8);
+        let fixture = holder_with_two_waiters().log_release(40, "a", 1, true).finish_node_log(1);
+        fixture
+            .with_grant_after_wait("a", 2, 0, 50)
+            .with_grant_after_wait("a", 3, 0, 60)
+            .assert_holds_with_valid_log(C8);
     }
 
     #[test]
@@ -218,12 +222,12 @@ mod tests {
             DumpEntry { commands, outcomes: vec![queued_outcome(0, deadline)], ..normal_entry(index, now) }
         };
         let fixture_with = |log: [DumpEntry; 3]| {
-            let fixture = log.into_iter().fold(Fixture::default(), Fixture::raw_entry).finish_node_log(1);
+            let fixture = log.into_iter().fold(Fixture::default(), Fixture::log_raw_entry).finish_node_log(1);
             fixture
-                .granted_after_wait("a", 3, 0, 9_050)
-                .with_last_token(2)
-                .granted_after_wait("a", 2, 0, 9_060)
-                .with_last_token(3)
+                .with_grant_after_wait("a", 3, 0, 9_050)
+                .replace_last_token(2)
+                .with_grant_after_wait("a", 2, 0, 9_060)
+                .replace_last_token(3)
         };
         // Request 3 was first in the queue, but only its third attempt remains in the log.
         let first = || later(700, 20, 9, 1, 5_020);
@@ -235,40 +239,44 @@ mod tests {
         late.assert_violated(C8, &["C8", &request_id(2).to_string(), "token 3", &request_id(3).to_string(), "token 2"]);
         // With a complete log, the later arrival is certain.
         let complete_log = holder_with_two_waiters()
-            .entry(35, acquire_op("a", 4, 3, Some(5_000)), queued_outcome(2, 5_035))
+            .log_entry(35, acquire_op("a", 4, 3, Some(5_000)), queued_outcome(2, 5_035))
             .finish_node_log(1);
         let complete_log = complete_log
-            .granted_after_wait("a", 4, 0, 50)
-            .with_last_token(2)
-            .granted_after_wait("a", 3, 0, 60)
-            .with_last_token(3);
+            .with_grant_after_wait("a", 4, 0, 50)
+            .replace_last_token(2)
+            .with_grant_after_wait("a", 3, 0, 60)
+            .replace_last_token(3);
         complete_log
             .assert_violated(C8, &["C8", &request_id(3).to_string(), "token 3", &request_id(4).to_string(), "token 2"]);
     }
 
     #[test]
     fn retry_after_cancel_gets_new_queue_position() {
-        let fixture = holder_with_two_waiters().entry(35, cancel_op(2), Outcome::Cancelled(CancelOutcome::LeftQueue));
+        let fixture =
+            holder_with_two_waiters().log_entry(35, cancel_op(2), Outcome::Cancelled(CancelOutcome::LeftQueue));
         let again = acquire_op("a", 2, 2, Some(500));
-        let fixture = fixture.entry(36, again, queued_outcome(1, 536)).release(40, "a", 1, true).finish_node_log(1);
+        let fixture =
+            fixture.log_entry(36, again, queued_outcome(1, 536)).log_release(40, "a", 1, true).finish_node_log(1);
         fixture
-            .granted_after_wait("a", 3, 0, 50)
-            .with_last_token(2)
-            .granted_after_wait("a", 2, 0, 60)
-            .with_last_token(3)
+            .with_grant_after_wait("a", 3, 0, 50)
+            .replace_last_token(2)
+            .with_grant_after_wait("a", 2, 0, 60)
+            .replace_last_token(3)
             .assert_holds(C8);
     }
 
     #[test]
     fn retry_after_cancel_may_be_granted_immediately() {
-        let fixture = holder_with_two_waiters().entry(35, cancel_op(2), Outcome::Cancelled(CancelOutcome::LeftQueue));
-        let fixture = fixture.release(40, "a", 1, true).release(50, "a", 2, true);
-        let fixture = fixture.entry(55, acquire_op("a", 2, 2, Some(500)), granted_outcome("a", 3)).finish_node_log(1);
+        let fixture =
+            holder_with_two_waiters().log_entry(35, cancel_op(2), Outcome::Cancelled(CancelOutcome::LeftQueue));
+        let fixture = fixture.log_release(40, "a", 1, true).log_release(50, "a", 2, true);
+        let fixture =
+            fixture.log_entry(55, acquire_op("a", 2, 2, Some(500)), granted_outcome("a", 3)).finish_node_log(1);
         fixture
-            .granted_after_wait("a", 3, 0, 45)
-            .with_last_token(2)
-            .granted_after_wait("a", 2, 0, 60)
-            .with_last_token(3)
+            .with_grant_after_wait("a", 3, 0, 45)
+            .replace_last_token(2)
+            .with_grant_after_wait("a", 2, 0, 60)
+            .replace_last_token(3)
             .assert_holds(C8);
     }
 
@@ -280,28 +288,33 @@ mod tests {
                 acquire.lease = LeaseRequest::Session { session: session_id() }
             })
         };
-        let fixture =
-            Fixture::default().bootstrapped().open_session(5).acquire(10, "a", 1, None, granted_outcome("a", 1));
-        let fixture = fixture.entry(20, session_acquire(1, 100), queued_outcome(0, 120)).tick(200).acquire(
+        let fixture = Fixture::default().log_bootstrap().log_open_session(5).log_acquire(
+            10,
+            "a",
+            1,
+            None,
+            granted_outcome("a", 1),
+        );
+        let fixture = fixture.log_entry(20, session_acquire(1, 100), queued_outcome(0, 120)).log_tick(200).log_acquire(
             210,
             "a",
             3,
             Some(900),
             queued_outcome(0, 1_110),
         );
-        let fixture = fixture.release(220, "a", 1, true).release(230, "a", 2, true);
+        let fixture = fixture.log_release(220, "a", 1, true).log_release(230, "a", 2, true);
         let granted = granted_outcome_with("a", 3, Mode::Exclusive, session_id(), 765);
-        let fixture = fixture.entry(240, session_acquire(2, 100), granted).finish_node_log(1);
-        fixture.granted_after_wait("a", 3, 0, 225).with_last_token(2).assert_holds_with_valid_log(C8);
+        let fixture = fixture.log_entry(240, session_acquire(2, 100), granted).finish_node_log(1);
+        fixture.with_grant_after_wait("a", 3, 0, 225).replace_last_token(2).assert_holds_with_valid_log(C8);
     }
 
     #[test]
     fn barging_is_detected() {
         let fixture = holder_with_two_waiters()
-            .release(40, "a", 1, true)
-            .acquire(50, "a", 4, None, granted_outcome("a", 2))
+            .log_release(40, "a", 1, true)
+            .log_acquire(50, "a", 4, None, granted_outcome("a", 2))
             .finish_node_log(1);
-        let fixture = fixture.granted_after_wait("a", 2, 0, 90).with_last_token(5);
+        let fixture = fixture.with_grant_after_wait("a", 2, 0, 90).replace_last_token(5);
         fixture
             .assert_violated(C8, &["C8", &request_id(2).to_string(), "token 5", &request_id(4).to_string(), "token 2"]);
     }
@@ -312,10 +325,13 @@ mod tests {
             |counter, wait| acquire_op_with("a", counter, 1, wait, |acquire| acquire.locks[0].mode = Mode::Shared);
         // A writer is queued and a reader is granted immediately, which could starve the writer.
         let held = |token: u64| granted_outcome_with("a", token, Mode::Shared, LeaseId(token.into()), 1_000);
-        let fixture = Fixture::default().bootstrapped().entry(10, shared(1, None), held(1));
-        let fixture =
-            fixture.acquire(20, "a", 2, Some(5_000), queued_outcome(0, 5_020)).entry(30, shared(3, None), held(2));
-        let fixture = fixture.finish_node_log(1).granted_after_wait("a", 2, 0, 90).with_last_token(3);
+        let fixture = Fixture::default().log_bootstrap().log_entry(10, shared(1, None), held(1));
+        let fixture = fixture.log_acquire(20, "a", 2, Some(5_000), queued_outcome(0, 5_020)).log_entry(
+            30,
+            shared(3, None),
+            held(2),
+        );
+        let fixture = fixture.finish_node_log(1).with_grant_after_wait("a", 2, 0, 90).replace_last_token(3);
         fixture
             .assert_violated(C8, &["C8", &request_id(2).to_string(), "token 3", &request_id(3).to_string(), "token 2"]);
     }
@@ -324,37 +340,39 @@ mod tests {
     fn compatible_waiters_may_be_granted_in_any_order() {
         let shared =
             |counter| acquire_op_with("a", counter, 1, Some(5_000), |acquire| acquire.locks[0].mode = Mode::Shared);
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
         let fixture = fixture
-            .entry(20, shared(2), queued_outcome(0, 5_020))
-            .entry(30, shared(3), queued_outcome(1, 5_030))
+            .log_entry(20, shared(2), queued_outcome(0, 5_020))
+            .log_entry(30, shared(3), queued_outcome(1, 5_030))
             .finish_node_log(1);
         fixture
-            .granted_after_wait("a", 2, 0, 50)
-            .with_last_token(3)
-            .granted_after_wait("a", 3, 0, 60)
-            .with_last_token(2)
+            .with_grant_after_wait("a", 2, 0, 50)
+            .replace_last_token(3)
+            .with_grant_after_wait("a", 3, 0, 60)
+            .replace_last_token(2)
             .assert_holds(C8);
     }
 
     #[test]
     fn grant_to_timed_out_waiter_is_detected() {
         let fixture = holder_with_two_waiters()
-            .tick(900)
-            .acquire(910, "b", 4, None, granted_outcome("b", 2))
-            .release(920, "a", 1, true)
+            .log_tick(900)
+            .log_acquire(910, "b", 4, None, granted_outcome("b", 2))
+            .log_release(920, "a", 1, true)
             .finish_node_log(1);
-        let fixture = fixture.granted_after_wait("a", 2, 0, 930).with_last_token(3);
+        let fixture = fixture.with_grant_after_wait("a", 2, 0, 930).replace_last_token(3);
         fixture.assert_violated(C8, &["C8", &request_id(2).to_string(), "until 520 ms", "token 3", "920 ms"]);
     }
 
     #[test]
     fn grant_to_canceled_waiter_is_detected() {
         let left = Outcome::Cancelled(CancelOutcome::LeftQueue);
-        let fixture =
-            holder_with_two_waiters().entry(35, cancel_op(2), left).release(40, "a", 1, true).finish_node_log(1);
+        let fixture = holder_with_two_waiters()
+            .log_entry(35, cancel_op(2), left)
+            .log_release(40, "a", 1, true)
+            .finish_node_log(1);
         fixture
-            .granted_after_wait("a", 2, 0, 50)
+            .with_grant_after_wait("a", 2, 0, 50)
             .assert_violated(C8, &["C8", &request_id(2).to_string(), "index 5", "token 2"]);
     }
 }

@@ -13,11 +13,11 @@ use crate::clock::Moment;
 use crate::history::{Call, Record};
 
 /// The details of a token, taken from the responses that granted it.
-struct TokenGrant {
+struct GrantDetails {
     lock: String,
     lease: LeaseId,
     /// Whether the lease exists only for this grant, and therefore ends with it.
-    has_own_lease: bool,
+    has_dedicated_lease: bool,
 }
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
@@ -28,9 +28,9 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     for token in log.releases.keys() {
         let mut successful = log.successful_releases(*token);
         let Some(first) = successful.next() else { continue };
-        let index = first.applied.entry.index;
+        let index = first.command.entry.index;
         report.check_none(C9, successful.next(), |second| {
-            format!("token {token} was released twice: at index {index} and at index {}", second.applied.entry.index)
+            format!("token {token} was released twice: at index {index} and at index {}", second.command.entry.index)
         });
         let token_grant = tokens.get(token);
         if let Some(replay) = &facts.replay {
@@ -38,8 +38,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             report.check(C9, granted, || format!("token {token} was released at index {index}, but never granted"));
         }
         let Some(token_grant) = token_grant else { continue };
-        if token_grant.has_own_lease {
-            released_leases.insert(token_grant.lease, (*token, first.applied));
+        if token_grant.has_dedicated_lease {
+            released_leases.insert(token_grant.lease, (*token, first.command));
         }
         check_release(report, *token, token_grant, lease_deadlines.get(&token_grant.lease), first);
     }
@@ -56,11 +56,11 @@ fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
     let apply_times = ApplyTimes::from_facts(facts);
     for (token, token_history) in &facts.tokens {
-        let (Some(acquire), Some(grant)) = (token_history.acquire(), replay.grant(*token)) else { continue };
+        let (Some(acquire), Some(grant)) = (token_history.first_acquire(), replay.grant(*token)) else { continue };
         let is_justified = grant.end.is_none_or(|end| {
-            let ended = apply_times.latest(end.index).unwrap_or(Moment(u64::MAX));
+            let ended = apply_times.upper_bound(end.index).unwrap_or(Moment(u64::MAX));
             let is_cause = |record: &Record| loss_reason_of(&record.call) == end.reason && record.invoked_at <= ended;
-            end.reason == LossReason::Expired || facts.ending_calls(token_history).any(is_cause)
+            end.reason == LossReason::Expired || facts.calls_ending_grant(token_history).any(is_cause)
         });
         report.check(C9, is_justified, || {
             let reason = grant.end.map(|end| end.reason);
@@ -88,22 +88,23 @@ fn loss_reason_of(call: &Call) -> LossReason {
     }
 }
 
-fn grants_by_token(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, TokenGrant> {
+fn grants_by_token(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, GrantDetails> {
     let mut tokens = BTreeMap::new();
     for (token, record) in facts.acquires() {
         let Some((acquire, _, lease)) = record.as_grant() else { continue };
         let Some(lease) = parse_lease_id(lease) else { continue };
-        let has_own_lease = acquire.lock_count == 1 && acquire.session.is_none() && acquire.replaces.is_none();
-        tokens.insert(token, TokenGrant { lock: record.lock.to_string(), lease, has_own_lease });
+        let has_dedicated_lease = acquire.lock_count == 1 && acquire.session.is_none() && acquire.replaces.is_none();
+        tokens.insert(token, GrantDetails { lock: record.lock.to_string(), lease, has_dedicated_lease });
     }
     for grant in log.logged_grants() {
-        let has_own_lease = matches!(grant.acquire.lease, LeaseRequest::Own { .. }) && grant.acquire.locks.len() == 1;
-        tokens.entry(grant.token).or_insert(TokenGrant { lock: grant.lock, lease: grant.lease, has_own_lease });
+        let has_dedicated_lease =
+            matches!(grant.acquire.lease, LeaseRequest::Dedicated { .. }) && grant.acquire.locks.len() == 1;
+        tokens.entry(grant.token).or_insert(GrantDetails { lock: grant.lock, lease: grant.lease, has_dedicated_lease });
     }
     // A converted grant passes its lease on to the new grant.
     for grant in log.logged_grants() {
         if let LeaseRequest::Convert { token } = grant.acquire.lease {
-            tokens.entry(token.0).and_modify(|converted| converted.has_own_lease = false);
+            tokens.entry(token.0).and_modify(|converted| converted.has_dedicated_lease = false);
         }
     }
     tokens
@@ -116,7 +117,10 @@ type LeaseDeadlines<'a> = Vec<(AppliedCommand<'a>, u64)>;
 fn deadlines_by_lease<'a>(log: &LogFacts<'a>) -> BTreeMap<LeaseId, LeaseDeadlines<'a>> {
     let mut lease_deadlines: BTreeMap<LeaseId, LeaseDeadlines<'a>> = BTreeMap::new();
     for grant in log.logged_grants().filter(|grant| !grant.needs_confirmation) {
-        lease_deadlines.entry(grant.lease).or_default().push((grant.applied, grant.applied.entry.now + grant.left_ms));
+        lease_deadlines
+            .entry(grant.lease)
+            .or_default()
+            .push((grant.command, grant.command.entry.now + grant.remaining_ms));
     }
     for (session, openings) in &log.session_opens {
         let openings = openings.iter().map(|(applied, left_ms)| (*applied, applied.entry.now + left_ms));
@@ -143,12 +147,12 @@ fn deadlines_by_lease<'a>(log: &LogFacts<'a>) -> BTreeMap<LeaseId, LeaseDeadline
 fn check_release(
     report: &mut Report,
     token: u64,
-    token_grant: &TokenGrant,
+    token_grant: &GrantDetails,
     deadlines: Option<&LeaseDeadlines<'_>>,
     release: &AppliedRelease<'_>,
 ) {
     let lock = super::facts::qualified_lock_name(release.namespace, release.name);
-    let (applied, own_lock) = (&release.applied, &token_grant.lock);
+    let (applied, own_lock) = (&release.command, &token_grant.lock);
     let (index, now) = (applied.entry.index, applied.entry.now);
     report.check(C9, lock == *own_lock, || format!("token {token} of {own_lock} released {lock} at index {index}"));
     let deadline = deadlines.and_then(|deadlines| {
@@ -193,26 +197,29 @@ mod tests {
     use super::C9;
     use crate::history::{Call, Release, Response};
 
-    fn held_lock() -> Fixture {
-        Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1))
+    fn held_lock_fixture() -> Fixture {
+        Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1))
     }
 
     #[test]
     fn renewal_and_single_release_by_holder_pass() {
-        let fixture = held_lock().renew(900, 1).release(1_800, "a", 1, true).release(1_900, "a", 1, false);
+        let fixture =
+            held_lock_fixture().log_renew(900, 1).log_release(1_800, "a", 1, true).log_release(1_900, "a", 1, false);
         fixture.finish_node_log(1).assert_holds_with_valid_log(C9);
     }
 
     #[test]
     fn second_release_is_detected() {
-        let fixture = held_lock().release(20, "a", 1, true).release(30, "a", 1, true).finish_node_log(1);
+        let fixture =
+            held_lock_fixture().log_release(20, "a", 1, true).log_release(30, "a", 1, true).finish_node_log(1);
         fixture.assert_violated(C9, &["C9", "token 1", "twice", "index 3", "index 4"]);
     }
 
     #[test]
     fn cancel_not_sent_by_client_is_detected() {
-        let undid = Outcome::Cancelled(CancelOutcome::UndidGrant);
-        let fixture = held_lock().entry(20, cancel_op(1), undid).finish_node_log(1).granted("a", 1, 5, 15);
+        let undid = Outcome::Cancelled(CancelOutcome::GrantReleased);
+        let fixture =
+            held_lock_fixture().log_entry(20, cancel_op(1), undid).finish_node_log(1).with_grant("a", 1, 5, 15);
         fixture.assert_violated(C9, &["default/a", "token 1", "Cancelled", "no client ever sent"]);
     }
 
@@ -220,46 +227,47 @@ mod tests {
     /// node then canceled the grant, so the client's release found nothing to release.
     #[test]
     fn later_release_does_not_justify_cancel() {
-        let log = || held_lock().entry(20, cancel_op(1), Outcome::Cancelled(CancelOutcome::UndidGrant));
-        let log = || log().acquire(25, "b", 2, None, granted_outcome("b", 2)).finish_node_log(1);
-        let log = || log().granted("a", 1, 5, 15).granted("b", 2, 22, 30);
-        let lost = log().call("a", 45, Some(55), Call::Release(Release { token: 1 }), Response::Released(false));
+        let log = || held_lock_fixture().log_entry(20, cancel_op(1), Outcome::Cancelled(CancelOutcome::GrantReleased));
+        let log = || log().log_acquire(25, "b", 2, None, granted_outcome("b", 2)).finish_node_log(1);
+        let log = || log().with_grant("a", 1, 5, 15).with_grant("b", 2, 22, 30);
+        let lost = log().with_call("a", 45, Some(55), Call::Release(Release { token: 1 }), Response::Released(false));
         lost.assert_violated(C9, &["default/a", "token 1", "Cancelled", "no client ever sent"]);
-        let cancelled = |sent| log().call("a", sent, Some(sent + 5), Call::Cancel(request_id(1)), Response::Cancelled);
+        let cancelled =
+            |sent| log().with_call("a", sent, Some(sent + 5), Call::Cancel(request_id(1)), Response::Cancelled);
         cancelled(18).assert_holds_with_valid_log(C9);
         cancelled(31).assert_violated(C9, &["default/a", "token 1", "Cancelled", "no client ever sent"]);
     }
 
     #[test]
     fn logged_force_release_requires_client_request() {
-        let fixture = || held_lock().force_release(20, "a", 1).finish_node_log(1).granted("a", 1, 5, 15);
-        fixture().force_released("a", 1, 18, 25).assert_holds_with_valid_log(C9);
+        let fixture = || held_lock_fixture().log_force_release(20, "a", 1).finish_node_log(1).with_grant("a", 1, 5, 15);
+        fixture().with_force_release("a", 1, 18, 25).assert_holds_with_valid_log(C9);
         fixture().assert_violated(C9, &["default/a", "token 1", "Forced", "no client ever sent"]);
     }
 
     #[test]
     fn release_of_wrong_lock_is_detected() {
-        held_lock()
-            .release(20, "b", 1, true)
+        held_lock_fixture()
+            .log_release(20, "b", 1, true)
             .finish_node_log(1)
             .assert_violated(C9, &["token 1 of default/a released default/b", "index 3"]);
     }
 
     #[test]
     fn release_after_expiry_is_detected() {
-        let fixture = held_lock().release(1_011, "a", 1, true).finish_node_log(1);
+        let fixture = held_lock_fixture().log_release(1_011, "a", 1, true).finish_node_log(1);
         fixture.assert_violated(C9, &["token 1", "index 3", "1011 ms", "over at 1010 ms"]);
     }
 
     #[test]
     fn renewal_after_expiry_is_detected() {
-        let fixture = held_lock().renew(1_500, 1).finish_node_log(1);
+        let fixture = held_lock_fixture().log_renew(1_500, 1).finish_node_log(1);
         fixture.assert_violated(C9, &["0000000000000001", "index 3", "1500 ms", "over at 1010 ms"]);
     }
 
     #[test]
     fn renewal_after_release_is_detected() {
-        let fixture = held_lock().release(20, "a", 1, true).renew(30, 1).finish_node_log(1);
+        let fixture = held_lock_fixture().log_release(20, "a", 1, true).log_renew(30, 1).finish_node_log(1);
         fixture.assert_violated(C9, &["alive at index 4", "token 1", "index 3"]);
     }
 
@@ -269,10 +277,15 @@ mod tests {
             acquire.lease = LeaseRequest::Session { session: session_id() };
         });
         let held = granted_outcome_with("a", 1, Mode::Exclusive, session_id(), 990);
-        let fixture =
-            || Fixture::default().bootstrapped().open_session(10).entry(20, under_session.clone(), held.clone());
-        let fixture =
-            |end| fixture().release(30, "a", 1, true).renew_lease(900, session_id()).renew_lease(end, session_id());
+        let fixture = || {
+            Fixture::default().log_bootstrap().log_open_session(10).log_entry(20, under_session.clone(), held.clone())
+        };
+        let fixture = |end| {
+            fixture()
+                .log_release(30, "a", 1, true)
+                .log_renew_lease(900, session_id())
+                .log_renew_lease(end, session_id())
+        };
         fixture(1_900).finish_node_log(1).assert_holds_with_valid_log(C9);
         fixture(1_901)
             .finish_node_log(1)

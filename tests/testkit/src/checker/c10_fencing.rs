@@ -6,7 +6,7 @@ use super::report::{Invariant::C10, Report};
 
 /// A read or write of a resource. Accesses are recorded in arrival order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Access {
+pub enum ResourceAccess {
     /// The read of a read-modify-write cycle.
     Read {
         /// The reader's fencing token.
@@ -30,7 +30,7 @@ pub struct Resource {
     fenced: bool,
     version: u64,
     highest_token: u64,
-    accesses: Vec<Access>,
+    accesses: Vec<ResourceAccess>,
 }
 
 impl Resource {
@@ -48,22 +48,22 @@ impl Resource {
 
     /// Returns the current version, or `None` if the token is rejected.
     pub fn read(&mut self, token: u64) -> Option<u64> {
-        if !self.admit(token) {
+        if !self.admit_token(token) {
             return None;
         }
-        self.accesses.push(Access::Read { token });
+        self.accesses.push(ResourceAccess::Read { token });
         Some(self.version)
     }
 
     /// Writes an update based on `read_version`. Returns whether the write was accepted.
     pub fn write(&mut self, token: u64, read_version: u64) -> bool {
-        let accepted = self.admit(token);
-        self.accesses.push(Access::Write { token, read_version, accepted });
+        let accepted = self.admit_token(token);
+        self.accesses.push(ResourceAccess::Write { token, read_version, accepted });
         self.version += u64::from(accepted);
         accepted
     }
 
-    fn admit(&mut self, token: u64) -> bool {
+    fn admit_token(&mut self, token: u64) -> bool {
         let admitted = !self.fenced || token >= self.highest_token;
         if admitted {
             self.highest_token = self.highest_token.max(token);
@@ -74,7 +74,7 @@ impl Resource {
     /// Returns the number of accepted writes.
     #[must_use]
     pub fn accepted_writes(&self) -> usize {
-        self.accesses.iter().filter(|access| matches!(access, Access::Write { accepted: true, .. })).count()
+        self.accesses.iter().filter(|access| matches!(access, ResourceAccess::Write { accepted: true, .. })).count()
     }
 
     /// Returns the number of versions that were overwritten by a writer that had not read them.
@@ -86,11 +86,11 @@ impl Resource {
 
 /// Finds accepted writes that were based on an older version than the one they replaced. Returns the access index, the
 /// version read and the version replaced for each.
-fn find_lost_updates(accesses: &[Access]) -> Vec<(usize, u64, u64)> {
+fn find_lost_updates(accesses: &[ResourceAccess]) -> Vec<(usize, u64, u64)> {
     let mut version = 0;
     let mut lost = Vec::new();
     for (index, access) in accesses.iter().enumerate() {
-        if let Access::Write { read_version, accepted: true, .. } = access {
+        if let ResourceAccess::Write { read_version, accepted: true, .. } = access {
             if *read_version != version {
                 lost.push((index, *read_version, version));
             }
@@ -118,8 +118,8 @@ pub fn check(name: &str, resource: &Resource, report: &mut Report) {
     let mut greatest = 0;
     for access in &resource.accesses {
         let (token, admitted) = match access {
-            Access::Read { token } => (*token, true),
-            Access::Write { token, accepted: is_accepted, .. } => (*token, *is_accepted),
+            ResourceAccess::Read { token } => (*token, true),
+            ResourceAccess::Write { token, accepted: is_accepted, .. } => (*token, *is_accepted),
         };
         report.check(C10, !admitted || token >= greatest, || {
             format!("{name}: token {token} was let in after token {greatest}: the guard does not guard")
@@ -157,7 +157,7 @@ mod tests {
             (accepted, resource.accepted_writes(), resource.lost_updates(), report.is_clean()),
             (false, 1, 0, true)
         );
-        assert!(report.checked(C10) > 0);
+        assert!(report.checked_count(C10) > 0);
     }
 
     #[test]
@@ -165,7 +165,7 @@ mod tests {
         let (resource, accepted) = run_stalled_writer(Resource::unfenced());
         let report = check_resource(&resource);
         assert_eq!((accepted, resource.accepted_writes(), resource.lost_updates()), (true, 2, 1));
-        assert_eq!((report.is_clean(), report.checked(C10), report.skipped(C10)), (true, 0, 2));
+        assert_eq!((report.is_clean(), report.checked_count(C10), report.skipped_count(C10)), (true, 0, 2));
     }
 
     #[test]

@@ -8,20 +8,20 @@ use super::report::{Invariant::C11, Report};
 use crate::dump::DumpEntry;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
-    for log in facts.nodes {
-        for (last, entry) in log.committed().zip(log.committed().skip(1)) {
-            check_step(facts, report, log.node, last, entry);
+    for log in facts.node_logs {
+        for (last, entry) in log.committed_entries().zip(log.committed_entries().skip(1)) {
+            check_time_step(facts, report, log.node, last, entry);
         }
     }
     check_real_time(facts, report);
 }
 
-fn check_step(facts: &Facts<'_>, report: &mut Report, node: u64, last: &DumpEntry, entry: &DumpEntry) {
+fn check_time_step(facts: &Facts<'_>, report: &mut Report, node: u64, last: &DumpEntry, entry: &DumpEntry) {
     let (before, after, index) = (last.now, entry.now, entry.index);
     report.check(C11, after >= before, || {
         format!("node {node}: log time goes back from {before} to {after} ms at index {index}")
     });
-    let step = facts.bounds.step_ms_max;
+    let step = facts.bounds.log_time_step_ms_max;
     report.check(C11, after <= before + step, || {
         format!(
             "node {node}: log time jumps from {before} to {after} ms at index {index}, the longest step is {step} ms"
@@ -44,7 +44,7 @@ fn check_real_time(facts: &Facts<'_>, report: &mut Report) {
         let log_ns = i128::from(entry.log_time) * 1_000_000;
         if let Some((offset, first)) = min_offset {
             let ahead = log_ns - i128::from(entry.completed_at.0) - offset;
-            report.check(C11, ahead <= i128::from(facts.bounds.rounding_ms) * 1_000_000, || {
+            report.check(C11, ahead <= i128::from(facts.bounds.rounding_error_ms) * 1_000_000, || {
                 let start = format!("{} ms at index {} (sent at {})", first.log_time, first.index, first.sent_at);
                 let end =
                     format!("{} ms at index {} (answered at {})", entry.log_time, entry.index, entry.completed_at);
@@ -67,18 +67,21 @@ mod tests {
     use crate::dump::DumpEntry;
 
     fn log_with_second_grant_at(second: u64) -> Fixture {
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
-        fixture.acquire(second, "b", 2, None, granted_outcome("b", 2)).finish_node_log(1)
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        fixture.log_acquire(second, "b", 2, None, granted_outcome("b", 2)).finish_node_log(1)
     }
 
     #[test]
     fn log_time_behind_real_time_passes() {
-        log_with_second_grant_at(500).granted("a", 1, 1_000, 1_020).granted("b", 2, 1_500, 1_600).assert_holds(C11);
+        log_with_second_grant_at(500)
+            .with_grant("a", 1, 1_000, 1_020)
+            .with_grant("b", 2, 1_500, 1_600)
+            .assert_holds(C11);
     }
 
     #[test]
     fn log_time_ahead_of_real_time_is_detected() {
-        let fixture = log_with_second_grant_at(500).granted("a", 1, 1_000, 1_020).granted("b", 2, 1_400, 1_480);
+        let fixture = log_with_second_grant_at(500).with_grant("a", 1, 1_000, 1_020).with_grant("b", 2, 1_400, 1_480);
         fixture
             .assert_violated(C11, &["C11", "ahead of real time by 10000 µs", "10 ms at index 2", "500 ms at index 3"]);
     }
@@ -86,10 +89,14 @@ mod tests {
     #[test]
     fn retried_release_is_timed_from_first_call() {
         let log = || {
-            Fixture::default().bootstrapped().release(10, "a", 1, true).release(500, "b", 2, true).finish_node_log(1)
+            Fixture::default()
+                .log_bootstrap()
+                .log_release(10, "a", 1, true)
+                .log_release(500, "b", 2, true)
+                .finish_node_log(1)
         };
-        let again = |fixture: Fixture| fixture.released("a", 1, 1_400, 1_480).released("b", 2, 1_450, 1_490);
-        again(log().released("a", 1, 990, 1_480)).assert_holds(C11);
+        let again = |fixture: Fixture| fixture.with_release("a", 1, 1_400, 1_480).with_release("b", 2, 1_450, 1_490);
+        again(log().with_release("a", 1, 990, 1_480)).assert_holds(C11);
         again(log()).assert_violated(C11, &["ahead of real time"]);
     }
 
@@ -107,7 +114,7 @@ mod tests {
     fn log_time_advanced_by_stale_leader_stamp_is_detected() {
         let late =
             DumpEntry { term: 2, leader: 3, stamped: Some(LeaderStamp { term: 1, node: 1 }), ..normal_entry(2, 90) };
-        let fixture = Fixture::default().bootstrapped().raw_entry(late).finish_node_log(1);
+        let fixture = Fixture::default().log_bootstrap().log_raw_entry(late).finish_node_log(1);
         fixture.assert_violated(C11, &["index 2 of term 2", "from 0 to 90 ms", "without a stamp"]);
     }
 }

@@ -14,11 +14,11 @@ use crate::history::{Call, ObservedHolder, Record, Response};
 #[derive(Default)]
 struct CompletedWrites<'a> {
     /// Highest log index of a completed write to any lock.
-    index: u64,
+    highest_index: u64,
     /// Highest token of a completed grant, per lock and mode.
-    granted: BTreeMap<&'a str, BTreeMap<Mode, u64>>,
+    highest_tokens: BTreeMap<&'a str, BTreeMap<Mode, u64>>,
     /// Tokens that were ended by a completed release or conversion.
-    released: BTreeSet<u64>,
+    released_tokens: BTreeSet<u64>,
 }
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
@@ -43,31 +43,31 @@ impl<'a> CompletedWrites<'a> {
     fn add(&mut self, facts: &Facts<'_>, write: &'a Record) {
         let index = match (&write.call, &write.response) {
             (Call::Acquire(acquire), Response::Granted { token, .. }) => {
-                let greatest = self.granted.entry(&write.lock).or_default().entry(acquire.mode).or_default();
+                let greatest = self.highest_tokens.entry(&write.lock).or_default().entry(acquire.mode).or_default();
                 *greatest = (*greatest).max(*token);
-                self.released.extend(acquire.replaces);
+                self.released_tokens.extend(acquire.replaces);
                 facts.replay.as_ref().and_then(|replay| replay.grant(*token)).map(|grant| grant.index)
             }
             (Call::Release(release) | Call::ForceRelease(release), Response::Released(true)) => {
-                self.released.insert(release.token);
+                self.released_tokens.insert(release.token);
                 let first = facts.log.as_ref().and_then(|log| log.successful_releases(release.token).next());
-                first.map(|first| first.applied.entry.index)
+                first.map(|first| first.command.entry.index)
             }
             (Call::Get, Response::Read { revision, .. }) => Some(*revision),
             _ => None,
         };
-        self.index = self.index.max(index.unwrap_or(0));
+        self.highest_index = self.highest_index.max(index.unwrap_or(0));
     }
 
     fn check(&self, report: &mut Report, read: &Record, revision: u64, holders: &[ObservedHolder]) {
-        let (lock, sent, index) = (&*read.lock, read.invoked_at, self.index);
+        let (lock, sent, index) = (&*read.lock, read.invoked_at, self.highest_index);
         report.check(C12, revision >= index, || {
             format!(
                 "{lock}: the read sent at {sent} is of revision {revision}, but index {index} had been answered before"
             )
         });
         for ObservedHolder { token, mode, .. } in holders {
-            let granted = self.granted.get(lock).into_iter().flatten();
+            let granted = self.highest_tokens.get(lock).into_iter().flatten();
             let others = granted.filter(|(other, _)| !are_compatible(**other, *mode));
             let newest = others.map(|(_, newest)| *newest).max().unwrap_or(0);
             report.check(C12, *token >= newest, || {
@@ -75,7 +75,7 @@ impl<'a> CompletedWrites<'a> {
                     "{lock}: the read sent at {sent} shows token {token}, but token {newest} had been granted before"
                 )
             });
-            report.check(C12, !self.released.contains(token), || {
+            report.check(C12, !self.released_tokens.contains(token), || {
                 format!("{lock}: the read sent at {sent} shows token {token}, which had been released before")
             });
         }
@@ -94,36 +94,45 @@ mod tests {
 
     fn sample_log() -> Fixture {
         let fixture = Fixture::default()
-            .bootstrapped()
-            .acquire(10, "a", 1, None, granted_outcome("a", 1))
-            .release(20, "a", 1, true);
-        fixture.acquire(30, "a", 2, None, granted_outcome("a", 2)).finish_node_log(1)
+            .log_bootstrap()
+            .log_acquire(10, "a", 1, None, granted_outcome("a", 1))
+            .log_release(20, "a", 1, true);
+        fixture.log_acquire(30, "a", 2, None, granted_outcome("a", 2)).finish_node_log(1)
     }
 
     #[test]
     fn fresh_reads_pass() {
-        let fixture =
-            sample_log().granted("a", 1, 0, 12).read("a", 13, 15, 2, &[(1, EXCLUSIVE)]).released("a", 1, 18, 22);
-        let fixture = fixture.read("a", 19, 25, 3, &[]).granted("a", 2, 26, 32).read("a", 31, 40, 4, &[(2, EXCLUSIVE)]);
+        let fixture = sample_log()
+            .with_grant("a", 1, 0, 12)
+            .with_read("a", 13, 15, 2, &[(1, EXCLUSIVE)])
+            .with_release("a", 1, 18, 22);
+        let fixture = fixture.with_read("a", 19, 25, 3, &[]).with_grant("a", 2, 26, 32).with_read(
+            "a",
+            31,
+            40,
+            4,
+            &[(2, EXCLUSIVE)],
+        );
         fixture.assert_holds_with_valid_log(C12);
     }
 
     #[test]
     fn read_older_than_completed_write_is_detected() {
-        let fixture = sample_log().granted("a", 1, 0, 12).released("a", 1, 18, 22).read("b", 30, 40, 2, &[]);
+        let fixture =
+            sample_log().with_grant("a", 1, 0, 12).with_release("a", 1, 18, 22).with_read("b", 30, 40, 2, &[]);
         fixture.assert_violated(C12, &["C12", "default/b", "0.030000 s", "revision 2", "index 3"]);
     }
 
     #[test]
     fn read_of_superseded_holder_is_detected() {
-        let fixture = sample_log().granted("a", 2, 26, 32).read("a", 33, 40, 9, &[(1, EXCLUSIVE)]);
+        let fixture = sample_log().with_grant("a", 2, 26, 32).with_read("a", 33, 40, 9, &[(1, EXCLUSIVE)]);
         fixture.assert_violated(C12, &["token 1", "token 2 had been granted"]);
     }
 
     #[test]
     fn read_of_multiple_shared_holders_passes() {
         let shared = |fixture: Fixture, token| {
-            fixture.granted_with("a", token, 0, 10, |acquire| acquire.mode = SHARED).read(
+            fixture.with_custom_grant("a", token, 0, 10, |acquire| acquire.mode = SHARED).with_read(
                 "a",
                 20,
                 30,
@@ -136,22 +145,22 @@ mod tests {
 
     #[test]
     fn read_of_released_holder_is_detected() {
-        let fixture = sample_log().released("a", 1, 18, 22).read("a", 30, 40, 9, &[(1, EXCLUSIVE)]);
+        let fixture = sample_log().with_release("a", 1, 18, 22).with_read("a", 30, 40, 9, &[(1, EXCLUSIVE)]);
         fixture.assert_violated(C12, &["token 1, which had been released"]);
     }
 
     #[test]
     fn read_of_converted_holder_is_detected() {
-        let fixture = Fixture::default().granted_with("a", 2, 0, 10, |acquire| {
+        let fixture = Fixture::default().with_custom_grant("a", 2, 0, 10, |acquire| {
             acquire.replaces = Some(1);
             acquire.mode = SHARED;
         });
-        fixture.read("a", 20, 30, 9, &[(1, SHARED)]).assert_violated(C12, &["token 1, which had been released"]);
+        fixture.with_read("a", 20, 30, 9, &[(1, SHARED)]).assert_violated(C12, &["token 1, which had been released"]);
     }
 
     #[test]
     fn decreasing_read_revision_is_detected() {
-        let fixture = Fixture::default().read("a", 0, 10, 50, &[]).read("a", 11, 20, 49, &[]);
+        let fixture = Fixture::default().with_read("a", 0, 10, 50, &[]).with_read("a", 11, 20, 49, &[]);
         fixture.assert_violated(C12, &["revision 49", "index 50"]);
     }
 }

@@ -24,14 +24,14 @@ struct AccessState {
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(log) = &facts.log else { return };
     let mut access = AccessState::default();
-    for entry in log.log.committed() {
+    for entry in log.log.committed_entries() {
         for (command, outcome) in entry.commands.iter().zip(&entry.outcomes) {
             let token = match command.principal.as_deref().and_then(Principal::from_text) {
                 Some(Principal::Token(token)) => Some(token),
                 _ => None,
             };
             if let Some(revoked_at) = token.and_then(|token| access.revoked_tokens.get(&token)) {
-                report.check(C15, matches!(outcome, Outcome::Refused(_)), || {
+                report.check(C15, matches!(outcome, Outcome::Rejected(_)), || {
                     let (operation, index) = (&command.operation, entry.index);
                     format!(
                         "at index {index}, {operation:?} came to {outcome:?}, by a token that ended at index {revoked_at}"
@@ -56,7 +56,7 @@ impl AccessState {
                 self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
             }
             // Nodes resubmit this change on startup, even after the token was revoked.
-            ChangeAccess::Configured { name, token, .. } => {
+            ChangeAccess::RegisterPassword { name, token, .. } => {
                 if !self.revoked_tokens.contains_key(token) {
                     self.tokens.entry(name.clone()).or_insert_with(|| vec![*token]);
                 }
@@ -68,7 +68,7 @@ impl AccessState {
                     tokens.insert(0, *token);
                 }
             }
-            ChangeAccess::DropOld { name } => {
+            ChangeAccess::FinishRotation { name } => {
                 let tokens = self.tokens.entry(name.clone()).or_default();
                 let old = tokens.split_off(tokens.len().min(1));
                 self.revoked_tokens.extend(old.into_iter().map(|token| (token, index)));
@@ -79,7 +79,7 @@ impl AccessState {
                 self.waiters.retain(|_, principal| principal != name);
                 self.revoked_tokens.extend(self.tokens.remove(name).into_iter().flatten().map(|token| (token, index)));
             }
-            ChangeAccess::Require { .. } => {}
+            ChangeAccess::RequireToken { .. } => {}
         }
     }
 
@@ -100,7 +100,7 @@ fn check_revoked_waits(
     revoked_waits: &BTreeMap<RequestId, u64>,
 ) {
     let grant_indexes: BTreeMap<u64, u64> =
-        log.newly_issued_grants().map(|grant| (grant.token, grant.applied.entry.index)).collect();
+        log.newly_issued_grants().map(|grant| (grant.token, grant.command.entry.index)).collect();
     let observed = facts.observed_grants().map(|(request, token, _)| (request, token));
     let logged = log.logged_grants().map(|grant| (grant.request, grant.token));
     for (request, token) in observed.chain(logged) {
@@ -129,41 +129,47 @@ mod tests {
     const PRINCIPAL: Principal = Principal::Token(TOKEN);
 
     fn with_access_change(fixture: Fixture, now: u64, change: ChangeAccess) -> Fixture {
-        fixture.entry_by(Some(Principal::Secret), now, Operation::ChangeAccess(change), Outcome::AccessChanged)
+        fixture.log_entry_as(
+            Some(Principal::ClusterSecret),
+            now,
+            Operation::ChangeAccess(change),
+            Outcome::AccessChanged,
+        )
     }
 
     /// Request 2 waits for `a`, and its principal is revoked at index 5.
-    fn log_with_revoked_waiter() -> Fixture {
+    fn revoked_waiter_fixture() -> Fixture {
         let (name, namespaces) = ("worker".to_owned(), vec!["*".to_owned()]);
         let grant = ChangeAccess::Grant { name: name.clone(), token: TOKEN, role: Role::Use, namespaces };
-        let log = with_access_change(Fixture::default().bootstrapped(), 5, grant).acquire(
+        let log = with_access_change(Fixture::default().log_bootstrap(), 5, grant).log_acquire(
             10,
             "a",
             1,
             None,
             granted_outcome("a", 1),
         );
-        let log = log.entry_by(Some(PRINCIPAL), 20, acquire_op("a", 2, 1, Some(5_000)), queued_outcome(0, 5_020));
+        let log = log.log_entry_as(Some(PRINCIPAL), 20, acquire_op("a", 2, 1, Some(5_000)), queued_outcome(0, 5_020));
         with_access_change(log, 30, ChangeAccess::Revoke { name })
     }
 
     fn renew_op() -> Operation {
-        let leases = vec![RenewLease { lease: LeaseId(1), ttl_ms: None, exact: None }];
+        let leases = vec![RenewLease { lease: LeaseId(1), ttl_ms: None, exact_for_token: None }];
         Operation::Renew(Renew { leases, all_or_nothing: false })
     }
 
     #[test]
     fn rejected_command_of_revoked_principal_passes() {
-        let rejected = Outcome::Refused(Rejection::Denied(DenialReason::Unknown));
-        let log =
-            log_with_revoked_waiter().entry_by(Some(PRINCIPAL), 40, renew_op(), rejected).release(50, "a", 1, true);
-        log.acquire(60, "a", 3, None, granted_outcome("a", 2)).finish_node_log(1).assert_holds_with_valid_log(C15);
+        let rejected = Outcome::Rejected(Rejection::Denied(DenialReason::UnknownToken));
+        let log = revoked_waiter_fixture()
+            .log_entry_as(Some(PRINCIPAL), 40, renew_op(), rejected)
+            .log_release(50, "a", 1, true);
+        log.log_acquire(60, "a", 3, None, granted_outcome("a", 2)).finish_node_log(1).assert_holds_with_valid_log(C15);
     }
 
     #[test]
     fn command_accepted_after_revocation_is_detected() {
-        let log = log_with_revoked_waiter()
-            .entry_by(Some(PRINCIPAL), 40, acquire_op("b", 3, 1, None), granted_outcome("b", 2))
+        let log = revoked_waiter_fixture()
+            .log_entry_as(Some(PRINCIPAL), 40, acquire_op("b", 3, 1, None), granted_outcome("b", 2))
             .finish_node_log(1);
         log.assert_violated(C15, &["C15", "index 6", "Granted", "ended at index 5"]);
     }
@@ -171,27 +177,28 @@ mod tests {
     #[test]
     fn grant_to_revoked_waiter_is_detected() {
         let log = || {
-            log_with_revoked_waiter()
-                .acquire(40, "b", 3, None, granted_outcome("b", 2))
-                .release(50, "a", 1, true)
+            revoked_waiter_fixture()
+                .log_acquire(40, "b", 3, None, granted_outcome("b", 2))
+                .log_release(50, "a", 1, true)
                 .finish_node_log(1)
         };
-        let granted = log().granted_after_wait("a", 2, 15, 60).with_last_token(3);
+        let granted = log().with_grant_after_wait("a", 2, 15, 60).replace_last_token(3);
         granted
             .assert_violated(C15, &[&request_id(2).to_string(), "token 3", "revoked at index 5", "token 2", "index 6"]);
-        log().granted_after_wait("a", 2, 15, 25).with_last_token(1).assert_holds(C15);
+        log().with_grant_after_wait("a", 2, 15, 25).replace_last_token(1).assert_holds(C15);
     }
 
     #[test]
     fn reissued_access_token_is_valid_again() {
         let (name, namespaces) = ("another".to_owned(), vec!["*".to_owned()]);
         let log = with_access_change(
-            log_with_revoked_waiter(),
+            revoked_waiter_fixture(),
             40,
             ChangeAccess::Grant { name, token: TOKEN, role: Role::Use, namespaces },
         );
-        let log =
-            log.entry_by(Some(PRINCIPAL), 50, acquire_op("b", 3, 1, None), granted_outcome("b", 2)).finish_node_log(1);
+        let log = log
+            .log_entry_as(Some(PRINCIPAL), 50, acquire_op("b", 3, 1, None), granted_outcome("b", 2))
+            .finish_node_log(1);
         assert_eq!(log.violations(C15), [""; 0]);
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn timed_entries(facts: &Facts<'_>) -> Vec<TimedEntry> {
                 if let Some(token_history) = facts.tokens.get(&release.token) {
                     sent_at = token_history.earliest_possible_release(record).sent_at();
                 }
-                log.successful_releases(release.token).next().map(|first| &first.applied)
+                log.successful_releases(release.token).next().map(|first| &first.command)
             }
             (Call::Acquire(acquire), Response::Granted { needs_confirmation: false, .. }) => {
                 let sends = acquire.request.and_then(|request| log.acquires.get(&request));
@@ -56,7 +56,7 @@ impl LatestApplyTimes {
     }
 
     /// Returns the earliest completion of a call that produced this entry or a later one.
-    pub(super) fn latest(&self, index: u64) -> Option<Moment> {
+    pub(super) fn upper_bound(&self, index: u64) -> Option<Moment> {
         let position = self.0.partition_point(|(other, _)| *other < index);
         Some(self.0.get(position)?.1)
     }
@@ -76,7 +76,7 @@ impl EarliestApplyTimes {
     }
 
     /// Returns the latest send time of a call that produced this entry or an earlier one.
-    pub(super) fn earliest(&self, index: u64) -> Option<Moment> {
+    pub(super) fn lower_bound(&self, index: u64) -> Option<Moment> {
         let position = self.0.partition_point(|(other, _)| *other <= index);
         Some(self.0.get(position.checked_sub(1)?)?.1)
     }

@@ -16,7 +16,7 @@ use crate::history::{Call, FaultRecord, Record, Response};
 
 /// The checker's input, with lookup indexes.
 pub(super) struct Facts<'a> {
-    pub(super) nodes: &'a [NodeLog],
+    pub(super) node_logs: &'a [NodeLog],
     pub(super) bounds: &'a TimingBounds,
     pub(super) faults: &'a [FaultRecord],
     pub(super) records: &'a [Record],
@@ -40,12 +40,12 @@ pub(super) struct TokenHistory<'a> {
     /// Releases, force-releases, cancels, and conversions that would replace the grant.
     pub(super) release_calls: Vec<&'a Record>,
     /// Points at which the client assumed that it held the lock.
-    pub(super) held_assumptions: Vec<&'a Record>,
+    pub(super) assume_held_records: Vec<&'a Record>,
 }
 
 impl<'a> TokenHistory<'a> {
     /// Returns the acquire that returned this token.
-    pub(super) fn acquire(&self) -> Option<&'a Record> {
+    pub(super) fn first_acquire(&self) -> Option<&'a Record> {
         self.acquires.first().copied()
     }
 
@@ -65,8 +65,8 @@ impl<'a> TokenHistory<'a> {
 #[derive(Default)]
 pub(super) struct LeaseHistory<'a> {
     /// The acquires or session opens that created the lease, and its renewals, whatever their outcome.
-    pub(super) extensions: Vec<&'a Record>,
-    pub(super) closes: Vec<&'a Record>,
+    pub(super) extending_calls: Vec<&'a Record>,
+    pub(super) close_calls: Vec<&'a Record>,
     /// The latest time until which the lease was guaranteed, and the call that established it.
     pub(super) guaranteed_until: Option<(Moment, &'a Record)>,
 }
@@ -88,25 +88,25 @@ fn guaranteed_ttl_ms(record: &Record) -> Option<u64> {
 pub(super) struct AppliedCommand<'a> {
     pub(super) entry: &'a DumpEntry,
     /// Position of the command within its entry.
-    pub(super) ordinal: usize,
+    pub(super) index_in_entry: usize,
     pub(super) outcome: &'a Outcome,
 }
 
 impl AppliedCommand<'_> {
     /// Returns the entry index and the ordinal.
     pub(super) fn log_position(&self) -> (u64, usize) {
-        (self.entry.index, self.ordinal)
+        (self.entry.index, self.index_in_entry)
     }
 }
 
 /// The release of a single token within a release command.
 #[derive(Clone, Copy)]
 pub(super) struct AppliedRelease<'a> {
-    pub(super) applied: AppliedCommand<'a>,
+    pub(super) command: AppliedCommand<'a>,
     pub(super) namespace: &'a str,
     pub(super) name: &'a str,
-    pub(super) released: ReleaseOutcome,
-    pub(super) forced: bool,
+    pub(super) outcome: ReleaseOutcome,
+    pub(super) is_forced: bool,
 }
 
 /// The commands of one log, indexed by request, token or lease.
@@ -123,14 +123,14 @@ pub(super) struct LogFacts<'a> {
     pub(super) session_opens: BTreeMap<LeaseId, Vec<(AppliedCommand<'a>, u64)>>,
     pub(super) closes: BTreeMap<LeaseId, Vec<AppliedCommand<'a>>>,
     /// `SetValue` commands by token.
-    pub(super) value_sets: BTreeMap<u64, Vec<AppliedCommand<'a>>>,
+    pub(super) set_value_commands: BTreeMap<u64, Vec<AppliedCommand<'a>>>,
 }
 
 impl<'a> Facts<'a> {
     pub(super) fn new(input: &'a CheckerInput) -> Self {
-        let nodes = &input.node_logs;
-        let most_complete = nodes.iter().max_by_key(|log| {
-            (log.is_complete(), log.committed().last().map_or(0, |entry| entry.index), log.entries.len())
+        let node_logs = &input.node_logs;
+        let most_complete = node_logs.iter().max_by_key(|log| {
+            (log.is_complete(), log.committed_entries().last().map_or(0, |entry| entry.index), log.entries.len())
         });
         let replay = most_complete.filter(|log| log.is_complete()).map(Replay::run);
         let (replay, mismatched_replay) = match replay {
@@ -138,7 +138,7 @@ impl<'a> Facts<'a> {
             replay => (replay, None),
         };
         Self {
-            nodes,
+            node_logs,
             bounds: &input.bounds,
             faults: &input.history.faults,
             records: &input.history.records,
@@ -152,7 +152,7 @@ impl<'a> Facts<'a> {
 
     /// Returns each token that a client received, in ascending order, with the acquire that returned it.
     pub(super) fn acquires(&self) -> impl DoubleEndedIterator<Item = (u64, &'a Record)> {
-        self.tokens.iter().filter_map(|(token, history)| Some((*token, history.acquire()?)))
+        self.tokens.iter().filter_map(|(token, history)| Some((*token, history.first_acquire()?)))
     }
 
     /// Returns the request id, token and record of every successful acquire that has a request id, in token order.
@@ -172,13 +172,16 @@ impl<'a> Facts<'a> {
 
     /// Returns false only if the replayed log shows that the grant expired or never ended.
     pub(super) fn may_have_ended_by_command(&self, token: u64) -> bool {
-        self.replay.as_ref().and_then(|replay| replay.grant(token)).is_none_or(|grant| grant.ended_by_command())
+        self.replay.as_ref().and_then(|replay| replay.grant(token)).is_none_or(|grant| grant.was_ended_by_command())
     }
 
     /// Returns the calls that ended a grant or tried to, including force-releases.
-    pub(super) fn ending_calls<'b>(&'b self, token_history: &'b TokenHistory<'a>) -> impl Iterator<Item = &'a Record> {
-        let lease = token_history.acquire().and_then(|record| record.as_grant()).map(|(.., lease)| lease);
-        let closes = lease.and_then(|lease| self.leases.get(lease)).map_or(&[][..], |lease| &lease.closes);
+    pub(super) fn calls_ending_grant<'b>(
+        &'b self,
+        token_history: &'b TokenHistory<'a>,
+    ) -> impl Iterator<Item = &'a Record> {
+        let lease = token_history.first_acquire().and_then(|record| record.as_grant()).map(|(.., lease)| lease);
+        let closes = lease.and_then(|lease| self.leases.get(lease)).map_or(&[][..], |lease| &lease.close_calls);
         token_history.release_calls.iter().chain(closes).copied()
     }
 }
@@ -202,7 +205,7 @@ fn index_by_token(records: &[Record]) -> BTreeMap<u64, TokenHistory<'_>> {
             Call::Release(release) | Call::ForceRelease(release) => {
                 tokens.entry(release.token).or_default().release_calls.push(record);
             }
-            Call::AssumeHeld { token } => tokens.entry(*token).or_default().held_assumptions.push(record),
+            Call::AssumeHeld { token } => tokens.entry(*token).or_default().assume_held_records.push(record),
             Call::OpenSession(_)
             | Call::Renew(_)
             | Call::CloseLease(_)
@@ -228,7 +231,7 @@ fn index_by_lease(records: &[Record]) -> BTreeMap<&str, LeaseHistory<'_>> {
             Call::OpenSession(open) => Some(&*open.session),
             Call::Renew(renew) => Some(&*renew.lease),
             Call::CloseLease(lease) => {
-                leases.entry(lease).or_default().closes.push(record);
+                leases.entry(lease).or_default().close_calls.push(record);
                 None
             }
             // An acquire under a session, or a conversion, does not extend its lease.
@@ -239,7 +242,7 @@ fn index_by_lease(records: &[Record]) -> BTreeMap<&str, LeaseHistory<'_>> {
         };
         let Some(lease) = extended_lease else { continue };
         let lease_history = leases.entry(lease).or_default();
-        lease_history.extensions.push(record);
+        lease_history.extending_calls.push(record);
         if let Some(until) = guaranteed_ttl_ms(record).map(|ms| record.sent_at().plus_ms(ms))
             && lease_history.guaranteed_until.is_none_or(|(last, _)| last <= until)
         {
@@ -254,61 +257,68 @@ impl<'a> LogFacts<'a> {
         let mut facts = Self {
             log,
             is_complete: log.is_complete(),
-            outcomes_known_since: log.committed().find(|entry| !entry.outcomes.is_empty()).map_or(0, |entry| entry.now),
+            outcomes_known_since: log
+                .committed_entries()
+                .find(|entry| !entry.outcomes.is_empty())
+                .map_or(0, |entry| entry.now),
             acquires: BTreeMap::new(),
             cancels: BTreeMap::new(),
             releases: BTreeMap::new(),
             renewals: BTreeMap::new(),
             session_opens: BTreeMap::new(),
             closes: BTreeMap::new(),
-            value_sets: BTreeMap::new(),
+            set_value_commands: BTreeMap::new(),
         };
-        for entry in log.committed() {
-            for (ordinal, (command, outcome)) in entry.commands.iter().zip(&entry.outcomes).enumerate() {
-                facts.add(command, AppliedCommand { entry, ordinal, outcome });
+        for entry in log.committed_entries() {
+            for (index_in_entry, (command, outcome)) in entry.commands.iter().zip(&entry.outcomes).enumerate() {
+                facts.add_command(command, AppliedCommand { entry, index_in_entry, outcome });
             }
         }
         facts
     }
 
-    fn add(&mut self, command: &'a Command, applied: AppliedCommand<'a>) {
+    fn add_command(&mut self, command: &'a Command, applied: AppliedCommand<'a>) {
         match (&command.operation, applied.outcome) {
             (Operation::Acquire(acquire), _) => {
                 self.acquires.entry(acquire.request).or_default().push((acquire, applied));
             }
             (Operation::CancelAcquire(cancel), _) => self.cancels.entry(cancel.request).or_default().push(applied),
             (Operation::AbandonAcquire(abandon), _) => self.cancels.entry(abandon.request).or_default().push(applied),
-            (Operation::Release(release), Outcome::Released(released)) => {
-                for (lock, released) in release.locks.iter().zip(released) {
-                    let (namespace, name, released) = (&*release.namespace, &*lock.name, *released);
-                    let applied_release = AppliedRelease { applied, namespace, name, released, forced: false };
+            (Operation::Release(release), Outcome::Released(outcome)) => {
+                for (lock, outcome) in release.locks.iter().zip(outcome) {
+                    let (namespace, name, outcome) = (&*release.namespace, &*lock.name, *outcome);
+                    let applied_release =
+                        AppliedRelease { command: applied, namespace, name, outcome, is_forced: false };
                     self.releases.entry(lock.token.0).or_default().push(applied_release);
                 }
             }
-            (Operation::ForceRelease(force), Outcome::ForceReleased(released)) => {
-                let (namespace, name, released) = (&*force.namespace, &*force.name, *released);
-                let applied_release = AppliedRelease { applied, namespace, name, released, forced: true };
+            (Operation::ForceRelease(force), Outcome::ForceReleased(outcome)) => {
+                let (namespace, name, outcome) = (&*force.namespace, &*force.name, *outcome);
+                let applied_release = AppliedRelease { command: applied, namespace, name, outcome, is_forced: true };
                 self.releases.entry(force.token.0).or_default().push(applied_release);
             }
-            (Operation::Renew(renew) | Operation::RenewSeen(ConditionalRenew { renew, .. }), Outcome::Renewed(all)) => {
+            (
+                Operation::Renew(renew) | Operation::ConditionalRenew(ConditionalRenew { renew, .. }),
+                Outcome::Renewed(all),
+            ) => {
                 for (requested, result) in renew.leases.iter().zip(all) {
                     self.renewals.entry(requested.lease).or_default().push((applied, *result));
                 }
             }
-            (Operation::OpenSession(open), Outcome::Opened(OpenSessionOutcome { left_ms })) => {
+            (Operation::OpenSession(open), Outcome::SessionOpened(OpenSessionOutcome { left_ms })) => {
                 self.session_opens.entry(open.session).or_default().push((applied, *left_ms));
             }
-            (Operation::CloseLease(close), Outcome::Closed(closed)) if closed.closed => {
+            (Operation::CloseLease(close), Outcome::LeaseClosed(closed)) if closed.closed => {
                 self.closes.entry(close.lease).or_default().push(applied);
             }
-            (Operation::SetValue(set), _) => self.value_sets.entry(set.token.0).or_default().push(applied),
+            (Operation::SetValue(set), _) => self.set_value_commands.entry(set.token.0).or_default().push(applied),
             _ => {}
         }
     }
 
     /// Returns the releases of a token that ended its grant, in log order.
     pub(super) fn successful_releases(&self, token: u64) -> impl Iterator<Item = &AppliedRelease<'a>> {
-        self.releases.get(&token).into_iter().flatten().filter(|release| release.released.released)
+        self.releases.get(&token).into_iter().flatten().filter(|release| release.outcome.released)
     }
 
     /// Returns the logged grants that still have their full TTL, which shows that they were made at the log time of
@@ -316,27 +326,28 @@ impl<'a> LogFacts<'a> {
     /// and conversions are excluded, because their TTL does not show when they were made.
     pub(super) fn newly_issued_grants(&self) -> impl Iterator<Item = LoggedGrant<'a>> + '_ {
         self.logged_grants().filter(|grant| {
-            let has_full_ttl = matches!(grant.acquire.lease, LeaseRequest::Own { ttl_ms } if ttl_ms == grant.left_ms);
+            let has_full_ttl =
+                matches!(grant.acquire.lease, LeaseRequest::Dedicated { ttl_ms } if ttl_ms == grant.remaining_ms);
             let mut renewals = self.renewals.get(&grant.lease).into_iter().flatten();
             has_full_ttl
                 && !grant.needs_confirmation
-                && !renewals.any(|(renewal, _)| renewal.log_position() < grant.applied.log_position())
+                && !renewals.any(|(renewal, _)| renewal.log_position() < grant.command.log_position())
         })
     }
 
     /// Returns the grants that appear in the outcome of an acquire command, whether new or repeated.
     pub(super) fn logged_grants(&self) -> impl Iterator<Item = LoggedGrant<'a>> + '_ {
-        self.acquires.values().flatten().flat_map(|&(acquire, applied)| {
-            let Outcome::Granted(granted) = applied.outcome else { return Vec::new() };
+        self.acquires.values().flatten().flat_map(|&(acquire, command)| {
+            let Outcome::Granted(granted) = command.outcome else { return Vec::new() };
             let to_logged = |grant: &GrantedLock| LoggedGrant {
                 request: acquire.request,
                 acquire,
                 token: grant.token.0,
                 lock: qualified_lock_name(&acquire.namespace, &grant.name),
                 lease: granted.lease,
-                left_ms: granted.left_ms,
+                remaining_ms: granted.left_ms,
                 needs_confirmation: granted.confirm,
-                applied,
+                command,
             };
             granted.grants.iter().map(to_logged).collect()
         })
@@ -350,9 +361,9 @@ pub(super) struct LoggedGrant<'a> {
     pub(super) token: u64,
     pub(super) lock: String,
     pub(super) lease: LeaseId,
-    pub(super) left_ms: u64,
+    pub(super) remaining_ms: u64,
     pub(super) needs_confirmation: bool,
-    pub(super) applied: AppliedCommand<'a>,
+    pub(super) command: AppliedCommand<'a>,
 }
 
 pub(super) fn qualified_lock_name(namespace: &str, name: &str) -> String {

@@ -49,7 +49,7 @@ pub(super) fn default_acquire(counter: u64) -> Acquire {
 }
 
 impl Fixture {
-    pub(super) fn call(
+    pub(super) fn with_call(
         mut self,
         lock: &str,
         sent: u64,
@@ -70,12 +70,12 @@ impl Fixture {
     }
 
     /// Adds an immediate grant with a TTL of 1,000 ms.
-    pub(super) fn granted(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        self.granted_with(lock, token, sent, completed, |_| {})
+    pub(super) fn with_grant(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
+        self.with_custom_grant(lock, token, sent, completed, |_| {})
     }
 
     /// Like `granted`, but lets `customize` modify the acquire.
-    pub(super) fn granted_with(
+    pub(super) fn with_custom_grant(
         self,
         lock: &str,
         token: u64,
@@ -88,40 +88,40 @@ impl Fixture {
         let lease =
             acquire.session.clone().unwrap_or_else(|| lease_id_string(acquire.replaces.unwrap_or(token)).into());
         let response = Response::Granted { token, lease, left_ms: 1_000, needs_confirmation: false };
-        self.call(lock, sent, Some(completed), Call::Acquire(acquire), response)
+        self.with_call(lock, sent, Some(completed), Call::Acquire(acquire), response)
     }
 
-    pub(super) fn granted_after_wait(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
+    pub(super) fn with_grant_after_wait(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
         let acquire = Acquire { wait_ms: Some(30_000), ..default_acquire(token) };
         let response =
             Response::Granted { token, lease: lease_id_string(token).into(), left_ms: 0, needs_confirmation: true };
-        self.call(lock, sent, Some(completed), Call::Acquire(acquire), response)
+        self.with_call(lock, sent, Some(completed), Call::Acquire(acquire), response)
     }
 
-    pub(super) fn renewed(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
+    pub(super) fn with_renewal(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
         let renew = history::Renew { lease: lease_id_string(token).into(), token: Some(token), ttl_ms: 1_000 };
-        self.call(lock, sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
+        self.with_call(lock, sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
     }
 
     /// Adds a call that opens a session with a TTL of 1,000 ms.
-    pub(super) fn session_opened(self, sent: u64, completed: u64) -> Self {
+    pub(super) fn with_session(self, sent: u64, completed: u64) -> Self {
         let open = history::OpenSession { session: session_id().to_string().into(), ttl_ms: 1_000 };
-        self.call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms: 1_000 })
+        self.with_call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms: 1_000 })
     }
 
     /// Adds a retry of the session open that reports `left_ms` remaining.
-    pub(super) fn session_open_retried(self, sent: u64, completed: u64, left_ms: u64) -> Self {
+    pub(super) fn with_retried_session_open(self, sent: u64, completed: u64, left_ms: u64) -> Self {
         let open = history::OpenSession { session: session_id().to_string().into(), ttl_ms: 1_000 };
-        self.call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms })
+        self.with_call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms })
     }
 
-    pub(super) fn session_renewed(self, sent: u64, completed: u64) -> Self {
+    pub(super) fn with_session_renewal(self, sent: u64, completed: u64) -> Self {
         let renew = history::Renew { lease: session_id().to_string().into(), token: None, ttl_ms: 1_000 };
-        self.call("", sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
+        self.with_call("", sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
     }
 
     /// Replaces the token of the last call, if that call was granted.
-    pub(super) fn with_last_token(mut self, other: u64) -> Self {
+    pub(super) fn replace_last_token(mut self, other: u64) -> Self {
         if let Some(Record { response: Response::Granted { token, .. }, .. }) = self.input.history.records.last_mut() {
             *token = other;
         }
@@ -129,75 +129,88 @@ impl Fixture {
     }
 
     /// Replaces the request id of the last call.
-    pub(super) fn with_last_request(mut self, counter: u64) -> Self {
+    pub(super) fn replace_last_request_id(mut self, counter: u64) -> Self {
         if let Some(Record { call: Call::Acquire(acquire), .. }) = self.input.history.records.last_mut() {
             acquire.request = Some(request_id(counter));
         }
         self
     }
 
-    pub(super) fn released(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        self.call(lock, sent, Some(completed), Call::Release(history::Release { token }), Response::Released(true))
+    pub(super) fn with_release(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
+        self.with_call(lock, sent, Some(completed), Call::Release(history::Release { token }), Response::Released(true))
     }
 
-    pub(super) fn force_released(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        self.call(lock, sent, Some(completed), Call::ForceRelease(history::Release { token }), Response::Released(true))
+    pub(super) fn with_force_release(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
+        self.with_call(
+            lock,
+            sent,
+            Some(completed),
+            Call::ForceRelease(history::Release { token }),
+            Response::Released(true),
+        )
     }
 
-    pub(super) fn assumed_held(self, lock: &str, token: u64, at: u64) -> Self {
-        self.call(lock, at, Some(at), Call::AssumeHeld { token }, Response::Held)
+    pub(super) fn with_assume_held(self, lock: &str, token: u64, at: u64) -> Self {
+        self.with_call(lock, at, Some(at), Call::AssumeHeld { token }, Response::Held)
     }
 
-    pub(super) fn read(self, lock: &str, sent: u64, completed: u64, revision: u64, holders: &[(u64, Mode)]) -> Self {
+    pub(super) fn with_read(
+        self,
+        lock: &str,
+        sent: u64,
+        completed: u64,
+        revision: u64,
+        holders: &[(u64, Mode)],
+    ) -> Self {
         let holders = holders.iter().map(|(token, mode)| ObservedHolder { token: *token, left_ms: 1, mode: *mode });
         let response = Response::Read { revision, holders: holders.collect() };
-        self.call(lock, sent, Some(completed), Call::Get, response)
+        self.with_call(lock, sent, Some(completed), Call::Get, response)
     }
 
-    pub(super) fn fault(mut self, begin: u64, end: u64) -> Self {
+    pub(super) fn with_fault(mut self, begin: u64, end: u64) -> Self {
         let (begin, end) = (Moment::default().plus_ms(begin), Some(Moment::default().plus_ms(end)));
         self.input.history.faults.push(FaultRecord { description: "kill -9".into(), node: Some(1), begin, end });
         self
     }
 
     /// Appends a log entry with a single command at log time `now`.
-    pub(super) fn entry(self, now: u64, operation: Operation, outcome: Outcome) -> Self {
-        self.entry_by(None, now, operation, outcome)
+    pub(super) fn log_entry(self, now: u64, operation: Operation, outcome: Outcome) -> Self {
+        self.log_entry_as(None, now, operation, outcome)
     }
 
     /// Like `entry`, but with the principal that submitted the command.
-    pub(super) fn entry_by(self, by: Option<Principal>, now: u64, operation: Operation, outcome: Outcome) -> Self {
+    pub(super) fn log_entry_as(self, by: Option<Principal>, now: u64, operation: Operation, outcome: Outcome) -> Self {
         let index = self.entries.len() as u64 + 1;
         let commands = vec![Command { principal: by.map(|by| by.to_text()), not_after: None, operation }];
-        self.raw_entry(DumpEntry { commands, outcomes: vec![outcome], ..normal_entry(index, now) })
+        self.log_raw_entry(DumpEntry { commands, outcomes: vec![outcome], ..normal_entry(index, now) })
     }
 
-    pub(super) fn raw_entry(mut self, entry: DumpEntry) -> Self {
+    pub(super) fn log_raw_entry(mut self, entry: DumpEntry) -> Self {
         self.entries.push(entry);
         self
     }
 
     /// Appends the bootstrap entry. Tokens and lease ids start at 1.
-    pub(super) fn bootstrapped(self) -> Self {
+    pub(super) fn log_bootstrap(self) -> Self {
         let limits = Limits::default();
         let found = BootstrapCluster { cluster: ClusterId(1), counter_start: 1, limits, level: LEVEL_MAX };
-        self.entry(0, Operation::Found(found), Outcome::Founded)
+        self.log_entry(0, Operation::Bootstrap(found), Outcome::Bootstrapped)
     }
 
     /// Appends an acquire entry. `wait` is the wait time in ms, or `None` for a try-lock.
-    pub(super) fn acquire(self, now: u64, lock: &str, counter: u64, wait: Option<u64>, outcome: Outcome) -> Self {
-        self.entry(now, acquire_op(lock, counter, 1, wait), outcome)
+    pub(super) fn log_acquire(self, now: u64, lock: &str, counter: u64, wait: Option<u64>, outcome: Outcome) -> Self {
+        self.log_entry(now, acquire_op(lock, counter, 1, wait), outcome)
     }
 
-    pub(super) fn release(self, now: u64, lock: &str, token: u64, released: bool) -> Self {
+    pub(super) fn log_release(self, now: u64, lock: &str, token: u64, released: bool) -> Self {
         let locks = vec![HeldLock { name: lock.into(), token: FencingToken(token) }];
         let release = leasehold_state_machine::Release { namespace: "default".into(), locks, all_or_nothing: false };
         let reason = (!released).then_some(LossReason::Released);
         let released = ReleaseOutcome { released, reason, still_held: false };
-        self.entry(now, Operation::Release(release), Outcome::Released(vec![released]))
+        self.log_entry(now, Operation::Release(release), Outcome::Released(vec![released]))
     }
 
-    pub(super) fn force_release(self, now: u64, lock: &str, token: u64) -> Self {
+    pub(super) fn log_force_release(self, now: u64, lock: &str, token: u64) -> Self {
         let force = ForceRelease {
             namespace: "default".into(),
             name: lock.into(),
@@ -205,10 +218,10 @@ impl Fixture {
             reason: "why".into(),
         };
         let released = ReleaseOutcome { released: true, reason: None, still_held: false };
-        self.entry(now, Operation::ForceRelease(force), Outcome::ForceReleased(released))
+        self.log_entry(now, Operation::ForceRelease(force), Outcome::ForceReleased(released))
     }
 
-    pub(super) fn open_session(self, now: u64) -> Self {
+    pub(super) fn log_open_session(self, now: u64) -> Self {
         let open = OpenSession {
             session: session_id(),
             namespace: "default".into(),
@@ -216,28 +229,28 @@ impl Fixture {
             owner: "o".into(),
             metadata: String::new(),
         };
-        self.entry(now, Operation::OpenSession(open), Outcome::Opened(OpenSessionOutcome { left_ms: 1_000 }))
+        self.log_entry(now, Operation::OpenSession(open), Outcome::SessionOpened(OpenSessionOutcome { left_ms: 1_000 }))
     }
 
-    pub(super) fn close_lease(self, now: u64, lease: LeaseId, grants_ended: u32) -> Self {
+    pub(super) fn log_close_lease(self, now: u64, lease: LeaseId, grants_ended: u32) -> Self {
         let closed = CloseLeaseOutcome { closed: true, grants_ended };
-        self.entry(now, Operation::CloseLease(CloseLease { lease }), Outcome::Closed(closed))
+        self.log_entry(now, Operation::CloseLease(CloseLease { lease }), Outcome::LeaseClosed(closed))
     }
 
-    pub(super) fn renew(self, now: u64, token: u64) -> Self {
-        self.renew_lease(now, LeaseId(token.into()))
+    pub(super) fn log_renew(self, now: u64, token: u64) -> Self {
+        self.log_renew_lease(now, LeaseId(token.into()))
     }
 
     /// Appends a successful renewal.
-    pub(super) fn renew_lease(self, now: u64, lease: LeaseId) -> Self {
-        let leases = vec![RenewLease { lease, ttl_ms: None, exact: None }];
+    pub(super) fn log_renew_lease(self, now: u64, lease: LeaseId) -> Self {
+        let leases = vec![RenewLease { lease, ttl_ms: None, exact_for_token: None }];
         let renew = Renew { leases, all_or_nothing: false };
         let renewed = RenewOutcome::Alive { left_ms: 1_000, forced: 0 };
-        self.entry(now, Operation::Renew(renew), Outcome::Renewed(vec![renewed]))
+        self.log_entry(now, Operation::Renew(renew), Outcome::Renewed(vec![renewed]))
     }
 
-    pub(super) fn tick(self, now: u64) -> Self {
-        self.entry(now, Operation::Tick, Outcome::Done)
+    pub(super) fn log_tick(self, now: u64) -> Self {
+        self.log_entry(now, Operation::Tick, Outcome::Done)
     }
 
     /// Assigns the entries so far to `node`. Further entries start a new log.
@@ -257,7 +270,7 @@ impl Fixture {
     /// Asserts that the invariant was checked at least once and holds.
     pub(super) fn assert_holds(&self, invariant: Invariant) {
         let report = check(&self.input);
-        assert!(report.checked(invariant) > 0, "nothing was checked: {report}");
+        assert!(report.checked_count(invariant) > 0, "nothing was checked: {report}");
         assert_eq!(self.violations(invariant), Vec::<String>::new());
     }
 
@@ -319,7 +332,7 @@ pub(super) fn acquire_op_with(
         locks: vec![LockRequest { name: lock.into(), mode: Mode::Exclusive }],
         owner: "o".into(),
         metadata: String::new(),
-        lease: LeaseRequest::Own { ttl_ms: 1_000 },
+        lease: LeaseRequest::Dedicated { ttl_ms: 1_000 },
         wait: wait.map_or(Wait::Try, |wait_ms| Wait::For { wait_ms }),
         actor: None,
         lock_delay_ms: 0,

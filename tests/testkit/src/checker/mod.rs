@@ -4,13 +4,13 @@
 //! (progress) need data that histories and logs do not contain. [`check_fencing`] and [`check_progress`] add their
 //! results to the same report.
 
-mod c01_same_log;
+mod c01_log_consistency;
 mod c02_tokens;
 mod c03_denials;
 mod c03_grants;
-mod c04_never_early;
-mod c05_not_late;
-mod c06_nothing_lost;
+mod c04_early_grants;
+mod c05_timely_expiry;
+mod c06_durability;
 mod c07_at_most_once;
 mod c08_fifo;
 mod c09_ownership;
@@ -30,7 +30,7 @@ mod outages;
 mod replay;
 mod report;
 
-pub use c10_fencing::{Access, Resource, check as check_fencing};
+pub use c10_fencing::{Resource, ResourceAccess, check as check_fencing};
 pub use c13_progress::{FinalNodeState, Recovery, check as check_progress};
 pub use report::{Invariant, Report, Violation};
 
@@ -54,7 +54,7 @@ pub struct CheckerInput {
 #[derive(Debug, Clone)]
 pub struct TimingBounds {
     /// Maximum advance of log time per entry, in ms.
-    pub step_ms_max: u64,
+    pub log_time_step_ms_max: u64,
     /// Interval between ticks while a deadline is pending, in ms. Each leader change may extend a lease by this much.
     pub tick_ms: u64,
     /// Maximum clock drift, in parts per million.
@@ -64,18 +64,18 @@ pub struct TimingBounds {
     /// Maximum delay between a grant and the waiter's notification on a busy machine, in ms.
     pub notification_slack_ms: u64,
     /// Rounding error of log time, which is kept in whole milliseconds.
-    pub rounding_ms: u64,
+    pub rounding_error_ms: u64,
 }
 
 impl Default for TimingBounds {
     fn default() -> Self {
         Self {
-            step_ms_max: 1_000,
+            log_time_step_ms_max: 1_000,
             tick_ms: 250,
             drift_max_ppm: 1_000,
             expiry_slack_ms: 1_500,
             notification_slack_ms: 1_500,
-            rounding_ms: 1,
+            rounding_error_ms: 1,
         }
     }
 }
@@ -85,13 +85,13 @@ impl Default for TimingBounds {
 pub fn check(input: &CheckerInput) -> Report {
     let facts = Facts::new(input);
     let mut report = Report::default();
-    c01_same_log::check(&facts, &mut report);
+    c01_log_consistency::check(&facts, &mut report);
     c02_tokens::check(&facts, &mut report);
     c03_grants::check(&facts, &mut report);
     c03_denials::check(&facts, &mut report);
-    c04_never_early::check(&facts, &mut report);
-    c05_not_late::check(&facts, &mut report);
-    c06_nothing_lost::check(&facts, &mut report);
+    c04_early_grants::check(&facts, &mut report);
+    c05_timely_expiry::check(&facts, &mut report);
+    c06_durability::check(&facts, &mut report);
     c07_at_most_once::check(&facts, &mut report);
     c08_fifo::check(&facts, &mut report);
     c09_ownership::check(&facts, &mut report);

@@ -10,7 +10,7 @@ pub(super) struct Outages<'a> {
     /// Sorted by start time.
     faults: Vec<&'a FaultRecord>,
     /// The running maximum of the end times in `faults`.
-    latest_ends: Vec<Moment>,
+    running_max_ends: Vec<Moment>,
 }
 
 impl<'a> Outages<'a> {
@@ -21,15 +21,16 @@ impl<'a> Outages<'a> {
             *latest = fault.end.unwrap_or(Moment(u64::MAX)).max(*latest);
             Some(*latest)
         });
-        Self { latest_ends: latest.collect(), faults }
+        Self { running_max_ends: latest.collect(), faults }
     }
 
     /// Returns the total duration of faults between two times, or `None` if an overlapping fault never ended.
     pub(super) fn duration_between(&self, from: Moment, until: Moment) -> Option<Duration> {
         let begun = self.faults.partition_point(|fault| fault.begin <= until);
-        let overlapping = (0..begun).rev().take_while(|at| self.latest_ends[*at] >= from).map(|at| self.faults[at]);
+        let overlapping =
+            (0..begun).rev().take_while(|at| self.running_max_ends[*at] >= from).map(|at| self.faults[at]);
         let overlapping = overlapping.filter(|fault| fault.end.is_none_or(|end| end >= from));
-        overlapping.map(|fault| Some(fault.end?.min(until).since(fault.begin.max(from)))).sum()
+        overlapping.map(|fault| Some(fault.end?.min(until).duration_since(fault.begin.max(from)))).sum()
     }
 }
 

@@ -17,11 +17,11 @@ pub(super) struct Replay {
     /// Descriptions of the outcomes that differ from the model, each with its log index.
     pub(super) mismatches: Vec<String>,
     /// Number of outcomes that match the model.
-    pub(super) matched_outcomes: usize,
+    pub(super) match_count: usize,
     /// Every grant ever made, by token.
     pub(super) grants: BTreeMap<u64, ReplayedGrant>,
     /// Log index at which each wait ended without a grant, or `None` if it is still queued at the end of the log.
-    waits: BTreeMap<RequestId, Option<u64>>,
+    wait_end_indexes: BTreeMap<RequestId, Option<u64>>,
     /// Every wait that ended without a grant, with the log index at which it ended.
     ended_waits: BTreeSet<(RequestId, u64)>,
 }
@@ -60,7 +60,7 @@ pub(super) struct RequestEnd {
 }
 
 impl ReplayedGrant {
-    pub(super) fn ended_by_command(&self) -> bool {
+    pub(super) fn was_ended_by_command(&self) -> bool {
         self.end.is_some_and(|end| end.reason != LossReason::Expired)
     }
 }
@@ -70,7 +70,7 @@ impl Replay {
     pub(super) fn run(log: &NodeLog) -> Self {
         let mut model = Model::new(Bounds::default());
         let mut replay = Self::default();
-        for entry in log.committed() {
+        for entry in log.committed_entries() {
             if let Err(mismatch) = replay.apply(&mut model, entry) {
                 replay.mismatches.push(format!("node {}, index {}: {mismatch}", log.node, entry.index));
                 break;
@@ -85,21 +85,21 @@ impl Replay {
         }
         if entry.kind == DumpEntryKind::Normal {
             let batch = Batch {
-                at: LogTime(entry.at.unwrap_or(0)),
+                time: LogTime(entry.at.unwrap_or(0)),
                 stamped_by: entry.stamped.unwrap_or_default(),
                 commands: entry.commands.clone(),
             };
             let logged: Vec<Outcome> = entry.outcomes.iter().map(without_error_text).collect();
             let effects = model.apply(entry.id(), &batch, &logged);
             for event in effects.events {
-                self.record_event(&event.namespace, entry.index, event.at, event.kind);
+                self.record_event(&event.namespace, entry.index, event.time, event.kind);
             }
             for (at, (found, expected)) in logged.iter().zip(&effects.outcomes).enumerate() {
                 if found != expected {
                     let operation = &entry.commands[at].operation;
                     return Err(format!("{operation:?} came to {found:?}, by the model it comes to {expected:?}"));
                 }
-                self.matched_outcomes += 1;
+                self.match_count += 1;
             }
         }
         match model.now() {
@@ -110,8 +110,8 @@ impl Replay {
 
     fn record_event(&mut self, namespace: &str, index: u64, log_time: LogTime, kind: EventKind) {
         match kind {
-            EventKind::Granted { request, attempt, granted, .. } => {
-                self.waits.remove(&request);
+            EventKind::Granted { request, attempt, grant: granted, .. } => {
+                self.wait_end_indexes.remove(&request);
                 for grant in granted.grants.iter() {
                     let FencingToken(token) = grant.token;
                     let lock = qualified_lock_name(namespace, &grant.name);
@@ -120,11 +120,11 @@ impl Replay {
                     self.grants.insert(token, grant);
                 }
             }
-            EventKind::Lost { token, reason, .. } => self.record_grant_end(token, reason, index),
-            EventKind::Converted { replaced, .. } => self.record_grant_end(replaced, LossReason::Converted, index),
-            EventKind::Queued { request, .. } => drop(self.waits.insert(request, None)),
+            EventKind::GrantEnded { token, reason, .. } => self.record_grant_end(token, reason, index),
+            EventKind::Converted { old_token, .. } => self.record_grant_end(old_token, LossReason::Converted, index),
+            EventKind::Queued { request, .. } => drop(self.wait_end_indexes.insert(request, None)),
             EventKind::WaitEnded { request, .. } => {
-                self.waits.insert(request, Some(index));
+                self.wait_end_indexes.insert(request, Some(index));
                 self.ended_waits.insert((request, index));
             }
             EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
@@ -139,7 +139,7 @@ impl Replay {
 
     /// Returns whether a wait of this request ended without a grant after index `after` and no later than index
     /// `until`.
-    pub(super) fn wait_ended_between(&self, request: RequestId, after: u64, until: u64) -> bool {
+    pub(super) fn has_wait_ended_between(&self, request: RequestId, after: u64, until: u64) -> bool {
         self.ended_waits.range((request, after)..=(request, until)).any(|(_, index)| *index > after)
     }
 
@@ -148,9 +148,10 @@ impl Replay {
     }
 
     /// Returns the end of every request that was ever queued or granted.
-    pub(super) fn request_ends(&self) -> BTreeMap<RequestId, RequestEnd> {
+    pub(super) fn ends_by_request(&self) -> BTreeMap<RequestId, RequestEnd> {
         let wait_end = |index| RequestEnd { index, may_start_lock_delay: false };
-        let mut ends: BTreeMap<_, _> = self.waits.iter().map(|(request, index)| (*request, wait_end(*index))).collect();
+        let mut ends: BTreeMap<_, _> =
+            self.wait_end_indexes.iter().map(|(request, index)| (*request, wait_end(*index))).collect();
         for grant in self.grants.values() {
             let index = grant.end.map(|end| end.index);
             let is_involuntary =
@@ -163,7 +164,7 @@ impl Replay {
     }
 
     /// Returns pairs of an expired grant and a conflicting grant that was made in the same entry.
-    pub(super) fn grants_after_expiry(&self) -> Vec<(&ReplayedGrant, &ReplayedGrant)> {
+    pub(super) fn expired_and_next_grants(&self) -> Vec<(&ReplayedGrant, &ReplayedGrant)> {
         let mut expired: BTreeMap<(&str, u64), Vec<&ReplayedGrant>> = BTreeMap::new();
         for grant in self.grants.values() {
             if let Some(end) = grant.end.filter(|end| end.reason == LossReason::Expired) {
@@ -181,8 +182,8 @@ impl Replay {
 /// Removes the human-readable text from a validation error, because the model does not produce it.
 fn without_error_text(outcome: &Outcome) -> Outcome {
     match outcome {
-        Outcome::Refused(Rejection::Invalid { field, .. }) => {
-            Outcome::Refused(Rejection::Invalid { field: field.clone(), problem: String::new() })
+        Outcome::Rejected(Rejection::Invalid { field, .. }) => {
+            Outcome::Rejected(Rejection::Invalid { field: field.clone(), problem: String::new() })
         }
         other => other.clone(),
     }

@@ -115,7 +115,7 @@ impl Report {
 
     /// Returns the number of checks of an invariant that could not be performed.
     #[must_use]
-    pub fn skipped(&self, invariant: Invariant) -> usize {
+    pub fn skipped_count(&self, invariant: Invariant) -> usize {
         self.counts.get(&invariant).map_or(0, |count| count.skipped)
     }
 
@@ -127,7 +127,7 @@ impl Report {
 
     /// Returns the number of checks performed for an invariant. If it is 0, the run did not test the invariant.
     #[must_use]
-    pub fn checked(&self, invariant: Invariant) -> usize {
+    pub fn checked_count(&self, invariant: Invariant) -> usize {
         self.counts.get(&invariant).map_or(0, |count| count.checked)
     }
 

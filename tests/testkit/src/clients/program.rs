@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::clock::Moment;
 
 /// Maximum number of stdout lines. A program that prints more fails.
-const LINES_MAX: usize = 200_000;
+const STDOUT_LINES_MAX: usize = 200_000;
 /// Only this many leading bytes of stderr are kept.
 const STDERR_BYTES_MAX: u64 = 64 << 10;
 /// Number of stdout lines included in an error.
@@ -25,7 +25,7 @@ pub struct Program {
     child: Child,
     lines: Arc<Mutex<Vec<String>>>,
     stderr_text: Arc<Mutex<String>>,
-    readers: Vec<JoinHandle<()>>,
+    reader_threads: Vec<JoinHandle<()>>,
 }
 
 impl Program {
@@ -38,11 +38,11 @@ impl Program {
         let lines: Arc<Mutex<Vec<String>>> = Arc::default();
         let stderr_text: Arc<Mutex<String>> = Arc::default();
         let (shared_lines, shared_stderr) = (lines.clone(), stderr_text.clone());
-        let readers = vec![
+        let reader_threads = vec![
             std::thread::spawn(move || {
                 for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                     let mut kept = shared_lines.lock().unwrap_or_else(PoisonError::into_inner);
-                    if kept.len() <= LINES_MAX {
+                    if kept.len() <= STDOUT_LINES_MAX {
                         kept.push(line);
                     }
                 }
@@ -62,7 +62,7 @@ impl Program {
                 }
             }),
         ];
-        Ok(Self { name: name.to_owned(), child, lines, stderr_text, readers })
+        Ok(Self { name: name.to_owned(), child, lines, stderr_text, reader_threads })
     }
 
     /// Returns the name used in error messages.
@@ -110,12 +110,12 @@ impl Program {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        for reader in self.readers.drain(..) {
+        for reader in self.reader_threads.drain(..) {
             ensure!(reader.join().is_ok(), "the output of {} was not read", self.name);
         }
         ensure!(status.success(), "{} ended with {status}\n{}", self.name, self.diagnostics());
         let lines = self.lines();
-        ensure!(lines.len() <= LINES_MAX, "{} said more than {LINES_MAX} lines", self.name);
+        ensure!(lines.len() <= STDOUT_LINES_MAX, "{} said more than {STDOUT_LINES_MAX} lines", self.name);
         Ok(lines)
     }
 

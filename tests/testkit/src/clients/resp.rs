@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 const REPLY_BYTES_MAX: usize = 8 << 20;
 /// Maximum nesting depth of a reply.
-const DEPTH_MAX: usize = 32;
+const NESTING_DEPTH_MAX: usize = 32;
 /// Longer than the time for which a node holds a request while there is no leader.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -18,20 +18,20 @@ pub struct RespConnection {
     stream: TcpStream,
     buffer: Vec<u8>,
     /// Number of bytes at the start of `buffer` that have already been returned.
-    consumed: usize,
+    consumed_bytes: usize,
 }
 
 impl RespConnection {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Vec::new(), consumed: 0 })
+        Ok(Self { stream, buffer: Vec::new(), consumed_bytes: 0 })
     }
 
     /// Sends a command and returns its reply.
     pub async fn call<W: AsRef<[u8]>>(&mut self, args: &[W]) -> Result<Vec<u8>> {
         self.send(&encode_resp_command(args)).await?;
-        self.reply().await
+        self.read_reply().await
     }
 
     /// Sends raw bytes.
@@ -40,22 +40,22 @@ impl RespConnection {
     }
 
     /// Returns the next complete reply, unparsed.
-    pub async fn reply(&mut self) -> Result<Vec<u8>> {
-        tokio::time::timeout(REPLY_TIMEOUT, self.next_reply()).await.context("no reply in time")?
+    pub async fn read_reply(&mut self) -> Result<Vec<u8>> {
+        tokio::time::timeout(REPLY_TIMEOUT, self.read_reply_untimed()).await.context("no reply in time")?
     }
 
-    async fn next_reply(&mut self) -> Result<Vec<u8>> {
+    async fn read_reply_untimed(&mut self) -> Result<Vec<u8>> {
         loop {
-            if let Some(length) = reply_length(&self.buffer[self.consumed..])? {
-                let reply = self.buffer[self.consumed..self.consumed + length].to_vec();
-                self.consumed += length;
-                if self.consumed == self.buffer.len() {
+            if let Some(length) = reply_length(&self.buffer[self.consumed_bytes..])? {
+                let reply = self.buffer[self.consumed_bytes..self.consumed_bytes + length].to_vec();
+                self.consumed_bytes += length;
+                if self.consumed_bytes == self.buffer.len() {
                     self.buffer.clear();
-                    self.consumed = 0;
+                    self.consumed_bytes = 0;
                 }
                 return Ok(reply);
             }
-            let pending = String::from_utf8_lossy(&self.buffer[self.consumed..]).into_owned();
+            let pending = String::from_utf8_lossy(&self.buffer[self.consumed_bytes..]).into_owned();
             ensure!(pending.len() < REPLY_BYTES_MAX, "a reply has more than {REPLY_BYTES_MAX} bytes");
             let read = self.stream.read_buf(&mut self.buffer).await?;
             ensure!(read > 0, "the connection was closed after {pending:?}");
@@ -82,7 +82,7 @@ pub fn reply_length(bytes: &[u8]) -> Result<Option<usize>> {
 }
 
 fn frame_length(bytes: &[u8], depth: usize) -> Result<Option<usize>> {
-    ensure!(depth <= DEPTH_MAX, "a reply is nested deeper than {DEPTH_MAX}");
+    ensure!(depth <= NESTING_DEPTH_MAX, "a reply is nested deeper than {NESTING_DEPTH_MAX}");
     let Some(end) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
     let (line, header_len) = (&bytes[..end], end + 2);
     let number = || -> Result<i64> { Ok(std::str::from_utf8(&line[1..])?.parse()?) };

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Result, bail};
 
 /// The variable that lists the tools that must be installed.
-pub const REQUIRED_ENV_VAR: &str = "LEASEHOLD_CLIENTS_REQUIRED";
+pub const REQUIRED_TOOLS_ENV_VAR: &str = "LEASEHOLD_CLIENTS_REQUIRED";
 
 /// An interpreter or compiled program, with the environment that it needs.
 #[derive(Debug, Clone)]
@@ -37,7 +37,7 @@ pub fn programs_dir() -> PathBuf {
 
 /// Finds a Python that can import `modules`. Tries `LEASEHOLD_PYTHON`, the one set up by `tests/clients/install`, and
 /// the system Python.
-pub fn python(modules: &[&str]) -> Result<Option<Launcher>> {
+pub fn find_python(modules: &[&str]) -> Result<Option<Launcher>> {
     let imports = format!("import {}", modules.join(", "));
     let candidates = [
         std::env::var_os("LEASEHOLD_PYTHON").map(PathBuf::from),
@@ -51,7 +51,7 @@ pub fn python(modules: &[&str]) -> Result<Option<Launcher>> {
 }
 
 /// Finds a Node.js that can load `packages` from `LEASEHOLD_NODE_PATH` or from where `tests/clients/install` put them.
-pub fn node(packages: &[&str]) -> Result<Option<Launcher>> {
+pub fn find_nodejs(packages: &[&str]) -> Result<Option<Launcher>> {
     let path =
         std::env::var_os("LEASEHOLD_NODE_PATH").map_or_else(|| tools_dir().join("redlock/node_modules"), PathBuf::from);
     let imports: String = packages.iter().map(|package| format!("require('{package}');")).collect();
@@ -61,7 +61,7 @@ pub fn node(packages: &[&str]) -> Result<Option<Launcher>> {
 }
 
 /// Finds Node.js, provided that this checkout's TypeScript client is built.
-pub fn typescript() -> Result<Option<Launcher>> {
+pub fn find_typescript() -> Result<Option<Launcher>> {
     let built = workspace_root().join("clients/typescript/dist/esm/index.js").is_file();
     let node = Launcher { program: "node".into(), environment: Vec::new() };
     let found = (built && command_succeeds(node.command().arg("--version"))).then_some(node);
@@ -69,13 +69,13 @@ pub fn typescript() -> Result<Option<Launcher>> {
 }
 
 /// Finds Node.js and Debian's chromium (`LEASEHOLD_CHROMIUM` or on `PATH`), for browser tests.
-pub fn browser() -> Result<Option<Launcher>> {
+pub fn find_browser() -> Result<Option<Launcher>> {
     let chromium = std::env::var_os("LEASEHOLD_CHROMIUM").unwrap_or_else(|| "chromium".into());
     let found = command_succeeds(Command::new(&chromium).arg("--version"));
     if require_or_skip("chromium", "no chromium is installed", found.then_some(()))?.is_none() {
         return Ok(None);
     }
-    let mut node = node(&[])?;
+    let mut node = find_nodejs(&[])?;
     if let Some(launcher) = &mut node {
         launcher.environment.push(("LEASEHOLD_CHROMIUM", chromium));
     }
@@ -83,7 +83,7 @@ pub fn browser() -> Result<Option<Launcher>> {
 }
 
 /// Finds a Go client program in `LEASEHOLD_GO_CLIENTS` or where `tests/clients/install` built it.
-pub fn go(program: &str) -> Result<Option<Launcher>> {
+pub fn find_go_program(program: &str) -> Result<Option<Launcher>> {
     let dir = std::env::var_os("LEASEHOLD_GO_CLIENTS").map_or_else(|| tools_dir().join("go"), PathBuf::from);
     let path = dir.join(program);
     let found = path.is_file().then_some(Launcher { program: path, environment: Vec::new() });
@@ -92,7 +92,7 @@ pub fn go(program: &str) -> Result<Option<Launcher>> {
 
 /// Finds Java, with the client programs and their libraries on the class path. They are loaded from
 /// `LEASEHOLD_JAVA_CLIENTS` or from where `tests/clients/install` built them.
-pub fn java() -> Result<Option<Launcher>> {
+pub fn find_java() -> Result<Option<Launcher>> {
     let dir = std::env::var_os("LEASEHOLD_JAVA_CLIENTS").map_or_else(|| tools_dir().join("java"), PathBuf::from);
     let path = std::env::join_paths([dir.join("classes"), dir.join("libraries/*")])?;
     let built = dir.join("classes").is_dir() && command_succeeds(Command::new("java").arg("-version"));
@@ -102,7 +102,7 @@ pub fn java() -> Result<Option<Launcher>> {
 
 /// Finds Java, with this checkout's Java client and its programs on the class path. They are loaded from
 /// `LEASEHOLD_JAVA_CLIENT` or from where `tests/clients/install` built them.
-pub fn java_client() -> Result<Option<Launcher>> {
+pub fn find_java_client() -> Result<Option<Launcher>> {
     let classes =
         std::env::var_os("LEASEHOLD_JAVA_CLIENT").map_or_else(|| tools_dir().join("java-client"), PathBuf::from);
     let built = classes.is_dir() && command_succeeds(Command::new("java").arg("-version"));
@@ -111,7 +111,7 @@ pub fn java_client() -> Result<Option<Launcher>> {
 }
 
 /// Finds a PHP that has `extensions` loaded.
-pub fn php(extensions: &[&str]) -> Result<Option<Launcher>> {
+pub fn find_php(extensions: &[&str]) -> Result<Option<Launcher>> {
     let loaded: Vec<String> = extensions.iter().map(|name| format!("extension_loaded('{name}')")).collect();
     let launcher = Launcher { program: "php".into(), environment: Vec::new() };
     let program = format!("exit({} ? 0 : 1);", loaded.join(" && "));
@@ -120,7 +120,7 @@ pub fn php(extensions: &[&str]) -> Result<Option<Launcher>> {
 }
 
 /// Finds redis-server, using `LEASEHOLD_REDIS_SERVER` or `PATH`.
-pub fn redis_server() -> Result<Option<Launcher>> {
+pub fn find_redis_server() -> Result<Option<Launcher>> {
     let program = std::env::var_os("LEASEHOLD_REDIS_SERVER").map_or_else(|| "redis-server".into(), PathBuf::from);
     let found = command_succeeds(Command::new(&program).arg("--version"));
     let found = found.then_some(Launcher { program, environment: Vec::new() });
@@ -130,7 +130,7 @@ pub fn redis_server() -> Result<Option<Launcher>> {
 /// Finds the Dapr sidecar, using `LEASEHOLD_DAPRD` or `PATH`. The install script omits it because it takes minutes to
 /// build.
 #[must_use]
-pub fn daprd() -> Option<Launcher> {
+pub fn find_daprd() -> Option<Launcher> {
     let program = std::env::var_os("LEASEHOLD_DAPRD").map_or_else(|| "daprd".into(), PathBuf::from);
     let found = command_succeeds(Command::new(&program).arg("--version"));
     if !found {
@@ -141,9 +141,9 @@ pub fn daprd() -> Option<Launcher> {
 
 fn require_or_skip<T>(tool: &str, missing: &str, found: Option<T>) -> Result<Option<T>> {
     if found.is_none() {
-        let required = std::env::var(REQUIRED_ENV_VAR).unwrap_or_default();
+        let required = std::env::var(REQUIRED_TOOLS_ENV_VAR).unwrap_or_default();
         if required == "1" || required.split_whitespace().any(|required| required == tool) {
-            bail!("{missing}, and {REQUIRED_ENV_VAR} is {required:?}");
+            bail!("{missing}, and {REQUIRED_TOOLS_ENV_VAR} is {required:?}");
         }
         crate::report_skipped(&format!("{missing} (tests/clients/install installs it)"));
     }

@@ -7,29 +7,30 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 const LEASEHOLD_BUILD_ARGS: [&str; 4] = ["-p", "leasehold", "--bin", "leasehold"];
 
-static BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-static FAILPOINTS_BINARY: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+static BINARY_PATH: OnceLock<Result<PathBuf, String>> = OnceLock::new();
+static FAILPOINTS_BINARY_PATH: OnceLock<Result<PathBuf, String>> = OnceLock::new();
 
 /// Returns the path of the `leasehold` binary. Uses `LEASEHOLD_BIN` if it is set. Otherwise builds the binary, at most
 /// once per process, with the calling test's target directory and profile.
 pub fn leasehold_binary() -> Result<&'static Path> {
-    let found = BINARY.get_or_init(|| find_or_build().map_err(|error| format!("{error:#}")));
+    let found = BINARY_PATH.get_or_init(|| find_or_build_binary().map_err(|error| format!("{error:#}")));
     found.as_deref().map_err(|error| anyhow!("no leasehold binary: {error}"))
 }
 
 /// Like `leasehold_binary`, but with failpoints compiled in. Uses `LEASEHOLD_FAILPOINTS_BIN` if it is set. Otherwise
 /// builds the binary once per process and stores it next to the regular one as `leasehold-failpoints`.
 pub fn leasehold_binary_with_failpoints() -> Result<&'static Path> {
-    let found = FAILPOINTS_BINARY.get_or_init(|| find_or_build_with_failpoints().map_err(|error| format!("{error:#}")));
+    let found =
+        FAILPOINTS_BINARY_PATH.get_or_init(|| find_or_build_with_failpoints().map_err(|error| format!("{error:#}")));
     found.as_deref().map_err(|error| anyhow!("no leasehold binary with failpoints: {error}"))
 }
 
 /// Returns the path of one of the client crate's examples, building it if necessary.
-pub fn client_example(name: &str) -> Result<PathBuf> {
+pub fn client_example_binary(name: &str) -> Result<PathBuf> {
     build_if_stale(&["-p", "leasehold-client", "--example", name], &Path::new("examples").join(name))
 }
 
-fn find_or_build() -> Result<PathBuf> {
+fn find_or_build_binary() -> Result<PathBuf> {
     match path_from_env("LEASEHOLD_BIN")? {
         Some(path) => Ok(path),
         None => build_if_stale(&LEASEHOLD_BUILD_ARGS, Path::new("leasehold")),
@@ -56,7 +57,7 @@ fn find_or_build_with_failpoints() -> Result<PathBuf> {
     if let Some(path) = path_from_env("LEASEHOLD_FAILPOINTS_BIN")? {
         return Ok(path);
     }
-    build(&[&LEASEHOLD_BUILD_ARGS[..], &["--features", "failpoints"]].concat())?;
+    cargo_build(&[&LEASEHOLD_BUILD_ARGS[..], &["--features", "failpoints"]].concat())?;
     let built = profile_dir()?.join("leasehold");
     // Copy the binary to a separate name, because the next build without the feature overwrites it. Install the copy by
     // renaming, because the previous one may be running.
@@ -77,12 +78,12 @@ fn path_from_env(variable: &'static str) -> Result<Option<PathBuf>> {
 fn build_if_stale(arguments: &[&str], program: &Path) -> Result<PathBuf> {
     let program = profile_dir()?.join(program);
     if !is_up_to_date(&program) {
-        build(arguments)?;
+        cargo_build(arguments)?;
     }
     Ok(program)
 }
 
-fn build(arguments: &[&str]) -> Result<()> {
+fn cargo_build(arguments: &[&str]) -> Result<()> {
     let profile = profile_dir()?;
     let target = profile.parent().context("the profile's folder lies in no target folder")?;
     let mut build = crate::child::cargo_command();

@@ -10,7 +10,7 @@ mod ports;
 mod proxy;
 mod status;
 
-pub use binary::{client_example, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
+pub use binary::{client_example_binary, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
 pub use node::{Node, last_lines};
 pub(crate) use node::{dump_raft_log, send_signal};
 pub use ports::free_port;
@@ -43,7 +43,7 @@ pub struct ClusterOptions {
     pub tuning: Vec<String>,
     /// Lines appended verbatim to the config file, for other tables. If this and `tuning` are both empty, no config
     /// file is used.
-    pub config: Vec<String>,
+    pub config_lines: Vec<String>,
     /// Whether every node serves the Redis API; see [`Node::redis_address`].
     pub redis: bool,
     /// Whether the nodes run the binary built with failpoints; see [`Node::failpoints`].
@@ -53,7 +53,7 @@ pub struct ClusterOptions {
     /// If set, connections are encrypted with the secret in this file.
     pub secret_file: Option<PathBuf>,
     /// Extra command-line arguments for every node.
-    pub flags: Vec<String>,
+    pub extra_args: Vec<String>,
 }
 
 impl Default for ClusterOptions {
@@ -62,12 +62,12 @@ impl Default for ClusterOptions {
         Self {
             nodes: 3,
             tuning: vec!["keep-entries = 10000000".into()],
-            config: Vec::new(),
+            config_lines: Vec::new(),
             redis: false,
             failpoints: false,
             disk_bytes: None,
             secret_file: None,
-            flags: Vec::new(),
+            extra_args: Vec::new(),
         }
     }
 }
@@ -80,9 +80,9 @@ pub struct Cluster {
     dir: TempDir,
 }
 
-/// The event that ended [`Cluster::wait_for_exit_or`].
+/// The event that ended [`Cluster::wait_for_exit_or_condition`].
 #[derive(Debug)]
-pub enum ExitWaitOutcome<T> {
+pub enum ExitOrCondition<T> {
     /// A node's process exited.
     Exited {
         id: u64,
@@ -105,7 +105,7 @@ impl Cluster {
     pub async fn start(options: ClusterOptions) -> Result<Self> {
         let mut port_conflicts = 0;
         loop {
-            let mut cluster = Self::prepare(&options)?;
+            let mut cluster = Self::new_unstarted(&options)?;
             cluster.nodes.values_mut().try_for_each(Node::start)?;
             let Err(error) = cluster.wait_until_ready().await else { return Ok(cluster) };
             if port_conflicts >= PORT_CONFLICTS_MAX || !cluster.nodes.values().any(Node::has_port_conflict) {
@@ -116,18 +116,18 @@ impl Cluster {
     }
 
     /// Sets up a new cluster without starting its nodes.
-    pub fn prepare(options: &ClusterOptions) -> Result<Self> {
+    pub fn new_unstarted(options: &ClusterOptions) -> Result<Self> {
         let binary = if options.failpoints { leasehold_binary_with_failpoints()? } else { leasehold_binary()? };
         let dir = tempfile::Builder::new().prefix("leasehold-").tempdir()?;
-        let has_config = !options.tuning.is_empty() || !options.config.is_empty();
+        let has_config = !options.tuning.is_empty() || !options.config_lines.is_empty();
         let config = has_config.then(|| dir.path().join("leasehold.toml"));
         if let Some(config) = &config {
-            let (tuning, extra_config) = (options.tuning.join("\n"), options.config.join("\n"));
+            let (tuning, extra_config) = (options.tuning.join("\n"), options.config_lines.join("\n"));
             std::fs::write(config, format!("[tuning]\n{tuning}\n{extra_config}\n"))?;
         }
         let peers = (1..=options.nodes).map(|id| Ok((id, free_port()?))).collect::<Result<Vec<_>>>()?;
         let peers_text = peers.iter().map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-        let mut flags: Vec<&str> = options.flags.iter().map(String::as_str).collect();
+        let mut flags: Vec<&str> = options.extra_args.iter().map(String::as_str).collect();
         let mut dialer = Dialer::tcp();
         if let Some(file) = &options.secret_file {
             flags.extend(["--secret-file", file.to_str().context("the path of the secret is no text")?]);
@@ -172,7 +172,7 @@ impl Cluster {
     pub fn add_node(&mut self) -> Result<u64> {
         let (last, sibling) = self.nodes.last_key_value().context("there is a node")?;
         let id = last + 1;
-        let mut node = sibling.new_sibling(id)?;
+        let mut node = sibling.new_peer(id)?;
         node.set_extra_args(&["--join"]);
         self.nodes.insert(id, node);
         self.update_peer_lists();
@@ -319,8 +319,9 @@ impl Cluster {
         let mut nodes = BTreeMap::new();
         for node in self.nodes.values().filter(|node| node.is_responsive()) {
             let status = self.status(node.id()).await.unwrap_or_default();
-            let applied = status.nodes.iter().find(|state| state.id == node.id()).map_or(0, |local| local.applied);
-            nodes.insert(node.id(), FinalNodeState { leader: status.leader, applied, hash: None });
+            let applied_index =
+                status.nodes.iter().find(|state| state.id == node.id()).map_or(0, |local| local.applied);
+            nodes.insert(node.id(), FinalNodeState { leader: status.leader, applied_index, state_hash: None });
         }
         nodes
     }
@@ -358,9 +359,9 @@ impl Cluster {
     /// # Panics
     ///
     /// Panics if the cluster was started without disks.
-    pub fn power_cut(&mut self, ids: &[u64]) -> Result<()> {
+    pub fn cut_power(&mut self, ids: &[u64]) -> Result<()> {
         for id in ids {
-            self.node_mut(*id).send_kill()?;
+            self.node_mut(*id).send_sigkill()?;
         }
         for id in ids {
             self.node_mut(*id).kill()?;
@@ -375,20 +376,20 @@ impl Cluster {
     }
 
     /// Waits until one of the given nodes exits on its own or `condition` returns a value.
-    pub async fn wait_for_exit_or<T, F: Future<Output = Option<T>>>(
+    pub async fn wait_for_exit_or_condition<T, F: Future<Output = Option<T>>>(
         &mut self,
         ids: &[u64],
         mut condition: impl FnMut() -> F,
-    ) -> Result<ExitWaitOutcome<T>> {
+    ) -> Result<ExitOrCondition<T>> {
         let start = crate::clock::Moment::now();
         loop {
             for id in ids {
                 if let Some(status) = self.node_mut(*id).exit_status() {
-                    return Ok(ExitWaitOutcome::Exited { id: *id, status });
+                    return Ok(ExitOrCondition::Exited { id: *id, status });
                 }
             }
             if let Some(value) = condition().await {
-                return Ok(ExitWaitOutcome::ConditionMet(value));
+                return Ok(ExitOrCondition::ConditionMet(value));
             }
             if start.elapsed() > CLUSTER_TIMEOUT {
                 bail!("not within {CLUSTER_TIMEOUT:?}: one of the nodes {ids:?} ends\n{}", self.log_tails());
@@ -398,7 +399,7 @@ impl Cluster {
     }
 
     /// Shuts down all nodes gracefully and reads their Raft logs, except that of `excluded`.
-    pub fn stop_and_dump(&mut self, excluded: Option<u64>) -> Result<Vec<NodeLog>> {
+    pub fn stop_and_dump_logs(&mut self, excluded: Option<u64>) -> Result<Vec<NodeLog>> {
         for node in self.nodes.values_mut() {
             node.resume();
             node.terminate()?;

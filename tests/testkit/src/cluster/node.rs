@@ -24,15 +24,15 @@ pub struct Node {
     id: u64,
     binary: PathBuf,
     data_dir: PathBuf,
-    log: PathBuf,
-    config: Option<PathBuf>,
+    log_path: PathBuf,
+    config_path: Option<PathBuf>,
     peers: String,
     client_port: u16,
     peer_port: u16,
     http_port: u16,
     redis_port: Option<u16>,
     child: Option<Child>,
-    stopped: bool,
+    is_paused: bool,
     /// See [`Node::add_startup_failpoint`].
     startup_failpoints: Vec<(String, String)>,
     extra_args: Vec<String>,
@@ -47,21 +47,21 @@ impl Node {
         id: u64,
         peer_port: u16,
         peers: &str,
-        config: Option<PathBuf>,
+        config_path: Option<PathBuf>,
     ) -> Result<Self> {
         Ok(Self {
             id,
             binary: binary.to_owned(),
             data_dir: dir.join(format!("node-{id}")),
-            log: dir.join(format!("node-{id}.log")),
-            config,
+            log_path: dir.join(format!("node-{id}.log")),
+            config_path,
             peers: peers.to_owned(),
             client_port: free_port()?,
             peer_port,
             http_port: free_port()?,
             redis_port: None,
             child: None,
-            stopped: false,
+            is_paused: false,
             startup_failpoints: Vec::new(),
             extra_args: Vec::new(),
             disk: None,
@@ -69,9 +69,9 @@ impl Node {
     }
 
     /// Creates another node with the same binary, settings and parent directory.
-    pub(super) fn new_sibling(&self, id: u64) -> Result<Self> {
-        let dir = self.log.parent().context("its log is in a folder")?;
-        Self::new(&self.binary, dir, id, free_port()?, &self.peers, self.config.clone())
+    pub(super) fn new_peer(&self, id: u64) -> Result<Self> {
+        let dir = self.log_path.parent().context("its log is in a folder")?;
+        Self::new(&self.binary, dir, id, free_port()?, &self.peers, self.config_path.clone())
     }
 
     /// Assigns a new peer port, effective from the next start.
@@ -176,15 +176,15 @@ impl Node {
     /// Returns whether the process is running and not paused by SIGSTOP.
     #[must_use]
     pub fn is_responsive(&self) -> bool {
-        self.child.is_some() && !self.stopped
+        self.child.is_some() && !self.is_paused
     }
 
     pub fn start(&mut self) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs already", self.id);
-        let output = OpenOptions::new().create(true).append(true).open(&self.log)?;
+        let output = OpenOptions::new().create(true).append(true).open(&self.log_path)?;
         let mut command = Command::new(&self.binary);
         command.arg("serve").args(["--node-id", &self.id.to_string()]);
-        if let Some(config) = &self.config {
+        if let Some(config) = &self.config_path {
             command.arg("--config").arg(config);
         }
         command.arg("--data-dir").arg(&self.data_dir);
@@ -201,12 +201,12 @@ impl Node {
         }
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         self.child = Some(command.spawn().with_context(|| format!("{} does not start", self.binary.display()))?);
-        self.stopped = false;
+        self.is_paused = false;
         Ok(())
     }
 
     /// Sends SIGKILL without waiting for the process to exit.
-    pub(super) fn send_kill(&mut self) -> Result<()> {
+    pub(super) fn send_sigkill(&mut self) -> Result<()> {
         self.child.as_mut().map_or(Ok(()), Child::kill).context("it cannot be killed")
     }
 
@@ -216,7 +216,7 @@ impl Node {
             child.kill()?;
             child.wait()?;
         }
-        self.stopped = false;
+        self.is_paused = false;
         Ok(())
     }
 
@@ -244,17 +244,17 @@ impl Node {
         // `NOWAIT` leaves an exit status for `Child` to collect.
         let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(Pid::from_child(child)), changes)?;
-        self.stopped = true;
+        self.is_paused = true;
         Ok(())
     }
 
     /// Sends SIGCONT if the process is paused.
     pub fn resume(&mut self) {
-        if let Some(child) = self.child.as_ref().filter(|_| self.stopped) {
+        if let Some(child) = self.child.as_ref().filter(|_| self.is_paused) {
             // Signaling fails harmlessly if the process has already exited.
             let _ = send_signal(child, Signal::CONT);
         }
-        self.stopped = false;
+        self.is_paused = false;
     }
 
     /// Removes the data directory. The node must not be running.
@@ -273,7 +273,7 @@ impl Node {
     /// Returns everything that the node has written to stdout and stderr.
     #[must_use]
     pub fn log_text(&self) -> String {
-        fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+        fs::read(&self.log_path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
     /// Returns the last lines of [`Node::log_text`].
@@ -294,7 +294,7 @@ impl Node {
     /// Like `dump_log`, but shares identical entries with `others` to save memory.
     pub fn dump_log_deduplicated(&self, others: &[NodeLog]) -> Result<NodeLog> {
         ensure!(self.child.is_none(), "node {} runs", self.id);
-        dump_raft_log(&self.binary, self.id, &self.data_dir, &self.log.with_extension("dump"), others)
+        dump_raft_log(&self.binary, self.id, &self.data_dir, &self.log_path.with_extension("dump"), others)
     }
 }
 

@@ -103,8 +103,8 @@ async fn proxy_connection(
         let (upstream_read, upstream_write) = upstream.into_split();
         let delay = round_trip / 2;
         tokio::try_join!(
-            forward(downstream_read, upstream_write, delay, cut.clone()),
-            forward(upstream_read, downstream_write, delay, cut)
+            forward_bytes(downstream_read, upstream_write, delay, cut.clone()),
+            forward_bytes(upstream_read, downstream_write, delay, cut)
         )?;
         io::Result::Ok(())
     };
@@ -121,7 +121,7 @@ async fn proxy_connection(
     }
 }
 
-async fn forward(
+async fn forward_bytes(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     delay: Duration,

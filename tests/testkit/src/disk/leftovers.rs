@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use rustix::process::{Pid, test_kill_process};
 
-use super::tools::run;
+use super::tools::run_tool;
 
 /// Prefix of disk directory names. It is followed by the owner's pid and the disk name.
 const DIR_PREFIX: &str = "leasehold-disk-";
@@ -20,7 +20,7 @@ pub(super) fn dir_name(name: &str) -> String {
 pub fn remove_leftover_disks() -> Result<()> {
     for mount in ext4_mounts()? {
         let Some(dir) = mount.parent().filter(|dir| owner_pid(dir).is_some_and(has_exited)) else { continue };
-        if let Err(error) = run("umount", ["-l".as_ref(), mount.as_os_str()])
+        if let Err(error) = run_tool("umount", ["-l".as_ref(), mount.as_os_str()])
             && ext4_mounts()?.contains(&mount)
         {
             return Err(error);

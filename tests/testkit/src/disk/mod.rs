@@ -11,7 +11,7 @@ mod leftovers;
 mod tools;
 
 pub use leftovers::remove_leftover_disks;
-pub use tools::{REQUIRED_ENV_VAR, check_available, skip_without_disks};
+pub use tools::{DISKS_REQUIRED_ENV_VAR, check_disk_support, skip_without_disks};
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::clock::Moment;
-use tools::run;
+use tools::run_tool;
 
 /// Several times the space that a test needs for its log, checkpoint and snapshots.
 pub const DISK_BYTES_DEFAULT: u64 = 192 << 20;
@@ -36,7 +36,7 @@ pub struct Disk {
     /// Contains the image and the mount point. The name includes this process's pid, so that a later process can detect
     /// leftovers.
     dir: PathBuf,
-    mounted: bool,
+    is_mounted: bool,
 }
 
 impl Disk {
@@ -46,11 +46,11 @@ impl Disk {
         remove_leftover_disks()?;
         let dir = dir.join(leftovers::dir_name(name));
         fs::create_dir_all(dir.join("mount"))?;
-        let mut disk = Self { dir, mounted: false };
+        let mut disk = Self { dir, is_mounted: false };
         fs::File::create(disk.image_path())?.set_len(bytes)?;
         // Skip setup that a short-lived file system does not need. Keep the journal, which matters for power cuts.
         let options = ["-q", "-F", "-m", "0", "-O", "^resize_inode", "-E", "lazy_itable_init=1,nodiscard"];
-        run("mkfs.ext4", options.iter().map(AsRef::as_ref).chain([disk.image_path().as_os_str()]))?;
+        run_tool("mkfs.ext4", options.iter().map(AsRef::as_ref).chain([disk.image_path().as_os_str()]))?;
         disk.mount()?;
         Ok(disk)
     }
@@ -114,27 +114,27 @@ impl Disk {
     }
 
     fn mount(&mut self) -> Result<()> {
-        ensure!(!self.mounted, "{} is mounted", self.path().display());
+        ensure!(!self.is_mounted, "{} is mounted", self.path().display());
         // The loop device is released automatically on unmount.
         let (image, mount_point) = (self.image_path(), self.path());
         let options = ["-t", "ext4", "-o", "loop"].map(AsRef::as_ref);
-        run("mount", options.into_iter().chain([image.as_os_str(), mount_point.as_os_str()]))?;
-        self.mounted = true;
+        run_tool("mount", options.into_iter().chain([image.as_os_str(), mount_point.as_os_str()]))?;
+        self.is_mounted = true;
         Ok(())
     }
 
     fn unmount(&mut self) -> Result<()> {
-        if !self.mounted {
+        if !self.is_mounted {
             return Ok(());
         }
         let start = Moment::now();
-        while let Err(error) = run("umount", [self.path().as_os_str()]) {
+        while let Err(error) = run_tool("umount", [self.path().as_os_str()]) {
             if start.elapsed() > UNMOUNT_TIMEOUT {
                 return Err(error.context("does a process still use it?"));
             }
             std::thread::sleep(Duration::from_millis(20));
         }
-        self.mounted = false;
+        self.is_mounted = false;
         Ok(())
     }
 }

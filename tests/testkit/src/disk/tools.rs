@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::{DISK_BYTES_DEFAULT, Disk};
 
 /// If this variable is `1`, a test that needs disks fails instead of being skipped when they are unavailable.
-pub const REQUIRED_ENV_VAR: &str = "LEASEHOLD_DISKS_REQUIRED";
+pub const DISKS_REQUIRED_ENV_VAR: &str = "LEASEHOLD_DISKS_REQUIRED";
 
 /// Alternative commands that shut down a file system without flushing its journal (EXT4_IOC_SHUTDOWN with
 /// EXT4_GOING_FLAGS_NOLOGFLUSH). There is no safe Rust wrapper for this ioctl, so an external program issues it.
@@ -26,26 +26,26 @@ const SHUTDOWN_COMMANDS: [(&str, &[&str]); 3] = [
     ("xfs_io", &["-x", "-c", "shutdown"]),
 ];
 
-static AVAILABLE: OnceLock<Result<(), String>> = OnceLock::new();
+static DISK_SUPPORT: OnceLock<Result<(), String>> = OnceLock::new();
 
 /// Checks that disks can be created and power-cycled on this machine. Probes once with a small disk and caches the
 /// result.
-pub fn check_available() -> Result<(), String> {
-    AVAILABLE.get_or_init(|| probe().map_err(|error| format!("{error:#}"))).clone()
+pub fn check_disk_support() -> Result<(), String> {
+    DISK_SUPPORT.get_or_init(|| probe_disk_support().map_err(|error| format!("{error:#}"))).clone()
 }
 
 /// Reports `test` as skipped and returns `true` if disks are unavailable. Returns an error instead if
 /// [`REQUIRED_ENV_VAR`] is `1`.
 pub fn skip_without_disks(test: &str) -> Result<bool> {
-    let Err(reason) = check_available() else { return Ok(false) };
-    if std::env::var(REQUIRED_ENV_VAR).is_ok_and(|required| required == "1") {
-        bail!("{test} needs disks of its own ({REQUIRED_ENV_VAR}=1): {reason}");
+    let Err(reason) = check_disk_support() else { return Ok(false) };
+    if std::env::var(DISKS_REQUIRED_ENV_VAR).is_ok_and(|required| required == "1") {
+        bail!("{test} needs disks of its own ({DISKS_REQUIRED_ENV_VAR}=1): {reason}");
     }
     crate::report_skipped(&format!("{test}: no loop-mounted disks here: {reason}"));
     Ok(true)
 }
 
-fn probe() -> Result<()> {
+fn probe_disk_support() -> Result<()> {
     ensure!(rustix::process::geteuid().is_root(), "only root can mount");
     let dir = tempfile::Builder::new().prefix("leasehold-").tempdir()?;
     let mut disk = Disk::create(dir.path(), "trial", DISK_BYTES_DEFAULT.min(16 << 20))?;
@@ -63,7 +63,7 @@ fn probe() -> Result<()> {
 pub(super) fn shut_down_file_system(mount: &Path) -> Result<()> {
     let mut errors = Vec::new();
     for (program, arguments) in SHUTDOWN_COMMANDS {
-        match run(program, arguments.iter().map(OsStr::new).chain([mount.as_os_str()])) {
+        match run_tool(program, arguments.iter().map(OsStr::new).chain([mount.as_os_str()])) {
             Ok(()) => return Ok(()),
             Err(error) => errors.push(format!("{error:#}")),
         }
@@ -72,7 +72,7 @@ pub(super) fn shut_down_file_system(mount: &Path) -> Result<()> {
 }
 
 /// Runs a program to completion.
-pub(super) fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a OsStr>) -> Result<()> {
+pub(super) fn run_tool<'a>(program: &str, arguments: impl IntoIterator<Item = &'a OsStr>) -> Result<()> {
     // The caller's `PATH` may lack the sbin directories.
     let path = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin:/sbin";
     let mut command = Command::new(program);

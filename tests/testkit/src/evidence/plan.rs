@@ -2,7 +2,7 @@
 //! if it needs its own build.
 
 use anyhow::Result;
-use leasehold_model_check::scenarios::{ScenarioSize, all};
+use leasehold_model_check::scenarios::{ScenarioSize, all_scenarios};
 
 use crate::seeded::load_patches;
 
@@ -38,7 +38,7 @@ pub enum SliceStep {
 }
 
 /// Total number of simulation seeds. Each seed is run twice, and the two runs are compared.
-const SEEDS: u64 = 2000;
+const SIM_SEED_COUNT: u64 = 2000;
 const SEEDS_PER_SLICE: u64 = 10;
 /// Number of slices of short chaos runs.
 const CHAOS_SLICES: u64 = 100;
@@ -56,7 +56,7 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         chaos_tier(),
         model_check_tier(),
         fuzz_tier(),
-        waiters_tier(),
+        many_waiters_tier(),
         packages_tier(),
         rustdoc_tier(),
     ])
@@ -75,7 +75,7 @@ fn split_args(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn slice(tier: &str, name: &str, steps: Vec<SliceStep>) -> Slice {
+fn new_slice(tier: &str, name: &str, steps: Vec<SliceStep>) -> Slice {
     Slice { name: format!("{tier}/{name}"), steps, runs_in_ci: true }
 }
 
@@ -89,13 +89,13 @@ fn build_and_run(program: &'static str, args: Vec<String>) -> Vec<SliceStep> {
 }
 
 fn simulation_tier() -> LongTier {
-    let slices = (1..=SEEDS).step_by(usize::try_from(SEEDS_PER_SLICE).unwrap_or(usize::MAX)).map(|first| {
+    let slices = (1..=SIM_SEED_COUNT).step_by(usize::try_from(SEEDS_PER_SLICE).unwrap_or(usize::MAX)).map(|first| {
         let run = format!("--seeds {SEEDS_PER_SLICE} --steps 10000 --seed {first}");
-        slice("simulation", &format!("seed-{first}"), build_and_run("sim", split_args(&run)))
+        new_slice("simulation", &format!("seed-{first}"), build_and_run("sim", split_args(&run)))
     });
     // Long enough for the cluster to discard its records of old holds.
     let long = split_args("--seeds 4 --seed 6 --steps 75000 --clients 1 --once");
-    let long = slice("simulation", "long", build_and_run("sim", long));
+    let long = new_slice("simulation", "long", build_and_run("sim", long));
     LongTier { name: "simulation", slices: slices.chain([long]).collect() }
 }
 
@@ -103,7 +103,7 @@ fn seeded_bugs_tier() -> Result<LongTier> {
     let names: Vec<String> = load_patches()?.into_iter().map(|patch| patch.name).collect();
     let slices = names.chunks(PATCHES_PER_SLICE).map(|names| {
         let run = format!("--trust-baseline --only {}", names.join(","));
-        slice("seeded-bugs", &names[0], build_and_run("seeded-bugs", split_args(&run)))
+        new_slice("seeded-bugs", &names[0], build_and_run("seeded-bugs", split_args(&run)))
     });
     Ok(LongTier { name: "seeded-bugs", slices: slices.collect() })
 }
@@ -123,7 +123,7 @@ const FAILPOINT_TEST_FILTERS: [(&str, &str); 8] = [
 fn failpoints_tier() -> LongTier {
     let slices = FAILPOINT_TEST_FILTERS.into_iter().map(|(name, tests)| {
         let run = "test --locked --workspace --features leasehold-tests/failpoints --test failpoints --";
-        slice("failpoints", name, vec![SliceStep::Cargo(split_args(&format!("{run} {tests}")))])
+        new_slice("failpoints", name, vec![SliceStep::Cargo(split_args(&format!("{run} {tests}")))])
     });
     LongTier { name: "failpoints", slices: slices.collect() }
 }
@@ -135,16 +135,16 @@ fn chaos_tier() -> LongTier {
         let seed = 1 + number * CHAOS_RUNS_PER_SLICE;
         let run =
             format!("--short --runs {CHAOS_RUNS_PER_SLICE} --at-once 4 --seed {seed} --out target/chaos/seed-{seed}");
-        slice("chaos", &format!("seed-{seed}"), steps(run))
+        new_slice("chaos", &format!("seed-{seed}"), steps(run))
     });
     let tokens = steps("--minutes 1 --workload tokens --seed 1 --out target/chaos/tokens".to_owned());
-    LongTier { name: "chaos", slices: short.chain([slice("chaos", "tokens", tokens)]).collect() }
+    LongTier { name: "chaos", slices: short.chain([new_slice("chaos", "tokens", tokens)]).collect() }
 }
 
 fn model_check_tier() -> LongTier {
-    let search = |name: &str, args| slice("model-check", name, build_and_run("model-check", args));
+    let search = |name: &str, args| new_slice("model-check", name, build_and_run("model-check", args));
     let small = search("small", split_args("--small"));
-    let large = all(ScenarioSize::Large).into_iter().map(|scenario| {
+    let large = all_scenarios(ScenarioSize::Large).into_iter().map(|scenario| {
         let slice = search(&scenario.name.replace(' ', "-"), vec![scenario.name.to_owned()]);
         Slice { runs_in_ci: false, ..slice }
     });
@@ -153,31 +153,31 @@ fn model_check_tier() -> LongTier {
 
 fn instruction_counts_tier() -> LongTier {
     let steps = vec![SliceStep::Script("tests/scripts/instructions", Vec::new())];
-    LongTier { name: "instruction-counts", slices: vec![slice("instruction-counts", "all", steps)] }
+    LongTier { name: "instruction-counts", slices: vec![new_slice("instruction-counts", "all", steps)] }
 }
 
-fn waiters_tier() -> LongTier {
+fn many_waiters_tier() -> LongTier {
     let run = "test --locked --workspace --test cluster -- --ignored ten_thousand_waiters";
     let steps = vec![SliceStep::Cargo(split_args(run))];
-    LongTier { name: "waiters", slices: vec![slice("waiters", "ten-thousand", steps)] }
+    LongTier { name: "waiters", slices: vec![new_slice("waiters", "ten-thousand", steps)] }
 }
 
 fn fuzz_tier() -> LongTier {
     let slices = ["0", "1", "2", "3"].map(|quarter| {
         let args = split_args(&format!("{FUZZ_SECONDS} {quarter}/4"));
-        slice("fuzz", quarter, vec![SliceStep::Script("tests/fuzz/quick", args)])
+        new_slice("fuzz", quarter, vec![SliceStep::Script("tests/fuzz/quick", args)])
     });
     LongTier { name: "fuzz", slices: slices.into() }
 }
 
 fn packages_tier() -> LongTier {
     let steps = vec![SliceStep::Script("deploy/package/check", split_args("--profile dev"))];
-    LongTier { name: "packages", slices: vec![slice("packages", "all", steps)] }
+    LongTier { name: "packages", slices: vec![new_slice("packages", "all", steps)] }
 }
 
 fn rustdoc_tier() -> LongTier {
     let run = "doc --locked --workspace --no-deps --config build.rustdocflags=['-Dwarnings']";
-    LongTier { name: "rustdoc", slices: vec![slice("rustdoc", "all", vec![SliceStep::Cargo(split_args(run))])] }
+    LongTier { name: "rustdoc", slices: vec![new_slice("rustdoc", "all", vec![SliceStep::Cargo(split_args(run))])] }
 }
 
 #[cfg(test)]

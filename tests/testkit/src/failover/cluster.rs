@@ -19,7 +19,7 @@ use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 /// How long recovery from a lost disk may take.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(100);
 /// A node counts as caught up when it lags by at most this many entries.
-const LAG_MAX: u64 = 300;
+const LAG_ENTRIES_MAX: u64 = 300;
 /// Interval between checks for a process's exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -27,21 +27,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct TargetCluster {
     target: Arc<dyn Target>,
-    specs: Vec<NodeSpec>,
+    node_specs: Vec<NodeSpec>,
     nodes: Vec<NodeProcess>,
-    timing: Option<ElectionTiming>,
+    election_timing: Option<ElectionTiming>,
     _dir: TempDir,
 }
 
 impl TargetCluster {
     /// Starts the nodes with `timing`, or with the target's default timing, and waits until all have joined.
-    pub async fn start(target: Arc<dyn Target>, timing: Option<ElectionTiming>) -> Result<Self> {
+    pub async fn start(target: Arc<dyn Target>, election_timing: Option<ElectionTiming>) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("leasehold-failover-").tempdir()?;
         let specs = node_specs(dir.path(), &ChaosNetwork::loopback(), false, &[])?;
-        let options = StartOptions { timing, ..StartOptions::default() };
+        let options = StartOptions { timing: election_timing, ..StartOptions::default() };
         let node = |spec: &NodeSpec| NodeProcess::new(spec.clone(), options.clone(), LaunchWrapper::default());
         let nodes = specs.iter().map(node).collect();
-        let mut cluster = Self { target, specs, nodes, timing, _dir: dir };
+        let mut cluster = Self { target, node_specs: specs, nodes, election_timing, _dir: dir };
         for id in 1..=NODES {
             cluster.start_node(id)?;
         }
@@ -56,28 +56,28 @@ impl TargetCluster {
     /// Returns the name used in reports.
     #[must_use]
     pub fn name(&self) -> String {
-        let timing = self.timing.map_or("default timing".to_owned(), |timing| timing.to_string());
+        let timing = self.election_timing.map_or("default timing".to_owned(), |timing| timing.to_string());
         format!("{} ({timing})", self.target.display_name())
     }
 
     /// Connects a client that has all nodes as endpoints.
     pub async fn connect_locker<L: Locker>(&self, number: usize) -> Result<L> {
-        let endpoints: Vec<String> = self.specs.iter().map(NodeSpec::client_address).collect();
+        let endpoints: Vec<String> = self.node_specs.iter().map(NodeSpec::client_address).collect();
         L::connect(&endpoints, &self.target.dialer(), number).await
     }
 
     /// Waits until all nodes are caught up and report the same leader. Returns the leader's id.
     pub async fn wait_for_leader(&self) -> Result<u64> {
-        Ok(self.wait_for_agreement().await?.0)
+        Ok(self.wait_for_leader_and_term().await?.0)
     }
 
     /// Returns the current term, which increases with every election.
     pub async fn term(&self) -> Result<u64> {
-        Ok(self.wait_for_agreement().await?.1)
+        Ok(self.wait_for_leader_and_term().await?.1)
     }
 
-    async fn wait_for_agreement(&self) -> Result<(u64, u64)> {
-        let agreement = || agreed_leader_and_term(&*self.target, &self.specs, LAG_MAX);
+    async fn wait_for_leader_and_term(&self) -> Result<(u64, u64)> {
+        let agreement = || agreed_leader_and_term(&*self.target, &self.node_specs, LAG_ENTRIES_MAX);
         eventually(CLUSTER_TIMEOUT, "all nodes take part", agreement).await
     }
 
@@ -116,11 +116,11 @@ impl TargetCluster {
     /// again.
     pub async fn rejoin(&mut self, id: u64) -> Result<()> {
         let spec = self.node(id)?.spec.clone();
-        let others: Vec<NodeSpec> = self.specs.iter().filter(|other| other.id != id).cloned().collect();
+        let others: Vec<NodeSpec> = self.node_specs.iter().filter(|other| other.id != id).cloned().collect();
         self.target.prepare_rejoin(&spec, &others).await?;
         self.node(id)?.options.join_existing = true;
         self.start_node(id)?;
-        let healed = || async { self.target.tolerates_node_failure(&self.specs).await.then_some(()) };
+        let healed = || async { self.target.tolerates_node_failure(&self.node_specs).await.then_some(()) };
         eventually(HEAL_TIMEOUT, "the cluster tolerates a loss again", healed).await.with_context(|| self.log_tails())
     }
 

@@ -30,9 +30,9 @@ pub struct FailoverReport {
     /// For each failover and client, the longest period in which that client received no grant.
     pub client_gaps: Percentiles,
     stages: Vec<(FailoverStages, Duration)>,
-    elections: u64,
+    election_count: u64,
     rounds: u64,
-    failures: u64,
+    failed_calls: u64,
 }
 
 impl FailoverReport {
@@ -52,21 +52,21 @@ impl FailoverReport {
             text += &line("  until it leads", &election);
             text += &line("  until the next grant", &grant);
         }
-        let Self { elections, rounds, failures, .. } = self;
-        text + &format!("  elections {elections} for {rounds} ends; attempts that failed {failures}\n")
+        let Self { election_count, rounds, failed_calls, .. } = self;
+        text + &format!("  elections {election_count} for {rounds} ends; attempts that failed {failed_calls}\n")
     }
 
     #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         json!({
             "service": self.service_gaps.to_json(), "client": self.client_gaps.to_json(), "stages": FailoverStages::to_json(&self.stages),
-            "elections": self.elections, "ends": self.rounds, "failed_attempts": self.failures,
+            "elections": self.election_count, "ends": self.rounds, "failed_attempts": self.failed_calls,
         })
     }
 }
 
 /// Injects `fault` into the leader `rounds` times while `clients` clients generate load.
-pub async fn measure<L: Locker>(
+pub async fn measure_failovers<L: Locker>(
     cluster: &mut TargetCluster,
     fault: LeaderFault,
     rounds: u64,
@@ -101,19 +101,26 @@ pub async fn measure<L: Locker>(
         let (gap, next) = longest_gap(&all);
         service.push(gap);
         client.extend(grants.iter().map(|grants| longest_gap(grants).0));
-        stages.extend(cluster.failover_stages(leader, at).map(|stages| (stages, next.since(at))));
+        stages.extend(cluster.failover_stages(leader, at).map(|stages| (stages, next.duration_since(at))));
     }
     cluster.wait_for_leader().await?;
-    let elections = cluster.term().await? - first_term;
-    let failures = load.failures();
+    let election_count = cluster.term().await? - first_term;
+    let failed_calls = load.failed_calls();
     load.finish().await;
     let service_gaps = Percentiles::new(service);
-    Ok(FailoverReport { service_gaps, client_gaps: Percentiles::new(client), stages, elections, rounds, failures })
+    Ok(FailoverReport {
+        service_gaps,
+        client_gaps: Percentiles::new(client),
+        stages,
+        election_count,
+        rounds,
+        failed_calls,
+    })
 }
 
 /// Returns the longest gap between consecutive moments, and the moment at which it ended.
 fn longest_gap(moments: &[Moment]) -> (Duration, Moment) {
-    let pairs = moments.windows(2).map(|pair| (pair[1].since(pair[0]), pair[1]));
+    let pairs = moments.windows(2).map(|pair| (pair[1].duration_since(pair[0]), pair[1]));
     pairs.max().unwrap_or_default()
 }
 

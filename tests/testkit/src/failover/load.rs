@@ -25,8 +25,8 @@ type GrantTimes = Arc<Mutex<Vec<Moment>>>;
 /// The running clients.
 #[derive(Default)]
 pub(super) struct FailoverLoad {
-    clients: Vec<GrantTimes>,
-    failures: Arc<AtomicU64>,
+    client_grant_times: Vec<GrantTimes>,
+    failed_calls: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
     tasks: JoinSet<()>,
 }
@@ -37,8 +37,8 @@ impl FailoverLoad {
         for number in 0..clients {
             let grants = GrantTimes::default();
             let locker = cluster.connect_locker::<L>(number).await?;
-            load.tasks.spawn(run_client(locker, number, grants.clone(), load.failures.clone(), load.stop.clone()));
-            load.clients.push(grants);
+            load.tasks.spawn(run_client(locker, number, grants.clone(), load.failed_calls.clone(), load.stop.clone()));
+            load.client_grant_times.push(grants);
         }
         Ok(load)
     }
@@ -47,7 +47,8 @@ impl FailoverLoad {
     pub(super) async fn wait_until_all_served(&self, condition: &str) -> Result<()> {
         let started = Moment::now();
         let is_served = |grants: &GrantTimes| grants.lock().last().is_some_and(|last| *last > started);
-        eventually(CLUSTER_TIMEOUT, condition, || async { self.clients.iter().all(is_served).then_some(()) }).await
+        eventually(CLUSTER_TIMEOUT, condition, || async { self.client_grant_times.iter().all(is_served).then_some(()) })
+            .await
     }
 
     /// Drains the recorded grant times and returns one list per client. Each client's latest time is retained for the
@@ -58,12 +59,12 @@ impl FailoverLoad {
             let kept = grants.last().copied().into_iter().collect();
             std::mem::replace(&mut *grants, kept)
         };
-        self.clients.iter().map(take).collect()
+        self.client_grant_times.iter().map(take).collect()
     }
 
     /// Returns the number of attempts that ended without a grant.
-    pub(super) fn failures(&self) -> u64 {
-        self.failures.load(Ordering::Relaxed)
+    pub(super) fn failed_calls(&self) -> u64 {
+        self.failed_calls.load(Ordering::Relaxed)
     }
 
     pub(super) async fn finish(mut self) {

@@ -20,7 +20,7 @@ pub struct SpuriousElectionReport {
     elapsed: Duration,
     elections: u64,
     grants: u64,
-    failures: u64,
+    failed_calls: u64,
     /// Fraction of time that the cores were busy with any process.
     cpu_utilization: f64,
 }
@@ -28,10 +28,10 @@ pub struct SpuriousElectionReport {
 impl SpuriousElectionReport {
     #[must_use]
     pub fn to_text(&self) -> String {
-        let Self { elapsed, elections, grants, failures, cpu_utilization } = self;
+        let Self { elapsed, elections, grants, failed_calls, cpu_utilization } = self;
         let cpu_utilization = 100.0 * cpu_utilization;
         format!(
-            "  {elections} elections in {elapsed:.0?} without a fault, cores busy for {cpu_utilization:.0} % of it; {grants} grants, {failures} attempts \
+            "  {elections} elections in {elapsed:.0?} without a fault, cores busy for {cpu_utilization:.0} % of it; {grants} grants, {failed_calls} attempts \
              failed\n"
         )
     }
@@ -40,13 +40,13 @@ impl SpuriousElectionReport {
     pub fn to_json(&self) -> serde_json::Value {
         json!({
             "seconds": self.elapsed.as_secs(), "elections": self.elections, "grants": self.grants,
-            "failed_attempts": self.failures, "cores_busy": self.cpu_utilization,
+            "failed_attempts": self.failed_calls, "cores_busy": self.cpu_utilization,
         })
     }
 }
 
 /// Counts elections for `duration`, while `clients` clients generate load and `burners` threads consume CPU.
-pub async fn measure<L: Locker>(
+pub async fn measure_elections<L: Locker>(
     cluster: &TargetCluster,
     duration: Duration,
     clients: usize,
@@ -64,13 +64,13 @@ pub async fn measure<L: Locker>(
     }
     let (elapsed, cpu_utilization) = (begin.elapsed(), CpuTicks::now()?.utilization_since(before));
     let elections = cluster.term().await? - first_term;
-    let failures = load.failures();
+    let failed_calls = load.failed_calls();
     stop.store(true, Ordering::Relaxed);
     load.finish().await;
     for thread in burner_threads {
         let _joined = thread.join();
     }
-    Ok(SpuriousElectionReport { elapsed, elections, grants, failures, cpu_utilization })
+    Ok(SpuriousElectionReport { elapsed, elections, grants, failed_calls, cpu_utilization })
 }
 
 fn spawn_cpu_burner(stop: Arc<AtomicBool>) -> std::thread::JoinHandle<()> {

@@ -12,7 +12,7 @@ use crate::percentiles::Percentiles;
 const CAMPAIGN_MESSAGES: [&str; 2] = ["the leader's process has exited", "trigger pre-vote"];
 /// Logged when a node learns of a new leader.
 const LEADER_CHANGED_MESSAGE: &str = "leader changed";
-const DAY_US: u64 = 24 * 3600 * 1_000_000;
+const MICROS_PER_DAY: u64 = 24 * 3600 * 1_000_000;
 /// Log lines outside this window belong to an earlier failover.
 const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
 
@@ -20,9 +20,9 @@ const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub struct FailoverStages {
     /// Time until the first surviving node campaigns.
-    pub until_campaign: Duration,
+    pub time_to_campaign: Duration,
     /// Time until the new leader logs its own election.
-    pub until_elected: Duration,
+    pub time_to_election: Duration,
 }
 
 impl FailoverStages {
@@ -31,20 +31,20 @@ impl FailoverStages {
     pub fn from_logs(logs: &[(u64, String)], failed_at: Moment) -> Option<Self> {
         let failed_at_us = failed_at.time_of_day_us();
         let after = |line: &str| {
-            let since = (time_of_day_us(line)? + DAY_US - failed_at_us) % DAY_US;
+            let since = (time_of_day_us(line)? + MICROS_PER_DAY - failed_at_us) % MICROS_PER_DAY;
             let since = Duration::from_micros(since);
             (since < FAILOVER_DURATION_MAX).then_some(since)
         };
         let is_campaign = |line: &&str| CAMPAIGN_MESSAGES.iter().any(|message| line.contains(message));
         let lines = logs.iter().flat_map(|(_, text)| text.lines());
-        let until_campaign = lines.filter(is_campaign).filter_map(&after).min()?;
+        let time_to_campaign = lines.filter(is_campaign).filter_map(&after).min()?;
         let until_elected = logs.iter().filter_map(|(node, text)| {
             let leader_field = format!("leader={node}");
             let is_own_election =
                 |line: &&str| line.contains(LEADER_CHANGED_MESSAGE) && line.split(' ').any(|word| word == leader_field);
             text.lines().filter(is_own_election).filter_map(&after).min()
         });
-        Some(Self { until_campaign, until_elected: until_elected.min()? })
+        Some(Self { time_to_campaign, time_to_election: until_elected.min()? })
     }
 
     /// Returns percentiles of each stage's duration across several failovers: until a node campaigns, from then until
@@ -53,9 +53,9 @@ impl FailoverStages {
         let stage =
             |duration: fn(&(Self, Duration)) -> Duration| Percentiles::new(samples.iter().map(duration).collect());
         [
-            stage(|(stages, _)| stages.until_campaign),
-            stage(|(stages, _)| stages.until_elected.saturating_sub(stages.until_campaign)),
-            stage(|(stages, granted)| granted.saturating_sub(stages.until_elected)),
+            stage(|(stages, _)| stages.time_to_campaign),
+            stage(|(stages, _)| stages.time_to_election.saturating_sub(stages.time_to_campaign)),
+            stage(|(stages, granted)| granted.saturating_sub(stages.time_to_election)),
         ]
     }
 

@@ -23,7 +23,7 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct CallStats {
     pub(super) calls: u64,
     /// Number of calls that failed even after the client's retries.
-    pub(super) failed: u64,
+    pub(super) failed_calls: u64,
     pub(super) latency_max: Duration,
 }
 
@@ -65,7 +65,7 @@ impl HealLoad {
             let stats = stats.lock();
             CallStats {
                 calls: all.calls + stats.calls,
-                failed: all.failed + stats.failed,
+                failed_calls: all.failed_calls + stats.failed_calls,
                 latency_max: all.latency_max.max(stats.latency_max),
             }
         })
@@ -95,7 +95,7 @@ async fn measure_call<T>(stats: &Mutex<CallStats>, call: impl Future<Output = Re
     let latency = started.elapsed();
     let mut stats = stats.lock();
     stats.calls += 1;
-    stats.failed += u64::from(!matches!(result, Ok(Some(_))));
+    stats.failed_calls += u64::from(!matches!(result, Ok(Some(_))));
     stats.latency_max = stats.latency_max.max(latency);
     result.ok().flatten()
 }

@@ -20,7 +20,7 @@ const PRELOAD_CONCURRENCY: usize = 16;
 
 #[derive(Debug)]
 pub struct HealReport {
-    locks: usize,
+    lock_count: usize,
     preload_time: Duration,
     heal_time: Duration,
     stats: CallStats,
@@ -29,9 +29,10 @@ pub struct HealReport {
 impl HealReport {
     #[must_use]
     pub fn to_text(&self) -> String {
-        let Self { locks, preload_time: _, heal_time, stats: CallStats { calls, failed, latency_max } } = self;
+        let Self { lock_count, preload_time: _, heal_time, stats: CallStats { calls, failed_calls, latency_max } } =
+            self;
         format!(
-            "{locks} locks held: a loss is tolerated again {heal_time:.1?} after the emptied node was started; {failed} of {calls} calls \
+            "{lock_count} locks held: a loss is tolerated again {heal_time:.1?} after the emptied node was started; {failed_calls} of {calls} calls \
              failed, the longest took {latency_max:.1?}"
         )
     }
@@ -40,16 +41,20 @@ impl HealReport {
     pub fn to_json(&self) -> serde_json::Value {
         let ms = |duration: Duration| duration.as_secs_f64() * 1e3;
         json!({
-            "locks": self.locks, "filled_ms": ms(self.preload_time), "healed_ms": ms(self.heal_time),
-            "calls": self.stats.calls, "failed_calls": self.stats.failed, "longest_call_ms": ms(self.stats.latency_max),
+            "locks": self.lock_count, "filled_ms": ms(self.preload_time), "healed_ms": ms(self.heal_time),
+            "calls": self.stats.calls, "failed_calls": self.stats.failed_calls, "longest_call_ms": ms(self.stats.latency_max),
         })
     }
 }
 
 /// Acquires `locks` locks, then kills, wipes and restarts a follower while `clients` clients generate load.
-pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clients: usize) -> Result<HealReport> {
+pub async fn measure_heal_time<L: Locker>(
+    cluster: &mut TargetCluster,
+    lock_count: usize,
+    clients: usize,
+) -> Result<HealReport> {
     let preload_started = Moment::now();
-    preload_locks::<L>(cluster, locks).await?;
+    preload_locks::<L>(cluster, lock_count).await?;
     let preload_time = preload_started.elapsed();
     let leader = cluster.wait_for_leader().await?;
     let load = HealLoad::start::<L>(cluster, clients).await?;
@@ -61,7 +66,7 @@ pub async fn measure<L: Locker>(cluster: &mut TargetCluster, locks: usize, clien
     let started = Moment::now();
     cluster.rejoin(victim).await?;
     let heal_time = started.elapsed();
-    Ok(HealReport { locks, preload_time, heal_time, stats: load.finish().await })
+    Ok(HealReport { lock_count, preload_time, heal_time, stats: load.finish().await })
 }
 
 /// Acquires locks that stay held for the whole measurement.

@@ -40,7 +40,7 @@ impl Journal {
         let body = operation.encode_to_vec();
         let mut file = self.0.lock();
         let sequence = sequence();
-        append(&mut file, FRAME_REQUEST, worker, sequence, Moment::now(), &body);
+        append_frame(&mut file, FRAME_REQUEST, worker, sequence, Moment::now(), &body);
         sequence
     }
 
@@ -48,13 +48,13 @@ impl Journal {
     pub fn record_response(&self, worker: u32, sequence: u64, answer: &Answer) {
         let now = Moment::now();
         let body = v1::Answer { id: 0, answer: Some(answer.clone()) }.encode_to_vec();
-        append(&mut self.0.lock(), FRAME_RESPONSE, worker, sequence, now, &body);
+        append_frame(&mut self.0.lock(), FRAME_RESPONSE, worker, sequence, now, &body);
     }
 
     /// Records that the client stopped waiting for a response.
     pub fn record_abandoned(&self, worker: u32, sequence: u64) {
         let now = Moment::now();
-        append(&mut self.0.lock(), FRAME_ABANDONED, worker, sequence, now, &[]);
+        append_frame(&mut self.0.lock(), FRAME_ABANDONED, worker, sequence, now, &[]);
     }
 
     /// Reads a journal. Calls without a response have an unknown outcome. A torn last frame is ignored.
@@ -88,11 +88,11 @@ impl Journal {
 impl RecordSink for Journal {
     fn push(&self, record: Record) {
         let body = serde_json::to_vec(&record).expect("a record serializes");
-        append(&mut self.0.lock(), FRAME_RECORD, record.worker, 0, Moment::now(), &body);
+        append_frame(&mut self.0.lock(), FRAME_RECORD, record.worker, 0, Moment::now(), &body);
     }
 }
 
-fn append(file: &mut File, kind: u8, worker: u32, sequence: u64, timestamp: Moment, body: &[u8]) {
+fn append_frame(file: &mut File, kind: u8, worker: u32, sequence: u64, timestamp: Moment, body: &[u8]) {
     let length = u32::try_from(body.len()).expect("the frame length fits in u32");
     let mut frame = Vec::with_capacity(4 + HEADER_BYTES + body.len());
     frame.extend_from_slice(&length.to_le_bytes());
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
     use crate::history::{Call, Response};
 
-    fn get_operation(name: &str) -> Operation {
+    fn sample_operation(name: &str) -> Operation {
         Operation::Get(v1::GetRequest { name: name.into(), ..Default::default() })
     }
 
@@ -156,11 +156,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let journal = Journal::create(&path).unwrap();
-        assert_eq!(journal.record_request(4, || 0, &get_operation("a")), 0);
+        assert_eq!(journal.record_request(4, || 0, &sample_operation("a")), 0);
         let lock = v1::LockInfo { revision: 7, ..Default::default() };
         journal.record_response(4, 0, &Answer::Get(v1::GetResponse { lock: Some(lock) }));
-        journal.record_request(4, || 1, &get_operation("b"));
-        journal.record_request(4, || 2, &get_operation("c"));
+        journal.record_request(4, || 1, &sample_operation("b"));
+        journal.record_request(4, || 2, &sample_operation("c"));
         let length = std::fs::metadata(&path).unwrap().len();
         File::options().write(true).open(&path).unwrap().set_len(length - 1).unwrap();
         let records = Journal::read(&path).unwrap();

@@ -30,7 +30,7 @@ pub struct Record {
 impl Record {
     /// Returns false for records that only describe client-side state rather than a call.
     #[must_use]
-    pub fn is_call(&self) -> bool {
+    pub fn is_api_call(&self) -> bool {
         !matches!(self.call, Call::AssumeHeld { .. } | Call::Wait { .. })
     }
 

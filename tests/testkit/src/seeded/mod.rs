@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
-pub use patch::{ExpectedCatch, Patch};
+pub use patch::{CatchingTests, Patch};
 pub use report::SeededBugReport;
 pub use reproducer::{FailingSeed, Reproducer, Reproduction, ReproductionReport};
 pub use runner::{Detection, PatchVerdict, TierRunner};

@@ -10,7 +10,7 @@ use super::tier::{TestSelector, Tier};
 
 /// The tests that are expected to catch a bug.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExpectedCatch {
+pub struct CatchingTests {
     pub tier: &'static Tier,
     pub selector: TestSelector,
 }
@@ -27,7 +27,7 @@ pub struct Patch {
     /// The bug must be caught by this tier or an earlier one.
     pub tier: &'static Tier,
     /// Tests to run before all others.
-    pub caught_by: Option<ExpectedCatch>,
+    pub caught_by: Option<CatchingTests>,
     /// When `caught_by` was last confirmed to catch the bug.
     pub last_caught: Option<String>,
     /// Simulation faults that are meant to expose this bug, each with a seed that does.
@@ -57,7 +57,7 @@ impl Patch {
                 "Caught-by" => {
                     let (tier, selector) = value.split_once(' ').unwrap_or((value, ""));
                     caught_by =
-                        Some(ExpectedCatch { tier: Tier::from_name(tier)?, selector: TestSelector::parse(selector)? });
+                        Some(CatchingTests { tier: Tier::from_name(tier)?, selector: TestSelector::parse(selector)? });
                 }
                 other => bail!("a head has no {other}"),
             }
@@ -118,7 +118,7 @@ mod tests {
     const SAMPLE_PATCH: &str = "Rule: one\nHarm: two\nTier: faults\nCaught-by: client a::b\nSimulation: mute, seed 7\n\n\
                         --- a/x/y.rs\n+++ b/x/y.rs\n@@ -1,2 +1,2 @@\n one\n-two\n+three\n";
 
-    fn apply_to(source: &str, text: &str) -> Result<Vec<(PathBuf, String)>> {
+    fn apply_to_source(source: &str, text: &str) -> Result<Vec<(PathBuf, String)>> {
         let dir = tempfile::tempdir()?;
         std::fs::create_dir(dir.path().join("x"))?;
         std::fs::write(dir.path().join("x/y.rs"), source)?;
@@ -141,15 +141,15 @@ mod tests {
 
     #[test]
     fn hunk_applies_at_shifted_offset() {
-        let changed = apply_to("zero\none\ntwo\n", SAMPLE_PATCH).unwrap();
+        let changed = apply_to_source("zero\none\ntwo\n", SAMPLE_PATCH).unwrap();
         assert_eq!(changed, [(PathBuf::from("x/y.rs"), "zero\none\nthree\n".to_owned())]);
     }
 
     #[test]
     fn hunk_with_no_match_or_two_matches_is_rejected() {
-        let nowhere = apply_to("one\nfour\n", SAMPLE_PATCH).unwrap_err().to_string();
+        let nowhere = apply_to_source("one\nfour\n", SAMPLE_PATCH).unwrap_err().to_string();
         assert!(nowhere.contains("fits 0 places"), "{nowhere}");
-        let twice = apply_to("one\ntwo\none\ntwo\n", SAMPLE_PATCH).unwrap_err().to_string();
+        let twice = apply_to_source("one\ntwo\none\ntwo\n", SAMPLE_PATCH).unwrap_err().to_string();
         assert!(twice.contains("fits 2 places"), "{twice}");
     }
 }

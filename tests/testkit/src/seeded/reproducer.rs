@@ -11,9 +11,9 @@ use super::{Patch, ScratchWorkspace, TestSelector, Tier, TierRunner};
 use crate::sim::SimFault;
 
 /// Number of seeds that CI runs. A bug that a simulation fault is meant to expose must be found within them.
-const SEEDS: &str = "200";
+const SEED_COUNT: &str = "200";
 const FIRST_SEED: &str = "1";
-const STEPS: &str = "10000";
+const SIM_STEPS: &str = "10000";
 /// Maximum length of a problem description in the table, if it names no invariant.
 const PROBLEM_CHARS_MAX: usize = 60;
 
@@ -38,7 +38,7 @@ impl Reproducer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reproduction {
     /// The seed that found the bug in this run, or `None` if no CI seed did.
-    pub failure: Option<FailingSeed>,
+    pub failing_seed: Option<FailingSeed>,
     /// Time spent running the simulation.
     pub elapsed: Duration,
 }
@@ -67,16 +67,16 @@ impl TierRunner {
         let known_seed = reproducer.seed.to_string();
         let mut first_failure = self.simulate(scratch, &["--seeds", "1", "--seed", &known_seed], &mut elapsed).await?;
         if first_failure.is_none() {
-            let all = ["--seeds", SEEDS, "--seed", FIRST_SEED, "--stop-at-first"];
+            let all = ["--seeds", SEED_COUNT, "--seed", FIRST_SEED, "--stop-at-first"];
             first_failure = self.simulate(scratch, &all, &mut elapsed).await?;
         }
         let Some((seed, violated_invariants)) = first_failure else {
-            return Ok(Reproduction { failure: None, elapsed });
+            return Ok(Reproduction { failing_seed: None, elapsed });
         };
         let (text, fault) = (seed.to_string(), reproducer.fault.to_string());
         let args = ["--seeds", "1", "--seed", &text, "--without", &fault];
         let fails_without_fault = self.simulate(scratch, &args, &mut elapsed).await?.is_some();
-        Ok(Reproduction { failure: Some(FailingSeed { seed, violated_invariants, fails_without_fault }), elapsed })
+        Ok(Reproduction { failing_seed: Some(FailingSeed { seed, violated_invariants, fails_without_fault }), elapsed })
     }
 
     /// Runs the simulation. Returns the first failing seed and the invariants that it violated, if any.
@@ -86,7 +86,7 @@ impl TierRunner {
         args: &[&str],
         elapsed: &mut Duration,
     ) -> Result<Option<(u64, String)>> {
-        let args = [&["--once", "--steps", STEPS], args].concat();
+        let args = [&["--once", "--steps", SIM_STEPS], args].concat();
         let limit = Tier::from_name("simulation")?.timeout;
         let output = scratch.run_simulation(&args, self.output_dir(), limit).await?;
         *elapsed += output.elapsed;
@@ -127,7 +127,7 @@ impl ReproductionReport {
     /// Returns whether every bug was found by some seed.
     #[must_use]
     pub fn all_reproduced(&self) -> bool {
-        self.0.iter().all(|(_, _, reproduction)| reproduction.failure.is_some())
+        self.0.iter().all(|(_, _, reproduction)| reproduction.failing_seed.is_some())
     }
 
     /// Formats the report for a terminal.
@@ -144,7 +144,7 @@ impl ReproductionReport {
     /// Returns a note for each bug that was found by a seed other than the one in its header.
     pub fn notes(&self) -> impl Iterator<Item = String> + '_ {
         self.0.iter().filter_map(|(name, reproducer, reproduction)| {
-            let failure = reproduction.failure.as_ref().filter(|failure| failure.seed != reproducer.seed)?;
+            let failure = reproduction.failing_seed.as_ref().filter(|failure| failure.seed != reproducer.seed)?;
             let Reproducer { fault, seed } = reproducer;
             Some(format!("{name}: {fault} finds it in seed {} now, not in {seed}", failure.seed))
         })
@@ -155,7 +155,7 @@ fn row_cells((name, reproducer, reproduction): &(String, Reproducer, Reproductio
     let elapsed = format!("{:.0}", reproduction.elapsed.as_secs_f64());
     let fault = reproducer.fault.to_string();
     let name = format!("`{name}`");
-    let Some(FailingSeed { seed, violated_invariants, fails_without_fault }) = &reproduction.failure else {
+    let Some(FailingSeed { seed, violated_invariants, fails_without_fault }) = &reproduction.failing_seed else {
         return [fault, name, "NOT FOUND".to_owned(), String::new(), String::new(), elapsed];
     };
     let without_fault = if *fails_without_fault { "found too" } else { "not found" };

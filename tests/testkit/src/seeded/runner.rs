@@ -6,14 +6,14 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 
 use super::child::ChildOutput;
-use super::{ExpectedCatch, Patch, ScratchWorkspace, TestSelector, Tier};
+use super::{CatchingTests, Patch, ScratchWorkspace, TestSelector, Tier};
 use crate::clock::Moment;
 use crate::cluster::last_lines;
 
 /// A build that takes longer is considered hung.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of failed test names shown in a report.
-const TEST_NAMES_MAX: usize = 3;
+const LISTED_TESTS_MAX: usize = 3;
 /// Maximum number of output lines included in an error.
 const ERROR_LINES_MAX: usize = 40;
 
@@ -61,7 +61,7 @@ impl TierRunner {
         let mut test_time = Duration::ZERO;
         let mut note = None;
         let expected = patch.caught_by.as_ref().filter(|expected| self.tiers.contains(&expected.tier));
-        if let Some(ExpectedCatch { tier, selector }) = expected {
+        if let Some(CatchingTests { tier, selector }) = expected {
             match self.run_tier(scratch, tier, selector, &mut test_time).await? {
                 TierOutcome::Caught(cause) => {
                     let detection = Some(Detection { tier, cause, test_time });
@@ -162,7 +162,7 @@ fn describe_failure(output: &ChildOutput, tier: &Tier) -> String {
     let failed: Vec<&str> = test_lines().filter_map(|line| line.strip_suffix(" ... FAILED")).collect();
     if output.status.is_none() {
         let slow = test_lines().filter_map(|line| line.strip_suffix(" has been running for over 60 seconds"));
-        let hung_tests: Vec<&str> = slow.take(TEST_NAMES_MAX).collect();
+        let hung_tests: Vec<&str> = slow.take(LISTED_TESTS_MAX).collect();
         return format!("hung for {} s: {}", tier.timeout.as_secs(), hung_tests.join(", "));
     }
     if failed.is_empty() {
@@ -173,7 +173,7 @@ fn describe_failure(output: &ChildOutput, tier: &Tier) -> String {
         let status = output.status.map(|status| status.to_string()).unwrap_or_default();
         return format!("ended with {status}: {last}");
     }
-    let (shown, more) = failed.split_at(failed.len().min(TEST_NAMES_MAX));
+    let (shown, more) = failed.split_at(failed.len().min(LISTED_TESTS_MAX));
     if more.is_empty() { shown.join(", ") } else { format!("{} and {} more", shown.join(", "), more.len()) }
 }
 

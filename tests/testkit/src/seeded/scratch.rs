@@ -32,7 +32,7 @@ leasehold = { path = "../leasehold" }
 /// if their content differs, which minimizes rebuilds.
 #[derive(Debug)]
 pub struct ScratchWorkspace {
-    origin: PathBuf,
+    origin_dir: PathBuf,
     source_dir: PathBuf,
     target_dir: PathBuf,
     patched_files: BTreeSet<PathBuf>,
@@ -59,7 +59,7 @@ impl ScratchWorkspace {
         );
         fs::write(unifier_dir.join("Cargo.toml"), manifest)?;
         let target_dir = std::path::absolute(dir.join("target"))?;
-        Ok(Self { origin: origin.to_owned(), source_dir, target_dir, patched_files: BTreeSet::new() })
+        Ok(Self { origin_dir: origin.to_owned(), source_dir, target_dir, patched_files: BTreeSet::new() })
     }
 
     /// Hard-links the compiled third-party crates from the target directory `from`. They dominate the build time and
@@ -94,7 +94,7 @@ impl ScratchWorkspace {
 
     /// Reverts the previous patch and applies `patch`.
     pub fn apply_patch(&mut self, patch: &Patch) -> Result<()> {
-        let patched_files = patch.apply(&self.origin)?;
+        let patched_files = patch.apply(&self.origin_dir)?;
         let kept: BTreeSet<PathBuf> = patched_files.iter().map(|(path, _)| path.clone()).collect();
         self.revert_except(&kept)?;
         for (path, text) in patched_files {
@@ -114,7 +114,7 @@ impl ScratchWorkspace {
             if !kept.contains(&path) {
                 // Unlike `fs::copy`, this leaves the destination's permissions unchanged. Both update the modification
                 // time.
-                fs::write(self.source_dir.join(&path), fs::read(self.origin.join(&path))?)?;
+                fs::write(self.source_dir.join(&path), fs::read(self.origin_dir.join(&path))?)?;
             }
         }
         Ok(())

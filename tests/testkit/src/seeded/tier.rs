@@ -30,8 +30,8 @@ const SECONDS_PER_MINUTE: u64 = 60;
 /// Excludes doctests.
 const LIB_AND_TEST_TARGETS: &[&str] = &["--lib", "--tests"];
 /// Number of simulation seeds. Each seed is an independent run, so more seeds find more bugs.
-const SEEDS: &str = "20";
-const STEPS: &str = "10000";
+const SIM_SEED_COUNT: &str = "20";
+const SIM_STEPS: &str = "10000";
 /// Fixed, so that a bug that was caught once is caught again.
 const FIRST_SEED: &str = "1";
 
@@ -74,9 +74,9 @@ pub static TIERS: [Tier; 8] = [
     },
     Tier {
         name: "model-check",
-        description: "every state of small worlds",
+        description: "every state of small scenarios",
         extra_build_args: &[],
-        kind: TierKind::Tests { package: "leasehold-model-check", targets: &["--test", "worlds"] },
+        kind: TierKind::Tests { package: "leasehold-model-check", targets: &["--test", "scenarios"] },
         timeout: Duration::from_secs(15 * SECONDS_PER_MINUTE),
     },
     Tier {
@@ -109,8 +109,9 @@ impl Tier {
             commands.push(self.extra_build_args.to_vec());
         }
         if let TierKind::Tests { package, targets } = self.kind {
-            commands
-                .push(["test", "--no-run", "-p", package].into_iter().chain(selector.targets_or(targets)).collect());
+            commands.push(
+                ["test", "--no-run", "-p", package].into_iter().chain(selector.effective_targets(targets)).collect(),
+            );
         }
         commands
     }
@@ -121,13 +122,13 @@ impl Tier {
         match self.kind {
             TierKind::Tests { package, targets } => {
                 let filter = (!selector.filter.is_empty()).then_some(selector.filter.as_str());
-                let targets = selector.targets_or(targets);
+                let targets = selector.effective_targets(targets);
                 ["test", "-p", package].into_iter().chain(targets).chain(["--"]).chain(filter).collect()
             }
             TierKind::Simulation => {
                 let seed = selector.filter.as_str();
-                let [count, first] = if seed.is_empty() { [SEEDS, FIRST_SEED] } else { ["1", seed] };
-                vec!["--seeds", count, "--seed", first, "--steps", STEPS, "--once", "--stop-at-first"]
+                let [count, first] = if seed.is_empty() { [SIM_SEED_COUNT, FIRST_SEED] } else { ["1", seed] };
+                vec!["--seeds", count, "--seed", first, "--steps", SIM_STEPS, "--once", "--stop-at-first"]
             }
         }
     }
@@ -170,7 +171,7 @@ impl TestSelector {
         *self == Self::default()
     }
 
-    fn targets_or<'a>(&'a self, all: &'static [&'static str]) -> impl Iterator<Item = &'a str> {
+    fn effective_targets<'a>(&'a self, all: &'static [&'static str]) -> impl Iterator<Item = &'a str> {
         let all = all.iter().copied().take(if self.targets.is_empty() { all.len() } else { 0 });
         self.targets.iter().map(String::as_str).chain(all)
     }

@@ -61,7 +61,7 @@ struct SimPrincipal {
 #[derive(Clone)]
 pub(super) struct AccessAdmin {
     random: StdRng,
-    options: ClientOptions,
+    client_options: ClientOptions,
     monitor: Monitor,
     stop: CancellationToken,
     principals: Vec<SimPrincipal>,
@@ -84,7 +84,7 @@ impl AccessAdmin {
         options.call_timeout = Duration::from_secs(2);
         let admin = Self {
             random,
-            options,
+            client_options: options,
             monitor,
             stop,
             principals,
@@ -110,7 +110,8 @@ impl AccessAdmin {
     pub(super) fn add_hosts(&self, sim: &mut Sim<'_>) {
         let admin = self.clone();
         sim.host(HOST_NAME, move || admin.clone().run());
-        let (probe, options, monitor) = (self.revocation_probe.clone(), self.options.clone(), self.monitor.clone());
+        let (probe, options, monitor) =
+            (self.revocation_probe.clone(), self.client_options.clone(), self.monitor.clone());
         sim.host(revocation_probe::HOST_NAME, move || probe.clone().run(options.clone(), monitor.clone()));
     }
 
@@ -125,21 +126,21 @@ impl AccessAdmin {
             self.grant_access(index).await;
         }
         loop {
-            self.pause().await;
+            self.sleep_between_changes().await;
             let index = self.random.random_range(0..self.principals.len());
             match self.random.random_range(0..8) {
                 0..4 => {
-                    self.revoke(index).await;
-                    self.pause().await;
+                    self.revoke_access(index).await;
+                    self.sleep_between_changes().await;
                     self.grant_access(index).await;
                 }
-                4..6 => self.rotate(index).await,
+                4..6 => self.rotate_token(index).await,
                 _ => self.set_auth_required(!self.is_auth_required).await,
             }
         }
     }
 
-    async fn pause(&mut self) {
+    async fn sleep_between_changes(&mut self) {
         sleep(Duration::from_millis(self.random.random_range(CHANGE_INTERVAL_MS))).await;
     }
 
@@ -156,7 +157,7 @@ impl AccessAdmin {
         self.write_token_file(&self.principals[index]);
     }
 
-    async fn revoke(&mut self, index: usize) {
+    async fn revoke_access(&mut self, index: usize) {
         let SimPrincipal { name, token, .. } = self.principals[index].clone();
         self.invalidate_token(&token, AccessChange::Revoke(RevokeAccess { name }), AccessChangeKind::Revoked).await;
         // Sometimes keep the old token. Granting access again creates a new principal either way.
@@ -165,13 +166,13 @@ impl AccessAdmin {
         }
     }
 
-    async fn rotate(&mut self, index: usize) {
+    async fn rotate_token(&mut self, index: usize) {
         let (name, new) = (self.principals[index].name.clone(), AccessToken::generate());
         let rotate = RotateAccess { name: name.clone(), token_sha256: new.sha256().to_vec() };
         self.apply_change(AccessChange::Rotate(rotate), AccessChangeKind::Rotated).await;
         let old = std::mem::replace(&mut self.principals[index].token, new);
         self.write_token_file(&self.principals[index]);
-        self.pause().await;
+        self.sleep_between_changes().await;
         self.invalidate_token(&old, AccessChange::DropOld(DropOldAccess { name }), AccessChangeKind::Rotated).await;
     }
 
@@ -187,7 +188,7 @@ impl AccessAdmin {
     /// Returns false if the change is rejected.
     async fn apply_change(&self, change: AccessChange, kind: AccessChangeKind) -> bool {
         self.monitor.log(format_args!("callers: {kind:?} begins"));
-        let result = change_access_with_retry(&self.options, change).await;
+        let result = change_access_with_retry(&self.client_options, change).await;
         self.monitor.log(format_args!("callers: {kind:?}: {result:?}"));
         match &result {
             Ok(()) => *self.change_counts.lock().unwrap_or_else(PoisonError::into_inner).entry(kind).or_default() += 1,

@@ -10,14 +10,14 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::world::INITIAL_NODES;
+use super::environment::INITIAL_NODES;
 
 thread_local! {
     static LAST_ELAPSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 /// Unix time at which every simulation begins.
-const EPOCH: Duration = Duration::from_secs(1_800_000_000);
+const START_UNIX_TIME: Duration = Duration::from_secs(1_800_000_000);
 
 /// Returns the true time since this thread's simulation began.
 pub(crate) fn elapsed() -> Duration {
@@ -28,7 +28,7 @@ pub(crate) fn elapsed() -> Duration {
 
 /// Returns the true time since the Unix epoch.
 pub(super) fn unix_time() -> Duration {
-    EPOCH + elapsed()
+    START_UNIX_TIME + elapsed()
 }
 
 /// Sets the true time, at the start of a simulation or after a step in which no host may have read it.
@@ -47,9 +47,10 @@ impl SkewedClock {
     /// Returns a skewed clock for a third of the seeds. In another third all wall clocks are correct, and in the rest
     /// they all differ by days.
     pub(super) fn from_seed(seed: u64) -> Option<Self> {
-        const DAY: i64 = 24 * 60 * 60;
+        const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
         let mut random = StdRng::seed_from_u64(seed.rotate_left(17));
-        let skew_s = *[-100 * DAY, -3_600, 3_600, 25 * DAY, 5 * 365 * DAY].choose(&mut random)?;
+        let skew_s = *[-100 * SECONDS_PER_DAY, -3_600, 3_600, 25 * SECONDS_PER_DAY, 5 * 365 * SECONDS_PER_DAY]
+            .choose(&mut random)?;
         (seed % 3 == 1).then(|| Self { node: random.random_range(1..=INITIAL_NODES), skew_s })
     }
 }
@@ -85,8 +86,9 @@ impl node::TimeSource for HostClock {
         self.now()
     }
 
-    fn unix(&self) -> Duration {
-        let unix = EPOCH + if self.starts_synchronized { self.now().saturating_sub(self.offset) } else { self.now() };
+    fn unix_time(&self) -> Duration {
+        let unix = START_UNIX_TIME
+            + if self.starts_synchronized { self.now().saturating_sub(self.offset) } else { self.now() };
         let error = Duration::from_secs(self.wall_skew_s.unsigned_abs());
         if self.wall_skew_s < 0 { unix.saturating_sub(error) } else { unix + error }
     }

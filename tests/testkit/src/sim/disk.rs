@@ -53,7 +53,7 @@ struct SimLog {
     state: WalState,
     entries: BTreeMap<u64, (StoredLogId, StoredPayload)>,
     /// Purged entries, which are hidden from the node but kept for the checker.
-    archive: BTreeMap<u64, (StoredLogId, StoredPayload)>,
+    purged_entries: BTreeMap<u64, (StoredLogId, StoredPayload)>,
 }
 
 impl SimLog {
@@ -61,31 +61,35 @@ impl SimLog {
         match record {
             WalRecord::Append(id, payload) => {
                 self.entries.insert(id.index(), (*id, payload.clone()));
-                self.state.last = Some(*id);
+                self.state.last_log_id = Some(*id);
             }
             WalRecord::Truncate(from) => {
                 self.entries.split_off(from);
                 let last = self.entries.last_key_value().map(|(_, (id, _))| *id);
-                self.state.last = last.or(self.state.purged);
+                self.state.last_log_id = last.or(self.state.last_purged_id);
             }
             WalRecord::Purge(through) => {
                 let rest = self.entries.split_off(&(through.index() + 1));
                 let mut purged = std::mem::replace(&mut self.entries, rest);
-                purged.split_off(&(self.committed_through(&purged, *through) + 1));
-                self.archive.append(&mut purged);
-                self.state.purged = Some(*through);
-                self.state.last = self.state.last.max(Some(*through));
+                purged.split_off(&(self.committed_purged_index(&purged, *through) + 1));
+                self.purged_entries.append(&mut purged);
+                self.state.last_purged_id = Some(*through);
+                self.state.last_log_id = self.state.last_log_id.max(Some(*through));
             }
             WalRecord::Vote(vote) => self.state.vote = Some(*vote),
-            WalRecord::Commit(through) => self.state.committed = Some(*through),
+            WalRecord::Commit(through) => self.state.committed_id = Some(*through),
         }
     }
 
     /// Returns the index up to which the purged entries are known to be committed. A snapshot can also purge
     /// uncommitted entries left by an earlier leader.
-    fn committed_through(&self, purged: &BTreeMap<u64, (StoredLogId, StoredPayload)>, through: StoredLogId) -> u64 {
+    fn committed_purged_index(
+        &self,
+        purged: &BTreeMap<u64, (StoredLogId, StoredPayload)>,
+        through: StoredLogId,
+    ) -> u64 {
         let contains = |id: &StoredLogId| purged.get(&id.index()).is_some_and(|(found, _)| found == id);
-        let known = [Some(through), self.state.committed].into_iter().flatten().filter(contains);
+        let known = [Some(through), self.state.committed_id].into_iter().flatten().filter(contains);
         known.map(StoredLogId::index).max().unwrap_or(0)
     }
 }
@@ -101,7 +105,7 @@ pub(super) struct DiskContents {
 impl DiskContents {
     /// Returns whether any log entry was ever written to the disk.
     pub(super) fn has_log(&self) -> bool {
-        self.log.state.last.is_some()
+        self.log.state.last_log_id.is_some()
     }
 }
 
@@ -118,17 +122,17 @@ struct DiskState {
     unsynced_records: Vec<WalRecord>,
     unsynced_rows: Vec<RowChanges>,
     /// Multiplier for the sync latency.
-    slowdown: u32,
+    slowdown_factor: u32,
     /// While set, syncs do not complete.
-    paused: bool,
+    is_paused: bool,
     /// While set, syncs fail.
-    failing: bool,
+    is_failing: bool,
     /// Set after a failed sync. The writes that it covered never become durable, and neither do later ones, because a
     /// log ends at its first gap.
     has_lost_writes: bool,
     sync_count: u64,
     /// Incremented on every crash, so that syncs started before the crash never complete.
-    generation: u64,
+    crash_generation: u64,
 }
 
 /// One node's disk. Cheap to clone; outlives the node.
@@ -150,12 +154,12 @@ impl SimDisk {
             written: DiskContents::default(),
             unsynced_records: Vec::new(),
             unsynced_rows: Vec::new(),
-            slowdown: 1,
-            paused: false,
-            failing: false,
+            slowdown_factor: 1,
+            is_paused: false,
+            is_failing: false,
             has_lost_writes: false,
             sync_count: 0,
-            generation: 0,
+            crash_generation: 0,
         })))
     }
 
@@ -163,28 +167,28 @@ impl SimDisk {
         Storage::new(Arc::new(self.clone()))
     }
 
-    fn inner(&self) -> MutexGuard<'_, DiskState> {
+    fn lock_state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn set_slowdown(&self, factor: u32) {
-        self.inner().slowdown = factor;
+        self.lock_state().slowdown_factor = factor;
     }
 
     pub(super) fn set_paused(&self, paused: bool) {
-        self.inner().paused = paused;
+        self.lock_state().is_paused = paused;
     }
 
     pub(super) fn set_failing(&self, failing: bool) {
-        self.inner().failing = failing;
+        self.lock_state().is_failing = failing;
     }
 
     pub(super) fn sync_count(&self) -> u64 {
-        self.inner().sync_count
+        self.lock_state().sync_count
     }
 
     fn write(&self, record: WalRecord) -> io::Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.lock_state();
         inner.written.log.apply(&record);
         inner.unsynced_records.push(record);
         Ok(())
@@ -192,10 +196,10 @@ impl SimDisk {
 
     /// Simulates a crash, leaving only the data that the node finds on restart.
     pub(super) fn crash(&self, kind: CrashKind) {
-        let inner = &mut *self.inner();
-        inner.generation += 1;
-        inner.slowdown = 1;
-        inner.failing = false;
+        let inner = &mut *self.lock_state();
+        inner.crash_generation += 1;
+        inner.slowdown_factor = 1;
+        inner.is_failing = false;
         // The log is written by a separate thread, so even a process kill can lose unsynced records.
         let kept = inner.random.random_range(0..=inner.unsynced_records.len());
         let kept = if std::mem::take(&mut inner.has_lost_writes) { 0 } else { kept };
@@ -214,23 +218,23 @@ impl SimDisk {
 
     /// Replaces the disk with an empty one and returns the old contents. Committed entries are kept for the checker.
     pub(super) fn wipe(&self) -> DiskContents {
-        let mut log = self.inner().written.log.clone();
-        if let Some(committed) = log.state.committed {
+        let mut log = self.lock_state().written.log.clone();
+        if let Some(committed) = log.state.committed_id {
             log.apply(&WalRecord::Purge(committed));
         }
-        let log = SimLog { archive: log.archive, ..SimLog::default() };
+        let log = SimLog { purged_entries: log.purged_entries, ..SimLog::default() };
         self.replace_contents(DiskContents { log, ..DiskContents::default() })
     }
 
     /// Returns a copy of the disk's contents. The node must be down.
     pub(super) fn contents(&self) -> DiskContents {
-        self.inner().written.clone()
+        self.lock_state().written.clone()
     }
 
     /// Replaces the disk's contents and returns the old ones.
     pub(super) fn replace_contents(&self, new: DiskContents) -> DiskContents {
-        let inner = &mut *self.inner();
-        inner.generation += 1;
+        let inner = &mut *self.lock_state();
+        inner.crash_generation += 1;
         inner.unsynced_records.clear();
         inner.unsynced_rows.clear();
         inner.has_lost_writes = false;
@@ -241,18 +245,20 @@ impl SimDisk {
     /// Returns a disk with every entry that this node ever stored and did not truncate, including purged entries. Gaps
     /// are filled from `others`.
     pub(super) fn with_full_log(&self, others: &[Self]) -> Self {
-        let mut log = self.inner().written.log.clone();
-        let purged = log.state.purged.take().map_or(0, StoredLogId::index);
-        let mut entries = std::mem::take(&mut log.archive);
+        let mut log = self.lock_state().written.log.clone();
+        let purged = log.state.last_purged_id.take().map_or(0, StoredLogId::index);
+        let mut entries = std::mem::take(&mut log.purged_entries);
         for other in others {
-            let other = &other.inner().written.log;
-            for (index, entry) in other.archive.iter().chain(&other.entries).filter(|(index, _)| **index <= purged) {
+            let other = &other.lock_state().written.log;
+            for (index, entry) in
+                other.purged_entries.iter().chain(&other.entries).filter(|(index, _)| **index <= purged)
+            {
                 entries.entry(*index).or_insert_with(|| entry.clone());
             }
         }
         log.entries.append(&mut entries);
-        let archive = Self::new(self.inner().options, 0);
-        archive.inner().written.log = log;
+        let archive = Self::new(self.lock_state().options, 0);
+        archive.lock_state().written.log = log;
         archive
     }
 }
@@ -279,13 +285,13 @@ impl Backend for SimDisk {
         Checkpoint::with_store(Box::new(self.clone()), dir)
     }
 
-    fn move_aside(&self) -> io::Result<()> {
+    fn discard_external_data(&self) -> io::Result<()> {
         self.wipe();
         Ok(())
     }
 
     fn discard_checkpoint(&self, _: &Path) -> io::Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.lock_state();
         inner.written.rows.clear();
         inner.durable.rows.clear();
         inner.unsynced_rows.clear();
@@ -295,11 +301,11 @@ impl Backend for SimDisk {
 
 impl Wal for SimDisk {
     fn state(&self) -> WalState {
-        self.inner().written.log.state
+        self.lock_state().written.log.state
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<(StoredLogId, StoredPayload)>> {
-        let inner = self.inner();
+        let inner = self.lock_state();
         let mut bytes = 0;
         let mut entries: Vec<(StoredLogId, StoredPayload)> = Vec::new();
         for entry in inner.written.log.entries.range(from..to).map(|(_, entry)| entry) {
@@ -337,25 +343,25 @@ impl Wal for SimDisk {
 
     fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
         let (latency, covered, generation) = {
-            let inner = &mut *self.inner();
+            let inner = &mut *self.lock_state();
             let (shortest, longest) = inner.options.sync_latency;
             let latency = inner.random.random_range(shortest.as_micros()..=longest.as_micros());
-            let latency = Duration::from_micros(u64::try_from(latency).unwrap_or(0)) * inner.slowdown;
-            (latency, inner.unsynced_records.len(), inner.generation)
+            let latency = Duration::from_micros(u64::try_from(latency).unwrap_or(0)) * inner.slowdown_factor;
+            (latency, inner.unsynced_records.len(), inner.crash_generation)
         };
         let disk = self.clone();
         runtime::spawn(async move {
             tokio::time::sleep(latency).await;
-            while disk.inner().paused {
+            while disk.lock_state().is_paused {
                 tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
             }
             let result = {
-                let inner = &mut *disk.inner();
-                if inner.generation != generation {
+                let inner = &mut *disk.lock_state();
+                if inner.crash_generation != generation {
                     // The node crashed after this sync started.
                     return;
                 }
-                if inner.failing {
+                if inner.is_failing {
                     // As on Linux, the error is reported once and the pages are marked clean. A later sync succeeds
                     // without writing them.
                     inner.has_lost_writes = true;
@@ -377,11 +383,11 @@ impl Wal for SimDisk {
 
 impl MarkerStorage for SimDisk {
     fn read(&self) -> io::Result<Vec<u8>> {
-        Ok(self.inner().written.commit_marker.clone())
+        Ok(self.lock_state().written.commit_marker.clone())
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.lock_state();
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         let length = inner.written.commit_marker.len().max(offset + bytes.len());
         inner.written.commit_marker.resize(length, 0);
@@ -390,7 +396,7 @@ impl MarkerStorage for SimDisk {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        let mut inner = self.inner();
+        let mut inner = self.lock_state();
         inner.durable.commit_marker = inner.written.commit_marker.clone();
         Ok(())
     }
@@ -398,11 +404,11 @@ impl MarkerStorage for SimDisk {
 
 impl RowStore for SimDisk {
     fn is_empty(&self) -> Result<bool, CheckpointError> {
-        Ok(self.inner().written.rows.is_empty())
+        Ok(self.lock_state().written.rows.is_empty())
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, CheckpointError> {
-        Ok(self.inner().written.rows.get(key).cloned())
+        Ok(self.lock_state().written.rows.get(key).cloned())
     }
 
     fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), CheckpointError> {
@@ -413,21 +419,21 @@ impl RowStore for SimDisk {
 
     fn apply(&self, batch: RowBatch) -> Result<(), CheckpointError> {
         let batch: RowChanges = batch.into_iter().collect();
-        let mut inner = self.inner();
+        let mut inner = self.lock_state();
         write_rows(&mut inner.written.rows, batch.clone());
         inner.unsynced_rows.push(batch);
         Ok(())
     }
 
     fn scan(&self, prefix: &[u8]) -> Result<RowScan<'_>, CheckpointError> {
-        let inner = self.inner();
+        let inner = self.lock_state();
         let rows = inner.written.rows.range(prefix.to_vec()..).take_while(|(key, _)| key.starts_with(prefix));
         let rows: Vec<_> = rows.map(|(key, value)| Ok((key.clone(), value.clone()))).collect();
         Ok(Box::new(rows.into_iter()))
     }
 
     fn flush(&self) -> Result<(), CheckpointError> {
-        let inner = &mut *self.inner();
+        let inner = &mut *self.lock_state();
         for batch in inner.unsynced_rows.drain(..) {
             write_rows(&mut inner.durable.rows, batch);
         }

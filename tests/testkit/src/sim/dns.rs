@@ -16,17 +16,17 @@ use super::monitor::Monitor;
 
 const CHANGE_INTERVAL_STEPS: Range<u64> = 300..4_000;
 /// Lookup latency while DNS is slow: from slightly more than a heartbeat interval to longer than most leases.
-const SLOW_LOOKUP_MS: Range<u64> = 150..6_000;
+const SLOW_LATENCY_MS: Range<u64> = 150..6_000;
 /// Lookup latency if DNS stays slow after the faults. It exceeds a node's connect timeout, so any connection attempt
 /// that waits for a lookup fails.
-const FINAL_SLOW_LOOKUP: Duration = Duration::from_millis(700);
-const FAST_LOOKUP: Duration = Duration::from_millis(1);
+const FINAL_SLOW_LATENCY: Duration = Duration::from_millis(700);
+const FAST_LATENCY: Duration = Duration::from_millis(1);
 /// Roughly the timeout of the C library's resolver.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 thread_local! {
     /// Thread-local because all hosts of a simulation run on one thread.
-    static DNS_BEHAVIOR: Cell<SimDnsBehavior> = const { Cell::new(SimDnsBehavior { latency: FAST_LOOKUP, resolves: true }) };
+    static DNS_BEHAVIOR: Cell<SimDnsBehavior> = const { Cell::new(SimDnsBehavior { latency: FAST_LATENCY, resolves: true }) };
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +57,7 @@ pub(super) struct DnsFaults {
 
 impl DnsFaults {
     pub(super) fn new(seed: u64) -> Self {
-        DNS_BEHAVIOR.set(SimDnsBehavior { latency: FAST_LOOKUP, resolves: true });
+        DNS_BEHAVIOR.set(SimDnsBehavior { latency: FAST_LATENCY, resolves: true });
         let mut random = StdRng::seed_from_u64(seed.rotate_left(32));
         let next_change_step = random.random_range(CHANGE_INTERVAL_STEPS);
         Self { random, next_change_step }
@@ -68,16 +68,17 @@ impl DnsFaults {
             return;
         }
         self.next_change_step = step + self.random.random_range(CHANGE_INTERVAL_STEPS);
-        let slow = Duration::from_millis(self.random.random_range(SLOW_LOOKUP_MS));
-        let (latency, resolves) = [(FAST_LOOKUP, true), (slow, true), (FAST_LOOKUP, false), (RESOLVER_TIMEOUT, false)]
-            [self.random.random_range(0..4)];
+        let slow = Duration::from_millis(self.random.random_range(SLOW_LATENCY_MS));
+        let (latency, resolves) =
+            [(FAST_LATENCY, true), (slow, true), (FAST_LATENCY, false), (RESOLVER_TIMEOUT, false)]
+                [self.random.random_range(0..4)];
         Self::set_behavior(monitor, SimDnsBehavior { latency, resolves });
     }
 
     /// Sets the behavior for the rest of the run.
-    pub(super) fn stop_changing(&mut self, monitor: &Monitor) {
+    pub(super) fn set_final_behavior(&mut self, monitor: &Monitor) {
         self.next_change_step = u64::MAX;
-        let latency = if self.random.random() { FINAL_SLOW_LOOKUP } else { FAST_LOOKUP };
+        let latency = if self.random.random() { FINAL_SLOW_LATENCY } else { FAST_LATENCY };
         Self::set_behavior(monitor, SimDnsBehavior { latency, resolves: true });
     }
 

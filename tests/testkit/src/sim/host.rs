@@ -10,10 +10,10 @@ use leasehold_frontend::{DaprListeners, Frontend, FrontendOptions, Listeners};
 
 use super::clock::HostClock;
 use super::disk::SimDisk;
+use super::environment::INITIAL_NODES;
 use super::monitor::Monitor;
 use super::net;
 use super::topology::Topology;
-use super::world::INITIAL_NODES;
 use crate::history::Recorder;
 use crate::workload::{self, WireRecorder, WorkloadOptions};
 
@@ -38,7 +38,7 @@ pub(super) fn client_name(number: u32) -> String {
 }
 
 /// Returns the gRPC endpoint of a node.
-pub(super) fn endpoint(id: u64) -> String {
+pub(super) fn client_endpoint(id: u64) -> String {
     format!("{}:{CLIENT_PORT}", node_name(id))
 }
 
@@ -48,7 +48,7 @@ pub(super) fn http_address(id: u64) -> String {
 
 /// Returns the options for a client of the initial nodes on the simulated network.
 pub(super) fn client_options(clock: HostClock) -> ClientOptions {
-    let mut options = ClientOptions::new((1..=INITIAL_NODES).map(endpoint));
+    let mut options = ClientOptions::new((1..=INITIAL_NODES).map(client_endpoint));
     options.clock = clock.into_client_clock();
     options.dialer = net::dialer();
     options.connect_timeout = Duration::from_secs(1);
@@ -62,12 +62,12 @@ pub(super) struct NodeHost {
     pub(super) id: u64,
     /// The highest node number in this node's peer list. Higher than `INITIAL_NODES` for a node that joins the cluster
     /// later.
-    pub(super) highest_node: u64,
+    pub(super) highest_peer_id: u64,
     pub(super) root_dir: PathBuf,
     pub(super) disk: SimDisk,
     pub(super) clock: HostClock,
     pub(super) tuning: Tuning,
-    pub(super) level_max: u32,
+    pub(super) format_level_max: u32,
     pub(super) topology: Topology,
     pub(super) monitor: Monitor,
 }
@@ -89,7 +89,7 @@ impl NodeHost {
     }
 
     async fn serve(self) -> Result<(), String> {
-        let Self { id, highest_node, root_dir, disk, clock, tuning, level_max, topology, monitor } = self;
+        let Self { id, highest_peer_id, root_dir, disk, clock, tuning, format_level_max, topology, monitor } = self;
         monitor.log(format_args!("node {id} starts"));
         let stringify = |error: &dyn std::fmt::Display| error.to_string();
         let address = |id| format!("{}:{PEER_PORT}", node_name(id));
@@ -97,12 +97,12 @@ impl NodeHost {
             node_id: id,
             data_dir: data_dir(&root_dir, id),
             peer_address: address(id),
-            client_address: endpoint(id),
-            peers: (1..=highest_node).map(|id| (id, address(id))).collect(),
+            client_address: client_endpoint(id),
+            peers: (1..=highest_peer_id).map(|id| (id, address(id))).collect(),
             bootstrap: true,
             join: id > INITIAL_NODES,
             restore: None,
-            level_max,
+            level_max: format_level_max,
             leader_priority: u32::from(topology.preferred_leader == Some(id)),
             tuning,
             clock: clock.into_node_clock(),
@@ -135,7 +135,7 @@ impl NodeHost {
         let serving = frontend.run(listeners, node.clone(), stop.clone());
         let reason = tokio::select! {
             served = serving => return Err(format!("the frontend ended: {served:?}")),
-            reason = node.stopped() => reason,
+            reason = node.wait_for_stop() => reason,
         };
         monitor.log(format_args!("node {id} stops: {reason:?}"));
         match reason {

@@ -39,7 +39,7 @@ pub(super) fn normalize_pair(a: &str, b: &str, link: LinkFault) -> (HostPair, Li
 
 impl LinkFaults {
     /// Applies the `desired` faults and repairs all other links.
-    pub(super) fn set(&mut self, sim: &Sim<'_>, desired: BTreeMap<HostPair, LinkFault>) {
+    pub(super) fn apply(&mut self, sim: &Sim<'_>, desired: BTreeMap<HostPair, LinkFault>) {
         for (pair, link) in &self.0 {
             if desired.get(pair) != Some(link) {
                 repair_link(sim, pair, *link);

@@ -7,9 +7,11 @@
 //! in a temporary directory.
 
 mod access;
+mod checks;
 mod clock;
 mod disk;
 mod dns;
+mod environment;
 mod faults;
 mod hold_client;
 mod host;
@@ -22,9 +24,7 @@ mod revocation_probe;
 mod rollback;
 mod run;
 mod topology;
-mod verdict;
 mod websocket;
-mod world;
 
 pub use access::AccessChangeKind;
 pub(crate) use clock::elapsed;

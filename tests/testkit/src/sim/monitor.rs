@@ -62,7 +62,7 @@ impl Monitor {
         self.0.lock().violations.clone()
     }
 
-    pub(super) fn trace(&self) -> String {
+    pub(super) fn trace_text(&self) -> String {
         self.0.lock().trace.clone()
     }
 
@@ -72,12 +72,12 @@ impl Monitor {
     }
 
     /// Returns the state hash and log time after this index, if any node reported them.
-    pub(super) fn state_after(&self, index: u64) -> Option<(u128, u64)> {
+    pub(super) fn hash_and_time_at(&self, index: u64) -> Option<(u128, u64)> {
         self.0.lock().states_by_index.get(&index).copied()
     }
 
     /// Returns the number of terms in which a leader wrote entries.
-    pub(super) fn terms(&self) -> usize {
+    pub(super) fn term_count(&self) -> usize {
         self.0.lock().terms.len()
     }
 
@@ -121,7 +121,7 @@ impl Monitor {
     /// Returns the nodes that consider themselves the leader.
     pub(super) fn leaders(&self) -> Vec<u64> {
         let nodes: Vec<(u64, Node)> = self.0.lock().nodes.iter().map(|(id, node)| (*id, node.clone())).collect();
-        nodes.iter().filter(|(id, node)| *node.leader().borrow() == Some(*id)).map(|(id, _)| *id).collect()
+        nodes.iter().filter(|(id, node)| *node.watch_leader().borrow() == Some(*id)).map(|(id, _)| *id).collect()
     }
 
     /// Wraps a node's apply observer so that the monitor sees every applied state.
@@ -131,7 +131,7 @@ impl Monitor {
 
     /// Checks a node's state after an entry: it must match the other nodes, and log time must not decrease.
     fn check_applied_state(&self, id: u64, state: &StateMachine) {
-        let Some(entry) = state.applied() else { return };
+        let Some(entry) = state.last_applied() else { return };
         let index = entry.index;
         let (hash, now) = (state.peek_state_hash(), state.now().0);
         let mut inner = self.0.lock();

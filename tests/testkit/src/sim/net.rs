@@ -70,7 +70,7 @@ pub(super) struct SimNetwork(AddressCache, RoundTripFn);
 
 impl SimNetwork {
     /// Creates a network for a client that needs plain byte streams and is at the same site as the nodes.
-    pub(super) fn local() -> Self {
+    pub(super) fn without_latency() -> Self {
         Self(AddressCache::new(Arc::new(SimResolver)), Arc::new(|_| Duration::ZERO))
     }
 }

@@ -34,21 +34,21 @@ struct TokenAuditor(Arc<Mutex<(TokenAudit, bool)>>);
 
 impl TokenAuditor {
     /// Locks the audit state and the stop flag.
-    fn state(&self) -> MutexGuard<'_, (TokenAudit, bool)> {
+    fn lock_state(&self) -> MutexGuard<'_, (TokenAudit, bool)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn grants(&self) -> u64 {
-        self.state().0.grants
+    fn grant_count(&self) -> u64 {
+        self.lock_state().0.grant_count
     }
 
     async fn run(self, options: ClientOptions, monitor: Monitor) -> turmoil::Result {
         let mut number = 0_u64;
-        while !self.state().1 {
+        while !self.lock_state().1 {
             number += 1;
             match acquire_token(&options, &format!("audit-{number}")).await {
                 Some(token) => {
-                    let violation = self.state().0.record(token);
+                    let violation = self.lock_state().0.record(token);
                     violation.into_iter().for_each(|violation| monitor.record_violation(violation));
                 }
                 None => sleep(RETRY_DELAY).await,
@@ -62,22 +62,22 @@ impl SimRun<'_> {
     /// Rolls back one node or all nodes, and checks the recovery.
     pub(super) fn run_rollback_scenario(&mut self, seed: u64) -> Result<()> {
         let mut random = StdRng::seed_from_u64(seed.swap_bytes());
-        if !self.world.can_roll_back() {
+        if !self.env.can_roll_back() {
             return Ok(());
         }
-        let monitor = self.world.monitor.clone();
+        let monitor = self.env.monitor.clone();
         monitor.allow_divergence();
         let auditor = TokenAuditor::default();
-        let options = self.world.client_options(&mut random);
+        let options = self.env.client_options(&mut random);
         let (host, host_monitor) = (auditor.clone(), monitor.clone());
-        self.world.sim.host(HOST_NAME, move || host.clone().run(options.clone(), host_monitor.clone()));
+        self.env.sim.host(HOST_NAME, move || host.clone().run(options.clone(), host_monitor.clone()));
         self.run_until_granted(&auditor, 1, "before the copies")?;
 
-        let mut nodes: Vec<u64> = self.world.nodes.keys().copied().collect();
+        let mut nodes: Vec<u64> = self.env.nodes.keys().copied().collect();
         nodes.shuffle(&mut random);
         for id in &nodes {
-            self.world.crash_node(*id, CrashKind::ProcessKill, self.step + 1);
-            self.world.back_up_node(*id)?;
+            self.env.crash_node(*id, CrashKind::ProcessKill, self.step + 1);
+            self.env.back_up_node(*id)?;
             self.run_until_granted(&auditor, random.random_range(GRANTS_PER_PHASE), "after a copy")?;
         }
         let (rolled_back, lagging) = (nodes[0], nodes[1]);
@@ -85,24 +85,24 @@ impl SimRun<'_> {
             0 => {
                 monitor.log(format_args!("node {rolled_back} gets an older copy while the others go on"));
                 let until = self.step + random.random_range(DOWNTIME_STEPS);
-                self.world.crash_node(rolled_back, CrashKind::ProcessKill, until);
-                self.world.roll_back_node(rolled_back)?;
+                self.env.crash_node(rolled_back, CrashKind::ProcessKill, until);
+                self.env.roll_back_node(rolled_back)?;
             }
             1 => {
                 monitor.log(format_args!("all nodes get older copies"));
                 for id in &nodes {
-                    self.world.crash_node(*id, CrashKind::ProcessKill, self.step + random.random_range(DOWNTIME_STEPS));
-                    self.world.roll_back_node(*id)?;
+                    self.env.crash_node(*id, CrashKind::ProcessKill, self.step + random.random_range(DOWNTIME_STEPS));
+                    self.env.roll_back_node(*id)?;
                 }
             }
             _ => {
                 monitor.log(format_args!("node {rolled_back} gets an older copy, and node {lagging} was away"));
-                self.world.crash_node(lagging, CrashKind::ProcessKill, u64::MAX);
+                self.env.crash_node(lagging, CrashKind::ProcessKill, u64::MAX);
                 self.run_until_granted(&auditor, random.random_range(GRANTS_PER_PHASE), "without a node")?;
                 for id in &nodes {
-                    self.world.crash_node(*id, CrashKind::ProcessKill, u64::MAX);
+                    self.env.crash_node(*id, CrashKind::ProcessKill, u64::MAX);
                 }
-                self.world.roll_back_node(rolled_back)?;
+                self.env.roll_back_node(rolled_back)?;
                 // Start a majority in which no node has the latest grants.
                 let (first, last) = nodes.split_at(nodes.len() / 2 + 1);
                 for _ in 0..random.random_range(DOWNTIME_STEPS) {
@@ -120,7 +120,7 @@ impl SimRun<'_> {
 
     fn start_nodes(&mut self, nodes: &[u64]) {
         for id in nodes {
-            if let Some(node) = self.world.nodes.get_mut(id) {
+            if let Some(node) = self.env.nodes.get_mut(id) {
                 node.down_until_step = Some(self.step);
             }
         }
@@ -128,10 +128,10 @@ impl SimRun<'_> {
 
     /// Steps the simulation until the auditor has received `grants` more grants.
     fn run_until_granted(&mut self, auditor: &TokenAuditor, grants: u64, phase: &str) -> Result<()> {
-        let (since, goal) = (Moment::now(), auditor.grants() + grants);
-        if !self.step_while(since, |_| auditor.grants() < goal)? {
+        let (since, goal) = (Moment::now(), auditor.grant_count() + grants);
+        if !self.step_while(since, |_| auditor.grant_count() < goal)? {
             let problem = format!("C13: no lock is granted within {:?} {phase}", self.heal_timeout);
-            self.world.monitor.record_violation(problem);
+            self.env.monitor.record_violation(problem);
         }
         Ok(())
     }
@@ -139,13 +139,13 @@ impl SimRun<'_> {
     /// Checks that, with all nodes back, the cluster grants locks and converges.
     fn check_rollback_recovery(&mut self, auditor: &TokenAuditor) -> Result<()> {
         let healed_at = Moment::now();
-        self.step_while(healed_at, |run| !run.world.nodes.keys().all(|id| run.world.monitor.is_ready(*id)))?;
-        let before = auditor.grants();
+        self.step_while(healed_at, |run| !run.env.nodes.keys().all(|id| run.env.monitor.is_ready(*id)))?;
+        let before = auditor.grant_count();
         self.run_until_granted(auditor, 20, "after older copies were put back")?;
-        let new_grants = auditor.grants() - before;
-        auditor.state().1 = true;
+        let new_grants = auditor.grant_count() - before;
+        auditor.lock_state().1 = true;
         loop {
-            let nodes = self.world.final_node_states();
+            let nodes = self.env.final_node_states();
             let recovery =
                 Recovery { healed_at, converged_at: Moment::now(), time_limit: self.heal_timeout, new_grants, nodes };
             let mut report = Report::default();
@@ -155,7 +155,7 @@ impl SimRun<'_> {
             }
             if healed_at.elapsed() > self.heal_timeout {
                 for violation in report.violations() {
-                    self.world.monitor.record_violation(format!("after older copies were put back: {violation}"));
+                    self.env.monitor.record_violation(format!("after older copies were put back: {violation}"));
                 }
                 return Ok(());
             }

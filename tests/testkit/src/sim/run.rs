@@ -16,12 +16,12 @@ use super::access::{AccessAdmin, AccessChangeKind};
 use super::clock;
 use super::disk::CrashKind;
 use super::dns::DnsFaults;
+use super::environment::SimEnv;
 use super::faults::SimFault;
 use super::host::{client_name, node_name};
 use super::links::{HostPair, LinkFault, normalize_pair};
 use super::membership::{MembershipChange, MembershipDriver};
 use super::websocket::{self, HoldChecker, WebSocketEvent};
-use super::world::World;
 use crate::chaos::phase::Phase;
 use crate::checker::{Recovery, Report, check_progress};
 use crate::clock::Moment;
@@ -66,7 +66,7 @@ pub struct SimOptions {
     /// leadership is transferred. These changes are chosen independently of the faults.
     pub fixed_members: bool,
     /// The format level of the cluster. If `None`, the seed determines it.
-    pub level: Option<u32>,
+    pub format_level: Option<u32>,
     /// The round-trip time between sites. If `None`, the seed determines it.
     pub round_trip_ms: Option<u64>,
     /// Forces WebSocket clients, which rules out access tokens. If false, the seed determines whether they run.
@@ -94,7 +94,7 @@ impl SimOptions {
             without_faults: BTreeSet::new(),
             only_fault: None,
             fixed_members: false,
-            level: None,
+            format_level: None,
             round_trip_ms: None,
             websocket: false,
         }
@@ -187,15 +187,15 @@ struct ActiveFault {
 }
 
 pub(super) struct SimRun<'a> {
-    pub(super) world: World<'a>,
+    pub(super) env: SimEnv<'a>,
     random: StdRng,
     pub(super) step: u64,
     /// Longer with distant sites, because a rejoining node needs dozens of round trips.
     pub(super) heal_timeout: Duration,
     mean_fault_interval: u64,
     next_fault_step: u64,
-    scheduled: Vec<ScheduledFault>,
-    active: Vec<ActiveFault>,
+    scheduled_faults: Vec<ScheduledFault>,
+    active_faults: Vec<ActiveFault>,
     pub(super) membership: Option<MembershipDriver>,
     dns_faults: DnsFaults,
     pub(super) injected_faults: Vec<InjectedFault>,
@@ -207,20 +207,20 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     clock::set_elapsed(Duration::ZERO);
     let dir = temp_dir()?;
     let mut random = StdRng::seed_from_u64(options.seed);
-    let mut world = World::new(options, dir.path(), &mut random);
-    let mean_fault_interval = world.topology.scale_steps(random.random_range(FAULT_INTERVAL_STEPS));
-    let next_fault_step = world.topology.scale_steps(random.random_range(300..1_500));
-    let steps = world.topology.scale_steps(options.steps);
-    let membership = (!options.fixed_members).then(|| MembershipDriver::new(options.seed, &mut world));
+    let mut env = SimEnv::new(options, dir.path(), &mut random);
+    let mean_fault_interval = env.topology.scale_steps(random.random_range(FAULT_INTERVAL_STEPS));
+    let next_fault_step = env.topology.scale_steps(random.random_range(300..1_500));
+    let steps = env.topology.scale_steps(options.steps);
+    let membership = (!options.fixed_members).then(|| MembershipDriver::new(options.seed, &mut env));
     let mut run = SimRun {
-        heal_timeout: Duration::from_millis(world.topology.scale_steps(HEAL_MS_MAX)),
-        world,
+        heal_timeout: Duration::from_millis(env.topology.scale_steps(HEAL_MS_MAX)),
+        env,
         random,
         step: 0,
         mean_fault_interval,
         next_fault_step,
-        scheduled: Vec::new(),
-        active: Vec::new(),
+        scheduled_faults: Vec::new(),
+        active_faults: Vec::new(),
         membership,
         dns_faults: DnsFaults::new(options.seed),
         injected_faults: Vec::new(),
@@ -233,28 +233,29 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     run.check_invariants(history, nodes, &recovery);
     run.check_skewed_clock();
     run.run_rollback_scenario(options.seed)?;
-    let trace_text = run.world.monitor.trace();
+    let trace_text = run.env.monitor.trace_text();
     if let Some(path) = trace {
         std::fs::write(path, &trace_text).with_context(|| path.display().to_string())?;
     }
     let mut digest = DefaultHasher::new();
     trace_text.hash(&mut digest);
-    let last = run.world.nodes.keys().filter_map(|id| run.world.monitor.node(*id)).map(|node| *node.applied().borrow());
+    let last =
+        run.env.nodes.keys().filter_map(|id| run.env.monitor.node(*id)).map(|node| *node.watch_applied().borrow());
     Ok(SimOutcome {
         seed: options.seed,
-        violations: run.world.monitor.violations(),
+        violations: run.env.monitor.violations(),
         digest: digest.finish(),
         injected_faults: std::mem::take(&mut run.injected_faults),
         membership_changes: run.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default(),
-        access_changes: run.world.admin.as_ref().map(AccessAdmin::change_counts).unwrap_or_default(),
-        websocket_events: run.world.websocket_checker.as_ref().map(HoldChecker::events).unwrap_or_default(),
+        access_changes: run.env.access_admin.as_ref().map(AccessAdmin::change_counts).unwrap_or_default(),
+        websocket_events: run.env.websocket_checker.as_ref().map(HoldChecker::event_counts).unwrap_or_default(),
         coverage_cells,
         steps: run.step,
         calls,
-        grants: run.world.grant_count(),
+        grants: run.env.grant_count(),
         entries: last.max().unwrap_or(0),
-        syncs: run.world.nodes.values().map(|host_state| host_state.disk.sync_count()).sum(),
-        terms: run.world.monitor.terms(),
+        syncs: run.env.nodes.values().map(|host_state| host_state.disk.sync_count()).sum(),
+        terms: run.env.monitor.term_count(),
     })
 }
 
@@ -268,35 +269,36 @@ fn temp_dir() -> Result<tempfile::TempDir> {
 
 impl SimRun<'_> {
     pub(super) fn step(&mut self) -> Result<()> {
-        self.world.sim.step().map_err(|error| anyhow::anyhow!("the simulation ended: {error}"))?;
+        self.env.sim.step().map_err(|error| anyhow::anyhow!("the simulation ended: {error}"))?;
         self.step += 1;
-        clock::set_elapsed(self.world.sim.elapsed());
-        for id in self.world.unexpectedly_stopped_nodes() {
+        clock::set_elapsed(self.env.sim.elapsed());
+        for id in self.env.unexpectedly_stopped_nodes() {
             // Either the node's disk failed, or it could not run and a violation was already recorded.
             let until = self.step + self.random.random_range(50..1_000);
-            self.world.crash_node(id, CrashKind::PowerLoss, until);
+            self.env.crash_node(id, CrashKind::PowerLoss, until);
         }
-        self.world.restart_due_hosts(self.step);
-        self.dns_faults.change_if_due(&self.world.monitor, self.step);
+        self.env.restart_due_hosts(self.step);
+        self.dns_faults.change_if_due(&self.env.monitor, self.step);
         if let Some(membership) = &mut self.membership {
-            membership.poll_change(&mut self.world, self.step);
+            membership.poll_change(&mut self.env, self.step);
         }
         Ok(())
     }
 
     fn run_fault_phase(&mut self, steps: u64) -> Result<()> {
         while self.step < steps {
-            if self.active.iter().any(|active| active.end_step <= self.step) {
+            if self.active_faults.iter().any(|active| active.end_step <= self.step) {
                 self.end_faults(|active, step| active.end_step <= step);
             }
             if self.step >= self.next_fault_step {
                 self.schedule_fault();
                 self.next_fault_step = self.step + self.random.random_range(1..self.mean_fault_interval * 2);
             }
-            let due: Vec<_> = self.scheduled.extract_if(.., |scheduled| scheduled.start_step <= self.step).collect();
+            let due: Vec<_> =
+                self.scheduled_faults.extract_if(.., |scheduled| scheduled.start_step <= self.step).collect();
             due.into_iter().for_each(|scheduled| self.inject_unless_excluded(scheduled));
             if let Some(membership) = &mut self.membership {
-                membership.begin_change_if_due(&mut self.world, self.step);
+                membership.begin_change_if_due(&mut self.env, self.step);
             }
             self.step()?;
         }
@@ -304,12 +306,12 @@ impl SimRun<'_> {
     }
 
     fn member_nodes(&self) -> Vec<u64> {
-        self.world.nodes.keys().copied().collect()
+        self.env.nodes.keys().copied().collect()
     }
 
     /// Picks the leader half of the time, if there is one, and otherwise a random node.
     fn pick_node(&mut self) -> u64 {
-        let leader = self.world.monitor.leaders().first().copied();
+        let leader = self.env.monitor.leaders().first().copied();
         leader.filter(|_| self.random.random()).unwrap_or_else(|| {
             let nodes = self.member_nodes();
             nodes[self.random.random_range(1..=nodes.len() as u64) as usize - 1]
@@ -319,10 +321,10 @@ impl SimRun<'_> {
     /// Chooses a fault and schedules it, either immediately or after a period of slow disks.
     fn schedule_fault(&mut self) {
         let drawn = SimFault::random_weighted(&mut self.random);
-        let fault = self.world.options.only_fault.unwrap_or(drawn);
+        let fault = self.env.options.only_fault.unwrap_or(drawn);
         let node = self.pick_node();
         let duration_steps = fault.random_duration_steps(&mut self.random);
-        let client = self.world.clients.keys().copied().choose(&mut self.random).unwrap_or(0);
+        let client = self.env.clients.keys().copied().choose(&mut self.random).unwrap_or(0);
         let is_severe = self.random.random();
         let mut drawn = ScheduledFault { start_step: self.step, fault, node, client, is_severe, duration_steps };
         if fault.is_crash() && self.random.random() {
@@ -333,12 +335,12 @@ impl SimRun<'_> {
                 self.inject_unless_excluded(ScheduledFault { node, ..slow_disk });
             }
         }
-        self.scheduled.push(drawn);
+        self.scheduled_faults.push(drawn);
     }
 
     fn inject_unless_excluded(&mut self, scheduled: ScheduledFault) {
-        if self.world.options.without_faults.contains(&scheduled.fault) {
-            self.world.monitor.log(format_args!("{} of node {} is left out", scheduled.fault, scheduled.node));
+        if self.env.options.without_faults.contains(&scheduled.fault) {
+            self.env.monitor.log(format_args!("{} of node {} is left out", scheduled.fault, scheduled.node));
         } else {
             self.inject_fault(scheduled);
         }
@@ -347,43 +349,43 @@ impl SimRun<'_> {
     fn inject_fault(&mut self, ScheduledFault { fault, node, client, is_severe, duration_steps, .. }: ScheduledFault) {
         let end_step = self.step + duration_steps;
         let role =
-            if self.world.monitor.leaders().first() == Some(&node) { TargetRole::Leader } else { TargetRole::Follower };
+            if self.env.monitor.leaders().first() == Some(&node) { TargetRole::Leader } else { TargetRole::Follower };
         let role = if fault.target_roles().contains(&role) { role } else { fault.target_roles()[0] };
-        let World { monitor, recorder, .. } = &self.world;
+        let SimEnv { monitor, recorder, .. } = &self.env;
         monitor.log(format_args!("{fault} begins: node {node}, client {client}, wide {is_severe}, until {end_step}"));
         let record_index = recorder.begin_fault(&fault.to_string(), (role != TargetRole::Cluster).then_some(node));
-        self.active.push(ActiveFault { fault, node, client, is_severe, end_step, record_index });
+        self.active_faults.push(ActiveFault { fault, node, client, is_severe, end_step, record_index });
         self.injected_faults.push(InjectedFault { fault, role });
         let all = self.member_nodes();
         match fault {
-            SimFault::Kill => self.world.crash_node(node, CrashKind::ProcessKill, end_step),
+            SimFault::Kill => self.env.crash_node(node, CrashKind::ProcessKill, end_step),
             SimFault::PowerCut => {
                 self.apply_link_faults();
-                self.world.crash_node(node, CrashKind::PowerLoss, end_step);
+                self.env.crash_node(node, CrashKind::PowerLoss, end_step);
             }
             SimFault::KillAll => {
-                all.into_iter().for_each(|id| self.world.crash_node(id, CrashKind::ProcessKill, end_step))
+                all.into_iter().for_each(|id| self.env.crash_node(id, CrashKind::ProcessKill, end_step))
             }
             SimFault::PowerCutAll => {
                 self.apply_link_faults();
                 for id in all {
                     // Stagger the restarts.
                     let end_step = end_step + self.random.random_range(0..300);
-                    self.world.crash_node(id, CrashKind::PowerLoss, end_step);
+                    self.env.crash_node(id, CrashKind::PowerLoss, end_step);
                 }
             }
-            SimFault::Loss => self.world.sim.set_fail_rate(self.random.random_range(0.001..0.03)),
+            SimFault::Loss => self.env.sim.set_fail_rate(self.random.random_range(0.001..0.03)),
             SimFault::Slow => {
                 let longest = Duration::from_millis(self.random.random_range(20..SLOW_NETWORK_LATENCY_MS_MAX));
-                self.world.set_latency(longest);
+                self.env.set_latency(longest);
             }
             SimFault::SlowDisk => {
                 let factor = self.random.random_range(SLOW_DISK_FACTOR);
-                self.world.with_disk(node, |disk| disk.set_slowdown(factor));
+                self.env.with_disk(node, |disk| disk.set_slowdown(factor));
             }
-            SimFault::DiskPause => self.world.with_disk(node, |disk| disk.set_paused(true)),
-            SimFault::FailingDisk => self.world.with_disk(node, |disk| disk.set_failing(true)),
-            SimFault::ClientKill => self.world.crash_client(client, end_step),
+            SimFault::DiskPause => self.env.with_disk(node, |disk| disk.set_paused(true)),
+            SimFault::FailingDisk => self.env.with_disk(node, |disk| disk.set_failing(true)),
+            SimFault::ClientKill => self.env.crash_client(client, end_step),
             SimFault::Isolate
             | SimFault::Delay
             | SimFault::Deaf
@@ -394,17 +396,17 @@ impl SimRun<'_> {
     }
 
     fn end_faults(&mut self, is_over: impl Fn(&ActiveFault, u64) -> bool) {
-        let ended: Vec<ActiveFault> = self.active.extract_if(.., |active| is_over(active, self.step)).collect();
-        let still_active: BTreeSet<SimFault> = self.active.iter().map(|active| active.fault).collect();
+        let ended: Vec<ActiveFault> = self.active_faults.extract_if(.., |active| is_over(active, self.step)).collect();
+        let still_active: BTreeSet<SimFault> = self.active_faults.iter().map(|active| active.fault).collect();
         for active in ended {
-            self.world.monitor.log(format_args!("{} ends: node {}", active.fault, active.node));
-            self.world.recorder.end_fault(active.record_index);
+            self.env.monitor.log(format_args!("{} ends: node {}", active.fault, active.node));
+            self.env.recorder.end_fault(active.record_index);
             match active.fault {
-                SimFault::Loss if !still_active.contains(&SimFault::Loss) => self.world.sim.set_fail_rate(0.0),
-                SimFault::Slow if !still_active.contains(&SimFault::Slow) => self.world.set_latency(self.world.latency),
-                SimFault::SlowDisk => self.world.with_disk(active.node, |disk| disk.set_slowdown(1)),
-                SimFault::DiskPause => self.world.with_disk(active.node, |disk| disk.set_paused(false)),
-                SimFault::FailingDisk => self.world.with_disk(active.node, |disk| disk.set_failing(false)),
+                SimFault::Loss if !still_active.contains(&SimFault::Loss) => self.env.sim.set_fail_rate(0.0),
+                SimFault::Slow if !still_active.contains(&SimFault::Slow) => self.env.set_latency(self.env.latency),
+                SimFault::SlowDisk => self.env.with_disk(active.node, |disk| disk.set_slowdown(1)),
+                SimFault::DiskPause => self.env.with_disk(active.node, |disk| disk.set_paused(false)),
+                SimFault::FailingDisk => self.env.with_disk(active.node, |disk| disk.set_failing(false)),
                 _ => {}
             }
         }
@@ -415,8 +417,8 @@ impl SimRun<'_> {
     fn apply_link_faults(&mut self) {
         let mut desired: BTreeMap<HostPair, LinkFault> = BTreeMap::new();
         let nodes = self.member_nodes();
-        let websocket_hosts: &[&str] = if self.world.websocket_checker.is_some() { &websocket::HOSTS } else { &[] };
-        let mut clients: Vec<String> = self.world.clients.keys().map(|number| client_name(*number)).collect();
+        let websocket_hosts: &[&str] = if self.env.websocket_checker.is_some() { &websocket::HOSTS } else { &[] };
+        let mut clients: Vec<String> = self.env.clients.keys().map(|number| client_name(*number)).collect();
         clients.extend(websocket_hosts.iter().map(|host| (*host).to_owned()));
         let mut add_fault = |a: &str, b: &str, link: LinkFault| {
             let (pair, link) = normalize_pair(a, b, link);
@@ -427,7 +429,7 @@ impl SimRun<'_> {
                 (existing, link) => existing.max(link),
             };
         };
-        for active in &self.active {
+        for active in &self.active_faults {
             let node = node_name(active.node);
             let others: Vec<String> = nodes.iter().copied().filter(|id| *id != active.node).map(node_name).collect();
             match active.fault {
@@ -467,51 +469,51 @@ impl SimRun<'_> {
                 _ => {}
             }
         }
-        self.world.set_link_faults(desired);
+        self.env.set_link_faults(desired);
     }
 
     /// Ends all faults, then runs until clients receive grants again and release their locks and the nodes converge, or
     /// until `heal_timeout` passes (C13).
     fn heal(&mut self) -> Result<Recovery> {
-        self.world.monitor.log(format_args!("the faults end"));
+        self.env.monitor.log(format_args!("the faults end"));
         self.end_faults(|_, _| true);
-        self.dns_faults.stop_changing(&self.world.monitor);
-        for scheduled in std::mem::take(&mut self.scheduled) {
-            self.world.monitor.log(format_args!("{} comes too late", scheduled.fault));
+        self.dns_faults.set_final_behavior(&self.env.monitor);
+        for scheduled in std::mem::take(&mut self.scheduled_faults) {
+            self.env.monitor.log(format_args!("{} comes too late", scheduled.fault));
         }
-        let nodes = self.world.nodes.values_mut().map(|node| &mut node.down_until_step);
-        let clients = self.world.clients.values_mut().map(|client| &mut client.down_until_step);
+        let nodes = self.env.nodes.values_mut().map(|node| &mut node.down_until_step);
+        let clients = self.env.clients.values_mut().map(|client| &mut client.down_until_step);
         nodes.chain(clients).flatten().for_each(|until| *until = (*until).min(self.step + 1));
-        let (healed_at, granted) = (Moment::now(), self.world.grant_count());
+        let (healed_at, granted) = (Moment::now(), self.env.grant_count());
         let time_limit = self.heal_timeout;
         let goal = granted + GRANTS_AFTER_HEAL;
-        self.step_until(healed_at, "clients get grants again", |world| world.grant_count() >= goal)?;
+        self.step_until(healed_at, "clients get grants again", |env| env.grant_count() >= goal)?;
         if !self.step_while(healed_at, |run| run.membership.as_ref().is_some_and(|membership| !membership.is_idle()))? {
             let problem = format!("the members did not settle within {time_limit:?} of the faults' end");
-            self.world.monitor.record_violation(problem);
+            self.env.monitor.record_violation(problem);
         }
-        let recovery = |world: &World<'_>| Recovery {
+        let recovery = |env: &SimEnv<'_>| Recovery {
             healed_at,
             converged_at: Moment::now(),
             time_limit,
-            new_grants: world.grant_count() - granted,
-            nodes: world.final_node_states(),
+            new_grants: env.grant_count() - granted,
+            nodes: env.final_node_states(),
         };
-        self.world.stop.cancel();
-        self.step_until(healed_at, "clients let go", |world| world.all_clients_done())?;
-        self.step_until(healed_at, "one leads and all agree", |world| {
+        self.env.stop.cancel();
+        self.step_until(healed_at, "clients let go", |env| env.all_clients_done())?;
+        self.step_until(healed_at, "one leads and all agree", |env| {
             let mut report = Report::default();
-            check_progress(&recovery(world), &mut report);
+            check_progress(&recovery(env), &mut report);
             report.violations().is_empty()
         })?;
-        Ok(recovery(&self.world))
+        Ok(recovery(&self.env))
     }
 
     /// Steps the simulation until `done` returns true or `heal_timeout` is exceeded. On timeout it stops just past the
     /// limit, so that the progress check fails.
-    fn step_until(&mut self, healed: Moment, goal: &str, done: impl Fn(&mut World<'_>) -> bool) -> Result<()> {
-        if !self.step_while(healed, |run| !done(&mut run.world))? {
-            self.world.monitor.log(format_args!("not within {:?} of the faults' end: {goal}", self.heal_timeout));
+    fn step_until(&mut self, healed: Moment, goal: &str, done: impl Fn(&mut SimEnv<'_>) -> bool) -> Result<()> {
+        if !self.step_while(healed, |run| !done(&mut run.env))? {
+            self.env.monitor.log(format_args!("not within {:?} of the faults' end: {goal}", self.heal_timeout));
         }
         Ok(())
     }

@@ -8,15 +8,15 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
+use super::environment::INITIAL_NODES;
 use super::host::node_name;
-use super::world::INITIAL_NODES;
 
 /// The longest round trip that default settings support.
 const ROUND_TRIP_MS_MAX: u64 = 300;
 /// The largest extra delay of a message, in percent of its base delay. Most messages get a fifth of it.
 const JITTER_PERCENT: Range<u32> = 0..50;
 /// Keeps these random choices independent of all others.
-const SEED_MASK: u64 = 0x5173_5173_5173_5173;
+const SEED_SALT: u64 = 0x5173_5173_5173_5173;
 
 /// The placement of nodes at sites. Clients are close to every node.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub(super) struct Topology {
 impl Topology {
     /// Chooses a topology. Unless a round-trip time is given, a third of the seeds use multiple sites.
     pub(super) fn from_seed(seed: u64, round_trip_ms: Option<u64>) -> Self {
-        let mut random = StdRng::seed_from_u64(seed ^ SEED_MASK);
+        let mut random = StdRng::seed_from_u64(seed ^ SEED_SALT);
         let drawn = *[random.random_range(10..ROUND_TRIP_MS_MAX), ROUND_TRIP_MS_MAX].choose(&mut random).unwrap_or(&0);
         let drawn = if random.random_ratio(1, 3) { drawn } else { 0 };
         Self {

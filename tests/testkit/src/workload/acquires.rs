@@ -16,10 +16,10 @@ const REASON_STOPPING: &str = "STOPPING";
 const TTL_MS_DEFAULT: u64 = 30_000;
 
 #[derive(Clone, Copy)]
-pub(super) struct AcquireSend<'a> {
+pub(super) struct SentAcquire<'a> {
     pub(super) request: &'a v1::AcquireRequest,
     pub(super) sent_at: Moment,
-    pub(super) answer: Option<&'a (Moment, Answer)>,
+    pub(super) response: Option<&'a (Moment, Answer)>,
 }
 
 /// The outcome of one send for one of its locks.
@@ -30,8 +30,8 @@ struct SendOutcome {
 }
 
 /// Returns one record per lock of an acquire. `sends` must be in send order.
-pub(super) fn to_records(worker: u32, sends: &[AcquireSend<'_>]) -> Vec<Record> {
-    let Some(AcquireSend { request, sent_at, .. }) = sends.first().copied() else { return Vec::new() };
+pub(super) fn to_records(worker: u32, sends: &[SentAcquire<'_>]) -> Vec<Record> {
+    let Some(SentAcquire { request, sent_at, .. }) = sends.first().copied() else { return Vec::new() };
     let record = |lock: &v1::LockRequest| {
         let outcomes = sends.iter().map(|send| send_outcome(send, &lock.name)).collect();
         let (finished_at, response) = combine_outcomes(outcomes);
@@ -50,8 +50,8 @@ pub(super) fn to_records(worker: u32, sends: &[AcquireSend<'_>]) -> Vec<Record> 
 
 /// Returns a record of how long the client waited on one send of a blocking acquire with a request id. Returns `None`
 /// for other acquires, or if the client exited while waiting.
-pub(super) fn wait_record(worker: u32, send: &AcquireSend<'_>, abandoned_at: Option<Moment>) -> Option<Record> {
-    let AcquireSend { request, sent_at, answer } = *send;
+pub(super) fn wait_record(worker: u32, send: &SentAcquire<'_>, abandoned_at: Option<Moment>) -> Option<Record> {
+    let SentAcquire { request, sent_at, response: answer } = *send;
     let id = request.request_id.filter(|_| request.wait_ms.is_some())?;
     let name = &request.locks.first()?.name;
     let (finished_at, response) = match answer {
@@ -65,16 +65,16 @@ pub(super) fn wait_record(worker: u32, send: &AcquireSend<'_>, abandoned_at: Opt
         invoked_at: sent_at,
         first_sent_at: Some(sent_at),
         completed_at: Some(finished_at),
-        call: Call::Wait { request, attempt: attempt_of(send.request) },
+        call: Call::Wait { request, attempt: attempt_number(send.request) },
         response,
     })
 }
 
-fn to_acquire_call(sends: &[AcquireSend<'_>], request: &v1::AcquireRequest, lock: &v1::LockRequest) -> Acquire {
+fn to_acquire_call(sends: &[SentAcquire<'_>], request: &v1::AcquireRequest, lock: &v1::LockRequest) -> Acquire {
     let has_own_lease = request.session.is_empty() && request.replaces == 0;
     Acquire {
         request: request.request_id.map(|id| RequestId { client: id.client, counter: id.counter }),
-        attempts: sends.iter().map(|send| attempt_of(send.request)).max().unwrap_or(0),
+        attempts: sends.iter().map(|send| attempt_number(send.request)).max().unwrap_or(0),
         ttl_ms: if has_own_lease && request.ttl_ms == 0 { TTL_MS_DEFAULT } else { request.ttl_ms },
         wait_ms: sends.iter().rev().find_map(|send| send.request.wait_ms),
         mode: mode_from_proto(lock.mode(), lock.permits, lock.limit),
@@ -86,16 +86,16 @@ fn to_acquire_call(sends: &[AcquireSend<'_>], request: &v1::AcquireRequest, lock
 }
 
 /// Returns the attempt number, treating 0 as 1.
-fn attempt_of(request: &v1::AcquireRequest) -> u32 {
+fn attempt_number(request: &v1::AcquireRequest) -> u32 {
     request.attempt.max(1)
 }
 
-fn send_outcome(send: &AcquireSend<'_>, lock: &str) -> SendOutcome {
-    let (completed_at, response) = match send.answer {
+fn send_outcome(send: &SentAcquire<'_>, lock: &str) -> SendOutcome {
+    let (completed_at, response) = match send.response {
         Some((completed_at, answer)) => (Some(*completed_at), response_for_lock(answer, lock)),
         None => (None, Response::Unknown),
     };
-    SendOutcome { attempt: attempt_of(send.request), completed_at, response }
+    SendOutcome { attempt: attempt_number(send.request), completed_at, response }
 }
 
 /// Returns the overall outcome of an acquire. If any send was granted, the first grant received wins. Otherwise the
@@ -157,19 +157,19 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
 mod tests {
     use super::*;
 
-    fn error(code: tonic::Code, reason: &str) -> Answer {
+    fn error_response(code: tonic::Code, reason: &str) -> Answer {
         Answer::Error(v1::Error { code: code.into(), reason: reason.into(), ..Default::default() })
     }
 
-    fn rejected() -> Answer {
-        error(tonic::Code::ResourceExhausted, "LIMIT")
+    fn limit_response() -> Answer {
+        error_response(tonic::Code::ResourceExhausted, "LIMIT")
     }
 
-    fn held() -> Answer {
+    fn held_response() -> Answer {
         Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Held(v1::Held::default())) })
     }
 
-    fn granted(token: u64) -> Answer {
+    fn granted_response(token: u64) -> Answer {
         let grants = vec![v1::Grant { name: "a".into(), token, ..Default::default() }];
         let granted = v1::Granted { grants, ..Default::default() };
         Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)) })
@@ -179,7 +179,7 @@ mod tests {
 
     /// Returns the outcome of sends that are 10 time units apart. Each has an attempt number and an optional response
     /// with its time.
-    fn outcome_of(sends: &[(u32, Option<(u64, Answer)>)]) -> (Option<Moment>, Response) {
+    fn combined_outcome(sends: &[(u32, Option<(u64, Answer)>)]) -> (Option<Moment>, Response) {
         let requests: Vec<(v1::AcquireRequest, Moment, TimedResponse)> = (1..)
             .zip(sends)
             .map(|(number, (attempt, answer))| {
@@ -196,9 +196,9 @@ mod tests {
                 )
             })
             .collect();
-        let sends: Vec<AcquireSend<'_>> = requests
+        let sends: Vec<SentAcquire<'_>> = requests
             .iter()
-            .map(|(request, at, answer)| AcquireSend { request, sent_at: *at, answer: answer.as_ref() })
+            .map(|(request, at, answer)| SentAcquire { request, sent_at: *at, response: answer.as_ref() })
             .collect();
         let [record] = <[Record; 1]>::try_from(to_records(1, &sends)).unwrap();
         assert_eq!(record.invoked_at, Moment(10));
@@ -207,34 +207,44 @@ mod tests {
 
     #[test]
     fn outcome_is_unknown_if_unanswered_send_may_have_taken_effect() {
-        assert!(matches!(outcome_of(&[(1, Some((15, rejected())))]), (Some(Moment(15)), Response::Failed { .. })));
-        assert_eq!(outcome_of(&[(1, Some((15, rejected()))), (2, None)]), (None, Response::Unknown));
-        let rejected_later = outcome_of(&[(1, None), (2, Some((25, rejected())))]);
+        assert!(matches!(
+            combined_outcome(&[(1, Some((15, limit_response())))]),
+            (Some(Moment(15)), Response::Failed { .. })
+        ));
+        assert_eq!(combined_outcome(&[(1, Some((15, limit_response()))), (2, None)]), (None, Response::Unknown));
+        let rejected_later = combined_outcome(&[(1, None), (2, Some((25, limit_response())))]);
         assert_eq!(rejected_later, (None, Response::Unknown), "the first send may have succeeded");
-        assert_eq!(outcome_of(&[(1, None), (2, Some((25, held())))]), (Some(Moment(25)), Response::Held));
+        assert_eq!(
+            combined_outcome(&[(1, None), (2, Some((25, held_response())))]),
+            (Some(Moment(25)), Response::Held)
+        );
     }
 
     #[test]
     fn stopping_error_leaves_outcome_unknown() {
-        let stopping = error(tonic::Code::Unavailable, REASON_STOPPING);
-        assert_eq!(outcome_of(&[(1, Some((15, stopping)))]), (None, Response::Unknown));
+        let stopping = error_response(tonic::Code::Unavailable, REASON_STOPPING);
+        assert_eq!(combined_outcome(&[(1, Some((15, stopping)))]), (None, Response::Unknown));
     }
 
     #[test]
     fn earliest_grant_response_wins_across_attempts() {
-        let both = outcome_of(&[(1, Some((40, granted(7)))), (2, Some((25, granted(7))))]);
+        let both = combined_outcome(&[(1, Some((40, granted_response(7)))), (2, Some((25, granted_response(7))))]);
         assert!(matches!(both, (Some(Moment(25)), Response::Granted { token: 7, .. })), "{both:?}");
-        let one = outcome_of(&[(1, Some((40, granted(7)))), (2, Some((25, held()))), (3, None)]);
+        let one =
+            combined_outcome(&[(1, Some((40, granted_response(7)))), (2, Some((25, held_response()))), (3, None)]);
         assert!(matches!(one, (Some(Moment(40)), Response::Granted { .. })), "{one:?}");
     }
 
     #[test]
     fn unanswered_duplicate_of_denied_attempt_leaves_outcome_unknown() {
-        assert_eq!(outcome_of(&[(0, Some((15, held()))), (1, None)]), (None, Response::Unknown));
+        assert_eq!(combined_outcome(&[(0, Some((15, held_response()))), (1, None)]), (None, Response::Unknown));
         assert_eq!(
-            outcome_of(&[(1, Some((15, held()))), (1, Some((25, rejected())))]),
+            combined_outcome(&[(1, Some((15, held_response()))), (1, Some((25, limit_response())))]),
             (Some(Moment(15)), Response::Held)
         );
-        assert_eq!(outcome_of(&[(1, None), (1, None), (2, Some((35, held())))]), (Some(Moment(35)), Response::Held));
+        assert_eq!(
+            combined_outcome(&[(1, None), (1, None), (2, Some((35, held_response())))]),
+            (Some(Moment(35)), Response::Held)
+        );
     }
 }

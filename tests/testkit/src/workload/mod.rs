@@ -35,20 +35,20 @@ pub trait ExternalResources: fmt::Debug + Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ResourceVersions {
     /// Version of the fenced resource, or `None` if it rejected the token.
-    pub fenced: Option<u64>,
+    pub fenced_version: Option<u64>,
     /// Version of the unfenced resource.
-    pub unfenced: u64,
+    pub unfenced_version: u64,
 }
 
 /// The parameters of a workload.
 #[derive(Debug, Clone)]
 pub struct WorkloadOptions {
     /// Number of concurrent clients, each with its own connections.
-    pub clients: u32,
+    pub client_count: u32,
     /// Number of locks that the clients contend for.
-    pub locks: u32,
+    pub lock_count: u32,
     /// Minimum and maximum TTL to request, in ms.
-    pub ttl_ms: (u64, u64),
+    pub ttl_range_ms: (u64, u64),
     /// TTL of the clients' sessions.
     pub session_ttl: Duration,
     /// Whether to add one client per endpoint that uses only that endpoint. The other clients tend to end up on nodes
@@ -68,9 +68,9 @@ impl WorkloadOptions {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
-            clients: 8,
-            locks: 4,
-            ttl_ms: (1_000, 2_000),
+            client_count: 8,
+            lock_count: 4,
+            ttl_range_ms: (1_000, 2_000),
             session_ttl: Duration::from_millis(1_500),
             pinned_client_per_endpoint: false,
             seed,
@@ -81,12 +81,12 @@ impl WorkloadOptions {
 }
 
 /// One in this many clients uses raw gRPC.
-const RAW_GRPC_CLIENT_ONE_IN: u32 = 3;
+const RAW_GRPC_CLIENT_STRIDE: u32 = 3;
 
 /// Returns whether the client at this zero-based index uses raw gRPC. Of the default 8 clients, 2 do.
 #[must_use]
 pub fn is_raw_grpc_client(index: u32) -> bool {
-    index % RAW_GRPC_CLIENT_ONE_IN == RAW_GRPC_CLIENT_ONE_IN - 1
+    index % RAW_GRPC_CLIENT_STRIDE == RAW_GRPC_CLIENT_STRIDE - 1
 }
 
 /// Makes every other client stay on a random node, so that followers also serve sessions and waits.
@@ -143,7 +143,7 @@ impl Workload {
     pub async fn start(endpoints: &[String], options: &WorkloadOptions, recorder: &Recorder) -> Result<Self> {
         let mut workload = Self { recorder: recorder.clone(), ..Self::default() };
         let pinned = endpoints.chunks(1).filter(|_| options.pinned_client_per_endpoint);
-        let unpinned = (0..options.clients).map(|_| endpoints);
+        let unpinned = (0..options.client_count).map(|_| endpoints);
         for (number, endpoints) in (0..).zip(unpinned.chain(pinned)) {
             let wire = Arc::new(WireRecorder::new(number));
             let mut client_options = spread_over_nodes(ClientOptions::new(endpoints.iter().cloned()), number);
@@ -152,7 +152,7 @@ impl Workload {
             client_options.observer = Some(wire.clone());
             workload.wire_recorders.push(wire);
             let (sink, stop) = (Arc::new(recorder.clone()), workload.stop.clone());
-            if number < options.clients && is_raw_grpc_client(number) {
+            if number < options.client_count && is_raw_grpc_client(number) {
                 let options = options.clone();
                 let run = async move { run_raw_grpc_client(number, &client_options, &options, sink, stop).await };
                 workload.tasks.spawn(run);
@@ -180,7 +180,7 @@ impl Workload {
 
     /// Returns the kinds of calls and outcomes that have not occurred yet.
     #[must_use]
-    pub fn missing_kinds(&self) -> Vec<&'static str> {
+    pub fn missing_coverage(&self) -> Vec<&'static str> {
         let mut history = self.recorder.snapshot();
         history.records.extend(self.wire_recorders.iter().flat_map(|wire| wire.records()));
         history.counts_by_kind().into_iter().filter(|(_, count)| *count == 0).map(|(kind, _)| kind).collect()

@@ -10,7 +10,7 @@ use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use leasehold_state_machine::{Mode, RequestId};
 use tonic::Code;
 
-use super::acquires::{self, AcquireSend};
+use super::acquires::{self, SentAcquire};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, ObservedHolder, OpenSession, Record, Release, Renew, Response};
 
@@ -18,7 +18,7 @@ use crate::history::{Acquire, Call, ObservedHolder, OpenSession, Record, Release
 #[derive(Debug)]
 pub struct WireRecorder {
     worker: u32,
-    sends: Mutex<Vec<SentOperation>>,
+    sent_operations: Mutex<Vec<SentOperation>>,
     grant_count: AtomicU64,
 }
 
@@ -26,13 +26,13 @@ pub struct WireRecorder {
 struct SentOperation {
     sent_at: Moment,
     operation: Operation,
-    answer: Option<(Moment, Answer)>,
+    response: Option<(Moment, Answer)>,
     /// When the client stopped waiting for the response.
     abandoned_at: Option<Moment>,
 }
 
 /// A lease created by an acquire, as opposed to a session.
-struct OwnLease {
+struct StandaloneLease {
     lock: Arc<str>,
     token: u64,
     ttl_ms: u64,
@@ -41,7 +41,7 @@ struct OwnLease {
 /// Resolves the lease, session and request ids that later operations refer to.
 #[derive(Default)]
 struct IdLookup {
-    leases: HashMap<Arc<str>, OwnLease>,
+    leases: HashMap<Arc<str>, StandaloneLease>,
     session_ttls_ms: HashMap<Arc<str>, u64>,
     locks_by_request: HashMap<RequestId, Arc<str>>,
 }
@@ -50,7 +50,7 @@ impl WireRecorder {
     /// Creates a recorder for one worker.
     #[must_use]
     pub fn new(worker: u32) -> Self {
-        Self { worker, sends: Mutex::default(), grant_count: AtomicU64::new(0) }
+        Self { worker, sent_operations: Mutex::default(), grant_count: AtomicU64::new(0) }
     }
 
     /// Returns the number of acquire responses that contained a grant.
@@ -60,8 +60,8 @@ impl WireRecorder {
 
     /// Records a sent operation and returns its sequence number.
     pub(crate) fn record_request(&self, sent_at: Moment, operation: Operation) -> u64 {
-        let mut sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
-        sends.push(SentOperation { sent_at, operation, answer: None, abandoned_at: None });
+        let mut sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);
+        sends.push(SentOperation { sent_at, operation, response: None, abandoned_at: None });
         sends.len() as u64 - 1
     }
 
@@ -70,17 +70,17 @@ impl WireRecorder {
         if matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(_)) })) {
             self.grant_count.fetch_add(1, Ordering::Relaxed);
         }
-        let mut sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);
         let send = usize::try_from(number).ok().and_then(|number| sends.get_mut(number));
         // Keep only the first response. A watch has several, but produces no records.
-        if let Some(send) = send.filter(|send| send.answer.is_none()) {
-            send.answer = Some((at, answer));
+        if let Some(send) = send.filter(|send| send.response.is_none()) {
+            send.response = Some((at, answer));
         }
     }
 
     /// Records that the client stopped waiting for the response to this operation.
     pub(crate) fn record_abandoned(&self, number: u64, at: Moment) {
-        let mut sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(send) = usize::try_from(number).ok().and_then(|number| sends.get_mut(number)) {
             send.abandoned_at.get_or_insert(at);
         }
@@ -88,15 +88,15 @@ impl WireRecorder {
 
     /// Returns the records so far. All sends of an acquire are merged into one record per lock.
     pub fn records(&self) -> Vec<Record> {
-        let sends = self.sends.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut acquires: BTreeMap<(u64, u64, usize), Vec<AcquireSend<'_>>> = BTreeMap::new();
+        let sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut acquires: BTreeMap<(u64, u64, usize), Vec<SentAcquire<'_>>> = BTreeMap::new();
         let (mut rest, mut waits) = (Vec::new(), Vec::new());
         for (number, send) in (1..).zip(sends.iter()) {
             match &send.operation {
                 Operation::Acquire(request) => {
                     // Without an id, each send is a separate request.
                     let id = request.request_id.map_or((0, 0, number), |id| (id.client, id.counter, 0));
-                    let sent = AcquireSend { request, sent_at: send.sent_at, answer: send.answer.as_ref() };
+                    let sent = SentAcquire { request, sent_at: send.sent_at, response: send.response.as_ref() };
                     acquires.entry(id).or_default().push(sent);
                     waits.extend(acquires::wait_record(self.worker, &sent, send.abandoned_at));
                 }
@@ -114,11 +114,11 @@ impl WireRecorder {
     }
 
     fn add_records(&self, records: &mut Vec<Record>, send: &SentOperation, operation: &Operation, lookup: &IdLookup) {
-        let answer = send.answer.as_ref().map(|(_, answer)| answer);
+        let answer = send.response.as_ref().map(|(_, answer)| answer);
         // `at` is the position of the lock or lease within the operation.
         let mut push = |lock: Arc<str>, call: Call, at: usize| {
             let response = to_response(operation, answer, at);
-            let completed_at = send.answer.as_ref().map(|(time, _)| *time).filter(|_| response != Response::Unknown);
+            let completed_at = send.response.as_ref().map(|(time, _)| *time).filter(|_| response != Response::Unknown);
             let (worker, invoked_at, first_sent_at) = (self.worker, send.sent_at, Some(send.sent_at));
             records.push(Record { worker, lock, invoked_at, first_sent_at, completed_at, call, response });
         };
@@ -176,7 +176,7 @@ impl IdLookup {
                 && acquire.session.is_none()
                 && acquire.replaces.is_none()
             {
-                let own = OwnLease { lock: record.lock.clone(), token, ttl_ms: acquire.ttl_ms };
+                let own = StandaloneLease { lock: record.lock.clone(), token, ttl_ms: acquire.ttl_ms };
                 lookup.leases.entry(lease.into()).or_insert(own);
             }
             if let Call::Acquire(Acquire { request: Some(request), .. }) = &record.call {

@@ -44,17 +44,17 @@ impl Worker {
     }
 
     fn random_lock_name(&mut self) -> String {
-        format!("lock-{}", self.random.random_range(0..self.options.locks))
+        format!("lock-{}", self.random.random_range(0..self.options.lock_count))
     }
 
     fn random_lock_pair(&mut self) -> (String, String) {
-        let first = self.random.random_range(0..self.options.locks);
-        let step = self.random.random_range(1..self.options.locks.max(2));
-        (format!("lock-{first}"), format!("lock-{}", (first + step) % self.options.locks.max(2)))
+        let first = self.random.random_range(0..self.options.lock_count);
+        let step = self.random.random_range(1..self.options.lock_count.max(2));
+        (format!("lock-{first}"), format!("lock-{}", (first + step) % self.options.lock_count.max(2)))
     }
 
     fn random_ttl(&mut self) -> Duration {
-        Duration::from_millis(self.random.random_range(self.options.ttl_ms.0..=self.options.ttl_ms.1))
+        Duration::from_millis(self.random.random_range(self.options.ttl_range_ms.0..=self.options.ttl_range_ms.1))
     }
 
     fn random_wait(&mut self) -> Duration {
@@ -63,14 +63,14 @@ impl Worker {
 
     async fn step(&mut self, choice: u32) -> Result<(), Error> {
         match choice {
-            0..30 => self.acquire_with_own_lease(choice).await,
+            0..30 => self.acquire_without_session(choice).await,
             30..45 => self.acquire_exclusive().await,
             45..58 => self.acquire_shared().await,
             58..68 => self.acquire_permits().await,
             68..80 => self.acquire_multiple().await,
             80..87 => self.acquire_nested().await,
             87..91 => self.force_release().await,
-            91..94 => self.acquire_with_own_session().await,
+            91..94 => self.acquire_in_new_session().await,
             _ => {
                 let name = self.random_lock_name();
                 self.client.get(&name).await.map(drop)
@@ -80,7 +80,7 @@ impl Worker {
 
     /// Acquires without a session, using a try-lock, a wait, a wait that is canceled early, or a grant that is never
     /// released.
-    async fn acquire_with_own_lease(&mut self, choice: u32) -> Result<(), Error> {
+    async fn acquire_without_session(&mut self, choice: u32) -> Result<(), Error> {
         let (name, ttl, wait) = (self.random_lock_name(), self.random_ttl(), self.random_wait());
         let mut lock = self.client.lock(&name).own_lease().ttl(ttl);
         if self.random.random_ratio(1, 4) {
@@ -99,7 +99,7 @@ impl Worker {
             20..26 => {
                 let time_limit = Duration::from_millis(self.random.random_range(1..300));
                 let Ok(guard) = timeout(time_limit, lock.acquire()).await else { return Ok(()) };
-                self.hold(guard?, ttl).await
+                self.hold_guard(guard?, ttl).await
             }
             // The lock is never released, so its lease has to expire.
             _ => lock.acquire_raw(Wait::For(wait)).await.map(drop),
@@ -112,14 +112,14 @@ impl Worker {
         if self.random.random_ratio(1, 4) {
             let time_limit = Duration::from_millis(self.random.random_range(1..300));
             let Ok(guard) = timeout(time_limit, lock.acquire()).await else { return Ok(()) };
-            return self.hold(guard?, self.options.session_ttl).await;
+            return self.hold_guard(guard?, self.options.session_ttl).await;
         }
         let Some(guard) = lock.acquire_timeout(wait).await? else { return Ok(()) };
         if self.random.random_ratio(1, 3) {
             // Publish a value, then downgrade so that other readers can share the lock.
             guard.set_value(0, format!("by {}", self.number)).await?;
             return match guard.downgrade().await {
-                Ok(guard) => self.hold(guard, self.options.session_ttl).await,
+                Ok(guard) => self.hold_guard(guard, self.options.session_ttl).await,
                 Err(failure) => Err(failure.error),
             };
         }
@@ -132,7 +132,7 @@ impl Worker {
         let Some(guard) = self.client.lock(name).shared().acquire_timeout(wait).await? else { return Ok(()) };
         match self.random.random_range(0..4) {
             0 => self.upgrade(guard).await,
-            _ => self.hold(guard, self.options.session_ttl).await,
+            _ => self.hold_guard(guard, self.options.session_ttl).await,
         }
     }
 
@@ -144,16 +144,16 @@ impl Worker {
             let time_limit = Duration::from_millis(self.random.random_range(1..200));
             let attempt = timeout(time_limit, upgrade.attempt(Wait::Forever)).await;
             return match attempt {
-                Ok(Ok(guard)) => self.hold(guard, ttl).await,
+                Ok(Ok(guard)) => self.hold_guard(guard, ttl).await,
                 Ok(Err(_)) | Err(_) => match upgrade.give_up().await {
-                    Some(guard) => self.hold(guard, ttl).await,
+                    Some(guard) => self.hold_guard(guard, ttl).await,
                     None => Ok(()),
                 },
             };
         }
         match guard.upgrade_timeout(self.random_wait()).await {
-            Ok(guard) => self.hold(guard, ttl).await,
-            Err(failure) => self.hold(failure.guard, ttl).await,
+            Ok(guard) => self.hold_guard(guard, ttl).await,
+            Err(failure) => self.hold_guard(failure.guard, ttl).await,
         }
     }
 
@@ -161,7 +161,7 @@ impl Worker {
         let (pool, wait) = (format!("pool-{}", self.random.random_range(0..2)), self.random_wait());
         let permits = self.random.random_range(1..=PERMITS_PER_POOL);
         match self.client.lock(pool).permits(permits, PERMITS_PER_POOL).acquire_timeout(wait).await? {
-            Some(guard) => self.hold(guard, self.options.session_ttl).await,
+            Some(guard) => self.hold_guard(guard, self.options.session_ttl).await,
             None => Ok(()),
         }
     }
@@ -191,11 +191,11 @@ impl Worker {
         let first = self.client.lock(first).actor(&self.actor).acquire_timeout(wait).await?;
         let Some(first) = first else { return Ok(()) };
         match self.client.lock(second).actor(&self.actor).acquire_timeout(second_wait).await {
-            Ok(Some(second)) => self.hold(second, self.options.session_ttl).await?,
+            Ok(Some(second)) => self.hold_guard(second, self.options.session_ttl).await?,
             Ok(None) | Err(Error::Deadlock(_)) => {}
             Err(error) => return Err(error),
         }
-        self.hold(first, self.options.session_ttl).await
+        self.hold_guard(first, self.options.session_ttl).await
     }
 
     /// Force-releases the first holder of a random lock.
@@ -207,7 +207,7 @@ impl Worker {
     }
 
     /// Opens a separate session, acquires two locks in it, and closes the session right after dropping their guards.
-    async fn acquire_with_own_session(&mut self) -> Result<(), Error> {
+    async fn acquire_in_new_session(&mut self) -> Result<(), Error> {
         let (first, second) = self.random_lock_pair();
         let (wait, second_wait) = (self.random_wait(), self.random_wait());
         let session = self.client.session().ttl(self.options.session_ttl).open().await?;
@@ -220,7 +220,7 @@ impl Worker {
     }
 
     /// Holds the lock for a while, sometimes longer than the TTL, and then releases or drops the guard.
-    async fn hold<M>(&mut self, guard: Guard<M>, ttl: Duration) -> Result<(), Error> {
+    async fn hold_guard<M>(&mut self, guard: Guard<M>, ttl: Duration) -> Result<(), Error> {
         self.sleep_while_holding(ttl).await;
         self.record_if_held(&guard);
         self.release_or_drop(guard).await

@@ -19,7 +19,7 @@ pub(crate) struct Hold {
     /// A time just after the acquire's response arrived.
     pub(crate) acquired_at: u64,
     /// The owner, fencing token and metadata that the native API reported no later than `observed_at`.
-    pub(crate) holder: Option<(String, u64, String)>,
+    pub(crate) observed_holder: Option<(String, u64, String)>,
     pub(crate) observed_at: u64,
     /// The acquire's send time plus the TTL. After this, another client may hold the lock.
     pub(crate) expires_at: u64,
@@ -34,12 +34,12 @@ impl FromStr for Hold {
         let value: Value = serde_json::from_str(line)?;
         let text = |value: &Value, name: &str| Some(value.get(name)?.as_str()?.to_owned());
         let number = |name: &str| value.get(name).and_then(Value::as_u64).with_context(|| format!("it has no {name}"));
-        let holder = match value.get("holder") {
+        let observed_holder = match value.get("holder") {
             None | Some(Value::Null) => None,
-            Some(holder) => {
-                let token = text(holder, "token").context("a holder has a token")?.parse()?;
-                let owner = text(holder, "owner").context("a holder has an owner")?;
-                Some((owner, token, text(holder, "metadata").unwrap_or_default()))
+            Some(observed_holder) => {
+                let token = text(observed_holder, "token").context("a holder has a token")?.parse()?;
+                let owner = text(observed_holder, "owner").context("a holder has an owner")?;
+                Some((owner, token, text(observed_holder, "metadata").unwrap_or_default()))
             }
         };
         Ok(Self {
@@ -48,7 +48,7 @@ impl FromStr for Hold {
             lock: text(&value, "lock").context("missing lock")?,
             owner: text(&value, "owner").context("missing owner")?,
             acquired_at: number("entered")?,
-            holder,
+            observed_holder,
             observed_at: number("seen")?,
             expires_at: number("until")?,
             released_at: number("left")?,
@@ -89,7 +89,8 @@ pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()>
                 anyhow::bail!("two hold one lock at once:\n{other:?}\n{hold:?}");
             }
             // A late observation may show a later holder, and a node that was just killed reports none.
-            let Some((owner, token, metadata)) = hold.holder.as_ref().filter(|_| hold.observed_at < hold.expires_at)
+            let Some((owner, token, metadata)) =
+                hold.observed_holder.as_ref().filter(|_| hold.observed_at < hold.expires_at)
             else {
                 continue;
             };
@@ -114,7 +115,7 @@ pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()>
 mod tests {
     use super::*;
 
-    fn hold(acquired_at: u64, released_at: u64, token: u64) -> Hold {
+    fn sample_hold(acquired_at: u64, released_at: u64, token: u64) -> Hold {
         let line = format!(
             r#"{{"worker":"w","node":0,"lock":"a","owner":"o","entered":{acquired_at},"seen":{acquired_at},"until":{},"left":{released_at},
                 "holder":{{"owner":"o","token":"{token}","metadata":"redis 127.0.0.1:1"}}}}"#,
@@ -125,28 +126,30 @@ mod tests {
 
     #[test]
     fn overlapping_holds_are_detected() {
-        check_holds(&[hold(20, 30, 2), hold(10, 20, 1)], 1, "redis").unwrap();
-        assert!(check_holds(&[hold(20, 30, 2), hold(10, 21, 1)], 1, "redis").is_err());
+        check_holds(&[sample_hold(20, 30, 2), sample_hold(10, 20, 1)], 1, "redis").unwrap();
+        assert!(check_holds(&[sample_hold(20, 30, 2), sample_hold(10, 21, 1)], 1, "redis").is_err());
         // A hold in between must not mask the overlap.
-        assert!(check_holds(&[hold(10, 40, 1), hold(20, 21, 2), hold(30, 31, 3)], 1, "redis").is_err());
+        assert!(
+            check_holds(&[sample_hold(10, 40, 1), sample_hold(20, 21, 2), sample_hold(30, 31, 3)], 1, "redis").is_err()
+        );
     }
 
     #[test]
     fn non_increasing_tokens_are_detected() {
-        assert!(check_holds(&[hold(10, 20, 2), hold(30, 40, 2)], 1, "redis").is_err());
-        assert!(check_holds(&[hold(10, 20, 2), hold(30, 40, 1)], 1, "redis").is_err());
+        assert!(check_holds(&[sample_hold(10, 20, 2), sample_hold(30, 40, 2)], 1, "redis").is_err());
+        assert!(check_holds(&[sample_hold(10, 20, 2), sample_hold(30, 40, 1)], 1, "redis").is_err());
     }
 
     #[test]
     fn wrong_holder_wrong_api_and_unused_node_are_detected() {
-        let check_with_holder = |holder: Option<(&str, &str)>| {
-            let holder = holder.map(|(owner, metadata)| (owner.to_owned(), 1, metadata.to_owned()));
-            check_holds(&[Hold { holder, ..hold(10, 20, 1) }], 1, "redis")
+        let check_with_holder = |observed_holder: Option<(&str, &str)>| {
+            let observed_holder = observed_holder.map(|(owner, metadata)| (owner.to_owned(), 1, metadata.to_owned()));
+            check_holds(&[Hold { observed_holder, ..sample_hold(10, 20, 1) }], 1, "redis")
         };
         check_with_holder(Some(("o", "redis x"))).unwrap();
         assert!(check_with_holder(Some(("p", "redis x"))).is_err());
         assert!(check_with_holder(Some(("o", "dapr-grpc"))).is_err());
         assert!(check_with_holder(None).is_err());
-        assert!(check_holds(&[hold(10, 20, 1)], 2, "redis").is_err(), "one node was never used");
+        assert!(check_holds(&[sample_hold(10, 20, 1)], 2, "redis").is_err(), "one node was never used");
     }
 }

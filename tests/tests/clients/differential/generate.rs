@@ -39,37 +39,37 @@ const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
 const EXPIRE_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
 const PIPELINE_DEPTH_MAX: usize = 6;
 
-pub(crate) struct Generator {
+pub(crate) struct CommandGenerator {
     rng: StdRng,
     seed: u64,
-    connections: usize,
+    connection_count: usize,
     /// SHA-1 of each of [`SCRIPTS`].
     script_shas: Vec<String>,
-    expired_keys: usize,
+    expired_key_count: usize,
 }
 
-impl Generator {
-    pub(crate) fn new(seed: u64, connections: usize, script_shas: Vec<String>) -> Self {
-        Self { rng: StdRng::seed_from_u64(seed), seed, connections, script_shas, expired_keys: 0 }
+impl CommandGenerator {
+    pub(crate) fn new(seed: u64, connection_count: usize, script_shas: Vec<String>) -> Self {
+        Self { rng: StdRng::seed_from_u64(seed), seed, connection_count, script_shas, expired_key_count: 0 }
     }
 
     pub(crate) fn next_step(&mut self) -> Step {
-        let connection = self.rng.random_range(0..self.connections);
+        let connection = self.rng.random_range(0..self.connection_count);
         if self.rng.random_ratio(1, 150) {
-            self.expired_keys += 1;
-            return Step::Expire { connection, key: format!("d{}-short-{}", self.seed, self.expired_keys) };
+            self.expired_key_count += 1;
+            return Step::Expire { connection, key: format!("d{}-short-{}", self.seed, self.expired_key_count) };
         }
         if self.rng.random_ratio(1, 15) {
             return Step::Send { connection, commands: self.load_and_evalsha() };
         }
         if self.rng.random_ratio(1, 12) {
-            return Step::Send { connection, commands: self.transaction() };
+            return Step::Send { connection, commands: self.random_transaction() };
         }
         if self.rng.random_ratio(1, 100) {
             return Step::Send { connection, commands: self.set_in_other_database() };
         }
         let commands = if self.rng.random_ratio(1, 8) { self.rng.random_range(2..=PIPELINE_DEPTH_MAX) } else { 1 };
-        Step::Send { connection, commands: (0..commands).map(|_| self.command()).collect() }
+        Step::Send { connection, commands: (0..commands).map(|_| self.random_command()).collect() }
     }
 
     /// Returns the keys that the generated commands share.
@@ -77,39 +77,39 @@ impl Generator {
         (0..KEY_COUNT).map(|number| format!("d{}-{number}", self.seed)).collect()
     }
 
-    fn command(&mut self) -> Command {
+    fn random_command(&mut self) -> Command {
         match self.rng.random_range(0..100) {
             0..45 => self.key_command(),
-            45..85 => self.script(),
+            45..85 => self.script_command(),
             85..92 => self.invalid_command(),
             _ => self.connection_command(),
         }
     }
 
     /// Generates a `MULTI` block that ends in `EXEC` or `DISCARD`.
-    fn transaction(&mut self) -> Vec<Command> {
-        let mut commands = vec![self.bare_command("multi")];
+    fn random_transaction(&mut self) -> Vec<Command> {
+        let mut commands = vec![self.command_without_args("multi")];
         for _ in 0..self.rng.random_range(0..4) {
             let command = match self.rng.random_range(0..20) {
-                0..10 => self.set(),
+                0..10 => self.set_command(),
                 10..13 => {
-                    let (word, key) = (self.random_case("get"), self.key());
+                    let (word, key) = (self.randomize_case("get"), self.random_key());
                     Command::new(vec![word, key.clone()], vec![key], false)
                 }
                 13..18 => self.script_without_ttl(),
-                18 => self.bare_command("ping"),
+                18 => self.command_without_args("ping"),
                 _ => self.invalid_command(),
             };
             commands.push(command);
         }
         let terminator = if self.rng.random_ratio(1, 5) { "discard" } else { "exec" };
-        commands.push(self.bare_command(terminator));
+        commands.push(self.command_without_args(terminator));
         if self.rng.random_ratio(1, 4) {
             // The pattern for releasing a lock without a script.
-            let key = self.key();
+            let key = self.random_key();
             let single_key_command =
                 |word: &str| Command::new(vec![word.into(), key.clone()], vec![key.clone()], false);
-            let (multi, exec) = (self.bare_command("multi"), self.bare_command("exec"));
+            let (multi, exec) = (self.command_without_args("multi"), self.command_without_args("exec"));
             commands.extend([
                 single_key_command("WATCH"),
                 single_key_command("GET"),
@@ -124,23 +124,23 @@ impl Generator {
     /// Simulates a client that ignores a failed `SELECT`.
     fn set_in_other_database(&mut self) -> Vec<Command> {
         let select = |number: &str| Command::new(vec!["SELECT".into(), number.into()], Vec::new(), false);
-        vec![select("99"), self.set(), select("0")]
+        vec![select("99"), self.set_command(), select("0")]
     }
 
-    fn bare_command(&mut self, word: &str) -> Command {
-        Command::new(vec![self.random_case(word)], Vec::new(), false)
+    fn command_without_args(&mut self, word: &str) -> Command {
+        Command::new(vec![self.randomize_case(word)], Vec::new(), false)
     }
 
     fn script_without_ttl(&mut self) -> Command {
         loop {
             let script = SCRIPTS[self.rng.random_range(0..SCRIPTS.len())];
             if !script.body.contains("ttl") {
-                return self.eval(script);
+                return self.eval_command(script);
             }
         }
     }
 
-    fn key(&mut self) -> String {
+    fn random_key(&mut self) -> String {
         format!("d{}-{}", self.seed, self.rng.random_range(0..KEY_COUNT))
     }
 
@@ -148,30 +148,30 @@ impl Generator {
         self.all_keys().choose_multiple(&mut self.rng, count).cloned().collect()
     }
 
-    fn owner(&mut self) -> String {
+    fn random_owner(&mut self) -> String {
         // Favor the first two owners so that owners often match.
         let candidates = if self.rng.random_ratio(4, 5) { 2 } else { OWNERS.len() };
         OWNERS[self.rng.random_range(0..candidates)].to_owned()
     }
 
-    fn random_case(&mut self, word: &str) -> String {
+    fn randomize_case(&mut self, word: &str) -> String {
         if self.rng.random() { word.to_ascii_uppercase() } else { word.to_ascii_lowercase() }
     }
 
-    fn ttl_option(&mut self) -> Vec<String> {
+    fn random_ttl_args(&mut self) -> Vec<String> {
         let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000);
         if self.rng.random() {
-            vec![self.random_case("px"), ms.to_string()]
+            vec![self.randomize_case("px"), ms.to_string()]
         } else {
-            vec![self.random_case("ex"), (ms / 1000).to_string()]
+            vec![self.randomize_case("ex"), (ms / 1000).to_string()]
         }
     }
 
     /// Generates `SET … NX` with a TTL.
-    fn set(&mut self) -> Command {
-        let key = self.key();
-        let mut args = vec![self.random_case("set"), key.clone(), self.owner()];
-        let (condition, time) = (self.random_case("nx"), self.ttl_option());
+    fn set_command(&mut self) -> Command {
+        let key = self.random_key();
+        let mut args = vec![self.randomize_case("set"), key.clone(), self.random_owner()];
+        let (condition, time) = (self.randomize_case("nx"), self.random_ttl_args());
         if self.rng.random() {
             args.push(condition);
             args.extend(time);
@@ -180,72 +180,73 @@ impl Generator {
             args.push(condition);
         }
         if self.rng.random_ratio(1, 5) {
-            args.push(self.random_case("get"));
+            args.push(self.randomize_case("get"));
         }
         Command::new(args, vec![key], false)
     }
 
     fn key_command(&mut self) -> Command {
-        let key = self.key();
+        let key = self.random_key();
         let single_key_command = |args: Vec<String>| Command::new(args, vec![key.clone()], false);
         match self.rng.random_range(0..19) {
-            0..4 => self.set(),
+            0..4 => self.set_command(),
             4 => {
-                let (set, owner, condition) = (self.random_case("set"), self.owner(), self.random_case("xx"));
-                single_key_command([vec![set, key.clone(), owner, condition], self.ttl_option()].concat())
+                let (set, owner, condition) =
+                    (self.randomize_case("set"), self.random_owner(), self.randomize_case("xx"));
+                single_key_command([vec![set, key.clone(), owner, condition], self.random_ttl_args()].concat())
             }
-            5 => single_key_command(vec![self.random_case("setnx"), key.clone(), self.owner()]),
-            6 | 7 => single_key_command(vec![self.random_case("get"), key.clone()]),
-            8 => single_key_command(vec![self.random_case("strlen"), key.clone()]),
+            5 => single_key_command(vec![self.randomize_case("setnx"), key.clone(), self.random_owner()]),
+            6 | 7 => single_key_command(vec![self.randomize_case("get"), key.clone()]),
+            8 => single_key_command(vec![self.randomize_case("strlen"), key.clone()]),
             9 => {
                 let range = (self.rng.random_range(-5..5), self.rng.random_range(-5..5));
                 single_key_command(vec!["GETRANGE".into(), key.clone(), range.0.to_string(), range.1.to_string()])
             }
             10 | 11 => {
                 let word = if self.rng.random() { "ttl" } else { "pttl" };
-                Command::new(vec![self.random_case(word), key.clone()], vec![key.clone()], true)
+                Command::new(vec![self.randomize_case(word), key.clone()], vec![key.clone()], true)
             }
-            12 | 13 => self.expire(key),
+            12 | 13 => self.expire_command(key),
             14 => {
                 let word = if self.rng.random() { "exists" } else { "mget" };
-                let keys: Vec<String> = (0..self.rng.random_range(1..4)).map(|_| self.key()).collect();
-                Command::new([vec![self.random_case(word)], keys.clone()].concat(), keys, false)
+                let keys: Vec<String> = (0..self.rng.random_range(1..4)).map(|_| self.random_key()).collect();
+                Command::new([vec![self.randomize_case(word)], keys.clone()].concat(), keys, false)
             }
             15 => {
                 let word = if self.rng.random() { "del" } else { "unlink" };
                 let count = self.rng.random_range(1..3);
                 let keys = self.distinct_keys(count);
-                Command::new([vec![self.random_case(word)], keys.clone()].concat(), keys, false)
+                Command::new([vec![self.randomize_case(word)], keys.clone()].concat(), keys, false)
             }
             16 => {
                 let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000);
                 let (word, time) = if self.rng.random() { ("psetex", ms) } else { ("setex", ms / 1000) };
-                single_key_command(vec![self.random_case(word), key.clone(), time.to_string(), self.owner()])
+                single_key_command(vec![self.randomize_case(word), key.clone(), time.to_string(), self.random_owner()])
             }
             17 => {
-                let args = vec![self.random_case("persist"), key.clone()];
+                let args = vec![self.randomize_case("persist"), key.clone()];
                 Command { depends_on_ttl: true, ..Command::new(args, vec![key], false) }
             }
             _ => {
                 let keys = self.distinct_keys(2);
-                let owner = self.owner();
+                let owner = self.random_owner();
                 let pairs = keys.iter().flat_map(|key| [key.clone(), owner.clone()]).collect();
                 Command::new([vec!["MSETNX".into()], pairs].concat(), keys, false)
             }
         }
     }
 
-    fn expire(&mut self, key: String) -> Command {
+    fn expire_command(&mut self, key: String) -> Command {
         let ms = *EXPIRE_TTLS_MS.choose(&mut self.rng).unwrap_or(&120_000);
         let mut args = if self.rng.random() {
-            vec![self.random_case("pexpire"), key.clone(), ms.to_string()]
+            vec![self.randomize_case("pexpire"), key.clone(), ms.to_string()]
         } else {
-            vec![self.random_case("expire"), key.clone(), (ms / 1000).to_string()]
+            vec![self.randomize_case("expire"), key.clone(), (ms / 1000).to_string()]
         };
         match self.rng.random_range(0..8) {
-            0 => args.push(self.random_case("xx")),
-            1 => args.push(self.random_case("gt")),
-            2 => args.push(self.random_case("lt")),
+            0 => args.push(self.randomize_case("xx")),
+            1 => args.push(self.randomize_case("gt")),
+            2 => args.push(self.randomize_case("lt")),
             3 => args[2] = "-1".into(),
             4 => args[2] = "0".into(),
             _ => {}
@@ -254,14 +255,14 @@ impl Generator {
         Command { depends_on_ttl: conditional, ..Command::new(args, vec![key], false) }
     }
 
-    fn script(&mut self) -> Command {
+    fn script_command(&mut self) -> Command {
         let is_failing_script = self.rng.random_ratio(1, 12);
         let candidates = if is_failing_script { FAILING_SCRIPTS } else { SCRIPTS };
         let script = candidates[self.rng.random_range(0..candidates.len())];
-        Command { is_failing_script, ..self.eval(script) }
+        Command { is_failing_script, ..self.eval_command(script) }
     }
 
-    fn eval(&mut self, script: Script) -> Command {
+    fn eval_command(&mut self, script: Script) -> Command {
         let count = match script.keys {
             KeyCount::None => 0,
             KeyCount::One => 1,
@@ -271,7 +272,7 @@ impl Generator {
         let mut args = vec!["EVAL".to_owned(), script.body.to_owned(), count.to_string()];
         args.extend(keys.iter().cloned());
         if script.args != ScriptArgs::None {
-            args.push(self.owner());
+            args.push(self.random_owner());
         }
         if script.args == ScriptArgs::OwnerAndTtl {
             args.push(TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000).to_string());
@@ -285,7 +286,7 @@ impl Generator {
         let number = self.rng.random_range(0..SCRIPTS.len());
         let (script, name) = (SCRIPTS[number], self.script_shas[number].clone());
         let plain = |args: [&str; 3]| Command::new(args.map(str::to_owned).to_vec(), Vec::new(), false);
-        let mut call = self.eval(script);
+        let mut call = self.eval_command(script);
         call.args[0] = b"EVALSHA".to_vec();
         call.args[1] = name.clone().into_bytes();
         vec![plain(["SCRIPT", "LOAD", script.body]), plain(["SCRIPT", "EXISTS", &name]), call]
@@ -293,7 +294,7 @@ impl Generator {
 
     /// Picks a command that is likely to be rejected.
     fn invalid_command(&mut self) -> Command {
-        let key = self.key();
+        let key = self.random_key();
         let line = *INVALID_COMMANDS.choose(&mut self.rng).unwrap_or(&"");
         let args = line.split(' ').map(|word| if word == "KEY" { key.clone() } else { word.to_owned() }).collect();
         Command::new(args, vec![key], false)

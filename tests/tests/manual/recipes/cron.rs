@@ -46,7 +46,7 @@ const FORKING_COMMAND: &str = "sleep 1000 >/dev/null 2>&1 & echo $!";
 
 /// A locking tool from the recipe's comparison table, with its own lock.
 struct LockTool<'a> {
-    dev: &'a DevNode,
+    dev_node: &'a DevNode,
     dir: &'a Path,
     /// The command prefix that waits for the lock. `try_lock_prefix` is the nonblocking variant.
     lock_prefix: String,
@@ -56,11 +56,11 @@ struct LockTool<'a> {
 impl LockTool<'_> {
     fn start(&self, host: &str, command: &str) -> Result<Host> {
         let lines = format!("exec {} sh -c '{command}'", self.lock_prefix);
-        Host::start_shell(host, self.dir, self.dev, &lines)
+        Host::start_shell(host, self.dir, self.dev_node, &lines)
     }
 
-    fn is_free(&self) -> bool {
-        self.dev.run_shell(&format!("{} true", self.try_lock_prefix)).is_ok()
+    fn is_lock_free(&self) -> bool {
+        self.dev_node.run_shell(&format!("{} true", self.try_lock_prefix)).is_ok()
     }
 }
 
@@ -78,16 +78,16 @@ fn is_running(pid: u32) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leasehold_lock_kills_orphaned_command_unlike_flock() -> Result<()> {
     let _line = Recipe::read(CRON_HEADING)?.next_block("text")?;
-    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
-    let (dev, dir) = (&dev, dir.path());
+    let (dev_node, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let (dev_node, dir) = (&dev_node, dir.path());
     for (number, command) in [LONG_RUNNING_COMMAND, FORKING_COMMAND].into_iter().enumerate() {
         let lock = format!("leasehold lock script-{number} --ttl 1h");
         let leasehold =
-            LockTool { dev, dir, lock_prefix: format!("{lock} --"), try_lock_prefix: format!("{lock} --try --") };
+            LockTool { dev_node, dir, lock_prefix: format!("{lock} --"), try_lock_prefix: format!("{lock} --try --") };
         let file = dir.join(format!("file-{number}"));
         let (lock_prefix, try_lock_prefix) =
             (format!("flock {}", file.display()), format!("flock -n {}", file.display()));
-        let flock = LockTool { dev, dir, lock_prefix, try_lock_prefix };
+        let flock = LockTool { dev_node, dir, lock_prefix, try_lock_prefix };
         for (tool, command_survives) in [(leasehold, false), (flock, true)] {
             let mut host = tool.start(&format!("host-{number}-{command_survives}"), command)?;
             let command_pid = read_pid(&host).await?;
@@ -96,7 +96,7 @@ async fn leasehold_lock_kills_orphaned_command_unlike_flock() -> Result<()> {
             }
             host.wait_for_exit().await?;
             let is_expected_state = || async {
-                (is_running(command_pid) == command_survives && tool.is_free() != command_survives).then_some(())
+                (is_running(command_pid) == command_survives && tool.is_lock_free() != command_survives).then_some(())
             };
             eventually(
                 CLUSTER_TIMEOUT,

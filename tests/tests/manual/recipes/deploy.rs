@@ -86,7 +86,7 @@ fn terraform_apply_runs_under_lock() -> Result<()> {
     let lines = format!("USER=alice\nterraform init >&2 && echo yes | {}", page.terraform_command);
     let mut shell = Command::new("sh");
     shell.args(["-c", &lines]).current_dir(&dir).env("CHECKPOINT_DISABLE", "1");
-    let output = dev.run(&mut shell)?;
+    let output = dev.run_program(&mut shell)?;
     ensure!(output.contains("alice: new subnets") && output.contains("Apply complete! Resources: 1 added"), "{output}");
     Ok(())
 }

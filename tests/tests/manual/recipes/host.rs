@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 pub(crate) struct Host {
     name: String,
     child: Child,
-    log: PathBuf,
+    log_path: PathBuf,
 }
 
 impl Host {
@@ -22,11 +22,11 @@ impl Host {
     pub(crate) fn start(name: &str, dir: &Path, dev: &DevNode, mut program: Command) -> Result<Self> {
         let home = dir.join(name);
         fs::create_dir_all(&home)?;
-        let log = home.join("said");
-        let output = File::create(&log)?;
+        let log_path = home.join("said");
+        let output = File::create(&log_path)?;
         dev.configure_env(&mut program)?.current_dir(&home).process_group(0);
         program.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        Ok(Self { name: name.to_owned(), child: program.spawn()?, log })
+        Ok(Self { name: name.to_owned(), child: program.spawn()?, log_path })
     }
 
     /// Starts a shell script.
@@ -38,7 +38,7 @@ impl Host {
 
     /// Returns the combined stdout and stderr so far.
     pub(crate) fn output(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        fs::read_to_string(&self.log_path).unwrap_or_default()
     }
 
     pub(crate) async fn wait_for_output(&self, text: &str) -> Result<()> {
@@ -62,10 +62,10 @@ impl Host {
     }
 
     pub(crate) async fn wait_for_exit(&mut self) -> Result<ExitStatus> {
-        let Self { name, child, log } = self;
+        let Self { name, child, log_path } = self;
         let exit_status = || std::future::ready(child.try_wait().ok().flatten());
         let outcome = eventually(CLUSTER_TIMEOUT, &format!("{name} ends"), exit_status).await;
-        outcome.with_context(|| fs::read_to_string(log).unwrap_or_default())
+        outcome.with_context(|| fs::read_to_string(log_path).unwrap_or_default())
     }
 }
 

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::host::{Host, wait_for_waiters};
 use super::page::{LEADER_HEADING, Recipe};
 
-const LOCK: &str = "report";
+const LOCK_NAME: &str = "report";
 const LEADER_MESSAGE: &str = "leading under token ";
 /// The storage address used by the TypeScript program.
 const STORAGE_ADDRESS: &str = "127.0.0.1:8000";
@@ -30,8 +30,9 @@ trait FencedStorage {
 
 /// Waits until the lock's holder has written with a token greater than `before`, and returns that token.
 async fn wait_for_leader_write(dev: &DevNode, storage: &impl FencedStorage, before: u64) -> Result<u64> {
-    let check =
-        || async { storage.last_token().filter(|token| *token > before && dev.holder_token(LOCK) == Some(*token)) };
+    let check = || async {
+        storage.last_token().filter(|token| *token > before && dev.holder_token(LOCK_NAME) == Some(*token))
+    };
     eventually(CLUSTER_TIMEOUT, "a leader writes", check).await
 }
 
@@ -45,7 +46,7 @@ fn leader_index(replicas: &[Host], token: u64) -> Result<usize> {
 /// leader would. Returns the final leader's token.
 async fn exercise_failover(dev: &DevNode, replicas: &[Host], storage: &impl FencedStorage) -> Result<u64> {
     let first = wait_for_leader_write(dev, storage, 0).await?;
-    wait_for_waiters(dev, LOCK, replicas.len() as u64 - 1).await?;
+    wait_for_waiters(dev, LOCK_NAME, replicas.len() as u64 - 1).await?;
     let paused = &replicas[leader_index(replicas, first)?];
     paused.signal(Signal::STOP)?;
     let second = wait_for_leader_write(dev, storage, first).await?;
@@ -82,12 +83,12 @@ struct Database<'a>(&'a Path);
 
 impl Database<'_> {
     /// Executes SQL statements and returns the token stored in the table.
-    fn run(&self, statements: &str) -> Result<u64> {
+    fn execute(&self, statements: &str) -> Result<u64> {
         let program = "import sqlite3, sys
 database = sqlite3.connect('report.db')
 database.executescript(sys.argv[1])
 print(*database.execute('SELECT token FROM report').fetchone())";
-        let mut python = tools::python(&["sqlite3"])?.context("a Python")?.command();
+        let mut python = tools::find_python(&["sqlite3"])?.context("a Python")?.command();
         let output = python.args(["-c", program, statements]).current_dir(self.0).output()?;
         ensure!(output.status.success(), "{statements}: {}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?.trim().parse()?)
@@ -96,11 +97,11 @@ print(*database.execute('SELECT token FROM report').fetchone())";
 
 impl FencedStorage for Database<'_> {
     fn last_token(&self) -> Option<u64> {
-        self.run("").ok()
+        self.execute("").ok()
     }
 
     fn write(&self, token: u64) -> Result<()> {
-        self.run(&format!("UPDATE report SET token = {token}")).map(drop)
+        self.execute(&format!("UPDATE report SET token = {token}")).map(drop)
     }
 }
 
@@ -152,14 +153,14 @@ async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     let database = Database(dir.path());
     let make_command = |home: &Path| {
-        let program = programs::python(&program, &["sqlite3"], home)?;
+        let program = programs::python_command(&program, &["sqlite3"], home)?;
         symlink("../report.db", home.join("report.db"))?;
         Ok(program)
     };
-    if tools::python(&["sqlite3"])?.is_none() {
+    if tools::find_python(&["sqlite3"])?.is_none() {
         return Ok(());
     }
-    database.run(&table)?;
+    database.execute(&table)?;
     let Some(replicas) = start_replicas(&dev, dir.path(), make_command).await? else { return Ok(()) };
     let last = exercise_failover(&dev, &replicas, &database).await?;
     replicas[leader_index(&replicas, last)?].signal(Signal::KILL)?;
@@ -170,11 +171,12 @@ async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn typescript_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()> {
     let [.., program] = recipe_blocks()?;
-    let Some(node) = tools::typescript()? else { return Ok(()) };
+    let Some(node) = tools::find_typescript()? else { return Ok(()) };
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     let service = StorageService::start(&dev, dir.path(), &node).await?;
     let program = program.replace(STORAGE_ADDRESS, &service.address);
-    let Some(replicas) = start_replicas(&dev, dir.path(), |home| programs::typescript(&program, home)).await? else {
+    let Some(replicas) = start_replicas(&dev, dir.path(), |home| programs::typescript_command(&program, home)).await?
+    else {
         return Ok(());
     };
     exercise_failover(&dev, &replicas, &service).await.map(drop)

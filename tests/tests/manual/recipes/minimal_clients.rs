@@ -9,26 +9,31 @@ use leasehold_tests::DevNode;
 use super::host::{Host, wait_for_waiters};
 use super::page::page_code_blocks;
 
-const PAGE: &str = "http.md";
+const HTTP_PAGE: &str = "http.md";
 const EXAMPLES_DIR: &str = "clients/examples";
-const LOCK: &str = "orders";
+const LOCK_NAME: &str = "orders";
 /// The example file for each language.
 const PROGRAMS: [(&str, &str); 4] =
     [("Python", "smallest.py"), ("JavaScript", "smallest.mjs"), ("Go", "smallest.go"), ("Java", "Smallest.java")];
 
 #[test]
 fn http_page_links_to_every_minimal_client() -> Result<()> {
-    let page = std::fs::read_to_string(tools::programs_dir().join("../../docs").join(PAGE))?;
+    let page = std::fs::read_to_string(tools::programs_dir().join("../../docs").join(HTTP_PAGE))?;
     for (language, file) in PROGRAMS {
         let link = format!("[{language}](../{EXAMPLES_DIR}/{file})");
-        ensure!(page.contains(&link), "docs/{PAGE} lacks the link {link}");
+        ensure!(page.contains(&link), "docs/{HTTP_PAGE} lacks the link {link}");
     }
     Ok(())
 }
 
 /// Returns a command for each example whose runtime is installed.
 fn runnable_programs() -> Result<Vec<(&'static str, Command)>> {
-    let runners = [tools::python(&["http.client"])?, tools::node(&[])?, tools::go("smallest")?, tools::java()?];
+    let runners = [
+        tools::find_python(&["http.client"])?,
+        tools::find_nodejs(&[])?,
+        tools::find_go_program("smallest")?,
+        tools::find_java()?,
+    ];
     let installed = PROGRAMS.into_iter().zip(runners).filter_map(|((name, file), runner)| Some((name, file, runner?)));
     let command = |(name, file, runner): (&'static str, &str, tools::Launcher)| {
         let mut command = runner.command();
@@ -43,19 +48,19 @@ fn runnable_programs() -> Result<Vec<(&'static str, Command)>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn minimal_clients_queue_acquire_and_release() -> Result<()> {
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
-    dev.run_shell(&format!("leasehold acquire {LOCK} --ttl 1h"))?;
+    dev.run_shell(&format!("leasehold acquire {LOCK_NAME} --ttl 1h"))?;
     let start = |(name, program)| Host::start(name, dir.path(), &dev, program);
     let mut hosts = runnable_programs()?.into_iter().map(start).collect::<Result<Vec<_>>>()?;
-    wait_for_waiters(&dev, LOCK, hosts.len() as u64).await?;
-    let before = dev.holder_token(LOCK).context("a token")?;
-    dev.run_shell(&format!("leasehold release {LOCK} {before}"))?;
+    wait_for_waiters(&dev, LOCK_NAME, hosts.len() as u64).await?;
+    let before = dev.holder_token(LOCK_NAME).context("a token")?;
+    dev.run_shell(&format!("leasehold release {LOCK_NAME} {before}"))?;
     for host in &mut hosts {
         let status = host.wait_for_exit().await?;
         let token =
             host.output().trim().strip_prefix("working under fencing token ").and_then(|token| token.parse().ok());
         ensure!(status.success() && token > Some(before), "{status}: {}", host.output());
     }
-    ensure!(dev.holder_token(LOCK).is_none(), "the lock was not released");
+    ensure!(dev.holder_token(LOCK_NAME).is_none(), "the lock was not released");
     Ok(())
 }
 
@@ -65,7 +70,7 @@ fn documented_grpcurl_commands_succeed() -> Result<()> {
         leasehold_testkit::report_skipped("grpcurl is not installed (.ci/run installs it where Go is)");
         return Ok(());
     }
-    let blocks = page_code_blocks(PAGE)?;
+    let blocks = page_code_blocks(HTTP_PAGE)?;
     let commands = blocks.iter().find(|block| block.text.starts_with("grpcurl")).context("no grpcurl block")?;
     let output = DevNode::start()?.run_shell(&commands.text)?;
     ensure!(output.contains("granted") && output.contains("\"owner\": \"me\""), "{output}");

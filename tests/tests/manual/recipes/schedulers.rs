@@ -40,7 +40,7 @@ async fn kill_active_host(mut hosts: Vec<Host>, dev: &DevNode, lock: &str, marke
 async fn celery_beat_runs_on_one_host_and_fails_over() -> Result<()> {
     let mut recipe = Recipe::read(SCHEDULER_HEADING)?;
     let (command, _) = (recipe.next_block("sh")?, recipe.next_block("python")?);
-    let Some(python) = tools::python(&["celery"])? else { return Ok(()) };
+    let Some(python) = tools::find_python(&["celery"])? else { return Ok(()) };
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     fs::write(dir.path().join("tasks.py"), CELERY_TASKS)?;
     // Use a wrapper, because the location of Celery's own script depends on the installation.
@@ -66,7 +66,7 @@ async fn apscheduler_runs_on_one_host_and_stops_when_lock_is_lost() -> Result<()
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     let mut hosts = Vec::new();
     for name in ["anna", "ben", "carla"] {
-        let Some(program) = programs::python(&program, &["apscheduler"], &dir.path().join(name))? else {
+        let Some(program) = programs::python_command(&program, &["apscheduler"], &dir.path().join(name))? else {
             return Ok(());
         };
         hosts.push(Host::start(name, dir.path(), &dev, program)?);

@@ -5,8 +5,8 @@ use anyhow::{Context, Result};
 use super::deployment::Deployment;
 use super::page::Runbook;
 
-pub(crate) async fn one_node(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    deployment.serve(1, &runbook.expect_command("leasehold serve --data-dir")?)?;
+pub(crate) async fn bootstrap_one_node(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    deployment.start_node(1, &runbook.expect_command("leasehold serve --data-dir")?)?;
     deployment.wait_until_healthy().await?;
     deployment.acquire_canary().await?;
     // The node must keep its data across a restart.
@@ -16,9 +16,9 @@ pub(crate) async fn one_node(deployment: &mut Deployment, runbook: &mut Runbook)
 }
 
 /// Bootstraps a three-node cluster using only the systemd commands.
-pub(crate) async fn three_nodes_with_systemd(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn bootstrap_with_systemd(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     runbook.expect_command("leasehold serve --node-id 1")?;
-    deployment.set_up = std::iter::from_fn(|| runbook.next_command()).collect();
+    deployment.setup_commands = std::iter::from_fn(|| runbook.next_command()).collect();
     for id in 1..=3 {
         deployment.set_up(id).await?;
     }
@@ -26,7 +26,7 @@ pub(crate) async fn three_nodes_with_systemd(deployment: &mut Deployment, runboo
     deployment.acquire_canary().await.map(drop)
 }
 
-pub(crate) async fn three_nodes(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn bootstrap_three_nodes(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     for id in deployment.running_ids() {
         deployment.machine(id).stop()?;
         deployment.machine(id).wipe_data_dir()?;
@@ -37,15 +37,15 @@ pub(crate) async fn three_nodes(deployment: &mut Deployment, runbook: &mut Runbo
         // Each node gets its own id and addresses, and the same `--peers`.
         let node_args =
             node_args.replace("--node-id 1", &format!("--node-id {id}")).replace("10.0.0.1:", &format!("10.0.0.{id}:"));
-        deployment.serve(id, &format!("{node_args} --peers {peers}"))?;
+        deployment.start_node(id, &format!("{node_args} --peers {peers}"))?;
     }
     deployment.wait_until_healthy().await?;
     deployment.acquire_canary().await?;
     deployment.check_fault_tolerance().await?;
     // Switch to systemd, keeping the same data.
-    deployment.set_up.clear();
+    deployment.setup_commands.clear();
     while let Some(command) = runbook.next_command() {
-        deployment.set_up.push(command);
+        deployment.setup_commands.push(command);
     }
     for id in 1..=3 {
         deployment.machine(id).stop()?;

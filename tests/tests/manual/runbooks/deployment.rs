@@ -16,18 +16,18 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::load::BackgroundLoad;
-use super::machine::{Machine, PAGE_PORTS};
+use super::machine::{DOCUMENTED_PORTS, Machine};
 use super::page::Runbook;
 
 /// The number of machines in the documentation.
-const MACHINES: u64 = 4;
+const MACHINE_COUNT: u64 = 4;
 /// System directories that are redirected into each machine's root directory.
 const SYSTEM_DIRS: [&str; 3] = ["/var/lib/", "/etc/", "/usr/local/bin/"];
 /// Path of the release build, relative to the repository root.
 const RELEASE_BINARY: &str = "target/release/leasehold";
 /// A symlink in the work directory that replaces the release binary. It is needed because the real path may require
 /// quoting.
-const BINARY_LINK: &str = "leasehold-under-test";
+const BINARY_SYMLINK: &str = "leasehold-under-test";
 /// The backup file name used in the documentation. The file must not be written into the repository.
 const BACKUP_FILE: &str = "leasehold.backup";
 /// Prepended to every shell command. Merges stderr into stdout and fakes `journalctl` with the node's log.
@@ -41,7 +41,7 @@ const CANARY_TTL: Duration = Duration::from_secs(3600);
 pub(crate) struct Deployment {
     machines: BTreeMap<u64, Machine>,
     /// The commands that set up a machine.
-    pub(crate) set_up: Vec<String>,
+    pub(crate) setup_commands: Vec<String>,
     canary_token: Option<Token>,
     /// The dialer that clients use once they have the secret.
     tls_dialer: Option<Dialer>,
@@ -63,7 +63,7 @@ fn set_up_work_dir(work_dir: &Path) -> Result<()> {
         let entry = entry?;
         std::os::unix::fs::symlink(entry.path(), work_dir.join(entry.file_name()))?;
     }
-    Ok(std::os::unix::fs::symlink(leasehold_binary()?, work_dir.join(BINARY_LINK))?)
+    Ok(std::os::unix::fs::symlink(leasehold_binary()?, work_dir.join(BINARY_SYMLINK))?)
 }
 
 impl Deployment {
@@ -71,8 +71,8 @@ impl Deployment {
         let dir = tempfile::Builder::new().prefix("leasehold-site-").tempdir()?;
         set_up_work_dir(&dir.path().join(WORK_DIR))?;
         let machine = |id| anyhow::Ok((id, Machine::new(dir.path().join(format!("machine-{id}")))?));
-        let machines = (1..=MACHINES).map(machine).collect::<Result<_>>()?;
-        Ok(Self { machines, set_up: Vec::new(), canary_token: None, tls_dialer: None, dir })
+        let machines = (1..=MACHINE_COUNT).map(machine).collect::<Result<_>>()?;
+        Ok(Self { machines, setup_commands: Vec::new(), canary_token: None, tls_dialer: None, dir })
     }
 
     fn work_dir(&self) -> PathBuf {
@@ -84,7 +84,7 @@ impl Deployment {
     }
 
     pub(crate) fn machine(&mut self, id: u64) -> &mut Machine {
-        self.machines.get_mut(&id).unwrap_or_else(|| panic!("the page has {MACHINES} machines, not {id}"))
+        self.machines.get_mut(&id).unwrap_or_else(|| panic!("the page has {MACHINE_COUNT} machines, not {id}"))
     }
 
     /// Returns the path of the secret file on machine `id`.
@@ -122,10 +122,10 @@ impl Deployment {
     }
 
     /// Rewrites the documented addresses and paths in `text` to their local equivalents for machine `id`.
-    fn localize(&self, id: u64, text: &str) -> Result<String> {
-        let mut text = text.replace(RELEASE_BINARY, BINARY_LINK);
+    fn rewrite_for_machine(&self, id: u64, text: &str) -> Result<String> {
+        let mut text = text.replace(RELEASE_BINARY, BINARY_SYMLINK);
         for (other, machine) in &self.machines {
-            for (page, port) in PAGE_PORTS.iter().zip(machine.ports) {
+            for (page, port) in DOCUMENTED_PORTS.iter().zip(machine.ports) {
                 let own = if *other == id { &["0.0.0.0", "127.0.0.1"][..] } else { &[] };
                 for host in own.iter().map(ToString::to_string).chain([format!("10.0.0.{other}")]) {
                     text = text.replace(&format!("{host}:{page}"), &format!("127.0.0.1:{port}"));
@@ -146,18 +146,18 @@ impl Deployment {
     }
 
     /// Starts a node with a documented `leasehold serve` command.
-    pub(crate) fn serve(&mut self, id: u64, command: &str) -> Result<()> {
-        let (command, path) = (self.localize(id, command)?, self.path_env(id)?);
-        self.machine(id).serve(&command, &path, &repo_root())
+    pub(crate) fn start_node(&mut self, id: u64, command: &str) -> Result<()> {
+        let (command, path) = (self.rewrite_for_machine(id, command)?, self.path_env(id)?);
+        self.machine(id).start_with_command(&command, &path, &repo_root())
     }
 
     /// Emulates systemd by running the unit's `ExecStart` command.
-    fn start_unit(&mut self, id: u64) -> Result<()> {
+    fn start_systemd_unit(&mut self, id: u64) -> Result<()> {
         let unit = self.machines[&id].root.join("etc/systemd/system/leasehold.service");
         let unit = fs::read_to_string(unit).context("no unit is installed")?;
         let command =
             unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).context("no ExecStart in the unit")?;
-        self.serve(id, command)
+        self.start_node(id, command)
     }
 
     /// Runs a documented command on a machine and returns its output.
@@ -165,15 +165,15 @@ impl Deployment {
         let args: Vec<&str> = command.split(" #").next().unwrap_or_default().split_whitespace().collect();
         match args[..] {
             ["systemctl", "start", "leasehold"] | ["systemctl", "enable", "--now", "leasehold"] => {
-                self.start_unit(id)?
+                self.start_systemd_unit(id)?
             }
             ["systemctl", "stop", "leasehold"] => self.machine(id).stop()?,
             ["systemctl", "restart", "leasehold"] => {
                 self.machine(id).stop()?;
-                self.start_unit(id)?;
+                self.start_systemd_unit(id)?;
             }
             ["systemctl", "status", "leasehold"] => ensure!(self.machines[&id].is_running(), "the node is not running"),
-            ["leasehold", "serve", ..] if !args.contains(&"--check") => self.serve(id, command)?,
+            ["leasehold", "serve", ..] if !args.contains(&"--check") => self.start_node(id, command)?,
             ["systemctl", ..] => bail!("`{command}`: add support in tests/tests/manual/runbooks/deployment.rs"),
             ["editor", "/etc/leasehold/leasehold.toml"] => self.edit_config(id, &[("node-id", &id.to_string())])?,
             _ => return self.run_in_shell(id, command).await,
@@ -186,7 +186,7 @@ impl Deployment {
         let machine = &self.machines[&id];
         let secret = if self.is_encrypted() { self.secret_file(id).into_os_string() } else { OsString::new() };
         let running = tokio::process::Command::new("sh")
-            .args(["-c", &format!("{SHELL_PRELUDE}{}", self.localize(id, command)?)])
+            .args(["-c", &format!("{SHELL_PRELUDE}{}", self.rewrite_for_machine(id, command)?)])
             .current_dir(self.work_dir())
             .env("PATH", self.path_env(id)?)
             .env("JOURNAL", machine.journal_path())
@@ -202,7 +202,7 @@ impl Deployment {
     }
 
     /// Runs all remaining commands of a runbook in order.
-    pub(crate) async fn run_all(&mut self, id: u64, runbook: &mut Runbook) -> Result<()> {
+    pub(crate) async fn run_remaining_commands(&mut self, id: u64, runbook: &mut Runbook) -> Result<()> {
         while let Some(command) = runbook.next_command() {
             self.run(id, &command).await?;
         }
@@ -211,7 +211,7 @@ impl Deployment {
 
     /// Sets up a machine with the documented commands and starts its node.
     pub(crate) async fn set_up(&mut self, id: u64) -> Result<()> {
-        for command in self.set_up.clone() {
+        for command in self.setup_commands.clone() {
             self.run(id, &command).await?;
         }
         Ok(())
@@ -230,7 +230,7 @@ impl Deployment {
                 None => lines.insert(0, entry),
             }
         }
-        Ok(fs::write(path, self.localize(id, &lines.join("\n"))?)?)
+        Ok(fs::write(path, self.rewrite_for_machine(id, &lines.join("\n"))?)?)
     }
 
     /// Assigns new ports to a machine and updates its config file.

@@ -76,7 +76,7 @@ pub(crate) async fn convert_to_tls(deployment: &mut Deployment, runbook: &mut Ru
     restart_with_plaintext_mode(deployment, "deny", "the last step").await?;
     let plaintext_status = StatusClient::fetch_with_dialer(&Dialer::tcp(), &deployment.endpoints()[0]).await;
     ensure!(plaintext_status.is_none(), "a client without TLS was served");
-    runbook.ensure_all_run()
+    runbook.ensure_no_commands_left()
 }
 
 /// A manual edit to the lines of the secret file.

@@ -11,7 +11,7 @@ use super::page::Runbook;
 const EXIT_INTERNAL: i32 = 70;
 const START_COMMAND: &str = "systemctl start leasehold";
 
-pub(crate) async fn full_disk(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn recover_from_full_disk(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     if !skip_without_disks("the runbook of a full disk")? {
         let disk = Disk::create(deployment.dir(), "small", DISK_BYTES_DEFAULT)?;
         let filled = Box::pin(fill_disk(deployment, &disk)).await;
@@ -53,7 +53,7 @@ async fn fill_disk(deployment: &mut Deployment, disk: &Disk) -> Result<()> {
     deployment.run(3, START_COMMAND).await.map(drop)
 }
 
-pub(crate) async fn no_failure_tolerance(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn restore_fault_tolerance(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.machine(2).kill()?;
     deployment.wait_until_healthy_except(1).await?;
     let output = deployment.run(1, &runbook.expect_command("leasehold cluster status")?).await?;
@@ -62,7 +62,7 @@ pub(crate) async fn no_failure_tolerance(deployment: &mut Deployment, runbook: &
 }
 
 /// Raises the heartbeat interval and election timeouts on all nodes, one node at a time.
-pub(crate) async fn slow_disks(deployment: &mut Deployment) -> Result<()> {
+pub(crate) async fn tune_for_slow_disks(deployment: &mut Deployment) -> Result<()> {
     for id in deployment.running_ids() {
         let timeouts = [("heartbeat", "\"150ms\""), ("election-min", "\"300ms\""), ("election-max", "\"600ms\"")];
         deployment.edit_config(id, &timeouts)?;
@@ -72,7 +72,7 @@ pub(crate) async fn slow_disks(deployment: &mut Deployment) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn lost_data(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn recover_from_data_loss(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.machine(3).kill()?;
     deployment.machine(3).wipe_data_dir()?;
     deployment.run(3, START_COMMAND).await?;
@@ -91,7 +91,7 @@ pub(crate) async fn lost_data(deployment: &mut Deployment, runbook: &mut Runbook
 
 /// Follows the steps for replacing a node that stopped because its state diverged. Divergence detection is tested
 /// elsewhere.
-pub(crate) async fn state_divergence(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn recover_from_divergence(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     let dump = runbook.expect_command("leasehold debug log")?.replace("DIR", "/var/lib/leasehold");
     deployment.machine(2).stop()?;
     let dumped = deployment.run(2, &dump).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn state_divergence(deployment: &mut Deployment, runbook: &mut 
 
 /// Rolls back node 3 while node 1 is down. Those two then continue without node 2, which is the only node that has the
 /// last grant.
-pub(crate) async fn rolled_back_node(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn recover_from_rollback(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.machine(3).stop()?;
     deployment.run(3, "cp -a /var/lib/leasehold /var/lib/older").await?;
     deployment.run(3, START_COMMAND).await?;
@@ -142,7 +142,7 @@ pub(crate) async fn rolled_back_node(deployment: &mut Deployment, runbook: &mut 
 }
 
 /// Corrupts the log of node 1 and recovers the node.
-pub(crate) async fn corrupt_data_dir(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn recover_from_corruption(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.machine(1).stop()?;
     std::fs::write(deployment.machine(1).data_dir().join("log").join("mark"), [7; 128])?;
     deployment.run(1, START_COMMAND).await?;
@@ -161,7 +161,7 @@ pub(crate) async fn corrupt_data_dir(deployment: &mut Deployment, runbook: &mut 
 }
 
 /// Starts each node as its own cluster, then recovers by keeping the cluster of node 1.
-pub(crate) async fn different_clusters(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn recover_from_cluster_mismatch(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     for id in deployment.running_ids() {
         deployment.machine(id).stop()?;
         deployment.machine(id).wipe_data_dir()?;
@@ -210,7 +210,7 @@ pub(crate) async fn different_clusters(deployment: &mut Deployment, runbook: &mu
     deployment.wait_until_ready(3).await
 }
 
-pub(crate) async fn quorum_loss(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn recover_from_quorum_loss(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     let status_command = runbook.expect_command("leasehold cluster status")?;
     deployment.run(1, &status_command).await?;
     deployment.machine(2).kill()?;
@@ -245,7 +245,7 @@ pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut R
     // `--holders-stopped` is safe.
     runbook.expect_command("systemctl edit")?;
     let restore = "leasehold serve --config /etc/leasehold/leasehold.toml --restore leasehold.backup --holders-stopped";
-    deployment.serve(1, restore)?;
+    deployment.start_node(1, restore)?;
     deployment.run(2, START_COMMAND).await?;
     deployment.run(3, START_COMMAND).await?;
     deployment.wait_until_ready(1).await?;

@@ -10,7 +10,7 @@ use leasehold_platform::net::Dialer;
 use leasehold_testkit::clock::Moment;
 use tokio::task::JoinSet;
 
-const CLIENTS: usize = 8;
+const CLIENT_COUNT: usize = 8;
 /// Number of locks that each client holds and renews.
 const HELD_LOCKS_PER_CLIENT: usize = 16;
 /// Number of tasks per client that acquire and release locks.
@@ -26,7 +26,7 @@ struct CallStats {
 }
 
 pub(crate) struct BackgroundLoad {
-    held: Vec<Guard>,
+    guards: Vec<Guard>,
     workers: JoinSet<Result<CallStats>>,
     stop: Arc<AtomicBool>,
 }
@@ -34,8 +34,8 @@ pub(crate) struct BackgroundLoad {
 impl BackgroundLoad {
     /// Starts clients that connect through `dialer`.
     pub(crate) async fn start(endpoints: &[String], dialer: &Dialer) -> Result<Self> {
-        let mut load = Self { held: Vec::new(), workers: JoinSet::new(), stop: Arc::default() };
-        for number in 0..CLIENTS {
+        let mut load = Self { guards: Vec::new(), workers: JoinSet::new(), stop: Arc::default() };
+        for number in 0..CLIENT_COUNT {
             // Clients prefer their first endpoint, so rotate the list to spread them across nodes.
             let mut endpoints = endpoints.to_vec();
             let first = number % endpoints.len().max(1);
@@ -44,7 +44,7 @@ impl BackgroundLoad {
             let client = Client::connect(options).await?;
             for held in 0..HELD_LOCKS_PER_CLIENT {
                 let lock = client.lock(format!("renewed-{number}-{held}")).own_lease().ttl(TTL);
-                load.held.push(lock.acquire().await?);
+                load.guards.push(lock.acquire().await?);
             }
             for worker in 0..WORKERS_PER_CLIENT {
                 let name = format!("worked-{number}-{worker}");
@@ -64,8 +64,8 @@ impl BackgroundLoad {
             total =
                 CallStats { calls: total.calls + stats.calls, max_latency: total.max_latency.max(stats.max_latency) };
         }
-        let held = self.held.len();
-        for guard in self.held {
+        let held = self.guards.len();
+        for guard in self.guards {
             let (name, loss) = (guard.name().to_owned(), guard.loss());
             ensure!(loss.is_none() && guard.release().await?.released, "{name} was lost during {phase}: {loss:?}");
         }
@@ -84,7 +84,7 @@ async fn run_worker(client: Client, name: String, stop: Arc<AtomicBool>) -> Resu
         let acquired_at = Moment::now();
         ensure!(guard.release().await?.released, "{name} was lost early");
         stats.calls += 2;
-        stats.max_latency = stats.max_latency.max(acquired_at.since(started_at)).max(acquired_at.elapsed());
+        stats.max_latency = stats.max_latency.max(acquired_at.duration_since(started_at)).max(acquired_at.elapsed());
         tokio::time::sleep(CYCLE_PAUSE).await;
     }
     Ok(stats)

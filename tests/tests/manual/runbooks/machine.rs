@@ -12,7 +12,7 @@ use leasehold_testkit::cluster::free_port;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The ports used in the documentation: client, peer, HTTP and Redis.
-pub(crate) const PAGE_PORTS: [u16; 4] = [7400, 7401, 7402, 7403];
+pub(crate) const DOCUMENTED_PORTS: [u16; 4] = [7400, 7401, 7402, 7403];
 /// Matches the stop timeout in the systemd unit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -21,11 +21,11 @@ const JOURNAL_TAIL_LINES: usize = 30;
 pub(crate) struct Machine {
     /// The directory that stands in for the machine's file system root.
     pub(crate) root: PathBuf,
-    /// The actual ports, in the same order as `PAGE_PORTS`.
+    /// The actual ports, in the same order as `DOCUMENTED_PORTS`.
     pub(crate) ports: [u16; 4],
     /// The command that last started the node.
-    command: Option<Command>,
-    node: Option<Child>,
+    start_command: Option<Command>,
+    node_process: Option<Child>,
 }
 
 impl Machine {
@@ -33,7 +33,7 @@ impl Machine {
         for dir in ["etc/systemd/system", "usr/local/bin", "var/lib"] {
             fs::create_dir_all(root.join(dir))?;
         }
-        Ok(Self { root, ports: free_ports()?, command: None, node: None })
+        Ok(Self { root, ports: free_ports()?, start_command: None, node_process: None })
     }
 
     /// Changes the machine's address, effective the next time the node starts.
@@ -55,11 +55,11 @@ impl Machine {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.node.is_some()
+        self.node_process.is_some()
     }
 
     /// Starts the node with the shell command `line`, in `dir`.
-    pub(crate) fn serve(&mut self, line: &str, path: &str, dir: &Path) -> Result<()> {
+    pub(crate) fn start_with_command(&mut self, line: &str, path: &str, dir: &Path) -> Result<()> {
         let mut command = Command::new("sh");
         // `exec` replaces the shell, so the child's process id is the node's.
         command.args(["-c", &format!("exec {line}")]).current_dir(dir).env("PATH", path).stdin(Stdio::null());
@@ -70,22 +70,22 @@ impl Machine {
             command.env(format!("LEASEHOLD_{variable}"), format!("127.0.0.1:{port}"));
         }
         command.process_group(0);
-        self.command = Some(command);
+        self.start_command = Some(command);
         self.start()
     }
 
     /// Starts the node with its previous command.
     pub(crate) fn start(&mut self) -> Result<()> {
-        ensure!(self.node.is_none(), "the node is already running");
+        ensure!(self.node_process.is_none(), "the node is already running");
         let journal = OpenOptions::new().create(true).append(true).open(self.journal_path())?;
-        let command = self.command.as_mut().context("node never started")?;
-        self.node = Some(command.stdout(journal.try_clone()?).stderr(journal).spawn()?);
+        let command = self.start_command.as_mut().context("node never started")?;
+        self.node_process = Some(command.stdout(journal.try_clone()?).stderr(journal).spawn()?);
         Ok(())
     }
 
     /// Sends SIGTERM and waits for a clean exit.
     pub(crate) fn stop(&mut self) -> Result<()> {
-        let node = self.node.as_ref().context("the node is not running")?;
+        let node = self.node_process.as_ref().context("the node is not running")?;
         let pid = i32::try_from(node.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
         kill_process(pid, Signal::TERM)?;
         let signaled_at = Moment::now();
@@ -101,7 +101,7 @@ impl Machine {
 
     /// Sends SIGKILL if the node is running.
     pub(crate) fn kill(&mut self) -> Result<()> {
-        if let Some(mut node) = self.node.take() {
+        if let Some(mut node) = self.node_process.take() {
             node.kill()?;
             node.wait()?;
         }
@@ -110,16 +110,16 @@ impl Machine {
 
     /// Returns the node's exit status, or `None` if it is still running.
     pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
-        let status = self.node.as_mut().context("the node is not running")?.try_wait()?;
+        let status = self.node_process.as_mut().context("the node is not running")?.try_wait()?;
         if status.is_some() {
-            self.node = None;
+            self.node_process = None;
         }
         Ok(status)
     }
 
     /// Deletes the data directory. The node must not be running.
     pub(crate) fn wipe_data_dir(&self) -> Result<()> {
-        ensure!(self.node.is_none(), "the node is running");
+        ensure!(self.node_process.is_none(), "the node is running");
         fs::remove_dir_all(self.data_dir()).context("cannot remove the data directory")
     }
 

@@ -10,7 +10,7 @@ use super::page::Runbook;
 const EXIT_REMOVED: i32 = 65;
 
 /// Performs a rolling upgrade under load. No lock may be lost and no call may fail.
-pub(crate) async fn upgrade(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+pub(crate) async fn upgrade_cluster(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     let stop = runbook.expect_command("systemctl stop")?;
     let transfer = runbook.expect_command("leasehold cluster transfer-leader")?;
     let can_stop = runbook.expect_command("leasehold cluster can-stop")?;
@@ -46,7 +46,7 @@ pub(crate) async fn upgrade(deployment: &mut Deployment, runbook: &mut Runbook) 
 }
 
 pub(crate) async fn change_membership(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    deployment.serve(4, &runbook.expect_command("leasehold serve --node-id 4 --join")?)?;
+    deployment.start_node(4, &runbook.expect_command("leasehold serve --node-id 4 --join")?)?;
     deployment.wait_until_ready(4).await?;
     deployment.set_peers(&[1, 2, 3], &[1, 2, 3, 4])?;
     deployment.check_fault_tolerance().await?;

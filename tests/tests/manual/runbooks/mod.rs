@@ -23,35 +23,35 @@ use anyhow::{Context, Result, ensure};
 use leasehold_tests::acquire_cluster_permit;
 
 use deployment::Deployment;
-use page::{RUN_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};
+use page::{DEPLOYMENT_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};
 
 /// Runbooks that give instructions but contain no commands.
 const RUNBOOKS_WITHOUT_COMMANDS: [&str; 1] = ["Frequent elections or slow writes"];
 
 async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     match runbook.heading.as_str() {
-        "One node" => Box::pin(bootstrap::one_node(deployment, runbook)).await,
-        "Three nodes" => Box::pin(bootstrap::three_nodes(deployment, runbook)).await,
-        "Upgrade" => Box::pin(maintenance::upgrade(deployment, runbook)).await,
+        "One node" => Box::pin(bootstrap::bootstrap_one_node(deployment, runbook)).await,
+        "Three nodes" => Box::pin(bootstrap::bootstrap_three_nodes(deployment, runbook)).await,
+        "Upgrade" => Box::pin(maintenance::upgrade_cluster(deployment, runbook)).await,
         "Add, remove and move nodes" => Box::pin(maintenance::change_membership(deployment, runbook)).await,
-        "Disk full" => Box::pin(failures::full_disk(deployment, runbook)).await,
-        "No failure tolerance left" => Box::pin(failures::no_failure_tolerance(deployment, runbook)).await,
-        "Frequent elections or slow writes" => Box::pin(failures::slow_disks(deployment)).await,
-        "A node lost its data" => Box::pin(failures::lost_data(deployment, runbook)).await,
-        "State divergence" => Box::pin(failures::state_divergence(deployment, runbook)).await,
-        "A node was rolled back" => Box::pin(failures::rolled_back_node(deployment, runbook)).await,
-        "Corrupt data directory" => Box::pin(failures::corrupt_data_dir(deployment, runbook)).await,
-        "Nodes of different clusters" => Box::pin(failures::different_clusters(deployment, runbook)).await,
-        "Loss of quorum" => Box::pin(failures::quorum_loss(deployment, runbook)).await,
+        "Disk full" => Box::pin(failures::recover_from_full_disk(deployment, runbook)).await,
+        "No failure tolerance left" => Box::pin(failures::restore_fault_tolerance(deployment, runbook)).await,
+        "Frequent elections or slow writes" => Box::pin(failures::tune_for_slow_disks(deployment)).await,
+        "A node lost its data" => Box::pin(failures::recover_from_data_loss(deployment, runbook)).await,
+        "State divergence" => Box::pin(failures::recover_from_divergence(deployment, runbook)).await,
+        "A node was rolled back" => Box::pin(failures::recover_from_rollback(deployment, runbook)).await,
+        "Corrupt data directory" => Box::pin(failures::recover_from_corruption(deployment, runbook)).await,
+        "Nodes of different clusters" => Box::pin(failures::recover_from_cluster_mismatch(deployment, runbook)).await,
+        "Loss of quorum" => Box::pin(failures::recover_from_quorum_loss(deployment, runbook)).await,
         "Restore the cluster" => Box::pin(failures::restore_cluster(deployment, runbook)).await,
-        _ => Box::pin(deployment.run_all(1, runbook)).await,
+        _ => Box::pin(deployment.run_remaining_commands(1, runbook)).await,
     }
 }
 
 /// Runs one runbook and checks the cluster afterward.
 async fn run_and_check(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     run_runbook(deployment, runbook).await?;
-    runbook.ensure_all_run()?;
+    runbook.ensure_no_commands_left()?;
     Box::pin(deployment.check_fault_tolerance()).await.context("afterwards")
 }
 
@@ -83,13 +83,13 @@ fn read_runbooks(page: &'static str) -> Result<Vec<Runbook>> {
 
 /// Returns the runbook that bootstraps a three-node cluster.
 fn bootstrap_runbook() -> Result<Runbook> {
-    let found = read_runbooks(RUN_PAGE)?.into_iter().find(|runbook| runbook.heading == "Three nodes");
+    let found = read_runbooks(DEPLOYMENT_PAGE)?.into_iter().find(|runbook| runbook.heading == "Three nodes");
     found.context("no bootstrap runbook")
 }
 
 /// Bootstraps a three-node cluster as documented.
 async fn bootstrap_cluster(deployment: &mut Deployment) -> Result<()> {
-    Box::pin(bootstrap::three_nodes(deployment, &mut bootstrap_runbook()?)).await?;
+    Box::pin(bootstrap::bootstrap_three_nodes(deployment, &mut bootstrap_runbook()?)).await?;
     deployment.wait_until_healthy().await.map(drop)
 }
 
@@ -97,7 +97,7 @@ async fn bootstrap_cluster(deployment: &mut Deployment) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
-    run_all_runbooks(Deployment::new()?, read_runbooks(RUN_PAGE)?.into_iter()).await
+    run_all_runbooks(Deployment::new()?, read_runbooks(DEPLOYMENT_PAGE)?.into_iter()).await
 }
 
 /// Takes longer than 5 s: it runs many failure scenarios.
@@ -114,7 +114,7 @@ async fn failure_recovery_runbooks_succeed() -> Result<()> {
 async fn tls_and_secret_rotation_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut deployment = Deployment::new()?;
-    Box::pin(bootstrap::three_nodes_with_systemd(&mut deployment, &mut bootstrap_runbook()?)).await?;
+    Box::pin(bootstrap::bootstrap_with_systemd(&mut deployment, &mut bootstrap_runbook()?)).await?;
     for mut runbook in read_runbooks(SECURITY_PAGE)? {
         let location = format!("{SECURITY_PAGE}:{}: {}", runbook.line, runbook.heading);
         match runbook.heading.as_str() {

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use anyhow::{Context, Result, bail, ensure};
 
-pub(crate) const RUN_PAGE: &str = "docs/run.md";
+pub(crate) const DEPLOYMENT_PAGE: &str = "docs/run.md";
 pub(crate) const RUNBOOK_PAGE: &str = "docs/runbook.md";
 pub(crate) const SECURITY_PAGE: &str = "docs/security.md";
 
 /// Programs that identify inline code as a command. Commands in fenced blocks need not be listed.
-const INLINE_PROGRAMS: [&str; 22] = [
+const KNOWN_PROGRAMS: [&str; 22] = [
     "cp",
     "curl",
     "date",
@@ -90,7 +90,7 @@ impl Runbook {
     }
 
     /// Returns an error if any command has not been run.
-    pub(crate) fn ensure_all_run(&self) -> Result<()> {
+    pub(crate) fn ensure_no_commands_left(&self) -> Result<()> {
         let Some(PageCommand { text, line }) = self.commands.front() else { return Ok(()) };
         let Self { page, heading, .. } = self;
         bail!("{page}:{line}: no test runs `{text}`: add it to the test for {heading:?}")
@@ -107,7 +107,7 @@ impl Runbook {
 /// Returns whether an inline code span is a command.
 fn is_command(code: &str) -> bool {
     let program = code.split([' ', '/']).next().unwrap_or_default();
-    PROGRAMS_WITHOUT_ARGS.contains(&code) || INLINE_PROGRAMS.contains(&program) && code.contains(' ')
+    PROGRAMS_WITHOUT_ARGS.contains(&code) || KNOWN_PROGRAMS.contains(&program) && code.contains(' ')
 }
 
 /// Splits `text` into one runbook per heading, in order.
@@ -143,7 +143,7 @@ fn commands_are_extracted_from_blocks_and_inline_code() {
     let page = "# Page\n## One\nRun `leasehold get a`, not `a b`, as `date` and `leasehold` say.\n```sh\na \\\n  b\nc\n```\n\
                 ```yaml\nd\n```\n### Two\n| `curl x` | `leasehold lock` | `iostat -x 1` |\n";
     let commands = |heading: &str| {
-        let mut found = parse_runbooks(RUN_PAGE, page)
+        let mut found = parse_runbooks(DEPLOYMENT_PAGE, page)
             .into_iter()
             .find(|runbook| runbook.heading == heading)
             .expect("the runbook exists");
@@ -155,9 +155,9 @@ fn commands_are_extracted_from_blocks_and_inline_code() {
 
 #[test]
 fn leftover_or_changed_command_is_reported() {
-    let mut runbook = parse_runbooks(RUN_PAGE, "# A\n`leasehold get a`, `leasehold ls b`\n").remove(0);
+    let mut runbook = parse_runbooks(DEPLOYMENT_PAGE, "# A\n`leasehold get a`, `leasehold ls b`\n").remove(0);
     assert!(runbook.expect_command("leasehold get").is_ok());
-    let leftover = runbook.ensure_all_run().expect_err("one command is left").to_string();
+    let leftover = runbook.ensure_no_commands_left().expect_err("one command is left").to_string();
     assert!(leftover.contains("run.md:2: no test runs `leasehold ls b`"), "{leftover}");
     let changed = runbook.expect_command("leasehold get").expect_err("the command differs").to_string();
     assert!(changed.contains("not `leasehold get …` but `leasehold ls b`"), "{changed}");

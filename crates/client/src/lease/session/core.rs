@@ -15,8 +15,8 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::{LeaseId, SessionId};
 use crate::lease::held_lease::{HeldLease, LeaseKind, ParentLease};
-use crate::lease::inner::{Inner, RenewalOutcome};
-use crate::loss::{Loss, known_reason};
+use crate::lease::inner::{ClientInner, RenewalOutcome};
+use crate::loss::{Loss, reason_if_known};
 use crate::runtime::with_timeout;
 use crate::types::LeaseClosed;
 use crate::wire::call::ceil_millis;
@@ -36,13 +36,13 @@ pub(crate) struct SessionSpec {
 /// The shared state of a session, kept alive by its handles, guards and pending acquires.
 #[derive(Debug)]
 pub(crate) struct SessionCore {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ClientInner>,
     pub(crate) id: SessionId,
     pub(crate) tracker: Arc<GrantTracker>,
     renewer_key: u64,
     /// Whether another client opened the session. If so, this client renews it but does not close it on drop.
-    attached: bool,
-    closed: AtomicBool,
+    is_attached: bool,
+    is_closed: AtomicBool,
     stop_watcher: CancellationToken,
 }
 
@@ -52,12 +52,16 @@ impl SessionCore {
     }
 
     /// Returns the id and marks the session as shared, because the caller may pass the id to other clients.
-    pub(crate) fn share_id(&self) -> SessionId {
+    pub(crate) fn expose_id(&self) -> SessionId {
         self.lease().mark_shared();
         self.id
     }
 
-    pub(crate) async fn open(inner: &Arc<Inner>, spec: &SessionSpec, deadline: Moment) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn open(
+        inner: &Arc<ClientInner>,
+        spec: &SessionSpec,
+        deadline: Moment,
+    ) -> Result<Arc<Self>, Error> {
         let request = v1::OpenSessionRequest {
             namespace: inner.options.namespace.clone(),
             session: spec.id.to_string(),
@@ -66,18 +70,18 @@ impl SessionCore {
             metadata: spec.metadata.clone(),
         };
         // Closes the session if the future is dropped before the response arrives.
-        let mut close_on_drop = CloseOnDrop { inner, id: spec.id, disarmed: false };
+        let mut close_on_drop = CloseOnDrop { inner, id: spec.id, is_disarmed: false };
         let opened = inner.open_session(request, deadline).await;
-        close_on_drop.disarmed = !matches!(opened, Err(Error::FateUnknown { .. }));
+        close_on_drop.is_disarmed = !matches!(opened, Err(Error::FateUnknown { .. }));
         let (_, deadline) = opened?;
         Ok(Self::start(inner, spec.id, spec.ttl, deadline, false))
     }
 
     /// Starts renewing a session that another client opened.
-    pub(crate) async fn attach(inner: &Arc<Inner>, id: SessionId) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn attach(inner: &Arc<ClientInner>, id: SessionId) -> Result<Arc<Self>, Error> {
         let lease = LeaseId::from(id);
         let response = inner.get_session(&lease).await?;
-        let not_open = |reason| Error::SessionLost { loss: Loss::SessionEnded { reason: known_reason(reason) } };
+        let not_open = |reason| Error::SessionLost { loss: Loss::SessionEnded { reason: reason_if_known(reason) } };
         let Some(info) = response.session.as_ref() else { return Err(not_open(response.reason())) };
         if info.namespace != inner.options.namespace {
             let problem = format!("{id} belongs to namespace {:?}, not {:?}", info.namespace, inner.options.namespace);
@@ -94,17 +98,17 @@ impl SessionCore {
         }
     }
 
-    fn start(inner: &Arc<Inner>, id: SessionId, ttl: Duration, deadline: Moment, attached: bool) -> Arc<Self> {
+    fn start(inner: &Arc<ClientInner>, id: SessionId, ttl: Duration, deadline: Moment, is_attached: bool) -> Arc<Self> {
         let lease = Arc::new(HeldLease::new(LeaseKind::Session, id.into(), ttl, deadline));
         let renewer_key = inner.renewer.register(lease.clone());
         let tracker = Arc::new(GrantTracker::new(lease, inner.options.namespace.clone()));
         let stop_watcher = CancellationToken::new();
         inner.spawner.spawn(watcher::watch_session(inner.clone(), tracker.clone(), stop_watcher.clone()));
-        if attached {
+        if is_attached {
             tracker.lease.mark_shared();
         }
-        let closed = AtomicBool::new(false);
-        Arc::new(Self { inner: inner.clone(), id, tracker, renewer_key, attached, closed, stop_watcher })
+        let is_closed = AtomicBool::new(false);
+        Arc::new(Self { inner: inner.clone(), id, tracker, renewer_key, is_attached, is_closed, stop_watcher })
     }
 
     pub(crate) fn lease(&self) -> &Arc<HeldLease> {
@@ -126,7 +130,7 @@ impl SessionCore {
     }
 
     /// Handles a `NO_SESSION` error: fetches the reason why the session ended, and notifies every guard.
-    pub(crate) async fn handle_not_found(&self) {
+    pub(crate) async fn handle_no_session(&self) {
         let lease = self.lease();
         if let Ok(RenewalOutcome::Ended(reason)) = self.inner.renew(&lease.id, 0, self.inner.call_deadline()).await {
             lease.mark_ended(reason);
@@ -139,7 +143,7 @@ impl SessionCore {
     /// lock that is being released. The close continues in the background if the future is dropped, or if it times out
     /// and the session may still be alive.
     pub(crate) async fn close(self: &Arc<Self>, timeout: Duration) -> Result<LeaseClosed, Error> {
-        if self.closed.swap(true, Ordering::AcqRel) {
+        if self.is_closed.swap(true, Ordering::AcqRel) {
             return Ok(LeaseClosed { closed: false, grants_ended: 0 });
         }
         self.stop_and_mark_closed();
@@ -189,16 +193,16 @@ impl SessionCore {
 
 impl Drop for SessionCore {
     fn drop(&mut self) {
-        let ended = self.lease().is_reported_ended();
+        let ended = self.lease().is_end_confirmed();
         self.stop_and_mark_closed();
-        if !self.attached && !ended && !self.closed.load(Ordering::Acquire) {
+        if !self.is_attached && !ended && !self.is_closed.load(Ordering::Acquire) {
             close_in_background(&self.inner, self.id, Some(self.as_parent_lease()));
         }
     }
 }
 
 /// Closes an unused session in the background, retrying as long as the session may be alive.
-fn close_in_background(inner: &Arc<Inner>, id: SessionId, parent_lease: Option<ParentLease>) {
+fn close_in_background(inner: &Arc<ClientInner>, id: SessionId, parent_lease: Option<ParentLease>) {
     let task_inner = inner.clone();
     inner.spawner.spawn_tracked(async move {
         let inner = task_inner;
@@ -215,14 +219,14 @@ fn close_in_background(inner: &Arc<Inner>, id: SessionId, parent_lease: Option<P
 
 /// Closes a session that is being opened, unless it is disarmed before it is dropped.
 struct CloseOnDrop<'a> {
-    inner: &'a Arc<Inner>,
+    inner: &'a Arc<ClientInner>,
     id: SessionId,
-    disarmed: bool,
+    is_disarmed: bool,
 }
 
 impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
-        if !self.disarmed {
+        if !self.is_disarmed {
             close_in_background(self.inner, self.id, None);
         }
     }

@@ -30,7 +30,7 @@ enum DefaultSessionState {
 
 impl DefaultSession {
     /// Returns a live session, waiting up to `timeout` for one to be opened.
-    pub(crate) async fn get_or_open(&self, shared: &Arc<ClientCore>, timeout: Duration) -> SessionResult {
+    pub(crate) async fn get_or_open(&self, client: &Arc<ClientCore>, timeout: Duration) -> SessionResult {
         let mut opening = {
             let mut state = self.0.lock();
             match &*state {
@@ -42,7 +42,7 @@ impl DefaultSession {
                     let (opened, opening) = watch::channel(None);
                     *state = DefaultSessionState::Opening(opening.clone());
                     drop(state);
-                    spawn_open(shared, opened);
+                    spawn_open(client, opened);
                     opening
                 }
             }
@@ -52,7 +52,7 @@ impl DefaultSession {
             Some(Ok(Some(result))) => result.clone(),
             Some(Ok(None) | Err(_)) => Err(Error::Closed),
             None => Err(Error::Unavailable {
-                message: format!("no session yet; {}", shared.inner.endpoints.describe_errors()),
+                message: format!("no session yet; {}", client.inner.endpoints.describe_errors()),
             }),
         }
     }
@@ -76,16 +76,16 @@ impl DefaultSession {
 }
 
 /// Opens the session in a separate task, because one caller may stop waiting while others still need it.
-fn spawn_open(shared: &Arc<ClientCore>, result_tx: watch::Sender<OpenResult>) {
-    let opening = SessionOptions::new(&shared.inner.options).open(shared.inner.clone());
-    let (spawner, shared): (_, Weak<ClientCore>) = (shared.inner.spawner.clone(), Arc::downgrade(shared));
+fn spawn_open(client: &Arc<ClientCore>, result_tx: watch::Sender<OpenResult>) {
+    let opening = SessionOptions::new(&client.inner.options).open(client.inner.clone());
+    let (spawner, client): (_, Weak<ClientCore>) = (client.inner.spawner.clone(), Arc::downgrade(client));
     spawner.spawn_tracked(async move {
         let result = opening.await;
         // If the last client handle has been dropped, drop the session too, which closes it.
-        let Some(shared) = shared.upgrade() else { return };
+        let Some(client) = client.upgrade() else { return };
         if let Ok(core) = &result {
-            shared.add_opened_session(core);
+            client.add_opened_session(core);
         }
-        result_tx.send_replace(Some(shared.default_session.finish_open(result)));
+        result_tx.send_replace(Some(client.default_session.finish_open(result)));
     });
 }

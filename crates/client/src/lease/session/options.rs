@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{SessionCore, SessionSpec};
 use crate::error::Error;
 use crate::ids::SessionId;
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::options::ClientOptions;
 use crate::process::{host_name, process_id};
 
@@ -28,7 +28,7 @@ impl SessionOptions {
         Self { id: None, ttl, owner, note, metadata: None }
     }
 
-    pub(crate) async fn open(self, inner: Arc<Inner>) -> Result<Arc<SessionCore>, Error> {
+    pub(crate) async fn open(self, inner: Arc<ClientInner>) -> Result<Arc<SessionCore>, Error> {
         let Self { id: requested_id, ttl, owner, note, metadata } = self;
         let metadata = metadata.unwrap_or_else(|| process_metadata(&note));
         let deadline = inner.call_deadline();
@@ -40,7 +40,7 @@ impl SessionOptions {
                 // Use a new id.
                 Err(error) if error.is_session_not_found() && requested_id.is_none() => {}
                 Ok(core) if requested_id.is_some() => {
-                    core.share_id();
+                    core.expose_id();
                     return Ok(core);
                 }
                 result => return result,

@@ -24,7 +24,7 @@ pub(crate) struct GrantTracker {
     pub(crate) namespace: String,
     state: Mutex<TrackerState>,
     /// Notified when no request is in flight.
-    idle: Notify,
+    idle_notify: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -38,12 +38,12 @@ struct TrackerState {
     /// Grants that ended while a request was in flight. The loss event can arrive before the grant itself.
     early_losses: BTreeMap<Token, Loss>,
     /// The highest token evicted from `early_losses`.
-    highest_evicted: Option<Token>,
+    max_evicted_token: Option<Token>,
 }
 
 impl GrantTracker {
     pub(crate) fn new(lease: Arc<HeldLease>, namespace: String) -> Self {
-        Self { lease, namespace, state: Mutex::default(), idle: Notify::new() }
+        Self { lease, namespace, state: Mutex::default(), idle_notify: Notify::new() }
     }
 
     /// Registers an in-flight request, until the returned guard is dropped.
@@ -68,13 +68,13 @@ impl GrantTracker {
         }
         let ended: Vec<_> =
             grants.tokens().filter_map(|token| Some((token, state.early_losses.remove(&token)?))).collect();
-        let needs_recheck = grants.tokens().any(|token| state.highest_evicted >= Some(token));
+        let needs_recheck = grants.tokens().any(|token| state.max_evicted_token >= Some(token));
         drop(state);
         for (token, loss) in ended {
             grants.mark_lost(token, loss);
         }
         if needs_recheck {
-            self.lease.recheck_grants.notify_one();
+            self.lease.recheck_notify.notify_one();
         }
     }
 
@@ -96,7 +96,7 @@ impl GrantTracker {
         let mut held: BTreeMap<Token, Vec<GrantInfo>> = BTreeMap::new();
         for (token, grants) in std::mem::take(&mut self.state.lock().live_grants) {
             let grant = grants.grants.iter().find(|grant| grant.token == token).cloned();
-            held.entry(grants.first().token).or_default().extend(grant);
+            held.entry(grants.first_grant().token).or_default().extend(grant);
         }
         held.into_values().collect()
     }
@@ -104,7 +104,7 @@ impl GrantTracker {
     /// Waits until no request is in flight.
     pub(crate) async fn wait_until_idle(&self) {
         loop {
-            let notified = self.idle.notified();
+            let notified = self.idle_notify.notified();
             if self.state.lock().requests_in_flight == 0 {
                 return;
             }
@@ -114,7 +114,7 @@ impl GrantTracker {
 
     /// Records that a grant is missing from the session. If it is being converted, the conversion may be the cause, so
     /// the session is read again afterward instead.
-    pub(crate) fn record_missing(&self, token: Token, loss: Loss) {
+    pub(crate) fn record_missing_grant(&self, token: Token, loss: Loss) {
         if let Some(missing) = self.state.lock().pending_conversions.get_mut(&token) {
             *missing = true;
             return;
@@ -156,8 +156,8 @@ impl GrantTracker {
             state.early_losses.insert(token, loss);
             // Evict the oldest token. Even a request that has waited a long time is granted a newer one.
             if state.early_losses.len() > EARLY_LOSSES_MAX {
-                state.highest_evicted =
-                    state.early_losses.pop_first().map(|(token, _)| token).max(state.highest_evicted);
+                state.max_evicted_token =
+                    state.early_losses.pop_first().map(|(token, _)| token).max(state.max_evicted_token);
             }
         }
     }
@@ -175,13 +175,13 @@ impl Drop for InFlightRequest {
         let mut state = self.tracker.state.lock();
         state.requests_in_flight -= 1;
         if self.converting_token.and_then(|token| state.pending_conversions.remove(&token)) == Some(true) {
-            self.tracker.lease.recheck_grants.notify_one();
+            self.tracker.lease.recheck_notify.notify_one();
         }
         if state.requests_in_flight == 0 {
             state.early_losses.clear();
-            state.highest_evicted = None;
+            state.max_evicted_token = None;
             drop(state);
-            self.tracker.idle.notify_waiters();
+            self.tracker.idle_notify.notify_waiters();
         }
     }
 }
@@ -204,22 +204,22 @@ mod tests {
         (Arc::new(GrantTracker::new(Arc::new(lease), "default".into())), clock)
     }
 
-    fn grant(tracker: &GrantTracker, token: u64) -> Arc<HeldGrants> {
+    fn new_grant(tracker: &GrantTracker, token: u64) -> Arc<HeldGrants> {
         let grant = GrantInfo { name: format!("lock-{token}"), mode: LockMode::Exclusive, token: Token(token) };
         Arc::new(HeldGrants::new(tracker.lease.clone(), vec![grant]))
     }
 
-    fn event(kind: EventType, token: u64) -> WatchEvent {
+    fn watch_event(kind: EventType, token: u64) -> WatchEvent {
         WatchEvent { r#type: kind.into(), token, note: "note".into(), ..WatchEvent::default() }
     }
 
     #[test]
     fn force_release_affects_only_matching_grant() {
         let (tracker, clock) = new_tracker();
-        let (one, two) = (grant(&tracker, 1), grant(&tracker, 2));
+        let (one, two) = (new_grant(&tracker, 1), new_grant(&tracker, 2));
         tracker.track(&one);
         tracker.track(&two);
-        tracker.handle_event(&event(EventType::ForceReleased, 1));
+        tracker.handle_event(&watch_event(EventType::ForceReleased, 1));
         assert_eq!(one.loss(&clock), Some(Loss::from_reason(LossReason::Forced, "note")));
         assert!(two.is_held(&clock));
     }
@@ -228,8 +228,8 @@ mod tests {
     fn loss_received_before_grant_is_applied_when_tracked() {
         let (tracker, clock) = new_tracker();
         let in_flight = tracker.begin_request();
-        tracker.handle_event(&event(EventType::ForceReleased, 1));
-        let one = grant(&tracker, 1);
+        tracker.handle_event(&watch_event(EventType::ForceReleased, 1));
+        let one = new_grant(&tracker, 1);
         tracker.track(&one);
         drop(in_flight);
         assert!(!one.is_held(&clock));
@@ -238,8 +238,8 @@ mod tests {
     #[test]
     fn early_loss_is_discarded_when_no_request_is_in_flight() {
         let (tracker, clock) = new_tracker();
-        tracker.handle_event(&event(EventType::ForceReleased, 1));
-        let one = grant(&tracker, 1);
+        tracker.handle_event(&watch_event(EventType::ForceReleased, 1));
+        let one = new_grant(&tracker, 1);
         tracker.track(&one);
         assert!(one.is_held(&clock));
     }
@@ -247,12 +247,12 @@ mod tests {
     #[test]
     fn only_conversion_by_another_client_counts_as_loss() {
         let (tracker, clock) = new_tracker();
-        let (one, two) = (grant(&tracker, 1), grant(&tracker, 2));
+        let (one, two) = (new_grant(&tracker, 1), new_grant(&tracker, 2));
         tracker.track(&one);
         tracker.track(&two);
         let _converting = tracker.begin_conversion(Token(1));
         for replaced in [1, 2] {
-            tracker.handle_event(&WatchEvent { replaced, ..event(EventType::Converted, replaced + 10) });
+            tracker.handle_event(&WatchEvent { replaced, ..watch_event(EventType::Converted, replaced + 10) });
         }
         assert!(one.is_held(&clock));
         assert_eq!(two.loss(&clock), Some(Loss::from_reason(LossReason::Converted, "")));
@@ -261,16 +261,16 @@ mod tests {
     #[test]
     fn grant_missing_during_conversion_triggers_recheck() {
         let (tracker, clock) = new_tracker();
-        let one = grant(&tracker, 1);
+        let one = new_grant(&tracker, 1);
         tracker.track(&one);
         let forced = || Loss::from_reason(LossReason::Forced, "note");
-        let recheck_requested = || tracker.lease.recheck_grants.notified().now_or_never().is_some();
+        let recheck_requested = || tracker.lease.recheck_notify.notified().now_or_never().is_some();
         let converting = tracker.begin_conversion(Token(1));
-        tracker.record_missing(Token(1), forced());
+        tracker.record_missing_grant(Token(1), forced());
         assert!(one.is_held(&clock) && !recheck_requested());
         drop(converting);
         assert!(recheck_requested());
-        tracker.record_missing(Token(1), forced());
+        tracker.record_missing_grant(Token(1), forced());
         assert_eq!(one.loss(&clock), Some(forced()));
     }
 
@@ -278,12 +278,12 @@ mod tests {
     #[test]
     fn unclaimed_conversion_triggers_recheck() {
         let (tracker, _) = new_tracker();
-        let recheck_requested = || tracker.lease.recheck_grants.notified().now_or_never().is_some();
+        let recheck_requested = || tracker.lease.recheck_notify.notified().now_or_never().is_some();
         for claimed in [true, false] {
-            let one = grant(&tracker, 1);
+            let one = new_grant(&tracker, 1);
             tracker.track(&one);
             let converting = tracker.begin_conversion(Token(1));
-            tracker.handle_event(&WatchEvent { replaced: 1, ..event(EventType::Converted, 2) });
+            tracker.handle_event(&WatchEvent { replaced: 1, ..watch_event(EventType::Converted, 2) });
             if claimed {
                 tracker.untrack(&one);
             }
@@ -295,10 +295,10 @@ mod tests {
     #[test]
     fn session_loss_marks_all_grants_lost() {
         let (tracker, clock) = new_tracker();
-        let (one, two) = (grant(&tracker, 1), grant(&tracker, 2));
+        let (one, two) = (new_grant(&tracker, 1), new_grant(&tracker, 2));
         tracker.track(&one);
         tracker.track(&two);
-        let end = WatchEvent { reason: LossReason::LeaseClosed.into(), ..event(EventType::SessionLost, 0) };
+        let end = WatchEvent { reason: LossReason::LeaseClosed.into(), ..watch_event(EventType::SessionLost, 0) };
         tracker.handle_event(&end);
         let expected = Some(Loss::SessionEnded { reason: Some(LossReason::LeaseClosed) });
         assert_eq!((one.loss(&clock), two.loss(&clock)), (expected.clone(), expected));

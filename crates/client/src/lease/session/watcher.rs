@@ -10,18 +10,18 @@ use tokio_util::sync::CancellationToken;
 
 use super::tracker::GrantTracker;
 use crate::error::Error;
-use crate::lease::inner::Inner;
+use crate::lease::inner::ClientInner;
 use crate::runtime::sleep;
 use crate::wire::backoff::jitter;
-use crate::wire::feed::{WatchFeed, WatchItem};
+use crate::wire::resumable_watch::{ResumableWatch, WatchItem};
 
 /// The initial backoff before retrying a rejected watch (nodes limit the number of watches). Reads substitute for the
 /// watch in the meantime.
-const REJECTED_BACKOFF_MIN: Duration = Duration::from_secs(1);
-const REJECTED_BACKOFF_MAX: Duration = Duration::from_secs(30);
+const WATCH_BACKOFF_MIN: Duration = Duration::from_secs(1);
+const WATCH_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// Watches the session until it is lost or `stop` is cancelled.
-pub(super) async fn watch_session(inner: Arc<Inner>, tracker: Arc<GrantTracker>, stop: CancellationToken) {
+pub(super) async fn watch_session(inner: Arc<ClientInner>, tracker: Arc<GrantTracker>, stop: CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = tracker.lease.loss_token().cancelled() => {}
@@ -29,18 +29,18 @@ pub(super) async fn watch_session(inner: Arc<Inner>, tracker: Arc<GrantTracker>,
     }
 }
 
-async fn watch_loop(inner: &Arc<Inner>, tracker: &GrantTracker) {
+async fn watch_loop(inner: &Arc<ClientInner>, tracker: &GrantTracker) {
     let target = Some(Target::Session(tracker.lease.id.0.clone()));
-    let mut backoff = REJECTED_BACKOFF_MIN;
+    let mut backoff = WATCH_BACKOFF_MIN;
     loop {
-        let mut feed = WatchFeed::new(inner.connection.clone(), tracker.namespace.clone(), target.clone(), None);
+        let mut feed = ResumableWatch::new(inner.connection.clone(), tracker.namespace.clone(), target.clone(), None);
         let error = loop {
             tokio::select! {
-                () = tracker.lease.recheck_grants.notified() => reconcile(inner, tracker).await,
+                () = tracker.lease.recheck_notify.notified() => reconcile_grants(inner, tracker).await,
                 item = feed.next() => match item {
                     Ok(WatchItem::Event(event)) => tracker.handle_event(&event),
                     // The watch does not cover events before its start or within a gap.
-                    Ok(WatchItem::Started { .. } | WatchItem::Gap { .. }) => reconcile(inner, tracker).await,
+                    Ok(WatchItem::Started { .. } | WatchItem::Gap { .. }) => reconcile_grants(inner, tracker).await,
                     Ok(WatchItem::Progress(_)) => {}
                     Err(error) => break error,
                 }
@@ -51,27 +51,27 @@ async fn watch_loop(inner: &Arc<Inner>, tracker: &GrantTracker) {
         }
         tracing::debug!(session = %tracker.lease.id, %error, "request to watch a session was rejected");
         // Renewals report force-releases, but not locks that were released by token.
-        reconcile(inner, tracker).await;
+        reconcile_grants(inner, tracker).await;
         let mut backoff_timer = pin!(sleep(jitter(backoff)));
         loop {
             tokio::select! {
                 () = &mut backoff_timer => break,
-                () = tracker.lease.recheck_grants.notified() => reconcile(inner, tracker).await,
+                () = tracker.lease.recheck_notify.notified() => reconcile_grants(inner, tracker).await,
             }
         }
-        backoff = (backoff * 2).min(REJECTED_BACKOFF_MAX);
+        backoff = (backoff * 2).min(WATCH_BACKOFF_MAX);
     }
 }
 
 /// Reads the session's grants from the cluster, and notifies the guards of those that are no longer held.
-async fn reconcile(inner: &Inner, tracker: &GrantTracker) {
+async fn reconcile_grants(inner: &ClientInner, tracker: &GrantTracker) {
     // These were granted before the read is sent, so a linearizable read includes them unless they have ended.
     let live = tracker.live_grants();
     if live.is_empty() {
         return;
     }
     let session = &tracker.lease.id;
-    let response = Inner::retry_until_ok(|| inner.get_session(session)).await;
+    let response = ClientInner::retry_until_ok(|| inner.get_session(session)).await;
     let Some(info) = response.session else { return tracker.lease.mark_ended(response.reason()) };
     let held: BTreeSet<u64> = info.grants.iter().map(|grant| grant.token).collect();
     for (token, grants) in live {
@@ -79,7 +79,7 @@ async fn reconcile(inner: &Inner, tracker: &GrantTracker) {
         let Some(name) = name.filter(|_| !held.contains(&token.0)) else { continue };
         // Check the token, because the grant list may be truncated and does not include the loss reason.
         if let Some(loss) = inner.check_for_loss(&tracker.namespace, name, token).await {
-            tracker.record_missing(token, loss);
+            tracker.record_missing_grant(token, loss);
         }
     }
 }

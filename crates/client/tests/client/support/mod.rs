@@ -31,7 +31,7 @@ type ReplySender = mpsc::Sender<Result<v1::ConnectResponse, Status>>;
 /// A set of fake nodes, and the operations that they receive, in order of arrival.
 pub(crate) struct FakeCluster {
     pub(crate) endpoints: Vec<String>,
-    muted: Vec<Arc<AtomicBool>>,
+    mute_flags: Vec<Arc<AtomicBool>>,
     /// The status response of each node.
     pub(crate) cluster_status: Vec<Arc<Mutex<v1::StatusResponse>>>,
     calls: mpsc::UnboundedReceiver<ReceivedCall>,
@@ -42,7 +42,7 @@ pub(crate) struct FakeCluster {
 #[derive(Default, Debug)]
 struct FakeState {
     /// Whether automatic replies to session operations are disabled.
-    manual_replies: AtomicBool,
+    auto_replies_disabled: AtomicBool,
     /// The grants that the test has issued and not yet ended.
     grants: Mutex<Vec<v1::Grant>>,
     watches: Mutex<VecDeque<ActiveWatch>>,
@@ -60,14 +60,14 @@ pub(crate) struct ActiveWatch {
     pub(crate) request: v1::WatchRequest,
     pub(crate) node: usize,
     id: u64,
-    replies: ReplySender,
+    reply_tx: ReplySender,
 }
 
 impl ActiveWatch {
     async fn send(&self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
         // The client may have disconnected.
-        let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
+        let _ = self.reply_tx.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
     /// Sends the first message of a watch.
@@ -92,7 +92,7 @@ impl ActiveWatch {
     }
 
     pub(crate) async fn break_stream(&self) {
-        let _ = self.replies.send(Err(Status::unavailable("broken by the test"))).await;
+        let _ = self.reply_tx.send(Err(Status::unavailable("broken by the test"))).await;
     }
 }
 
@@ -103,9 +103,9 @@ pub(crate) struct ReceivedCall {
     pub(crate) operation: Operation,
     pub(crate) timeout_ms: u64,
     /// The stream's access token, if any.
-    pub(crate) token: Option<String>,
+    pub(crate) access_token: Option<String>,
     id: u64,
-    replies: ReplySender,
+    reply_tx: ReplySender,
     state: Arc<FakeState>,
 }
 
@@ -138,19 +138,24 @@ impl FakeCluster {
     pub(crate) async fn start(nodes: usize) -> Self {
         let (calls_tx, calls) = mpsc::unbounded_channel();
         let state = Arc::new(FakeState::default());
-        let mut cluster =
-            Self { endpoints: Vec::new(), muted: Vec::new(), cluster_status: Vec::new(), calls, state: state.clone() };
-        for node in 0..nodes {
+        let mut cluster = Self {
+            endpoints: Vec::new(),
+            mute_flags: Vec::new(),
+            cluster_status: Vec::new(),
+            calls,
+            state: state.clone(),
+        };
+        for index in 0..nodes {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             cluster.endpoints.push(listener.local_addr().unwrap().to_string());
-            let muted = Arc::new(AtomicBool::new(false));
-            cluster.muted.push(muted.clone());
+            let is_muted = Arc::new(AtomicBool::new(false));
+            cluster.mute_flags.push(is_muted.clone());
             let cluster_status: Arc<Mutex<v1::StatusResponse>> = Arc::default();
             cluster.cluster_status.push(cluster_status.clone());
             let (calls_tx, state) = (calls_tx.clone(), state.clone());
             let service = LockServiceServer::new(FakeNode {
-                node,
-                muted,
+                index,
+                is_muted,
                 cluster_status: cluster_status.clone(),
                 calls_tx,
                 state,
@@ -169,13 +174,13 @@ impl FakeCluster {
     }
 
     /// Makes this node unresponsive. It silently discards all further operations.
-    pub(crate) fn mute(&self, node: usize) {
-        self.muted[node].store(true, Ordering::Relaxed);
+    pub(crate) fn mute_node(&self, node: usize) {
+        self.mute_flags[node].store(true, Ordering::Relaxed);
     }
 
     /// Makes the test responsible for replying to session operations too: open, get, watch and close.
     pub(crate) fn disable_auto_replies(&self) {
-        self.state.manual_replies.store(true, Ordering::Relaxed);
+        self.state.auto_replies_disabled.store(true, Ordering::Relaxed);
     }
 
     /// Returns the next watch that a node accepted automatically.
@@ -203,7 +208,7 @@ impl FakeCluster {
     }
 
     /// Returns the next operation that is not a renewal. Preceding renewals get a successful reply.
-    pub(crate) async fn next_non_renewal(&mut self) -> ReceivedCall {
+    pub(crate) async fn next_skipping_renewals(&mut self) -> ReceivedCall {
         loop {
             let call = self.next_call().await;
             match &call.operation {
@@ -215,8 +220,11 @@ impl FakeCluster {
 
     /// Returns the next operation that is not a renewal, and panics if `matcher` rejects it. Preceding renewals get a
     /// successful reply.
-    pub(crate) async fn next_matching<T>(&mut self, matcher: impl Fn(&Operation) -> Option<T>) -> (T, ReceivedCall) {
-        let call = self.next_non_renewal().await;
+    pub(crate) async fn next_matching_call<T>(
+        &mut self,
+        matcher: impl Fn(&Operation) -> Option<T>,
+    ) -> (T, ReceivedCall) {
+        let call = self.next_skipping_renewals().await;
         match matcher(&call.operation) {
             Some(found) => (found, call),
             None => panic!("unexpected operation: {:?}", call.operation),
@@ -224,7 +232,7 @@ impl FakeCluster {
     }
 
     pub(crate) async fn next_acquire(&mut self) -> (v1::AcquireRequest, ReceivedCall) {
-        let call = self.next_non_renewal().await;
+        let call = self.next_skipping_renewals().await;
         match &call.operation {
             Operation::Acquire(acquire) => (acquire.clone(), call),
             other => panic!("expected an acquire: {other:?}"),
@@ -232,7 +240,7 @@ impl FakeCluster {
     }
 
     pub(crate) async fn next_cancel(&mut self) -> (v1::CancelAcquireRequest, ReceivedCall) {
-        let call = self.next_non_renewal().await;
+        let call = self.next_skipping_renewals().await;
         match &call.operation {
             Operation::Cancel(cancel) => (*cancel, call),
             other => panic!("expected a cancel: {other:?}"),
@@ -240,7 +248,7 @@ impl FakeCluster {
     }
 
     pub(crate) async fn next_release(&mut self) -> (v1::ReleaseRequest, ReceivedCall) {
-        let call = self.next_non_renewal().await;
+        let call = self.next_skipping_renewals().await;
         match &call.operation {
             Operation::Release(release) => (release.clone(), call),
             other => panic!("expected a release: {other:?}"),
@@ -248,7 +256,7 @@ impl FakeCluster {
     }
 
     pub(crate) async fn next_open_session(&mut self) -> (v1::OpenSessionRequest, ReceivedCall) {
-        self.next_matching(|operation| match operation {
+        self.next_matching_call(|operation| match operation {
             Operation::OpenSession(open) => Some(open.clone()),
             _ => None,
         })
@@ -268,7 +276,7 @@ impl ReceivedCall {
     pub(crate) async fn reply(self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
         // The client may have disconnected.
-        let _ = self.replies.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
+        let _ = self.reply_tx.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
     }
 
     pub(crate) async fn fail(self, code: tonic::Code, reason: &str) {
@@ -276,7 +284,7 @@ impl ReceivedCall {
     }
 
     pub(crate) async fn break_stream(self) {
-        let _ = self.replies.send(Err(Status::unavailable("broken by the test"))).await;
+        let _ = self.reply_tx.send(Err(Status::unavailable("broken by the test"))).await;
     }
 
     /// Grants the requested locks, with consecutive tokens starting at `token`.
@@ -360,7 +368,7 @@ impl ReceivedCall {
         let grants = self.state.grants.lock().unwrap().clone();
         let answer = match &self.operation {
             Operation::Get(get) if get.stale => Answer::Get(v1::GetResponse::default()),
-            _ if self.state.manual_replies.load(Ordering::Relaxed) => return Some(self),
+            _ if self.state.auto_replies_disabled.load(Ordering::Relaxed) => return Some(self),
             Operation::OpenSession(open) => Answer::OpenSession(v1::OpenSessionResponse { ttl_ms: open.ttl_ms }),
             Operation::CloseLease(_) => Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 0 }),
             Operation::GetSession(get) => {
@@ -373,8 +381,8 @@ impl ReceivedCall {
                 Answer::CheckToken(v1::CheckTokenResponse { current, ..Default::default() })
             }
             Operation::Watch(request) => {
-                let (node, id, replies) = (self.node, self.id, self.replies.clone());
-                let watch = ActiveWatch { request: request.clone(), node, id, replies };
+                let (node, id, reply_tx) = (self.node, self.id, self.reply_tx.clone());
+                let watch = ActiveWatch { request: request.clone(), node, id, reply_tx };
                 if watch.request.after.is_none() {
                     watch.send_start(10).await;
                 }
@@ -396,8 +404,8 @@ fn wire_error(code: tonic::Code, reason: &str) -> v1::Error {
 }
 
 struct FakeNode {
-    node: usize,
-    muted: Arc<AtomicBool>,
+    index: usize,
+    is_muted: Arc<AtomicBool>,
     cluster_status: Arc<Mutex<v1::StatusResponse>>,
     calls_tx: mpsc::UnboundedSender<ReceivedCall>,
     state: Arc<FakeState>,
@@ -458,16 +466,17 @@ impl FakeNode {
     fn serve(
         &self,
         mut frames: Streaming<v1::ConnectRequest>,
-        token: Option<String>,
+        access_token: Option<String>,
     ) -> ReceiverStream<Result<v1::ConnectResponse, Status>> {
-        let (replies, responses) = mpsc::channel(1_000);
-        let (node, muted, calls_tx, state) = (self.node, self.muted.clone(), self.calls_tx.clone(), self.state.clone());
+        let (reply_tx, responses) = mpsc::channel(1_000);
+        let (node, muted, calls_tx, state) =
+            (self.index, self.is_muted.clone(), self.calls_tx.clone(), self.state.clone());
         tokio::spawn(async move {
             while let Ok(Some(frame)) = frames.message().await {
                 for v1::Operation { id, operation, timeout_ms } in frame.operations {
                     let Some(operation) = operation else { continue };
-                    let (token, replies, state) = (token.clone(), replies.clone(), state.clone());
-                    let call = ReceivedCall { node, operation, timeout_ms, token, id, replies, state };
+                    let (access_token, reply_tx, state) = (access_token.clone(), reply_tx.clone(), state.clone());
+                    let call = ReceivedCall { node, operation, timeout_ms, access_token, id, reply_tx, state };
                     if muted.load(Ordering::Relaxed) {
                         continue;
                     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use super::verdict::{Verdict, evaluate};
-use crate::storage::remedy::REPLACE_DATA_DIR;
+use crate::storage::remedy::REPLACE_DIR_ADVICE;
 use crate::types::RaftId;
 
 /// How many rounds to wait for the voters whose hashes would resolve a mismatch.
@@ -94,7 +94,7 @@ fn stop_message(own: RaftId, index: u64, hashes: &BTreeMap<RaftId, u128>, verdic
         ". This node will not restart with the diverged state. Report a bug and attach the output of `leasehold debug \
          log` for this data directory. ",
     );
-    text.push_str(REPLACE_DATA_DIR);
+    text.push_str(REPLACE_DIR_ADVICE);
     text
 }
 

@@ -34,7 +34,7 @@ impl Integrity {
             let peer_hashes = self.fetch_hashes(&peers, after).await;
             // Lock order: the state first, then `state_hashes`, as when a snapshot is installed.
             let current = self.published.current_hash();
-            let own_hashes = self.published.state_hashes.lock().all().into_iter().chain(current).collect();
+            let own_hashes = self.published.state_hashes.lock().to_map().into_iter().chain(current).collect();
             let mut reports = HashReports { voters, own_hashes, peer_hashes };
             if let Ok(Some(Query::HashesFrom(index))) = self.handle(Event::HashesReported(&reports)) {
                 reports.peer_hashes = self.fetch_hashes(&peers, |_| index.saturating_sub(1)).await;
@@ -50,7 +50,7 @@ impl Integrity {
     ) -> BTreeMap<RaftId, Option<PeerHashes>> {
         let requests = peers.iter().map(|(id, member)| async {
             let mut client = self.transport.member_client(*id, member, ConnectionPurpose::Control).ok()?;
-            let request = self.transport.request(*id, member, pb::StateHashesRequest { after: after(*id) });
+            let request = self.transport.request_to(*id, member, pb::StateHashesRequest { after: after(*id) });
             // Skip a member that is unreachable, runs an older build, or belongs to another cluster.
             let timeout = self.transport.timing.call_timeout(REQUEST_TIMEOUT);
             Some(from_pb(tokio::time::timeout(timeout, client.state_hashes(request)).await.ok()?.ok()?.into_inner()))
@@ -73,7 +73,7 @@ pub(crate) fn from_pb(response: pb::StateHashesResponse) -> PeerHashes {
 /// Builds the response to a peer: the recorded hashes after index `after`, plus the hash at the last applied entry.
 pub(crate) fn build_response(published: &PublishedState, after: u64) -> pb::StateHashesResponse {
     let current = published.current_hash();
-    let recorded = published.state_hashes.lock().after(after);
+    let recorded = published.state_hashes.lock().page_after(after);
     let hashes_by_index: StateHashesByIndex = recorded.into_iter().chain(current).collect();
     let to_pb = |(index, StateHash { leader, hash }): (u64, StateHash)| pb::StateHash {
         index,

@@ -41,7 +41,7 @@ impl Integrity {
         // A malformed message is rejected later, when it is converted for openraft.
         let Ok(vote) = vote_from_pb(message.vote) else { return Ok(()) };
         // Almost all messages start after the last applied entry, and need no access to the state or the log.
-        if message.prev.is_some_and(|prev| prev.index > *self.published.applied.borrow()) {
+        if message.prev.is_some_and(|prev| prev.index > *self.published.applied_index.borrow()) {
             return self.handle(Event::EntriesReceived { leader: vote.leader_id, conflict: None }).map(drop);
         }
         let ids = message.prev.into_iter().chain(message.entries.iter().filter_map(|entry| entry.id));
@@ -51,13 +51,13 @@ impl Integrity {
     /// Checks entries of the leader's log, in log order, against those that this node has applied.
     pub(crate) fn check_entries(&self, leader: LeaderId, ids: impl IntoIterator<Item = EntryId>) -> Result<(), Status> {
         // Read the state itself, because `published.applied` lags behind it while a snapshot is being installed.
-        let applied = self.published.state.read().applied();
+        let applied = self.published.state.read().last_applied();
         let conflict = applied.and_then(|applied| {
             let mut ids = ids.into_iter().take_while(|id| id.index <= applied.index);
             // An error means that the log is unreadable, which openraft will detect.
             ids.find(|id| conflicts_with_applied(*id, applied) || self.log.conflicts_with(log_id(*id)).unwrap_or(false))
         });
-        let conflict = conflict.map(|id| ConflictingEntry { index: id.index, own_vote: self.log.vote_and_last().0 });
+        let conflict = conflict.map(|id| ConflictingEntry { index: id.index, own_vote: self.log.vote_and_last_id().0 });
         self.handle(Event::EntriesReceived { leader, conflict }).map(drop)
     }
 

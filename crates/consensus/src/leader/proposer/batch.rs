@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use leasehold_state_machine::{LOG_TIME_STEP_MS_MAX, LogTime, codec};
 
-use crate::leader::queue::{PENDING_MAX, Proposal, ProposalResult, Reply};
+use crate::leader::queue::{PROPOSALS_MAX, Proposal, ProposalResult, Reply};
 
 pub(crate) const COMMANDS_PER_ENTRY_MAX: usize = 4_096;
 /// The maximum total size of the commands in one entry, except that a single command may exceed it. An acquire can name
@@ -91,7 +91,7 @@ impl PendingProposals {
         let resumed: Vec<_> = self.postponed.extract_if(..scan_len, |proposal| fits(proposal)).collect();
         let over_budget = self.ready.extract_if(.., |proposal| !fits(proposal));
         self.postponed.extend(over_budget);
-        for proposal in self.postponed.drain(self.postponed.len().min(PENDING_MAX)..) {
+        for proposal in self.postponed.drain(self.postponed.len().min(PROPOSALS_MAX)..) {
             proposal.reply.send(ProposalResult::Busy);
         }
         debug_assert!(allow_expensive || total_cost <= CHEAP_CLOSE_COST_MAX, "a cheap entry stays within its budget");
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     /// Returns pending commands with these names, and the receivers for their results.
-    fn pending<T: Into<Bytes>>(
+    fn pending_proposals<T: Into<Bytes>>(
         names: impl IntoIterator<Item = T>,
     ) -> (PendingProposals, Vec<oneshot::Receiver<ProposalResult>>) {
         let proposal = |name: T| {
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn expensive_closes_are_serialized_without_blocking_other_commands() {
-        let (mut queue, _receivers) = pending(["big-1", "big-2", "small", "other-1", "big-3", "other-2"]);
+        let (mut queue, _receivers) = pending_proposals(["big-1", "big-2", "small", "other-1", "big-3", "other-2"]);
         let mut next = |allow_expensive| {
             let batch = queue.take_batch(allow_expensive, close_cost);
             (batch.commands, batch.is_expensive)
@@ -162,7 +162,8 @@ mod tests {
             let not_after = Some(LogTime(deadline_ms + LOG_TIME_STEP_MS_MAX));
             codec::encode_command(&Command { principal: None, not_after, operation })
         };
-        let (mut queue, mut receivers) = pending([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));
+        let (mut queue, mut receivers) =
+            pending_proposals([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));
         assert_eq!(queue.take_batch(true, |_| CLOSE_COST_PER_ENTRY_MAX).commands.len(), 1);
         let mut rejected = |now_ms| {
             queue.reject_overdue(LogTime(now_ms));
@@ -174,7 +175,7 @@ mod tests {
 
     #[test]
     fn postponed_commands_do_not_consume_capacity() {
-        let (mut queue, _receivers) = pending(std::iter::repeat_n("big", COMMANDS_PER_ENTRY_MAX));
+        let (mut queue, _receivers) = pending_proposals(std::iter::repeat_n("big", COMMANDS_PER_ENTRY_MAX));
         assert_eq!(queue.remaining_capacity(), 0);
         assert_eq!(queue.take_batch(true, close_cost).commands.len(), 1);
         assert_eq!(queue.remaining_capacity(), COMMANDS_PER_ENTRY_MAX);

@@ -44,7 +44,7 @@ impl CounterRaiser {
             return;
         }
         clocks.wait_for_readings().await;
-        *self = Self { leader: Some(leader), clock_offset, target: counter_for_now(published, clocks) };
+        *self = Self { leader: Some(leader), clock_offset, target: clock_based_counter(published, clocks) };
     }
 
     /// Returns the command that the next entry must start with, if any. openraft may reject one entry and accept later
@@ -59,23 +59,23 @@ impl CounterRaiser {
         if is_bootstrapping && self.leader != Some(leader) {
             *self = Self { leader: Some(leader), clock_offset: wall_clock_offset(published), target: None };
         }
-        let to = self.target?;
-        if published.state.read().are_counters_at_least(to) {
+        let minimum = self.target?;
+        if published.state.read().are_counters_at_least(minimum) {
             self.target = None;
             return None;
         }
-        let operation = Operation::RaiseCounters(RaiseCounters { to });
+        let operation = Operation::RaiseCounters(RaiseCounters { minimum });
         Some(codec::encode_command(&Command { principal: None, not_after: None, operation }))
     }
 }
 
 fn wall_clock_offset(published: &PublishedState) -> Duration {
-    published.clock.unix().saturating_sub(published.clock.monotonic())
+    published.clock.unix_time().saturating_sub(published.clock.monotonic())
 }
 
 /// Returns the counter value for the current time, or `None` if the clock is implausible.
-fn counter_for_now(published: &PublishedState, clocks: &PeerClocks) -> Option<u64> {
-    let counter_time = counter_to_time(published.state.read().highest_counter());
+fn clock_based_counter(published: &PublishedState, clocks: &PeerClocks) -> Option<u64> {
+    let counter_time = counter_to_time(published.state.read().counter_upper_bound());
     let now = clocks.estimate_now(counter_time);
     if now.is_none() {
         tracing::warn!(

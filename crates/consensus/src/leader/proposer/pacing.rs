@@ -23,19 +23,19 @@ pub(super) const ROUND_TRIP_THRESHOLD: Duration = Duration::from_millis(10);
 /// An entry with this many commands is not delayed.
 const FULL_BATCH_COMMANDS: usize = 128;
 /// The leader counts as busy with this many entries in flight, or this many commands.
-const BUSY_ENTRIES: usize = 2;
-const BUSY_COMMANDS: usize = 16;
+const BUSY_ENTRIES_MIN: usize = 2;
+const BUSY_COMMANDS_MIN: usize = 16;
 
 /// The state of the delay before the next entry.
 #[derive(Default)]
-pub(super) struct Pacing {
+pub(super) struct Pacer {
     /// When the first command was delayed.
     delayed_since: Option<Duration>,
     /// The number of commands at the front of `ready` that were already found to be deferrable.
     deferrable_count: usize,
 }
 
-impl Pacing {
+impl Pacer {
     /// Returns how much longer to delay the `ready` commands, or `None` to propose them now.
     pub(super) fn delay(
         &mut self,
@@ -44,8 +44,8 @@ impl Pacing {
         state: &StateMachine,
         now: Duration,
     ) -> Option<Duration> {
-        let is_busy = in_flight.entries.load(Ordering::Acquire) >= BUSY_ENTRIES
-            || in_flight.commands.load(Ordering::Acquire) >= BUSY_COMMANDS;
+        let is_busy = in_flight.entries.load(Ordering::Acquire) >= BUSY_ENTRIES_MIN
+            || in_flight.commands.load(Ordering::Acquire) >= BUSY_COMMANDS_MIN;
         let may_wait =
             (1..FULL_BATCH_COMMANDS).contains(&ready.len()) && (is_busy || self.are_all_deferrable(ready, state));
         let remaining = may_wait.then(|| (*self.delayed_since.get_or_insert(now) + DELAY_MAX).saturating_sub(now));
@@ -61,7 +61,7 @@ impl Pacing {
     fn are_all_deferrable(&mut self, ready: &[Proposal], state: &StateMachine) -> bool {
         let is_deferrable = |proposal: &&Proposal| {
             codec::decode_command(&proposal.command)
-                .is_ok_and(|command| state.would_wait_behind_others(&command.operation))
+                .is_ok_and(|command| state.would_queue_behind_waiter(&command.operation))
         };
         self.deferrable_count += ready.iter().skip(self.deferrable_count).take_while(is_deferrable).count();
         self.deferrable_count >= ready.len()
@@ -77,9 +77,9 @@ mod tests {
 
     #[test]
     fn small_entry_is_delayed_briefly_only_when_leader_is_busy() {
-        let (mut pacing, state) = (Pacing::default(), StateMachine::new());
+        let (mut pacing, state) = (Pacer::default(), StateMachine::new());
         let mut delay_ms = |ready: usize, (entries, commands): (usize, usize), now_ms| {
-            let proposal = |_| Proposal { command: Bytes::new(), reply: Reply::discard() };
+            let proposal = |_| Proposal { command: Bytes::new(), reply: Reply::noop() };
             let ready: Vec<_> = (0..ready).map(proposal).collect();
             let in_flight =
                 InFlightCounts { entries: entries.into(), commands: commands.into(), ..InFlightCounts::default() };
@@ -91,7 +91,7 @@ mod tests {
         assert_eq!(delay_ms(1, (1, 1), 0), None);
         assert_eq!(delay_ms(FULL_BATCH_COMMANDS, (2, 2), 0), None);
         assert_eq!(delay_ms(1, (2, 2), 10), Some(3));
-        assert_eq!(delay_ms(5, (1, BUSY_COMMANDS), 12), Some(1), "later commands do not extend the delay");
+        assert_eq!(delay_ms(5, (1, BUSY_COMMANDS_MIN), 12), Some(1), "later commands do not extend the delay");
         assert_eq!(delay_ms(5, (2, 2), 13), None);
     }
 }

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
     use crate::types::{Entry, RaftId, Term, Vote};
 
-    fn id(term: u64, index: u64) -> LogId {
+    fn log_id(term: u64, index: u64) -> LogId {
         LogId { leader_id: LeaderId { term: Term(term), node_id: RaftId(1) }, index }
     }
 
@@ -56,10 +56,10 @@ mod tests {
         prev_log_id: Option<LogId>,
         entry: Option<LogId>,
     ) -> Option<LogId> {
-        let vote = Vote { leader_id: id(5, 0).leader_id, committed: true };
+        let vote = Vote { leader_id: log_id(5, 0).leader_id, committed: true };
         let entries = entry.map(|id| Entry::new(id, EntryPayload::Blank)).into_iter().collect();
-        let mut message = AppendEntriesRequest { vote, prev_log_id, leader_commit: Some(id(5, 14)), entries };
-        bound.clamp_commit(&mut message, (Some(id(term, 0).leader_id), Some(id(2, 4))));
+        let mut message = AppendEntriesRequest { vote, prev_log_id, leader_commit: Some(log_id(5, 14)), entries };
+        bound.clamp_commit(&mut message, (Some(log_id(term, 0).leader_id), Some(log_id(2, 4))));
         message.leader_commit
     }
 
@@ -67,22 +67,26 @@ mod tests {
     fn commit_is_dropped_if_append_does_not_match_log() {
         let bound = &mut CommitBound::default();
         assert_eq!(clamped_commit(bound, 2, None, None), None, "the first heartbeat");
-        assert_eq!(clamped_commit(bound, 2, Some(id(2, 5)), None), None, "beyond the log");
-        assert_eq!(clamped_commit(bound, 2, Some(id(3, 4)), None), None, "another entry at that index");
-        assert_eq!(clamped_commit(bound, 2, Some(id(5, 12)), Some(id(5, 13))), None);
-        assert_eq!(clamped_commit(bound, 2, Some(id(5, 13)), Some(id(5, 14))), None, "after a mismatched message");
-        assert_eq!(clamped_commit(bound, 6, Some(id(2, 4)), Some(id(5, 5))), None, "from a former leader");
+        assert_eq!(clamped_commit(bound, 2, Some(log_id(2, 5)), None), None, "beyond the log");
+        assert_eq!(clamped_commit(bound, 2, Some(log_id(3, 4)), None), None, "another entry at that index");
+        assert_eq!(clamped_commit(bound, 2, Some(log_id(5, 12)), Some(log_id(5, 13))), None);
+        assert_eq!(
+            clamped_commit(bound, 2, Some(log_id(5, 13)), Some(log_id(5, 14))),
+            None,
+            "after a mismatched message"
+        );
+        assert_eq!(clamped_commit(bound, 6, Some(log_id(2, 4)), Some(log_id(5, 5))), None, "from a former leader");
     }
 
     #[test]
     fn commit_is_clamped_to_last_entry_of_append() {
         let bound = &mut CommitBound::default();
-        assert_eq!(clamped_commit(bound, 2, Some(id(2, 3)), None), Some(id(2, 3)));
-        assert_eq!(clamped_commit(bound, 2, Some(id(2, 4)), Some(id(5, 5))), Some(id(5, 5)));
+        assert_eq!(clamped_commit(bound, 2, Some(log_id(2, 3)), None), Some(log_id(2, 3)));
+        assert_eq!(clamped_commit(bound, 2, Some(log_id(2, 4)), Some(log_id(5, 5))), Some(log_id(5, 5)));
         for index in 6..=15 {
             assert_eq!(
-                clamped_commit(bound, 5, Some(id(5, index - 1)), Some(id(5, index))),
-                Some(id(5, index.min(14)))
+                clamped_commit(bound, 5, Some(log_id(5, index - 1)), Some(log_id(5, index))),
+                Some(log_id(5, index.min(14)))
             );
         }
     }

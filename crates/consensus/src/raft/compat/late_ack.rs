@@ -35,7 +35,7 @@ pub(crate) struct AckFence(Arc<Mutex<u64>>);
 /// request.
 pub(crate) struct AckFilter {
     fence: AckFence,
-    conflicts: u64,
+    conflict_count: u64,
 }
 
 impl AckFences {
@@ -47,7 +47,7 @@ impl AckFences {
 impl AckFence {
     /// Increments the count if these heartbeat responses include a conflict. Must be awaited before openraft receives
     /// them.
-    pub(crate) async fn observe(&self, heartbeats: &[AppendRpcResult]) {
+    pub(crate) async fn record_conflicts(&self, heartbeats: &[AppendRpcResult]) {
         if heartbeats.iter().any(|response| matches!(response, Ok(Err(StreamAppendError::Conflict(_))))) {
             *self.0.lock().await += 1;
         }
@@ -55,8 +55,8 @@ impl AckFence {
 
     /// Creates a filter from the current conflict count. Must be called before the append stream opens.
     pub(crate) async fn into_filter(self) -> AckFilter {
-        let conflicts = *self.0.lock().await;
-        AckFilter { fence: self, conflicts }
+        let conflict_count = *self.0.lock().await;
+        AckFilter { fence: self, conflict_count }
     }
 }
 
@@ -73,7 +73,7 @@ impl AckFilter {
             drop(guard);
             let mut response = responses.next().await?;
             let conflicts = Arc::clone(&filter.fence.0).lock_owned().await;
-            if *conflicts != filter.conflicts && matches!(response, Ok(Ok(_))) {
+            if *conflicts != filter.conflict_count && matches!(response, Ok(Ok(_))) {
                 response = Err(network_error("the peer's log was rolled back after this append stream opened"));
             }
             Some((response, (filter, responses, Some(conflicts))))

@@ -13,18 +13,18 @@ const BACKOFF_MAX: Duration = Duration::from_millis(160);
 
 /// Returns the delays after consecutive failures. The sequence never ends.
 pub(crate) fn delays() -> impl Iterator<Item = Duration> {
-    std::iter::successors(Some(BACKOFF_INITIAL), |delay| Some(doubled(*delay)))
+    std::iter::successors(Some(BACKOFF_INITIAL), |delay| Some(next_delay(*delay)))
 }
 
-fn doubled(delay: Duration) -> Duration {
+fn next_delay(delay: Duration) -> Duration {
     (delay * 2).min(BACKOFF_MAX)
 }
 
 /// The delay before the next attempt. `None` unless the last attempt failed.
 #[derive(Default)]
-pub(crate) struct OpenBackoff(Option<Duration>);
+pub(crate) struct ReconnectBackoff(Option<Duration>);
 
-impl OpenBackoff {
+impl ReconnectBackoff {
     pub(crate) async fn wait(&self) {
         if let Some(delay) = self.0 {
             tokio::time::sleep(delay).await;
@@ -32,7 +32,7 @@ impl OpenBackoff {
     }
 
     pub(crate) fn record(&mut self, opened: bool) {
-        self.0 = (!opened).then(|| self.0.map_or(BACKOFF_INITIAL, doubled));
+        self.0 = (!opened).then(|| self.0.map_or(BACKOFF_INITIAL, next_delay));
     }
 }
 
@@ -43,7 +43,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn delay_doubles_up_to_limit_and_resets_after_success() {
-        let mut backoff = OpenBackoff::default();
+        let mut backoff = ReconnectBackoff::default();
         for (opened, delay_ms) in [(false, 20), (false, 40), (false, 80), (false, 160), (false, 160), (true, 0)] {
             backoff.record(opened);
             let start = now();

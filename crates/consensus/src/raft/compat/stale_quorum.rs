@@ -88,7 +88,7 @@ impl QuorumChecker {
         let mut peers = self.peers.lock();
         if peers.get(&id).is_none_or(|peer| peer.member != *member) {
             let (checks, receiver) = mpsc::channel(PENDING_CHECKS_MAX);
-            spawn(run_vote_checks(self.network.link(id, member, ConnectionPurpose::Control), receiver));
+            spawn(run_vote_checks(self.network.new_link(id, member, ConnectionPurpose::Control), receiver));
             peers.insert(id, PeerQueue { member: member.clone(), checks });
         }
         // A full queue means that the peer has been unresponsive for a long time, so the check fails.

@@ -25,35 +25,35 @@ use crate::transport::convert;
 use crate::types::{LeaderId, TypeConfig};
 
 /// How long a peer that still responds to heartbeats may take to store entries. This allows for disk stalls.
-pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const PERSIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sender's state for one append stream. Dropping it ends the request stream.
 pub(crate) struct AppendTracker {
     progress: Arc<StreamProgress>,
-    peer: Arc<PeerStats>,
+    peer_stats: Arc<PeerStats>,
     /// How long a response may take while the peer still responds to heartbeats.
     response_timeout: Duration,
     /// Ends the request stream. The HTTP/2 connection keeps polling a stream's requests even when its responses are no
     /// longer read. openraft generates the requests of all streams to a peer from shared state, so the old stream would
     /// consume requests that are meant for the next one.
-    abandoned: CancellationToken,
-    _abandon_guard: DropGuard,
+    cancel: CancellationToken,
+    _cancel_guard: DropGuard,
 }
 
 #[derive(Default)]
 struct StreamProgress {
     /// The number of requests that are awaiting a response.
-    outstanding: AtomicUsize,
+    pending_requests: AtomicUsize,
     all_sent: AtomicBool,
     /// The leader that sends the requests.
     leader: OnceLock<LeaderId>,
 }
 
 impl AppendTracker {
-    pub(crate) fn new(peer: Arc<PeerStats>, response_timeout: Duration) -> Self {
-        let abandoned = CancellationToken::new();
-        let guard = abandoned.clone().drop_guard();
-        Self { progress: Arc::default(), peer, response_timeout, abandoned, _abandon_guard: guard }
+    pub(crate) fn new(peer_stats: Arc<PeerStats>, response_timeout: Duration) -> Self {
+        let cancel = CancellationToken::new();
+        let guard = cancel.clone().drop_guard();
+        Self { progress: Arc::default(), peer_stats, response_timeout, cancel, _cancel_guard: guard }
     }
 
     /// Converts openraft's requests to their wire format, and counts them as they are sent. `network` supplies the
@@ -69,17 +69,17 @@ impl AppendTracker {
         let (sent, end) = (Arc::clone(&self.progress), Arc::clone(&self.progress));
         let requests = input.map(move |request| {
             failpoint!("peer_append::send::before", pass);
-            sent.outstanding.fetch_add(1, Ordering::AcqRel);
+            sent.pending_requests.fetch_add(1, Ordering::AcqRel);
             sent.leader.get_or_init(|| request.vote.leader_id);
             let (alone, voter_without_memory) =
-                (network.has_lost_quorum.load(Ordering::Relaxed), network.memory.out_of_memory_voter());
+                (network.has_lost_quorum.load(Ordering::Relaxed), network.memory_status.out_of_memory_voter());
             Some(pb::AppendRequest { alone, voter_without_memory, ..convert::append_to_pb(request) })
         });
         let end = stream::once(async move {
             end.all_sent.store(true, Ordering::Release);
             None
         });
-        requests.chain(end).filter_map(ready).take_until(self.abandoned.clone().cancelled_owned())
+        requests.chain(end).filter_map(ready).take_until(self.cancel.clone().cancelled_owned())
     }
 
     /// Returns this node's leader id in the requests, or `None` before the first request.
@@ -98,20 +98,22 @@ impl AppendTracker {
         let mut next = pin!(responses.message());
         let mut waited = Duration::ZERO;
         let result = loop {
-            let had_outstanding = self.progress.outstanding.load(Ordering::Acquire) > 0;
+            let had_outstanding = self.progress.pending_requests.load(Ordering::Acquire) > 0;
             match tokio::time::timeout(APPEND_TIMEOUT, &mut next).await {
                 Ok(result) => break result,
                 Err(_) if had_outstanding => waited += APPEND_TIMEOUT,
                 Err(_) => {}
             }
-            if waited >= self.response_timeout || !waited.is_zero() && !self.peer.has_responded_within(APPEND_TIMEOUT) {
+            if waited >= self.response_timeout
+                || !waited.is_zero() && !self.peer_stats.has_responded_within(APPEND_TIMEOUT)
+            {
                 return Some(Err(network_error("append request timed out")));
             }
         };
         match result {
             Ok(Some(response)) => {
-                self.progress.outstanding.fetch_sub(1, Ordering::AcqRel);
-                self.peer.set_out_of_memory(response.without_memory);
+                self.progress.pending_requests.fetch_sub(1, Ordering::AcqRel);
+                self.peer_stats.set_out_of_memory(response.without_memory);
                 failpoint!("peer_append::answer::after", pass);
                 Some(convert::append_result_from_pb(response).map_err(network_error))
             }
@@ -122,6 +124,6 @@ impl AppendTracker {
     }
 
     fn is_complete(&self) -> bool {
-        self.progress.all_sent.load(Ordering::Acquire) && self.progress.outstanding.load(Ordering::Acquire) == 0
+        self.progress.all_sent.load(Ordering::Acquire) && self.progress.pending_requests.load(Ordering::Acquire) == 0
     }
 }

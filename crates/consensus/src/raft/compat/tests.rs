@@ -25,24 +25,24 @@ use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::clock::Clock;
 use crate::types::runtime::spawn;
-use crate::types::timing::Timing;
+use crate::types::timing::AdaptiveTiming;
 use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
 struct LinkFixture {
     node: Node,
     link: PeerLink,
-    heartbeats: PeerLink,
+    heartbeat_link: PeerLink,
     _dirs: [TempDir; 2],
 }
 
 /// Starts a single-node cluster, and creates links to it from a simulated second node.
-async fn node_and_link() -> LinkFixture {
+async fn link_fixture() -> LinkFixture {
     let dirs = [TempDir::new().unwrap(), TempDir::new().unwrap()];
-    let (node, member) = testing::start(dirs[0].path()).await;
+    let (node, member) = testing::start_node(dirs[0].path()).await;
     let other = IdentityFile::open(dirs[1].path(), 2).unwrap();
-    other.join(node.state().cluster().unwrap()).unwrap();
+    other.record_cluster(node.state().cluster().unwrap()).unwrap();
     let book = AddressBook::new(String::new(), BTreeMap::new(), Vec::new());
-    let transport = Transport::new(Arc::new(other), Dialer::tcp(), book, Timing::default(), Clock::system());
+    let transport = Transport::new(Arc::new(other), Dialer::tcp(), book, AdaptiveTiming::default(), Clock::system());
     let published = PublishedState::new(Clock::system(), StateMachine::default(), 0, LEVEL_MAX, Arc::new(NoopObserver));
     let mut network = Network::new(
         transport,
@@ -50,9 +50,9 @@ async fn node_and_link() -> LinkFixture {
         published.urgent_commit.clone(),
         Duration::from_millis(100),
     );
-    let (link, heartbeats) =
+    let (link, heartbeat_link) =
         (network.new_client(RaftId(1), &member).await, network.new_heartbeat_client(RaftId(1), &member).await);
-    LinkFixture { node, link, heartbeats, _dirs: dirs }
+    LinkFixture { node, link, heartbeat_link, _dirs: dirs }
 }
 
 /// Higher than the term of any election in these tests.
@@ -71,7 +71,7 @@ fn rpc_option() -> RPCOption {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_shutdown_mid_stream_returns_error() {
-    let LinkFixture { node, mut link, _dirs, .. } = node_and_link().await;
+    let LinkFixture { node, mut link, _dirs, .. } = link_fixture().await;
     let requests = stream::once(ready(append_request())).chain(stream::pending());
     let mut responses = link.stream_append(Box::pin(requests), rpc_option()).await.unwrap();
     let first = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
@@ -83,7 +83,7 @@ async fn peer_shutdown_mid_stream_returns_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fully_acknowledged_stream_ends_without_error() {
-    let LinkFixture { node, mut link, _dirs, .. } = node_and_link().await;
+    let LinkFixture { node, mut link, _dirs, .. } = link_fixture().await;
     let mut responses = link.stream_append(stream::once(ready(append_request())), rpc_option()).await.unwrap();
     let first = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
     assert!(matches!(first, Some(Ok(Ok(_)))), "{first:?}");
@@ -95,7 +95,7 @@ async fn fully_acknowledged_stream_ends_without_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropping_response_stream_drops_request_stream() {
-    let LinkFixture { node, mut link, _dirs, .. } = node_and_link().await;
+    let LinkFixture { node, mut link, _dirs, .. } = link_fixture().await;
     let (held, mut released) = oneshot::channel::<()>();
     let requests = stream::once(ready(append_request())).chain(stream::pending()).map(move |request| {
         let _ = &held;
@@ -112,7 +112,7 @@ async fn dropping_response_stream_drops_request_stream() {
 /// All heartbeats share one stream, on which responses arrive in request order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn response_to_abandoned_heartbeat_is_not_reused() {
-    let LinkFixture { node, heartbeats: mut link, _dirs, .. } = node_and_link().await;
+    let LinkFixture { node, heartbeat_link: mut link, _dirs, .. } = link_fixture().await;
     // The node campaigns if it receives nothing for a while, so each round uses a higher term.
     let heartbeat = |round: u64, prev_log_id| {
         let vote =
@@ -143,10 +143,10 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
 /// From the leader's perspective, this follower acknowledged entries, was rolled back, and then rejected a heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ack_arriving_after_heartbeat_conflict_is_rejected() {
-    let LinkFixture { node, mut link, mut heartbeats, _dirs } = node_and_link().await;
+    let LinkFixture { node, mut link, mut heartbeat_link, _dirs } = link_fixture().await;
     let mut overtaken = link.stream_append(stream::once(ready(append_request())), rpc_option()).await.unwrap();
     let mut conflict =
-        heartbeats.stream_append(stream::once(ready(conflicting_request())), rpc_option()).await.unwrap();
+        heartbeat_link.stream_append(stream::once(ready(conflicting_request())), rpc_option()).await.unwrap();
     assert!(matches!(conflict.next().await, Some(Ok(Err(StreamAppendError::Conflict(_))))));
     let stale = overtaken.next().await;
     assert!(!matches!(stale, Some(Ok(Ok(_)))), "{stale:?}");
@@ -159,10 +159,10 @@ async fn ack_arriving_after_heartbeat_conflict_is_rejected() {
 /// An acknowledgement is guaranteed to have reached openraft's core only once openraft polls for the next one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeat_conflict_waits_for_ack_in_progress() {
-    let LinkFixture { node, mut link, mut heartbeats, _dirs } = node_and_link().await;
+    let LinkFixture { node, mut link, mut heartbeat_link, _dirs } = link_fixture().await;
     let mut responses = link.stream_append(stream::once(ready(append_request())), rpc_option()).await.unwrap();
     assert!(matches!(responses.next().await, Some(Ok(Ok(_)))));
-    let mut conflict = heartbeats.stream_append(stream::once(ready(conflicting_request())), rpc_option());
+    let mut conflict = heartbeat_link.stream_append(stream::once(ready(conflicting_request())), rpc_option());
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut conflict).await.is_err());
     assert!(responses.next().await.is_none());
     assert!(matches!(conflict.await.unwrap().next().await, Some(Ok(Err(StreamAppendError::Conflict(_))))));
@@ -171,9 +171,9 @@ async fn heartbeat_conflict_waits_for_ack_in_progress() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn vote_check_succeeds_only_for_peers_current_vote() {
-    let LinkFixture { node, heartbeats, _dirs, .. } = node_and_link().await;
+    let LinkFixture { node, heartbeat_link, _dirs, .. } = link_fixture().await;
     let (checks, receiver) = mpsc::channel(1);
-    spawn(run_vote_checks(heartbeats, receiver));
+    spawn(run_vote_checks(heartbeat_link, receiver));
     // Once the node has seen the later vote, a check for the earlier vote must fail, although it succeeded before.
     let (earlier, later) = (append_request().vote, conflicting_request().vote);
     for (vote, expected) in [(earlier, true), (later, true), (earlier, false)] {

@@ -25,7 +25,7 @@ use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Term, TypeConfig,
 /// Small enough that each run fills several segments and reads entries back from disk.
 const LIMITS: WalLimits = WalLimits { segment_bytes: 8 << 10, cached_entries: 5, unwritten_bytes_max: 1 << 20 };
 const RUNS: u64 = 24;
-const STEPS: usize = 40;
+const STEPS_PER_RUN: usize = 40;
 const PAYLOAD_BYTES_MAX: usize = 300;
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
@@ -37,7 +37,7 @@ pub(crate) struct SmallSegmentBackend;
 
 impl Backend for SmallSegmentBackend {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
-        wal::open_with(dir, LIMITS)
+        wal::open_with_limits(dir, LIMITS)
     }
 
     fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
@@ -53,7 +53,7 @@ impl Backend for SmallSegmentBackend {
     }
 }
 
-fn open(dir: &Path) -> Result<LogStore, super::LogError> {
+fn open_log(dir: &Path) -> Result<LogStore, super::LogError> {
     LogStore::open(dir, &Storage::new(Arc::new(SmallSegmentBackend)))
 }
 
@@ -61,13 +61,13 @@ fn open(dir: &Path) -> Result<LogStore, super::LogError> {
 #[derive(Clone, Default)]
 struct ExpectedLog {
     /// Entries that were acknowledged and have not been truncated or purged since.
-    acknowledged: BTreeMap<u64, Entry>,
+    acked_entries: BTreeMap<u64, Entry>,
     /// Every entry ever written at each index.
-    written: BTreeMap<u64, Vec<Entry>>,
-    vote: Option<Vote>,
-    votes: Vec<Vote>,
+    written_entries: BTreeMap<u64, Vec<Entry>>,
+    acked_vote: Option<Vote>,
+    written_votes: Vec<Vote>,
     /// The highest index that may have been purged.
-    purged: Option<u64>,
+    purged_index: Option<u64>,
 }
 
 /// A kind of simulated crash.
@@ -93,17 +93,17 @@ struct CrashRun {
     next_index: u64,
     term: u64,
     /// The commit index. Committed entries are never truncated.
-    committed: Option<u64>,
+    commit_index: Option<u64>,
     expected: ExpectedLog,
 }
 
 impl CrashRun {
     fn new(seed: u64) -> Self {
         let dir = TempDir::new().unwrap();
-        let log = open(dir.path()).unwrap();
+        let log = open_log(dir.path()).unwrap();
         let rng = StdRng::seed_from_u64(seed);
         let (entries, expected) = (BTreeMap::new(), ExpectedLog::default());
-        Self { rng, seed, dir, log, entries, next_index: 0, term: 1, committed: None, expected }
+        Self { rng, seed, dir, log, entries, next_index: 0, term: 1, commit_index: None, expected }
     }
 
     fn leader(&self) -> LeaderId {
@@ -130,7 +130,7 @@ impl CrashRun {
             let byte = if self.rng.random_bool(0.2) { 0 } else { self.rng.random() };
             let payload = EntryPayload::Normal(BatchBytes(Bytes::from(vec![byte; length])));
             let entry = Entry { log_id: LogId { leader_id, index: self.next_index }, payload };
-            self.expected.written.entry(self.next_index).or_default().push(entry.clone());
+            self.expected.written_entries.entry(self.next_index).or_default().push(entry.clone());
             self.entries.insert(self.next_index, entry.clone());
             batch.push(entry);
             self.next_index += 1;
@@ -147,15 +147,15 @@ impl CrashRun {
     async fn vote(&mut self) {
         self.term += self.rng.random_range(1..3);
         let vote = Vote { leader_id: self.leader(), committed: self.rng.random_bool(0.5) };
-        self.expected.votes.push(vote);
+        self.expected.written_votes.push(vote);
         self.log.save_vote(&vote).await.unwrap();
-        self.expected.vote = Some(vote);
+        self.expected.acked_vote = Some(vote);
         self.acknowledge_all();
     }
 
     /// Truncates the log as a follower does for a new leader, which always has a higher term.
     async fn truncate(&mut self) {
-        let first = self.expected.purged.max(self.committed).map_or(0, |index| index + 1);
+        let first = self.expected.purged_index.max(self.commit_index).map_or(0, |index| index + 1);
         if self.next_index <= first {
             return;
         }
@@ -163,9 +163,9 @@ impl CrashRun {
         let from = self.rng.random_range(first..self.next_index);
         let last = from.checked_sub(1).map(|index| match self.entries.get(&index) {
             Some(entry) => entry.log_id,
-            None => self.log.purged().unwrap(),
+            None => self.log.last_purged_id().unwrap(),
         });
-        self.expected.acknowledged.retain(|index, _| *index < from);
+        self.expected.acked_entries.retain(|index, _| *index < from);
         self.log.truncate_after(last).await.unwrap();
         self.entries.retain(|index, _| *index < from);
         self.next_index = from;
@@ -174,15 +174,15 @@ impl CrashRun {
     async fn purge(&mut self) {
         let Some((_, through)) = self.entries.iter().nth(self.rng.random_range(0..8)) else { return };
         let id = through.log_id;
-        self.expected.acknowledged.retain(|index, _| *index > id.index);
-        self.expected.purged = Some(id.index);
+        self.expected.acked_entries.retain(|index, _| *index > id.index);
+        self.expected.purged_index = Some(id.index);
         self.log.purge(id).await.unwrap();
         self.entries.retain(|index, _| *index > id.index);
     }
 
     async fn commit(&mut self) {
         let Some((index, entry)) = self.entries.iter().nth(self.rng.random_range(0..4)) else { return };
-        self.committed = self.committed.max(Some(*index));
+        self.commit_index = self.commit_index.max(Some(*index));
         self.log.save_committed(Some(entry.log_id)).await.unwrap();
     }
 
@@ -192,12 +192,12 @@ impl CrashRun {
         self.acknowledge_all();
         // Drop the old store first, so that there are never two writers.
         let other = TempDir::new().unwrap();
-        self.log = open(other.path()).unwrap();
-        self.log = open(self.dir.path()).unwrap();
+        self.log = open_log(other.path()).unwrap();
+        self.log = open_log(self.dir.path()).unwrap();
     }
 
     fn acknowledge_all(&mut self) {
-        self.expected.acknowledged.clone_from(&self.entries);
+        self.expected.acked_entries.clone_from(&self.entries);
     }
 
     /// Simulates a crash on a copy of the directory, and checks the recovered log.
@@ -216,8 +216,8 @@ impl CrashRun {
             }
         }
         let seed = self.seed;
-        match open(copy.path()) {
-            Ok(mut log) => check(&expected, &mut log, &format!("life {seed}, {crash:?} {context}")).await,
+        match open_log(copy.path()) {
+            Ok(mut log) => check_recovered_log(&expected, &mut log, &format!("life {seed}, {crash:?} {context}")).await,
             Err(error) => {
                 let may_reject = matches!(crash, Crash::Truncation | Crash::BitFlip);
                 assert!(may_reject, "life {seed}, {crash:?} {context}: refused: {error}");
@@ -233,7 +233,7 @@ impl CrashRun {
         let file = newest_file(self.dir.path());
         let before = fs::read(&file).unwrap();
         self.append().await;
-        expected.written.clone_from(&self.expected.written);
+        expected.written_entries.clone_from(&self.expected.written_entries);
         self.log.close().await.unwrap();
         self.acknowledge_all();
         copy_dir(self.dir.path(), copy);
@@ -283,21 +283,21 @@ impl CrashRun {
     }
 }
 
-async fn check(expected: &ExpectedLog, log: &mut LogStore, context: &str) {
+async fn check_recovered_log(expected: &ExpectedLog, log: &mut LogStore, context: &str) {
     let vote = log.read_vote().await.unwrap();
-    assert!(vote >= expected.vote, "{context}: vote {vote:?} after {:?}", expected.vote);
-    assert!(vote.is_none_or(|vote| expected.votes.contains(&vote)), "{context}: {vote:?} was never saved");
-    let first = log.purged().map_or(0, |id| id.index + 1);
-    assert!(first <= expected.purged.map_or(0, |index| index + 1), "{context}: purged up to {first}");
+    assert!(vote >= expected.acked_vote, "{context}: vote {vote:?} after {:?}", expected.acked_vote);
+    assert!(vote.is_none_or(|vote| expected.written_votes.contains(&vote)), "{context}: {vote:?} was never saved");
+    let first = log.last_purged_id().map_or(0, |id| id.index + 1);
+    assert!(first <= expected.purged_index.map_or(0, |index| index + 1), "{context}: purged up to {first}");
     // Corruption within a record may only be detected when the record is read.
     let Ok(entries) = log.try_get_log_entries(first..u64::MAX).await else { return };
     let found: BTreeMap<u64, Entry> = entries.into_iter().map(|entry| (entry.log_id.index, entry)).collect();
-    for (index, entry) in &expected.acknowledged {
+    for (index, entry) in &expected.acked_entries {
         assert_eq!(found.get(index), Some(entry), "{context}: entry {index} was acknowledged");
     }
     assert!(found.keys().copied().eq(first..first + found.len() as u64), "{context}: gaps in {:?}", found.keys());
     for (index, entry) in &found {
-        let was_written = expected.written.get(index).is_some_and(|written| written.contains(entry));
+        let was_written = expected.written_entries.get(index).is_some_and(|written| written.contains(entry));
         assert!(was_written, "{context}: entry {index} was never written");
     }
 }
@@ -338,7 +338,7 @@ fn copy_dir(from: &Path, to: &Path) {
 async fn acknowledged_data_survives_crash_or_open_fails_with_path() {
     for seed in 0..RUNS {
         let mut run = CrashRun::new(seed);
-        for _ in 0..STEPS {
+        for _ in 0..STEPS_PER_RUN {
             run.step().await;
             if run.rng.random_bool(0.3) {
                 for _ in 0..CRASHES_PER_STEP {

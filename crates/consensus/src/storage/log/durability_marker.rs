@@ -22,17 +22,17 @@ use super::record::{StoredLogId, StoredVote};
 pub(super) const SLOT_BYTES: usize = 64;
 const SLOTS: u64 = 2;
 /// Any bytes after the slots are ignored.
-const BYTES_MAX: usize = SLOT_BYTES * SLOTS as usize;
+const FILE_BYTES_MAX: usize = SLOT_BYTES * SLOTS as usize;
 /// Size of the version, sequence number, presence flags, log id and vote. The CRC follows them.
 pub(super) const CONTENT_BYTES: usize = 1 + 8 + 1 + 24 + 24;
 const VERSION: u8 = 1;
-const HAS_LAST: u8 = 1;
+const HAS_LOG_ID: u8 = 1;
 const HAS_VOTE: u8 = 2;
 
 /// The log's last acknowledged state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct DurabilityMarker {
-    pub(super) last: Option<StoredLogId>,
+    pub(super) last_log_id: Option<StoredLogId>,
     pub(super) vote: Option<StoredVote>,
 }
 
@@ -48,7 +48,7 @@ pub trait MarkerStorage: Send + 'static {
 
 impl MarkerStorage for File {
     fn read(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; usize::try_from(self.metadata()?.len()).unwrap_or(usize::MAX).min(BYTES_MAX)];
+        let mut bytes = vec![0; usize::try_from(self.metadata()?.len()).unwrap_or(usize::MAX).min(FILE_BYTES_MAX)];
         self.read_exact_at(&mut bytes, 0)?;
         Ok(bytes)
     }
@@ -125,11 +125,12 @@ impl MarkerFile {
 }
 
 pub(super) fn encode(sequence: u64, marker: DurabilityMarker) -> [u8; SLOT_BYTES] {
-    let flags = if marker.last.is_some() { HAS_LAST } else { 0 } | if marker.vote.is_some() { HAS_VOTE } else { 0 };
+    let flags =
+        if marker.last_log_id.is_some() { HAS_LOG_ID } else { 0 } | if marker.vote.is_some() { HAS_VOTE } else { 0 };
     let mut content = vec![VERSION];
     content.extend_from_slice(&sequence.to_le_bytes());
     content.push(flags);
-    match marker.last {
+    match marker.last_log_id {
         Some(last) => last.write_to(&mut content),
         None => content.extend_from_slice(&[0; 24]),
     }
@@ -157,10 +158,11 @@ pub(super) fn decode(bytes: &[u8; SLOT_BYTES]) -> io::Result<Option<(u64, Durabi
     }
     let sequence = u64::from_le_bytes(content[1..9].try_into().map_err(io::Error::other)?);
     let flags = content[9];
-    let last = StoredLogId::read_from(&mut &content[10..34])?;
+    let last_log_id = StoredLogId::read_from(&mut &content[10..34])?;
     let vote = StoredVote::read_from(&mut &content[34..58])?;
-    let (last, vote) = ((flags & HAS_LAST != 0).then_some(last), (flags & HAS_VOTE != 0).then_some(vote));
-    Ok(Some((sequence, DurabilityMarker { last, vote })))
+    let (last_log_id, vote) =
+        ((flags & HAS_LOG_ID != 0).then_some(last_log_id), (flags & HAS_VOTE != 0).then_some(vote));
+    Ok(Some((sequence, DurabilityMarker { last_log_id, vote })))
 }
 
 fn corruption_error(text: String) -> io::Error {

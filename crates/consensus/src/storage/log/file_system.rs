@@ -22,7 +22,7 @@ const DSYNC_FILE_SYSTEMS: [(FsWord, &str); 8] = [
 /// Returns whether writes in `dir` are durable without a separate fsync, and logs the result.
 pub(super) fn supports_dsync_writes(dir: &Path) -> bool {
     let kind = statfs(dir).map(|found| found.f_type);
-    let known = kind.as_ref().ok().and_then(|kind| name_if_supported(*kind));
+    let known = kind.as_ref().ok().and_then(|kind| dsync_fs_name(*kind));
     match (known, kind) {
         (Some(file_system), _) => tracing::info!(file_system, "the log uses synchronous direct writes"),
         (None, Ok(kind)) => {
@@ -35,7 +35,7 @@ pub(super) fn supports_dsync_writes(dir: &Path) -> bool {
     known.is_some()
 }
 
-fn name_if_supported(kind: FsWord) -> Option<&'static str> {
+fn dsync_fs_name(kind: FsWord) -> Option<&'static str> {
     DSYNC_FILE_SYSTEMS.iter().find(|(known, _)| *known == kind).map(|(_, name)| *name)
 }
 
@@ -46,12 +46,12 @@ mod tests {
     #[test]
     fn only_allowlisted_file_systems_skip_fsync() {
         for (kind, name) in [(0xEF53, "ext4"), (0x5846_5342, "xfs"), (0x794C_7630, "overlay")] {
-            assert_eq!(name_if_supported(kind), Some(name));
+            assert_eq!(dsync_fs_name(kind), Some(name));
         }
         let remote = [("fuse", 0x6573_5546), ("nfs", 0x6969), ("cifs", 0xFF53_4D42), ("smb2", 0xFE53_4D42)];
         let others = [("9p", 0x0102_1997), ("ceph", 0x00C3_6400), ("lustre", 0x0BD0_0BD0), ("nothing", 0)];
         for (name, kind) in remote.into_iter().chain(others) {
-            assert_eq!(name_if_supported(kind), None, "{name}");
+            assert_eq!(dsync_fs_name(kind), None, "{name}");
         }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) enum SyncWaiter {
     /// An append from openraft.
     Append(IOFlushed<TypeConfig>),
     /// Any other operation, such as saving a vote.
-    Task(oneshot::Sender<io::Result<()>>),
+    Oneshot(oneshot::Sender<io::Result<()>>),
 }
 
 impl SyncWaiter {
@@ -38,7 +38,7 @@ impl SyncWaiter {
         match self {
             Self::Append(flushed) => flushed.io_completed(result),
             // The receiver may have been dropped.
-            Self::Task(done) => drop(done.send(result)),
+            Self::Oneshot(done) => drop(done.send(result)),
         }
     }
 }
@@ -47,8 +47,8 @@ impl SyncWaiter {
 pub struct SyncCompletion {
     waiters: Vec<SyncWaiter>,
     /// The log state that is durable once this fsync completes.
-    durable: DurabilityMarker,
-    truncations: u64,
+    marker: DurabilityMarker,
+    truncation_count: u64,
     started_at: Instant,
     flusher: Arc<Flusher>,
 }
@@ -57,7 +57,7 @@ impl SyncCompletion {
     /// Completes the sync with `result`.
     pub fn report(mut self, result: io::Result<()>) {
         let result = result.and_then(|()| failpoint!("log::sync::after"));
-        let result = result.and_then(|()| self.flusher.update_marker(self.durable, self.truncations));
+        let result = result.and_then(|()| self.flusher.update_marker(self.marker, self.truncation_count));
         for waiter in self.waiters.drain(..) {
             waiter.complete(clone_result(&result));
         }
@@ -85,7 +85,7 @@ fn clone_result(result: &io::Result<()>) -> io::Result<()> {
 #[derive(Default)]
 struct SyncQueue {
     waiters: Vec<SyncWaiter>,
-    in_flight: bool,
+    is_syncing: bool,
     /// Set once an fsync has failed. Nothing may be acknowledged afterwards, even if a later fsync would succeed.
     failure: Option<String>,
 }
@@ -101,7 +101,7 @@ pub(crate) struct Flusher {
 struct MarkerState {
     file: MarkerFile,
     /// Number of times that the log has been truncated.
-    truncations: u64,
+    truncation_count: u64,
 }
 
 impl Flusher {
@@ -109,7 +109,7 @@ impl Flusher {
     /// task, because the worker that reports a completed fsync must not block on the log's mutex.
     pub(super) fn start(log: &Arc<Mutex<Box<dyn Wal>>>, file: MarkerFile) -> Arc<Self> {
         let (wake_sender, mut wake) = mpsc::unbounded_channel();
-        let marker_state = Mutex::new(MarkerState { file, truncations: 0 });
+        let marker_state = Mutex::new(MarkerState { file, truncation_count: 0 });
         let flusher =
             Arc::new(Self { queue: Mutex::default(), marker_state, wake_sender, sync_durations: Histogram::default() });
         let (log, weak) = (Arc::downgrade(log), Arc::downgrade(&flusher));
@@ -127,7 +127,7 @@ impl Flusher {
         let idle = {
             let mut queue = self.queue.lock();
             queue.waiters.push(waiter);
-            !queue.in_flight
+            !queue.is_syncing
         };
         if idle {
             self.flush(log);
@@ -145,17 +145,22 @@ impl Flusher {
             drop(queue);
             return waiters.into_iter().for_each(|waiters| waiters.complete(clone_result(&result)));
         }
-        if waiters.is_empty() || queue.in_flight {
+        if waiters.is_empty() || queue.is_syncing {
             queue.waiters = waiters;
             return;
         }
-        queue.in_flight = true;
+        queue.is_syncing = true;
         drop(queue);
         let state = log.state();
-        let durable = DurabilityMarker { last: state.last, vote: state.vote };
-        let truncations = self.marker_state.lock().truncations;
-        let completion =
-            SyncCompletion { waiters, durable, truncations, started_at: histogram::now(), flusher: Arc::clone(self) };
+        let marker = DurabilityMarker { last_log_id: state.last_log_id, vote: state.vote };
+        let truncation_count = self.marker_state.lock().truncation_count;
+        let completion = SyncCompletion {
+            waiters,
+            marker,
+            truncation_count,
+            started_at: histogram::now(),
+            flusher: Arc::clone(self),
+        };
         if let Err(error) = log.sync(completion) {
             self.finish_sync(Err(error));
         }
@@ -166,10 +171,11 @@ impl Flusher {
         failpoint!("log::mark::before")?;
         let mut marker_state = self.marker_state.lock();
         let current = marker_state.file.get();
-        debug_assert!(truncations <= marker_state.truncations, "the truncation count never decreases");
+        debug_assert!(truncations <= marker_state.truncation_count, "the truncation count never decreases");
         // If the log was truncated during this fsync, `durable.last` may have been removed and must not be recorded.
-        let last = if truncations == marker_state.truncations { durable.last } else { current.last };
-        let marker = DurabilityMarker { last, vote: durable.vote };
+        let last_log_id =
+            if truncations == marker_state.truncation_count { durable.last_log_id } else { current.last_log_id };
+        let marker = DurabilityMarker { last_log_id, vote: durable.vote };
         let file = &mut marker_state.file;
         if marker.vote == current.vote { file.set(marker) } else { file.set_durably(marker) }?;
         failpoint!("log::mark::after")
@@ -178,14 +184,14 @@ impl Flusher {
     /// Durably lowers the marker to `last`. Must be called before the log is truncated to `last`.
     pub(super) fn prepare_truncation(&self, last: Option<StoredLogId>) -> io::Result<()> {
         let mut marker_state = self.marker_state.lock();
-        marker_state.truncations += 1;
+        marker_state.truncation_count += 1;
         let current = marker_state.file.get();
-        marker_state.file.set_durably(DurabilityMarker { last: current.last.min(last), ..current })
+        marker_state.file.set_durably(DurabilityMarker { last_log_id: current.last_log_id.min(last), ..current })
     }
 
     fn finish_sync(&self, result: io::Result<()>) {
         let mut queue = self.queue.lock();
-        queue.in_flight = false;
+        queue.is_syncing = false;
         if let Err(error) = result {
             tracing::error!(%error, "failed to sync the log; stopping this node");
             queue.failure.get_or_insert_with(|| format!("an earlier fsync of the log failed: {error}"));

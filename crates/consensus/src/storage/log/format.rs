@@ -12,7 +12,7 @@ pub(super) const BLOCK_BYTES: usize = 4_096;
 const MAGIC: [u8; 8] = *b"LHLOGSEG";
 const VERSION: u8 = 1;
 /// Size of a record's prefix, which holds the length of the body and the checksum.
-pub(super) const PREFIX_BYTES: usize = 8;
+pub(super) const RECORD_PREFIX_BYTES: usize = 8;
 
 /// The header of a segment, with the state of the log when the segment was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,8 +36,8 @@ impl SegmentHeader {
         bytes.push(VERSION);
         bytes.extend_from_slice(&self.number.to_le_bytes());
         bytes.extend_from_slice(&self.prev_checksum.to_le_bytes());
-        for id in [self.state.last, self.state.purged, self.state.committed] {
-            write_id(id, &mut bytes);
+        for id in [self.state.last_log_id, self.state.last_purged_id, self.state.committed_id] {
+            write_log_id(id, &mut bytes);
         }
         bytes.push(u8::from(self.state.vote.is_some()));
         if let Some(vote) = self.state.vote {
@@ -66,13 +66,17 @@ impl SegmentHeader {
         }
         let number = u64::from_le_bytes(read_array(&mut bytes)?);
         let prev_checksum = u32::from_le_bytes(read_array(&mut bytes)?);
-        let (last, purged, committed) = (read_id(&mut bytes)?, read_id(&mut bytes)?, read_id(&mut bytes)?);
+        let (last_log_id, last_purged_id, committed_id) =
+            (read_log_id(&mut bytes)?, read_log_id(&mut bytes)?, read_log_id(&mut bytes)?);
         let vote = read_flag(&mut bytes)?.then(|| StoredVote::read_from(&mut bytes)).transpose()?;
         let checksum = crc32fast::hash(&block[..block.len() - bytes.len()]);
         if u32::from_le_bytes(read_array(&mut bytes)?) != checksum || bytes.iter().any(|byte| *byte != 0) {
             return Err(corruption_error("invalid log file header".to_owned()));
         }
-        Ok(Some((Self { number, prev_checksum, state: WalState { last, purged, committed, vote } }, checksum)))
+        Ok(Some((
+            Self { number, prev_checksum, state: WalState { last_log_id, last_purged_id, committed_id, vote } },
+            checksum,
+        )))
     }
 }
 
@@ -99,7 +103,7 @@ impl Record {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
         }
         let start = out.len();
-        out.extend_from_slice(&[0; PREFIX_BYTES]);
+        out.extend_from_slice(&[0; RECORD_PREFIX_BYTES]);
         match self {
             Self::Entry(id, payload) => {
                 out.push(1);
@@ -108,7 +112,7 @@ impl Record {
             }
             Self::Truncate(last) => {
                 out.push(2);
-                write_id(*last, out);
+                write_log_id(*last, out);
             }
             Self::Purge(through) => {
                 out.push(3);
@@ -123,7 +127,7 @@ impl Record {
                 through.write_to(out);
             }
         }
-        let (prefix, body) = out[start..].split_at_mut(PREFIX_BYTES);
+        let (prefix, body) = out[start..].split_at_mut(RECORD_PREFIX_BYTES);
         let length = u32::try_from(body.len()).expect("an entry is under 4 GiB").to_le_bytes();
         let checksum = checksum(prev_checksum, length, body);
         prefix[..4].copy_from_slice(&length);
@@ -139,14 +143,14 @@ impl Record {
         let Some(mut body) = rest.get(..u32::from_le_bytes(*length) as usize).filter(|body| !body.is_empty()) else {
             return Ok(None);
         };
-        let (sum, end) = (u32::from_le_bytes(*sum), PREFIX_BYTES + body.len());
+        let (sum, end) = (u32::from_le_bytes(*sum), RECORD_PREFIX_BYTES + body.len());
         if checksum(prev_checksum, *length, body) != sum {
             return Ok(None);
         }
         let [kind] = read_array(&mut body)?;
         let record = match kind {
             1 => Self::Entry(StoredLogId::read_from(&mut body)?, StoredPayload::read_from(&mut body)?),
-            2 => Self::Truncate(read_id(&mut body)?),
+            2 => Self::Truncate(read_log_id(&mut body)?),
             3 => Self::Purge(StoredLogId::read_from(&mut body)?),
             4 => Self::Vote(StoredVote::read_from(&mut body)?),
             5 => Self::Commit(StoredLogId::read_from(&mut body)?),
@@ -166,14 +170,14 @@ pub(super) fn checksum(prev_checksum: u32, length: [u8; 4], body: &[u8]) -> u32 
     hasher.finalize()
 }
 
-fn write_id(id: Option<StoredLogId>, out: &mut Vec<u8>) {
+fn write_log_id(id: Option<StoredLogId>, out: &mut Vec<u8>) {
     out.push(u8::from(id.is_some()));
     if let Some(id) = id {
         id.write_to(out);
     }
 }
 
-fn read_id(bytes: &mut &[u8]) -> io::Result<Option<StoredLogId>> {
+fn read_log_id(bytes: &mut &[u8]) -> io::Result<Option<StoredLogId>> {
     read_flag(bytes)?.then(|| StoredLogId::read_from(bytes)).transpose()
 }
 
@@ -192,6 +196,6 @@ pub(super) fn read_array<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u8; N
     Ok(*taken)
 }
 
-pub(super) fn corruption_error(what: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("corrupt: {what}"))
+pub(super) fn corruption_error(message: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("corrupt: {message}"))
 }

@@ -77,7 +77,7 @@ pub(crate) enum LogError {
 /// The log and the vote of one node. Cheap to clone, and clones serve as openraft's log readers.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    log: Arc<Mutex<Box<dyn Wal>>>,
+    wal: Arc<Mutex<Box<dyn Wal>>>,
     flusher: Arc<Flusher>,
 }
 
@@ -89,7 +89,7 @@ impl LogStore {
         let format_path = dir.join(FORMAT_FILE);
         if files::read_record(&format_path, FORMAT_MAGIC, FORMAT_VERSION)?.is_none() {
             // An empty directory is allowed, because a crash while creating the log leaves one behind.
-            if !is_empty(&log_dir).map_err(io)? || dir.join(MARKER_FILE).exists() {
+            if !is_empty_dir(&log_dir).map_err(io)? || dir.join(MARKER_FILE).exists() {
                 let problem = format!("{} is missing", format_path.display());
                 return Err(io(io::Error::new(io::ErrorKind::InvalidData, problem)));
             }
@@ -101,31 +101,31 @@ impl LogStore {
         }
         let marker_path = dir.join(MARKER_FILE);
         failpoint!("log::open::before").map_err(io)?;
-        let log = storage.backend().open_log(&log_dir).map_err(io)?;
+        let wal = storage.backend().open_log(&log_dir).map_err(io)?;
         failpoint!("log::open::after").map_err(io)?;
         let marker = storage.backend().open_marker(&marker_path).map_err(io)?;
         let marker = MarkerFile::open(marker, &marker_path).map_err(io)?;
-        check_against_marker(&log.state(), &marker).map_err(io)?;
-        let log = Arc::new(Mutex::new(log));
-        Ok(Self { flusher: Flusher::start(&log, marker), log })
+        check_against_marker(&wal.state(), &marker).map_err(io)?;
+        let wal = Arc::new(Mutex::new(wal));
+        Ok(Self { flusher: Flusher::start(&wal, marker), wal })
     }
 
-    pub(crate) fn last(&self) -> Option<LogId> {
-        self.log.lock().state().last.map(LogId::from)
+    pub(crate) fn last_log_id(&self) -> Option<LogId> {
+        self.wal.lock().state().last_log_id.map(LogId::from)
     }
 
     /// Returns the leader that this node has voted for, and the id of the last entry.
-    pub(crate) fn vote_and_last(&self) -> (Option<LeaderId>, Option<LogId>) {
-        let state = self.log.lock().state();
-        (state.vote.map(|vote| Vote::from(vote).leader_id), state.last.map(LogId::from))
+    pub(crate) fn vote_and_last_id(&self) -> (Option<LeaderId>, Option<LogId>) {
+        let state = self.wal.lock().state();
+        (state.vote.map(|vote| Vote::from(vote).leader_id), state.last_log_id.map(LogId::from))
     }
 
-    pub(crate) fn purged(&self) -> Option<LogId> {
-        self.log.lock().state().purged.map(LogId::from)
+    pub(crate) fn last_purged_id(&self) -> Option<LogId> {
+        self.wal.lock().state().last_purged_id.map(LogId::from)
     }
 
-    pub(crate) fn committed(&self) -> Option<LogId> {
-        self.log.lock().state().committed.map(LogId::from)
+    pub(crate) fn committed_id(&self) -> Option<LogId> {
+        self.wal.lock().state().committed_id.map(LogId::from)
     }
 
     /// Returns the available entries in `from..to`, limited to `bytes_max` but at least one. Blocks if they are not
@@ -134,28 +134,28 @@ impl LogStore {
         if from >= to {
             return Ok(Vec::new());
         }
-        let stored = self.log.lock().read(from, to, bytes_max)?;
+        let stored = self.wal.lock().read(from, to, bytes_max)?;
         stored.into_iter().map(from_stored).collect()
     }
 
     /// Like [`Self::read`], but reads from disk on a blocking thread, without holding the log's mutex.
-    async fn read_or_fetch(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read_async(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         if from >= to {
             return Ok(Vec::new());
         }
         loop {
             let (fetch, purged) = {
-                let log = self.log.lock();
+                let log = self.wal.lock();
                 let Some(fetch) = log.prepare_disk_read(from, to, bytes_max) else {
                     // The entries stay cached while the log is locked.
                     let stored = log.read(from, to, bytes_max)?;
                     drop(log);
                     return stored.into_iter().map(from_stored).collect();
                 };
-                (fetch, log.state().purged)
+                (fetch, log.state().last_purged_id)
             };
             let stored = spawn_blocking(fetch).await.map_err(io::Error::other)?;
-            if stored.is_err() && self.log.lock().state().purged != purged {
+            if stored.is_err() && self.wal.lock().state().last_purged_id != purged {
                 // The log was purged during the read, so the segment may have been recycled.
                 continue;
             }
@@ -169,28 +169,28 @@ impl LogStore {
 
     /// If the log is larger than `bytes_max`, returns the index to purge through to shrink it to about half of that.
     pub(crate) fn purge_point_for_size(&self, bytes_max: u64) -> Option<u64> {
-        let log = self.log.lock();
+        let log = self.wal.lock();
         log.purge_point_for_size(bytes_max).and_then(|_| log.purge_point_for_size(bytes_max / 2))
     }
 
     /// Returns whether the log has a different entry at the index of `id`.
     pub(crate) fn conflicts_with(&self, id: LogId) -> io::Result<bool> {
-        let found = self.log.lock().read(id.index, id.index.saturating_add(1), 1)?;
+        let found = self.wal.lock().read(id.index, id.index.saturating_add(1), 1)?;
         Ok(found.first().is_some_and(|(found, _)| LogId::from(*found) != id))
     }
 
     /// Waits until everything written so far is durable.
     async fn sync(&self) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
-        self.flusher.sync(&mut **self.log.lock(), SyncWaiter::Task(done));
+        self.flusher.sync(&mut **self.wal.lock(), SyncWaiter::Oneshot(done));
         synced.await.map_err(|_| io::Error::other("the log worker has stopped"))?
     }
 
     fn purge_unsynced(&self, id: StoredLogId) -> io::Result<()> {
-        let mut log = self.log.lock();
+        let mut log = self.wal.lock();
         // A former leader may have left a last entry with a higher term but a lower index than the snapshot's `id`.
         // Removing it is a truncation, so the marker must be lowered first.
-        if log.state().last.is_some_and(|last| last > id && last.index() < id.index()) {
+        if log.state().last_log_id.is_some_and(|last| last > id && last.index() < id.index()) {
             self.flusher.prepare_truncation(Some(id))?;
         }
         log.purge(id)
@@ -212,7 +212,7 @@ impl LogStore {
 }
 
 /// Returns whether the directory is empty or does not exist.
-fn is_empty(dir: &Path) -> io::Result<bool> {
+fn is_empty_dir(dir: &Path) -> io::Result<bool> {
     match std::fs::read_dir(dir) {
         Ok(mut entries) => Ok(entries.next().is_none()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
@@ -224,7 +224,7 @@ fn describe_entry(id: Option<StoredLogId>) -> String {
     id.map_or_else(|| "nothing".to_owned(), |id| format!("entry {}", id.index()))
 }
 
-fn describe_end(last: Option<StoredLogId>) -> String {
+fn describe_log_end(last: Option<StoredLogId>) -> String {
     last.map_or_else(|| "it is empty".to_owned(), |_| format!("it ends at {}", describe_entry(last)))
 }
 
@@ -232,15 +232,15 @@ fn describe_end(last: Option<StoredLogId>) -> String {
 fn check_against_marker(state: &WalState, marker: &MarkerFile) -> io::Result<()> {
     let marker = marker.get();
     let corruption_error = |text: String| Err(io::Error::new(io::ErrorKind::InvalidData, text));
-    if state.last < state.purged {
-        let (end, purged) = (describe_end(state.last), describe_entry(state.purged));
+    if state.last_log_id < state.last_purged_id {
+        let (end, purged) = (describe_log_end(state.last_log_id), describe_entry(state.last_purged_id));
         return corruption_error(format!("{end}, but was purged through {purged}"));
     }
-    if state.last < marker.last {
+    if state.last_log_id < marker.last_log_id {
         return corruption_error(format!(
             "{}, but {} was acknowledged: the disk lost data",
-            describe_end(state.last),
-            describe_entry(marker.last)
+            describe_log_end(state.last_log_id),
+            describe_entry(marker.last_log_id)
         ));
     }
     if state.vote < marker.vote {
@@ -264,15 +264,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        self.read_or_fetch(from, to, usize::MAX).await
+        self.read_async(from, to, usize::MAX).await
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read_or_fetch(start, end, READ_BYTES_MAX).await
+        self.read_async(start, end, READ_BYTES_MAX).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.log.lock().state().vote.map(Vote::from))
+        Ok(self.wal.lock().state().vote.map(Vote::from))
     }
 }
 
@@ -280,7 +280,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        Ok(LogState { last_purged_log_id: self.purged(), last_log_id: self.last() })
+        Ok(LogState { last_purged_log_id: self.last_purged_id(), last_log_id: self.last_log_id() })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
@@ -289,7 +289,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         failpoint!("vote::save::before")?;
-        self.log.lock().save_vote((*vote).into())?;
+        self.wal.lock().save_vote((*vote).into())?;
         failpoint!("vote::sync::before")?;
         self.sync().await?;
         failpoint!("vote::save::after")
@@ -298,10 +298,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         // The commit index is only a hint for the next start, so it is synced with the next append. It must never
         // exceed the last entry.
-        let mut log = self.log.lock();
+        let mut log = self.wal.lock();
         if let Some(committed) = committed.map(StoredLogId::from)
-            && log.state().last.is_some_and(|last| last >= committed)
-            && log.state().committed.is_none_or(|current| current < committed)
+            && log.state().last_log_id.is_some_and(|last| last >= committed)
+            && log.state().committed_id.is_none_or(|current| current < committed)
         {
             failpoint!("log::commit::before")?;
             log.commit(committed)?;
@@ -311,7 +311,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.committed())
+        Ok(self.committed_id())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -319,7 +319,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut log = self.log.lock();
+        let mut log = self.wal.lock();
         failpoint!("log::append::before")?;
         log.append(&mut entries.into_iter().map(to_stored))?;
         failpoint!("log::append::after")?;
@@ -329,13 +329,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         // No sync is needed: records are written in order, so the truncation is durable before any later write.
-        let mut log = self.log.lock();
+        let mut log = self.wal.lock();
         let state = log.state();
         let from = last.map_or(0, |id| id.index + 1);
-        let from = from.max(state.purged.map_or(0, |id| id.index() + 1));
-        if state.last.is_some_and(|last| last.index() >= from) {
+        let from = from.max(state.last_purged_id.map_or(0, |id| id.index() + 1));
+        if state.last_log_id.is_some_and(|last| last.index() >= from) {
             failpoint!("log::truncate::before")?;
-            self.flusher.prepare_truncation(last.map(StoredLogId::from).max(state.purged))?;
+            self.flusher.prepare_truncation(last.map(StoredLogId::from).max(state.last_purged_id))?;
             failpoint!("log::cut::after")?;
             log.truncate(from)?;
             failpoint!("log::truncate::after")?;
@@ -349,7 +349,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("log::purge::after")?;
         let (done, _) = oneshot::channel();
         // Start a sync without waiting for it. Segments are freed once the purge is durable.
-        self.flusher.sync(&mut **self.log.lock(), SyncWaiter::Task(done));
+        self.flusher.sync(&mut **self.wal.lock(), SyncWaiter::Oneshot(done));
         Ok(())
     }
 }

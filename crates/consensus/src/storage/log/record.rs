@@ -24,11 +24,11 @@ impl StoredLogId {
     }
 
     pub(super) fn write_to(self, out: &mut Vec<u8>) {
-        write_words(out, &[self.term, self.node, self.index]);
+        write_u64s(out, &[self.term, self.node, self.index]);
     }
 
     pub(super) fn read_from(bytes: &mut &[u8]) -> io::Result<Self> {
-        let [term, node, index] = read_words(bytes)?;
+        let [term, node, index] = read_u64s(bytes)?;
         if index == u64::MAX {
             return Err(corruption_error("log index overflow".to_owned()));
         }
@@ -70,11 +70,11 @@ impl From<StoredVote> for Vote {
 
 impl StoredVote {
     pub(super) fn write_to(self, out: &mut Vec<u8>) {
-        write_words(out, &[self.term, self.node, u64::from(self.committed)]);
+        write_u64s(out, &[self.term, self.node, u64::from(self.committed)]);
     }
 
     pub(super) fn read_from(bytes: &mut &[u8]) -> io::Result<Self> {
-        let [term, node, committed] = read_words(bytes)?;
+        let [term, node, committed] = read_u64s(bytes)?;
         if committed > 1 {
             return Err(corruption_error(format!("invalid vote flag {committed}")));
         }
@@ -154,14 +154,14 @@ pub(crate) fn from_stored((id, payload): (StoredLogId, StoredPayload)) -> io::Re
     Ok(Entry { log_id: id.into(), payload })
 }
 
-fn write_words(out: &mut Vec<u8>, words: &[u64]) {
-    words.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
+fn write_u64s(out: &mut Vec<u8>, values: &[u64]) {
+    values.iter().for_each(|word| out.extend_from_slice(&word.to_le_bytes()));
 }
 
-fn read_words<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u64; N]> {
-    let mut words = [0; N];
-    for word in &mut words {
+fn read_u64s<const N: usize>(bytes: &mut &[u8]) -> io::Result<[u64; N]> {
+    let mut values = [0; N];
+    for word in &mut values {
         *word = u64::from_le_bytes(read_array(bytes)?);
     }
-    Ok(words)
+    Ok(values)
 }

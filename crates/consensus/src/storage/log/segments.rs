@@ -61,22 +61,22 @@ struct IndexedEntry {
 /// An in-memory index of the log's entries. Those with evicted payloads form a prefix.
 #[derive(Debug)]
 struct EntryIndex {
-    all: VecDeque<IndexedEntry>,
+    entries: VecDeque<IndexedEntry>,
     evicted_count: usize,
     cached_bytes: usize,
-    cached_max: usize,
+    cached_entries_max: usize,
 }
 
 impl EntryIndex {
     fn first_index(&self) -> Option<u64> {
-        self.all.front().map(|entry| entry.id.index())
+        self.entries.front().map(|entry| entry.id.index())
     }
 
     /// Returns the entries in `from..to`, limited to `bytes_max` of records but at least one.
     fn range(&self, from: u64, to: u64, bytes_max: usize) -> impl Iterator<Item = &IndexedEntry> {
         let skip = from.saturating_sub(self.first_index().unwrap_or(0));
         let mut bytes = 0_usize;
-        let entries = self.all.iter().skip(usize::try_from(skip).unwrap_or(usize::MAX));
+        let entries = self.entries.iter().skip(usize::try_from(skip).unwrap_or(usize::MAX));
         entries.take_while(move |entry| {
             let is_first = bytes == 0;
             bytes = bytes.saturating_add(entry.location.length);
@@ -88,9 +88,9 @@ impl EntryIndex {
     /// to `written`.
     fn push(&mut self, id: StoredLogId, payload: StoredPayload, location: RecordLocation, end: u64, written: u64) {
         self.cached_bytes += payload.len();
-        self.all.push_back(IndexedEntry { id, location, end_position: end, payload: Some(payload) });
-        while self.all.len() - self.evicted_count > self.cached_max || self.cached_bytes > CACHE_BYTES {
-            let Some(oldest) = self.all.get_mut(self.evicted_count).filter(|entry| entry.end_position <= written)
+        self.entries.push_back(IndexedEntry { id, location, end_position: end, payload: Some(payload) });
+        while self.entries.len() - self.evicted_count > self.cached_entries_max || self.cached_bytes > CACHE_BYTES {
+            let Some(oldest) = self.entries.get_mut(self.evicted_count).filter(|entry| entry.end_position <= written)
             else {
                 return;
             };
@@ -102,21 +102,21 @@ impl EntryIndex {
     /// Removes all entries after `last`, or all entries if it is `None`.
     fn truncate_after(&mut self, last: Option<StoredLogId>) {
         let next = last.map_or(0, |last| last.index() + 1);
-        while self.all.back().is_some_and(|entry| entry.id.index() >= next) {
-            self.remove_with(VecDeque::pop_back);
+        while self.entries.back().is_some_and(|entry| entry.id.index() >= next) {
+            self.pop_entry(VecDeque::pop_back);
         }
-        self.evicted_count = self.evicted_count.min(self.all.len());
+        self.evicted_count = self.evicted_count.min(self.entries.len());
     }
 
     fn purge(&mut self, through: StoredLogId) {
         while self.first_index().is_some_and(|first| first <= through.index()) {
-            self.remove_with(VecDeque::pop_front);
+            self.pop_entry(VecDeque::pop_front);
             self.evicted_count = self.evicted_count.saturating_sub(1);
         }
     }
 
-    fn remove_with(&mut self, pop: impl FnOnce(&mut VecDeque<IndexedEntry>) -> Option<IndexedEntry>) {
-        self.cached_bytes -= pop(&mut self.all).and_then(|entry| entry.payload).map_or(0, |payload| payload.len());
+    fn pop_entry(&mut self, pop: impl FnOnce(&mut VecDeque<IndexedEntry>) -> Option<IndexedEntry>) {
+        self.cached_bytes -= pop(&mut self.entries).and_then(|entry| entry.payload).map_or(0, |payload| payload.len());
     }
 }
 
@@ -125,7 +125,7 @@ impl EntryIndex {
 pub(super) struct Segment {
     pub(super) number: u64,
     /// The highest entry index in this segment, including truncated entries.
-    last: Option<u64>,
+    highest_index: Option<u64>,
 }
 
 /// The in-memory view of all segments.
@@ -143,14 +143,18 @@ pub(super) struct LogContents {
 
 impl LogContents {
     pub(super) fn new(cached_entries: usize) -> Self {
-        let entries =
-            EntryIndex { all: VecDeque::new(), evicted_count: 0, cached_bytes: 0, cached_max: cached_entries };
+        let entries = EntryIndex {
+            entries: VecDeque::new(),
+            evicted_count: 0,
+            cached_bytes: 0,
+            cached_entries_max: cached_entries,
+        };
         Self { state: WalState::default(), entries, segments: VecDeque::new(), offset: 0, checksum: 0 }
     }
 
     /// Starts a new segment, whose header has the given checksum.
     pub(super) fn start_segment(&mut self, number: u64, checksum: u32) {
-        self.segments.push_back(Segment { number, last: None });
+        self.segments.push_back(Segment { number, highest_index: None });
         (self.offset, self.checksum) = (BLOCK_BYTES as u64, checksum);
     }
 
@@ -163,32 +167,32 @@ impl LogContents {
         (self.offset, self.checksum) = (self.offset + length as u64, checksum);
         match record {
             Record::Entry(id, payload) => {
-                segment.last = segment.last.max(Some(id.index()));
-                self.state.last = Some(id);
+                segment.highest_index = segment.highest_index.max(Some(id.index()));
+                self.state.last_log_id = Some(id);
                 self.entries.push(id, payload, location, end, written);
             }
             Record::Truncate(last) => {
                 self.entries.truncate_after(last);
-                self.state.last = last;
+                self.state.last_log_id = last;
             }
             Record::Purge(through) => {
                 self.entries.purge(through);
-                self.state.purged = Some(through);
-                if self.state.last.is_none_or(|last| last.index() < through.index()) {
-                    self.state.last = Some(through);
+                self.state.last_purged_id = Some(through);
+                if self.state.last_log_id.is_none_or(|last| last.index() < through.index()) {
+                    self.state.last_log_id = Some(through);
                 }
             }
             Record::Vote(vote) => self.state.vote = Some(vote),
-            Record::Commit(through) => self.state.committed = Some(through),
+            Record::Commit(through) => self.state.committed_id = Some(through),
         }
     }
 
     /// Returns whether all unpurged entries are present. `before` is the last entry that precedes the oldest segment.
-    pub(super) fn is_complete(&self, before: Option<StoredLogId>) -> bool {
-        match self.state.purged {
+    pub(super) fn has_all_entries(&self, before: Option<StoredLogId>) -> bool {
+        match self.state.last_purged_id {
             None => before.is_none(),
             purged => {
-                purged == self.state.last
+                purged == self.state.last_log_id
                     || self.entries.first_index().is_some_and(|first| is_next_index(purged, first))
             }
         }
@@ -203,24 +207,24 @@ pub(super) struct SegmentedWal {
     /// Total size of the records appended since the log was opened.
     appended_bytes: u64,
     /// Data to be written by the next sync.
-    pending: Vec<SegmentWrite>,
+    pending_writes: Vec<SegmentWrite>,
     /// Segments to be freed by the next sync.
-    freed: Vec<u64>,
+    freed_segments: Vec<u64>,
     writer: WalWriter,
 }
 
 impl SegmentedWal {
     /// Opens the log in `dir`, or creates one. The caller must have locked the data directory.
     pub(super) fn open(dir: &Path, limits: WalLimits) -> io::Result<Self> {
-        let (content, unused) = replay::read(dir, LogContents::new(limits.cached_entries))?;
+        let (content, unused) = replay::read_segments(dir, LogContents::new(limits.cached_entries))?;
         let writer = WalWriter::start(dir, unused, limits.segment_bytes)?;
         let mut log = Self {
             dir: dir.to_path_buf(),
             limits,
             content,
             appended_bytes: 0,
-            pending: Vec::new(),
-            freed: Vec::new(),
+            pending_writes: Vec::new(),
+            freed_segments: Vec::new(),
             writer,
         };
         // Always start a new segment, because nothing may be appended after a torn write from a crash.
@@ -233,18 +237,18 @@ impl SegmentedWal {
         let number = segments.back().map_or(1, |last| last.number + 1);
         let header = SegmentHeader { number, prev_checksum: *checksum, state: *state }.encode();
         self.content.start_segment(number, header.checksum);
-        self.pending.push(SegmentWrite { segment: number, starts_segment: true, bytes: header.bytes });
+        self.pending_writes.push(SegmentWrite { segment: number, starts_segment: true, bytes: header.bytes });
     }
 
     fn write(&mut self, record: Record) -> io::Result<()> {
         if self.content.offset >= self.limits.segment_bytes {
             self.start_segment();
         }
-        if self.pending.is_empty() {
+        if self.pending_writes.is_empty() {
             let segment = self.content.segments.back().expect("a segment is open").number;
-            self.pending.push(SegmentWrite { segment, starts_segment: false, bytes: Vec::new() });
+            self.pending_writes.push(SegmentWrite { segment, starts_segment: false, bytes: Vec::new() });
         }
-        let bytes = &mut self.pending.last_mut().expect("it was just pushed").bytes;
+        let bytes = &mut self.pending_writes.last_mut().expect("it was just pushed").bytes;
         let before = bytes.len();
         let checksum = record.encode(self.content.checksum, bytes)?;
         let length = bytes.len() - before;
@@ -309,7 +313,11 @@ impl Wal for SegmentedWal {
     fn purge_point_for_size(&self, bytes: u64) -> Option<u64> {
         let segments = &self.content.segments;
         let retained_count = usize::try_from(bytes / self.limits.segment_bytes).unwrap_or(usize::MAX).max(1);
-        segments.iter().take(segments.len().saturating_sub(retained_count)).filter_map(|segment| segment.last).max()
+        segments
+            .iter()
+            .take(segments.len().saturating_sub(retained_count))
+            .filter_map(|segment| segment.highest_index)
+            .max()
     }
 
     /// Fails if too much data is waiting to be written. A leader with a stalled disk keeps its leadership, because the
@@ -321,7 +329,7 @@ impl Wal for SegmentedWal {
             return Err(io::Error::new(io::ErrorKind::TimedOut, problem));
         }
         for (id, payload) in entries {
-            let last = self.content.state.last;
+            let last = self.content.state.last_log_id;
             if !is_next_index(last, id.index()) || last > Some(id) {
                 let (index, last) = (id.index(), super::describe_entry(last));
                 let problem = format!("cannot append entry {index} after {last}: its index or term is out of order");
@@ -335,11 +343,12 @@ impl Wal for SegmentedWal {
     fn truncate(&mut self, from: u64) -> io::Result<()> {
         let LogContents { state, entries, .. } = &self.content;
         let before = entries.first_index().and_then(|first| usize::try_from(from.checked_sub(first + 1)?).ok());
-        let last = match before.and_then(|at| entries.all.get(at)) {
+        let last = match before.and_then(|at| entries.entries.get(at)) {
             Some(entry) => Some(entry.id),
-            None if entries.first_index() == Some(from) => state.purged,
+            None if entries.first_index() == Some(from) => state.last_purged_id,
             None => {
-                let (purged, last) = (super::describe_entry(state.purged), super::describe_entry(state.last));
+                let (purged, last) =
+                    (super::describe_entry(state.last_purged_id), super::describe_entry(state.last_log_id));
                 let problem =
                     format!("cannot truncate the log at entry {from}: no such entry (purged: {purged}, last: {last})");
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
@@ -349,13 +358,13 @@ impl Wal for SegmentedWal {
     }
 
     fn purge(&mut self, through: StoredLogId) -> io::Result<()> {
-        if self.content.state.purged.is_some_and(|purged| purged.index() >= through.index()) {
+        if self.content.state.last_purged_id.is_some_and(|purged| purged.index() >= through.index()) {
             return Ok(());
         }
         self.write(Record::Purge(through))?;
         let segments = &mut self.content.segments;
-        while segments.len() > 1 && segments[0].last.is_none_or(|last| last <= through.index()) {
-            self.freed.extend(segments.pop_front().map(|segment| segment.number));
+        while segments.len() > 1 && segments[0].highest_index.is_none_or(|last| last <= through.index()) {
+            self.freed_segments.extend(segments.pop_front().map(|segment| segment.number));
         }
         Ok(())
     }
@@ -368,8 +377,9 @@ impl Wal for SegmentedWal {
         self.write(Record::Commit(through))
     }
 
-    fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
-        let (writes, freed) = (std::mem::take(&mut self.pending), std::mem::take(&mut self.freed));
-        self.writer.write(WriteJob { writes, freed, end_position: self.appended_bytes, done })
+    fn sync(&mut self, completion: SyncCompletion) -> io::Result<()> {
+        let (writes, freed_segments) =
+            (std::mem::take(&mut self.pending_writes), std::mem::take(&mut self.freed_segments));
+        self.writer.write(WriteJob { writes, freed_segments, end_position: self.appended_bytes, completion })
     }
 }

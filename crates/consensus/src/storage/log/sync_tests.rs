@@ -28,28 +28,28 @@ type PendingSyncs = Arc<Mutex<Vec<SyncCompletion>>>;
 
 /// A file backend whose log syncs are completed manually.
 struct ManualSyncBackend {
-    files: Storage,
+    inner: Storage,
     pending_syncs: PendingSyncs,
 }
 
 impl Backend for ManualSyncBackend {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
         Ok(Box::new(ManualSyncWal {
-            wal: self.files.backend().open_log(dir)?,
+            wal: self.inner.backend().open_log(dir)?,
             pending_syncs: Arc::clone(&self.pending_syncs),
         }))
     }
 
     fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
-        self.files.backend().open_marker(path)
+        self.inner.backend().open_marker(path)
     }
 
     fn open_checkpoint(&self, dir: &Path) -> Result<Checkpoint, CheckpointError> {
-        self.files.backend().open_checkpoint(dir)
+        self.inner.backend().open_checkpoint(dir)
     }
 
     fn discard_checkpoint(&self, dir: &Path) -> io::Result<()> {
-        self.files.backend().discard_checkpoint(dir)
+        self.inner.backend().discard_checkpoint(dir)
     }
 }
 
@@ -93,9 +93,9 @@ impl Wal for ManualSyncWal {
     }
 }
 
-fn open(dir: &Path) -> (LogStore, PendingSyncs) {
+fn open_log(dir: &Path) -> (LogStore, PendingSyncs) {
     let pending_syncs = PendingSyncs::default();
-    let disk = ManualSyncBackend { files: Storage::files(), pending_syncs: Arc::clone(&pending_syncs) };
+    let disk = ManualSyncBackend { inner: Storage::on_disk(), pending_syncs: Arc::clone(&pending_syncs) };
     (LogStore::open(dir, &Storage::new(Arc::new(disk))).unwrap(), pending_syncs)
 }
 
@@ -120,7 +120,7 @@ fn vote(term: u64) -> Vote {
 #[tokio::test]
 async fn append_is_acknowledged_only_after_sync() {
     let dir = TempDir::new().unwrap();
-    let (mut log, pending_syncs) = open(dir.path());
+    let (mut log, pending_syncs) = open_log(dir.path());
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
     let mut flushed = pin!(flushed);
@@ -139,7 +139,7 @@ async fn append_is_acknowledged_only_after_sync() {
 #[tokio::test]
 async fn save_vote_completes_only_after_sync() {
     let dir = TempDir::new().unwrap();
-    let (mut log, pending_syncs) = open(dir.path());
+    let (mut log, pending_syncs) = open_log(dir.path());
     let granted = vote(4);
     {
         let mut saving = pin!(log.save_vote(&granted));
@@ -154,7 +154,7 @@ async fn save_vote_completes_only_after_sync() {
 #[tokio::test]
 async fn failed_fsync_fails_all_later_appends() {
     let dir = TempDir::new().unwrap();
-    let (mut log, pending_syncs) = open(dir.path());
+    let (mut log, pending_syncs) = open_log(dir.path());
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
     take_pending_sync(&pending_syncs).report(Err(io::Error::other("a sector is gone")));
@@ -173,7 +173,7 @@ async fn failed_fsync_fails_all_later_appends() {
 #[tokio::test]
 async fn purge_to_earlier_term_lowers_marker_before_sync() {
     let dir = TempDir::new().unwrap();
-    let (mut log, pending_syncs) = open(dir.path());
+    let (mut log, pending_syncs) = open_log(dir.path());
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
     take_pending_sync(&pending_syncs).report(Ok(()));
@@ -182,5 +182,5 @@ async fn purge_to_earlier_term_lowers_marker_before_sync() {
     log.purge(snapshot).await.unwrap();
     let path = dir.path().join(MARKER_FILE);
     let marker = MarkerFile::open(open_marker(&path).unwrap(), &path).unwrap().get();
-    assert!(marker.last <= Some(snapshot.into()), "{marker:?}");
+    assert!(marker.last_log_id <= Some(snapshot.into()), "{marker:?}");
 }

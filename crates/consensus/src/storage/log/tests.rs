@@ -26,8 +26,8 @@ fn entry(index: u64) -> Entry {
     Entry { log_id: LogId { leader_id: LEADER, index }, payload }
 }
 
-fn open(dir: &Path) -> Result<LogStore, super::LogError> {
-    LogStore::open(dir, &Storage::files())
+fn open_log(dir: &Path) -> Result<LogStore, super::LogError> {
+    LogStore::open(dir, &Storage::on_disk())
 }
 
 async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = u64> + Send) {
@@ -38,22 +38,22 @@ async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = u64> + Sen
 }
 
 /// Writes a vote and 100 entries, and drops the log without closing it, as if the process had been killed.
-async fn fill(dir: &Path) {
-    let mut log = open(dir).unwrap();
+async fn fill_log(dir: &Path) {
+    let mut log = open_log(dir).unwrap();
     log.save_vote(&Vote { leader_id: LEADER, committed: true }).await.unwrap();
     append(&mut log, 0..100).await;
 }
 
 async fn filled_log_dir() -> TempDir {
     let dir = TempDir::new().unwrap();
-    fill(dir.path()).await;
+    fill_log(dir.path()).await;
     dir
 }
 
 #[tokio::test]
 async fn acknowledged_entries_and_vote_survive_reopen() {
     let dir = filled_log_dir().await;
-    let mut log = open(dir.path()).unwrap();
+    let mut log = open_log(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap(), (0..100).map(entry).collect::<Vec<_>>());
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote { leader_id: LEADER, committed: true }));
 }
@@ -64,19 +64,19 @@ async fn acknowledged_entries_and_vote_survive_reopen() {
 async fn partly_created_log_directory_is_reinitialized() {
     let dir = TempDir::new().unwrap();
     fs::create_dir(dir.path().join("wal")).unwrap();
-    fill(dir.path()).await;
-    drop(open(dir.path()).unwrap());
+    fill_log(dir.path()).await;
+    drop(open_log(dir.path()).unwrap());
     // A log that has been used is never treated as new, whichever files are missing.
     fs::remove_file(dir.path().join("format")).unwrap();
-    assert!(open(dir.path()).is_err());
+    assert!(open_log(dir.path()).is_err());
     fs::remove_dir_all(dir.path().join("wal")).unwrap();
-    assert!(open(dir.path()).is_err(), "the marker shows a log existed");
+    assert!(open_log(dir.path()).is_err(), "the marker shows a log existed");
 }
 
 #[tokio::test]
 async fn entries_are_readable_before_they_are_durable() {
     let dir = TempDir::new().unwrap();
-    let mut log = open(dir.path()).unwrap();
+    let mut log = open_log(dir.path()).unwrap();
     let (done, flushed) = TypeConfig::oneshot();
     log.append([entry(0)], IOFlushed::signal(done)).await.unwrap();
     assert_eq!(log.try_get_log_entries(0..1).await.unwrap(), [entry(0)]);
@@ -86,22 +86,22 @@ async fn entries_are_readable_before_they_are_durable() {
 #[tokio::test]
 async fn truncated_log_reopens() {
     let dir = filled_log_dir().await;
-    let mut log = open(dir.path()).unwrap();
+    let mut log = open_log(dir.path()).unwrap();
     log.truncate_after(Some(LogId { leader_id: LEADER, index: 49 })).await.unwrap();
     log.save_vote(&Vote { leader_id: LeaderId { term: Term(4), node_id: RaftId(2) }, committed: false }).await.unwrap();
     drop(log);
-    let log = open(dir.path()).unwrap();
-    assert_eq!(log.last().unwrap().index, 49);
+    let log = open_log(dir.path()).unwrap();
+    assert_eq!(log.last_log_id().unwrap().index, 49);
 }
 
 #[tokio::test]
 async fn log_purged_past_its_end_reopens() {
     let dir = filled_log_dir().await;
-    let log = open(dir.path()).unwrap();
+    let log = open_log(dir.path()).unwrap();
     log.purge_through(LogId { leader_id: LEADER, index: 150 }).await.unwrap();
     drop(log);
-    let log = open(dir.path()).unwrap();
-    assert_eq!((log.purged().unwrap().index, log.last().unwrap().index), (150, 150));
+    let log = open_log(dir.path()).unwrap();
+    assert_eq!((log.last_purged_id().unwrap().index, log.last_log_id().unwrap().index), (150, 150));
 }
 
 /// A corrupt record looks like the end of the log.
@@ -116,7 +116,7 @@ async fn flipped_byte_never_silently_loses_acknowledged_entries() {
         let mut corrupt = original.clone();
         corrupt[at] ^= 0xFF;
         fs::write(&segment, &corrupt).unwrap();
-        match open(dir.path()) {
+        match open_log(dir.path()) {
             Err(error) => {
                 let error = error.to_string();
                 assert!(error.contains(&dir.path().display().to_string()) && !error.contains("locked"), "{error}");
@@ -138,7 +138,7 @@ async fn missing_acknowledged_tail_is_rejected() {
     let file = fs::File::options().write(true).open(&segment).unwrap();
     let end = content_bytes(&fs::read(&segment).unwrap()) as u64;
     file.set_len(end - 37).unwrap();
-    let error = open(dir.path()).err().unwrap().to_string();
+    let error = open_log(dir.path()).err().unwrap().to_string();
     assert!(error.contains("was acknowledged"), "{error}");
     assert!(error.contains("it will rejoin"), "{error}");
 }
@@ -150,7 +150,7 @@ async fn unreadable_segment_is_reported_as_io_error_with_path() {
     let file = newest_file(dir.path());
     fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
-    let error = open(dir.path()).err().unwrap().to_string();
+    let error = open_log(dir.path()).err().unwrap().to_string();
     assert!(error.contains(&*file.to_string_lossy()) && error.contains("keep the directory"), "{error}");
     assert!(!error.contains("rejoin"), "{error}");
 }
@@ -167,12 +167,12 @@ async fn unacknowledged_torn_record_is_dropped() {
     let start = end - 250;
     file.write_all(&bytes[start..start + 100]).unwrap();
     drop(file);
-    let mut log = open(dir.path()).unwrap();
+    let mut log = open_log(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap().len(), 100);
     // Entries appended after the torn record survive a reopen.
     append(&mut log, 100..120).await;
     drop(log);
-    let mut log = open(dir.path()).unwrap();
+    let mut log = open_log(dir.path()).unwrap();
     assert_eq!(log.try_get_log_entries(0..200).await.unwrap(), (0..120).map(entry).collect::<Vec<_>>());
 }
 
@@ -185,7 +185,7 @@ async fn corrupt_marker_is_rejected() {
     file.read_to_end(&mut bytes).unwrap();
     file.seek(SeekFrom::Start(0)).unwrap();
     file.write_all(&vec![0xAA; bytes.len()]).unwrap();
-    let error = open(dir.path()).err().unwrap().to_string();
+    let error = open_log(dir.path()).err().unwrap().to_string();
     assert!(error.contains("mark is corrupt"), "{error}");
 }
 
@@ -194,7 +194,7 @@ async fn unknown_format_version_is_rejected() {
     let dir = filled_log_dir().await;
     let path = dir.path().join("format");
     leasehold_state_machine::storage::files::write_record(&path, *b"LHRAFTLG", 99, &[]).unwrap();
-    let error = open(dir.path()).err().unwrap().to_string();
+    let error = open_log(dir.path()).err().unwrap().to_string();
     assert!(error.contains("99") && error.contains("format"), "{error}");
 }
 
@@ -205,7 +205,7 @@ async fn log_ending_before_purge_point_is_rejected() {
     let path = dir.path().join("mark");
     let marker = MarkerFile::open(open_marker(&path).unwrap(), &path).unwrap();
     let id = |index| Some(StoredLogId::from(LogId { leader_id: LEADER, index }));
-    let state = |last, purged| WalState { last, purged, ..WalState::default() };
+    let state = |last_log_id, last_purged_id| WalState { last_log_id, last_purged_id, ..WalState::default() };
     let error = check_against_marker(&state(id(3), id(4)), &marker).unwrap_err();
     assert!(error.to_string().contains("was purged through"), "{error}");
     assert!(check_against_marker(&state(None, id(4)), &marker).is_err());
@@ -215,7 +215,7 @@ async fn log_ending_before_purge_point_is_rejected() {
 #[tokio::test]
 async fn reversed_range_reads_no_entries() {
     let dir = filled_log_dir().await;
-    let log = open(dir.path()).unwrap();
+    let log = open_log(dir.path()).unwrap();
     assert_eq!(log.read(7, 3, usize::MAX).unwrap(), []);
 }
 
@@ -245,7 +245,7 @@ async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
         if round % 5 == 4 {
             drop(log);
             log = LogStore::open(dir.path(), &storage).unwrap();
-            assert_eq!((log.last(), log.purged()), (Some(all[199].log_id), Some(all[199].log_id)));
+            assert_eq!((log.last_log_id(), log.last_purged_id()), (Some(all[199].log_id), Some(all[199].log_id)));
         }
     }
 }
@@ -256,7 +256,7 @@ async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
 fn append_fails_when_unwritten_bytes_exceed_limit() {
     let dir = TempDir::new().unwrap();
     let sizes = WalLimits { segment_bytes: 16 << 20, cached_entries: 10, unwritten_bytes_max: 1_000 };
-    let mut log = wal::open_with(dir.path(), sizes).unwrap();
+    let mut log = wal::open_with_limits(dir.path(), sizes).unwrap();
     // Without a sync, nothing is written.
     let mut append = |index| log.append(&mut std::iter::once(to_stored(entry(index))));
     (0..4).for_each(|index| append(index).unwrap());

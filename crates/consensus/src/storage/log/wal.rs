@@ -14,11 +14,11 @@ const DEFAULT_LIMITS: WalLimits =
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WalState {
     /// The last entry, or the last purged entry if none remains.
-    pub last: Option<StoredLogId>,
+    pub last_log_id: Option<StoredLogId>,
     /// The last purged entry.
-    pub purged: Option<StoredLogId>,
+    pub last_purged_id: Option<StoredLogId>,
     /// The last entry recorded as committed.
-    pub committed: Option<StoredLogId>,
+    pub committed_id: Option<StoredLogId>,
     /// The last vote.
     pub vote: Option<StoredVote>,
 }
@@ -65,10 +65,10 @@ pub trait Wal: Send + 'static {
 
 /// Opens the file-based log in `dir`, or creates an empty one.
 pub(crate) fn open(dir: &Path) -> io::Result<Box<dyn Wal>> {
-    open_with(dir, DEFAULT_LIMITS)
+    open_with_limits(dir, DEFAULT_LIMITS)
 }
 
 /// Like `open`, but with custom limits.
-pub(super) fn open_with(dir: &Path, limits: WalLimits) -> io::Result<Box<dyn Wal>> {
+pub(super) fn open_with_limits(dir: &Path, limits: WalLimits) -> io::Result<Box<dyn Wal>> {
     Ok(Box::new(SegmentedWal::open(dir, limits)?))
 }

@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
-use leasehold_state_machine::storage::{files, removal};
+use leasehold_state_machine::storage::{file_removal, files};
 use rustix::fs::OFlags;
 use rustix::io::{Errno, ReadWriteFlags};
 
@@ -49,10 +49,10 @@ pub(super) struct SegmentWrite {
 pub(super) struct WriteJob {
     pub(super) writes: Vec<SegmentWrite>,
     /// Segments that become obsolete once the writes are durable.
-    pub(super) freed: Vec<u64>,
+    pub(super) freed_segments: Vec<u64>,
     /// Total size of all records up to and including this job.
     pub(super) end_position: u64,
-    pub(super) done: SyncCompletion,
+    pub(super) completion: SyncCompletion,
 }
 
 /// Handle to the writer thread. Dropping it waits for the submitted jobs to finish.
@@ -71,7 +71,7 @@ impl WalWriter {
         let files = SegmentFiles::new(dir, unused, segment_bytes, supports_dsync_writes(dir));
         let progress = Arc::clone(&written_bytes);
         let thread = std::thread::Builder::new().name("log-writer".to_owned());
-        let thread = thread.spawn(move || run(files, &receive, &progress))?;
+        let thread = thread.spawn(move || run_writer(files, &receive, &progress))?;
         Ok(Self { jobs: Some(jobs), written_bytes, thread: Some(thread) })
     }
 
@@ -108,7 +108,7 @@ fn next_job(files: &mut SegmentFiles, jobs: &Receiver<WriteJob>) -> Option<Write
     jobs.recv().ok()
 }
 
-fn run(mut files: SegmentFiles, jobs: &Receiver<WriteJob>, written: &AtomicU64) {
+fn run_writer(mut files: SegmentFiles, jobs: &Receiver<WriteJob>, written: &AtomicU64) {
     while let Some(job) = next_job(&mut files, jobs) {
         // If the failpoint skips the sync, the records are still written and reported as durable.
         let durably = failpoint!("log::sync::before", step);
@@ -118,13 +118,13 @@ fn run(mut files: SegmentFiles, jobs: &Receiver<WriteJob>, written: &AtomicU64) 
             debug_assert!(job.end_position >= written.load(Ordering::Acquire), "jobs are written in order");
             written.store(job.end_position, Ordering::Release);
         }
-        job.done.report(result);
+        job.completion.report(result);
         if failed {
             // The contents of the file are now unknown, so nothing more may be written. Later syncs fail because the
             // writer has stopped.
             return;
         }
-        files.recycle(job.freed);
+        files.recycle(job.freed_segments);
     }
 }
 
@@ -133,49 +133,50 @@ struct OpenSegment {
     number: u64,
     file: File,
     /// The offset at which the written data ends.
-    end: u64,
+    end_offset: u64,
     /// The data in the last, partial block.
     tail: Vec<u8>,
     /// Length of the file, including preallocated space.
-    length: u64,
+    file_len: u64,
 }
 
 #[derive(Default)]
 struct SegmentFiles {
     dir: PathBuf,
     growth_bytes: u64,
-    unused: Vec<PathBuf>,
+    unused_paths: Vec<PathBuf>,
     /// Segments available for reuse, in ascending order.
     spares: VecDeque<u64>,
     /// Whether removing the oldest spare failed, which blocks the removal of later ones.
     removal_failed: bool,
     /// Whether the last removal might not survive a power failure yet.
     has_unsynced_removal: bool,
-    open: Option<OpenSegment>,
+    active_segment: Option<OpenSegment>,
     /// Whether to use direct writes, which requires that they are durable on this file system.
-    direct: bool,
+    use_direct_io: bool,
     buffer: Vec<u8>,
 }
 
 impl SegmentFiles {
-    fn new(dir: &Path, unused: Vec<PathBuf>, segment_bytes: u64, direct: bool) -> Self {
+    fn new(dir: &Path, unused_paths: Vec<PathBuf>, segment_bytes: u64, use_direct_io: bool) -> Self {
         let growth_bytes = segment_bytes.min(GROWTH_BYTES_MAX);
-        Self { dir: dir.to_path_buf(), growth_bytes, unused, direct, ..Self::default() }
+        Self { dir: dir.to_path_buf(), growth_bytes, unused_paths, use_direct_io, ..Self::default() }
     }
 
     fn write(&mut self, part: &SegmentWrite, durably: bool) -> io::Result<()> {
         if part.starts_segment {
             self.open_segment(part.segment)?;
         }
-        let mut open = self.open.take().filter(|open| open.number == part.segment).expect("the segment is open");
-        let start = open.end - open.tail.len() as u64;
+        let mut open =
+            self.active_segment.take().filter(|open| open.number == part.segment).expect("the segment is open");
+        let start = open.end_offset - open.tail.len() as u64;
         debug_assert!(start.is_multiple_of(BLOCK_BYTES as u64), "a write starts at a block boundary");
-        let end = open.end + part.bytes.len() as u64;
+        let end = open.end_offset + part.bytes.len() as u64;
         // Pad the write to a block boundary.
         let mut to = end.next_multiple_of(BLOCK_BYTES as u64);
-        if to > open.length && !part.starts_segment {
+        if to > open.file_len && !part.starts_segment {
             // Preallocate by doubling the file, up to a maximum step, because most nodes write little.
-            to = (end + open.length.min(self.growth_bytes)).next_multiple_of(BLOCK_BYTES as u64);
+            to = (end + open.file_len.min(self.growth_bytes)).next_multiple_of(BLOCK_BYTES as u64);
         }
         let length = usize::try_from(to - start).map_err(io::Error::other)?;
         self.buffer.clear();
@@ -190,8 +191,8 @@ impl SegmentFiles {
         let partial = usize::try_from(end % BLOCK_BYTES as u64).map_err(io::Error::other)?;
         open.tail.clear();
         open.tail.extend_from_slice(&self.buffer[used - partial..used]);
-        (open.end, open.length) = (end, open.length.max(to));
-        self.open = Some(open);
+        (open.end_offset, open.file_len) = (end, open.file_len.max(to));
+        self.active_segment = Some(open);
         if self.buffer.capacity() > BUFFER_BYTES_MAX {
             self.buffer = Vec::new();
         }
@@ -205,7 +206,7 @@ impl SegmentFiles {
             return file.write_all_at(&self.buffer[padding..], start);
         }
         let mut done = 0;
-        while self.direct && padding + done < self.buffer.len() {
+        while self.use_direct_io && padding + done < self.buffer.len() {
             let bytes = [IoSlice::new(&self.buffer[padding + done..])];
             match rustix::io::pwritev2(&open.file, &bytes, start + done as u64, ReadWriteFlags::DSYNC) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -215,13 +216,13 @@ impl SegmentFiles {
                     tracing::info!(
                         "the log's file system does not support direct writes: using fsync after each write"
                     );
-                    self.direct = false;
+                    self.use_direct_io = false;
                     open.file = File::options().write(true).open(segment_path(&self.dir, open.number))?;
                 }
                 Err(error) => return Err(error.into()),
             }
         }
-        if self.direct {
+        if self.use_direct_io {
             return Ok(());
         }
         open.file.write_all_at(&self.buffer[padding + done..], start + done as u64)?;
@@ -230,7 +231,7 @@ impl SegmentFiles {
 
     /// Opens a new segment, reusing a spare file if there is one.
     fn open_segment(&mut self, number: u64) -> io::Result<()> {
-        for path in self.unused.drain(..) {
+        for path in self.unused_paths.drain(..) {
             std::fs::remove_file(path)?;
         }
         let path = segment_path(&self.dir, number);
@@ -242,11 +243,11 @@ impl SegmentFiles {
         let mut options = File::options();
         options.create(true).truncate(false).write(true);
         let direct = || options.clone().custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
-        let open = || if self.direct { direct().or_else(|_| options.open(&path)) } else { options.open(&path) };
+        let open = || if self.use_direct_io { direct().or_else(|_| options.open(&path)) } else { options.open(&path) };
         let file = retry_while_exhausted(open)?;
         retry_while_exhausted(|| files::sync_dir(&self.dir))?;
-        let length = file.metadata()?.len();
-        self.open = Some(OpenSegment { number, file, end: 0, tail: Vec::new(), length });
+        let file_len = file.metadata()?.len();
+        self.active_segment = Some(OpenSegment { number, file, end_offset: 0, tail: Vec::new(), file_len });
         Ok(())
     }
 
@@ -267,7 +268,7 @@ impl SegmentFiles {
         let Some(oldest) = self.spares.front() else { return };
         let path = segment_path(&self.dir, *oldest);
         // Do not wait for a free file descriptor here, because that would block entries and votes.
-        let removed = self.sync_removal().and_then(|()| removal::remove(&path));
+        let removed = self.sync_removal().and_then(|()| file_removal::remove(&path));
         if removed.is_ok() {
             self.spares.pop_front();
             self.has_unsynced_removal = true;

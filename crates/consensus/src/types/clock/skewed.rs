@@ -101,8 +101,8 @@ impl TimeSource for SkewedTime {
         anchor.monotonic(SystemTimeSource.monotonic())
     }
 
-    fn unix(&self) -> Duration {
-        let (real_time, offset) = (SystemTimeSource.unix(), self.anchor.lock().skew.wall_offset_s);
+    fn unix_time(&self) -> Duration {
+        let (real_time, offset) = (SystemTimeSource.unix_time(), self.anchor.lock().skew.wall_offset_s);
         let offset_by = Duration::from_secs(offset.unsigned_abs());
         if offset < 0 { real_time.saturating_sub(offset_by) } else { real_time + offset_by }
     }
@@ -143,7 +143,7 @@ mod tests {
         fs::write(&file, "0 -3600").unwrap();
         let hour = Duration::from_secs(3_600);
         let start = SystemTimeSource.monotonic();
-        while SystemTimeSource.unix().saturating_sub(time.unix()) < hour - Duration::from_secs(1) {
+        while SystemTimeSource.unix_time().saturating_sub(time.unix_time()) < hour - Duration::from_secs(1) {
             assert!(SystemTimeSource.monotonic() - start < Duration::from_secs(10), "skew not applied");
             std::thread::yield_now();
         }

@@ -20,7 +20,7 @@ const FAIR_SHARE_BYTES: usize = 64 << 10;
 /// The response to a finished operation. Dropping it before it is sent releases any locks that were acquired.
 pub(super) struct PendingResponse {
     pub(super) answer: v1::Answer,
-    pub(super) guard: Option<CancelGuard>,
+    pub(super) cancel_guard: Option<CancelGuard>,
     /// Whether the id belongs to another operation that is still in flight.
     pub(super) has_duplicate_id: bool,
     /// Estimated memory use of a large response. Zero for responses that must always be sent, namely small ones and
@@ -31,8 +31,13 @@ pub(super) struct PendingResponse {
 impl PendingResponse {
     /// Creates a response that does not count against the byte limits.
     pub(super) fn new(id: u64, result: Result<(Body, Option<CancelGuard>), CallError>) -> Self {
-        let (body, guard) = result.unwrap_or_else(|error| (error_body(&error), None));
-        Self { answer: v1::Answer { id, answer: Some(body) }, guard, has_duplicate_id: false, accounted_bytes: 0 }
+        let (body, cancel_guard) = result.unwrap_or_else(|error| (error_body(&error), None));
+        Self {
+            answer: v1::Answer { id, answer: Some(body) },
+            cancel_guard,
+            has_duplicate_id: false,
+            accounted_bytes: 0,
+        }
     }
 
     pub(super) fn error(id: u64, error: &CallError) -> Self {
@@ -73,7 +78,7 @@ impl ResponseQueue {
             match self.check_byte_limits() {
                 Ok(()) => {
                     self.accounted_bytes += response.accounted_bytes;
-                    self.calls.unread_bytes.fetch_add(response.accounted_bytes, Ordering::Relaxed);
+                    self.calls.unread_response_bytes.fetch_add(response.accounted_bytes, Ordering::Relaxed);
                 }
                 Err(limit_error) => {
                     // The renewal was applied, so the error must not imply that it had no effect.
@@ -98,7 +103,9 @@ impl ResponseQueue {
         if self.accounted_bytes >= stream_max {
             return Err(CallError::LimitReached { limit: "stream_unread_bytes_max", max: stream_max });
         }
-        if self.accounted_bytes >= FAIR_SHARE_BYTES && self.calls.unread_bytes.load(Ordering::Relaxed) >= node_max {
+        if self.accounted_bytes >= FAIR_SHARE_BYTES
+            && self.calls.unread_response_bytes.load(Ordering::Relaxed) >= node_max
+        {
             return Err(CallError::LimitReached { limit: "unread_bytes_max", max: node_max });
         }
         Ok(())
@@ -107,7 +114,7 @@ impl ResponseQueue {
     fn release_bytes(&mut self, bytes: usize) {
         if bytes > 0 {
             self.accounted_bytes -= bytes;
-            self.calls.unread_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.calls.unread_response_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 use futures_util::future::FutureExt;
 use futures_util::stream::{FuturesUnordered, Stream, StreamExt};
-use leasehold_consensus::{Completion, Submissions, SubmitOutcome};
+use leasehold_consensus::{Completion, SubmitOutcome, SubmitPipeline};
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer as Body;
 use leasehold_proto::v1::operation::Operation as Request;
@@ -37,7 +37,7 @@ const MESSAGE_OPERATIONS_MAX: usize = 16_384;
 /// and allocating a future for each would double their cost.
 struct SingleCommandOperation {
     id: u64,
-    call: CallTimer,
+    timer: CallTimer,
     kind: CommandKind,
 }
 
@@ -57,12 +57,12 @@ struct FinishedOperation {
 pub(super) struct StreamTask {
     calls: Arc<CallHandler>,
     /// Operations that have been read but not started.
-    queued: VecDeque<v1::Operation>,
-    submissions: Submissions<SingleCommandOperation>,
-    completed: Vec<Completion<SingleCommandOperation>>,
-    running: FuturesUnordered<OperationFuture>,
+    queued_operations: VecDeque<v1::Operation>,
+    submissions: SubmitPipeline<SingleCommandOperation>,
+    completions: Vec<Completion<SingleCommandOperation>>,
+    operation_futures: FuturesUnordered<OperationFuture>,
     /// Number of futures in `running` that are acquires that may wait.
-    waiting_acquires: usize,
+    wait_count: usize,
     responses: ResponseQueue,
     watches: StreamWatches,
     /// Ids of all operations whose final response has not been sent.
@@ -74,11 +74,11 @@ pub(super) struct StreamTask {
 impl StreamTask {
     pub(super) fn new(calls: Arc<CallHandler>, client: ClientContext, permit: CallPermit) -> Self {
         Self {
-            queued: VecDeque::new(),
-            submissions: calls.node().submissions(),
-            completed: Vec::new(),
-            running: FuturesUnordered::new(),
-            waiting_acquires: 0,
+            queued_operations: VecDeque::new(),
+            submissions: calls.node().new_pipeline(),
+            completions: Vec::new(),
+            operation_futures: FuturesUnordered::new(),
+            wait_count: 0,
             responses: ResponseQueue::new(Arc::clone(&calls)),
             watches: StreamWatches::default(),
             in_flight_ids: HashSet::default(),
@@ -106,10 +106,10 @@ impl StreamTask {
                     Ok(permit) => permit.send(Ok(self.next_message())),
                     Err(_) => return,
                 },
-                () = self.submissions.wait_for_completions(&mut self.completed), if !self.submissions.is_empty() => {
+                () = self.submissions.wait_for_completions(&mut self.completions), if !self.submissions.is_empty() => {
                     self.handle_completed_commands();
                 }
-                Some(finished) = self.running.next() => self.handle_finished_operations(finished),
+                Some(finished) = self.operation_futures.next() => self.handle_finished_operations(finished),
                 () = self.watches.wait_for_update(), if self.watches.should_poll() => {}
                 request = requests.next(), if is_reading && self.has_capacity() => match request {
                     Some(Ok(request)) => {
@@ -134,7 +134,7 @@ impl StreamTask {
     /// Waits for the outcomes of submitted acquires whose responses can no longer be delivered, because the outcomes
     /// determine which locks to release. All other operations are dropped immediately.
     pub(super) async fn drain_submissions(mut self) {
-        let mut submissions = std::mem::replace(&mut self.submissions, self.calls.node().submissions());
+        let mut submissions = std::mem::replace(&mut self.submissions, self.calls.node().new_pipeline());
         drop(self);
         let mut completed = Vec::new();
         while !submissions.is_empty() {
@@ -149,20 +149,20 @@ impl StreamTask {
 
     fn is_idle(&self) -> bool {
         self.submissions.is_empty()
-            && self.running.is_empty()
+            && self.operation_futures.is_empty()
             && self.responses.is_empty()
-            && self.queued.is_empty()
+            && self.queued_operations.is_empty()
             && self.watches.is_empty()
     }
 
     /// Returns whether the next message may be read.
     fn has_capacity(&self) -> bool {
-        self.queued.is_empty() && self.in_flight_count() < self.calls.options().stream_operations_max
+        self.queued_operations.is_empty() && self.in_flight_count() < self.calls.options().stream_operations_max
     }
 
     /// Returns the number of started operations whose response has not been sent, excluding waiting acquires.
     fn in_flight_count(&self) -> usize {
-        self.submissions.len() + self.running.len() - self.waiting_acquires + self.responses.len()
+        self.submissions.len() + self.operation_futures.len() - self.wait_count + self.responses.len()
     }
 
     /// Queues the operations of a message. An error ends the stream.
@@ -174,7 +174,7 @@ impl StreamTask {
         }
         let bytes = request.encoded_len();
         if bytes <= REQUEST_BYTES_MAX {
-            self.queued = request.operations.into();
+            self.queued_operations = request.operations.into();
         } else {
             // Reject only this message's operations, so that the stream's other operations and waits continue.
             let problem = format!("the message is {bytes} bytes, but the limit is {REQUEST_BYTES_MAX}");
@@ -187,7 +187,7 @@ impl StreamTask {
     fn start_queued(&mut self) {
         let max = self.calls.options().stream_operations_max;
         while self.in_flight_count() < max {
-            let Some(operation) = self.queued.pop_front() else { return };
+            let Some(operation) = self.queued_operations.pop_front() else { return };
             self.start_operation(operation);
         }
     }
@@ -210,7 +210,7 @@ impl StreamTask {
         let is_later_attempt = matches!(&request, Request::Acquire(acquire) if acquire.attempt > 1);
         let options = self.calls.options();
         let max = options.stream_waits_max;
-        if may_wait && self.waiting_acquires >= if is_later_attempt { 2 * max } else { max } {
+        if may_wait && self.wait_count >= if is_later_attempt { 2 * max } else { max } {
             return self.reject(id, &CallError::LimitReached { limit: "stream_waits_max", max });
         }
         // A waiting acquire is bounded by `wait_ms` instead.
@@ -225,82 +225,82 @@ impl StreamTask {
             }
             return self.watches.start(id, calls, message, time, self.client);
         }
-        let call = CallTimer::with_start_time(time.started_at(), Api::Connect, operations::metric_label(&request));
+        let timer = CallTimer::with_start_time(time.started_at(), Api::Connect, operations::metric_label(&request));
         match request {
-            Request::Acquire(message) => self.start_acquire(id, call, message, time),
+            Request::Acquire(message) => self.start_acquire(id, timer, message, time),
             Request::Release(message) => match calls.validate_release(message) {
                 Ok((release, pending)) => {
-                    let command = SingleCommandOperation { id, call, kind: CommandKind::Release(pending) };
+                    let command = SingleCommandOperation { id, timer, kind: CommandKind::Release(pending) };
                     let release = Operation::Release(release);
                     self.submissions.submit(command, self.client.principal, release, time.deadline());
                 }
-                Err(error) => self.fail(id, call, &error),
+                Err(error) => self.fail_operation(id, timer, &error),
             },
             request => {
                 let client = self.client;
-                self.running.push(Box::pin(async move {
-                    let response = operations::execute(&calls, id, call, request, time, client).await;
+                self.operation_futures.push(Box::pin(async move {
+                    let response = operations::execute(&calls, id, timer, request, time, client).await;
                     FinishedOperation { response, was_wait: false }
                 }));
             }
         }
     }
 
-    fn start_acquire(&mut self, id: u64, call: CallTimer, message: v1::AcquireRequest, time: CallTiming) {
+    fn start_acquire(&mut self, id: u64, timer: CallTimer, message: v1::AcquireRequest, time: CallTiming) {
         let may_wait = message.wait_ms.is_some();
         let validated = match self.calls.validate_acquire(message, &self.client) {
             Ok(validated) => validated,
-            Err(error) => return self.fail(id, call, &error),
+            Err(error) => return self.fail_operation(id, timer, &error),
         };
         if validated.is_single_command() {
-            let command = SingleCommandOperation { id, call, kind: CommandKind::Acquire(validated.guard) };
+            let command = SingleCommandOperation { id, timer, kind: CommandKind::Acquire(validated.guard) };
             let acquire = Operation::Acquire(validated.acquire);
             return self.submissions.submit(command, self.client.principal, acquire, time.deadline());
         }
-        self.waiting_acquires += usize::from(may_wait);
+        self.wait_count += usize::from(may_wait);
         let (calls, client) = (Arc::clone(&self.calls), self.client);
-        self.running.push(Box::pin(async move {
-            let response = finish_acquire(id, call, &client, calls.submit_acquire(validated, time, client).await);
+        self.operation_futures.push(Box::pin(async move {
+            let response = finish_acquire(id, timer, &client, calls.submit_acquire(validated, time, client).await);
             FinishedOperation { response, was_wait: may_wait }
         }));
     }
 
     fn handle_completed_commands(&mut self) {
-        let mut completed = std::mem::take(&mut self.completed);
-        for (SingleCommandOperation { id, call, kind }, submitted) in completed.drain(..) {
+        let mut completed = std::mem::take(&mut self.completions);
+        for (SingleCommandOperation { id, timer, kind }, submitted) in completed.drain(..) {
             match kind {
                 CommandKind::Acquire(guard) => {
                     let outcome = submitted.and_then(SubmitOutcome::into_certain);
                     let acquired = self.calls.response_for_outcome(outcome, guard, &self.client);
-                    self.responses.push(finish_acquire(id, call, &self.client, acquired));
+                    self.responses.push(finish_acquire(id, timer, &self.client, acquired));
                 }
-                CommandKind::Release(pending) if PendingRelease::lacks_reason(&submitted) => {
+                CommandKind::Release(pending) if PendingRelease::lacks_loss_reason(&submitted) => {
                     let (calls, client) = (Arc::clone(&self.calls), self.client);
-                    self.running.push(Box::pin(async move {
+                    self.operation_futures.push(Box::pin(async move {
                         let released = calls.release_response_with_reasons(pending, submitted).await;
-                        FinishedOperation { response: finish_release(id, call, &client, released), was_wait: false }
+                        FinishedOperation { response: finish_release(id, timer, &client, released), was_wait: false }
                     }));
                 }
                 CommandKind::Release(pending) => {
-                    self.responses.push(finish_release(id, call, &self.client, pending.into_response(submitted)));
+                    self.responses.push(finish_release(id, timer, &self.client, pending.into_response(submitted)));
                 }
             }
         }
-        self.completed = completed;
+        self.completions = completed;
     }
 
     /// Queues the response of `first` and of every other operation that has already finished.
     fn handle_finished_operations(&mut self, first: FinishedOperation) {
         let mut next = Some(first);
         while let Some(FinishedOperation { response, was_wait }) = next {
-            self.waiting_acquires -= usize::from(was_wait);
+            self.wait_count -= usize::from(was_wait);
             self.responses.push(response);
-            next = self.running.next().now_or_never().flatten();
+            next = self.operation_futures.next().now_or_never().flatten();
         }
     }
 
-    fn fail(&mut self, id: u64, call: CallTimer, error: &CallError) {
-        call.fail(&self.client, error);
+    fn fail_operation(&mut self, id: u64, timer: CallTimer, error: &CallError) {
+        timer.fail(&self.client, error);
         self.reject(id, error);
     }
 
@@ -333,10 +333,10 @@ impl StreamTask {
             bytes += self.append_update(update, &mut answers);
         }
         while bytes < MESSAGE_BYTES_MAX
-            && let Some(PendingResponse { answer, guard, has_duplicate_id, .. }) = self.responses.pop()
+            && let Some(PendingResponse { answer, cancel_guard, has_duplicate_id, .. }) = self.responses.pop()
         {
-            if let Some(guard) = guard {
-                guard.disarm();
+            if let Some(cancel_guard) = cancel_guard {
+                cancel_guard.disarm();
             }
             if !has_duplicate_id {
                 self.in_flight_ids.remove(&answer.id);
@@ -350,7 +350,7 @@ impl StreamTask {
             bytes += self.append_update(update, &mut answers);
         }
         let node = self.calls.node();
-        let leader = *node.leader().borrow() == Some(node.id());
+        let leader = *node.watch_leader().borrow() == Some(node.id());
         v1::ConnectResponse { answers, leader: Some(leader) }
     }
 
@@ -371,10 +371,10 @@ impl StreamTask {
 
 fn finish_release(
     id: u64,
-    call: CallTimer,
+    timer: CallTimer,
     client: &ClientContext,
     released: Result<v1::ReleaseResponse, CallError>,
 ) -> PendingResponse {
-    call.finish(client, &released);
+    timer.finish(client, &released);
     PendingResponse::new(id, released.map(|released| (Body::Release(released), None)))
 }

@@ -33,27 +33,27 @@ type UpdateFuture = Pin<Box<dyn Future<Output = Option<WatchUpdate>> + Send>>;
 pub(super) struct StreamWatches {
     /// The future of a stopped watch remains here until it is polled.
     update_futures: FuturesUnordered<UpdateFuture>,
-    unsent: VecDeque<WatchUpdate>,
+    unsent_updates: VecDeque<WatchUpdate>,
     /// The active watches, by operation id.
-    active: BTreeMap<u64, CancellationToken>,
+    stop_tokens: BTreeMap<u64, CancellationToken>,
 }
 
 impl StreamWatches {
     pub(super) fn len(&self) -> usize {
-        self.active.len()
+        self.stop_tokens.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.active.is_empty() && self.unsent.is_empty()
+        self.stop_tokens.is_empty() && self.unsent_updates.is_empty()
     }
 
     pub(super) fn has_updates(&self) -> bool {
-        !self.unsent.is_empty()
+        !self.unsent_updates.is_empty()
     }
 
     /// Returns whether [`StreamWatches::wait_for_update`] has a future to poll and room to buffer its result.
     pub(super) fn should_poll(&self) -> bool {
-        self.unsent.len() < UNSENT_UPDATES_MAX && !self.update_futures.is_empty()
+        self.unsent_updates.len() < UNSENT_UPDATES_MAX && !self.update_futures.is_empty()
     }
 
     /// Starts a watch. `id` must not be in use by another operation.
@@ -66,7 +66,7 @@ impl StreamWatches {
         client: ClientContext,
     ) {
         let stop = CancellationToken::new();
-        self.active.insert(id, stop.clone());
+        self.stop_tokens.insert(id, stop.clone());
         self.push_update_future(stop, async move {
             match calls.watch(message, time, client).await {
                 Ok(watcher) => next_update(id, watcher).await,
@@ -80,7 +80,7 @@ impl StreamWatches {
 
     /// Resumes a watch after its message was sent.
     pub(super) fn resume(&mut self, id: u64, watcher: AuthorizedWatch) {
-        if let Some(stop) = self.active.get(&id) {
+        if let Some(stop) = self.stop_tokens.get(&id) {
             self.push_update_future(stop.clone(), next_update(id, watcher));
         }
     }
@@ -88,16 +88,16 @@ impl StreamWatches {
     /// Waits for the next update of any watch.
     pub(super) async fn wait_for_update(&mut self) {
         if let Some(Some(update)) = self.update_futures.next().await {
-            self.unsent.push_back(update);
+            self.unsent_updates.push_back(update);
         }
     }
 
     /// Removes the next update to send. Unless it is the watch's last update, the caller must then call
     /// [`StreamWatches::resume`].
     pub(super) fn take_update(&mut self) -> Option<WatchUpdate> {
-        let update = self.unsent.pop_front()?;
+        let update = self.unsent_updates.pop_front()?;
         if update.watcher.is_none() {
-            self.active.remove(&update.id);
+            self.stop_tokens.remove(&update.id);
         }
         Some(update)
     }
@@ -105,12 +105,12 @@ impl StreamWatches {
     /// Stops a watch and drops its unsent update. Returns false if there is no such watch, or if its final update is
     /// already queued.
     pub(super) fn stop(&mut self, id: u64) -> bool {
-        if self.unsent.iter().any(|update| update.id == id && update.watcher.is_none()) {
+        if self.unsent_updates.iter().any(|update| update.id == id && update.watcher.is_none()) {
             return false;
         }
-        let Some(stop) = self.active.remove(&id) else { return false };
+        let Some(stop) = self.stop_tokens.remove(&id) else { return false };
         stop.cancel();
-        self.unsent.retain(|update| update.id != id);
+        self.unsent_updates.retain(|update| update.id != id);
         true
     }
 

@@ -16,7 +16,7 @@ pub(super) struct HttpClient {
     /// Whether the request carried the console password.
     pub(super) has_console_password: bool,
     /// Used to mark the client's connection as carrying a streaming response.
-    pub(super) streaming: StreamingFlag,
+    pub(super) streaming_flag: StreamingFlag,
 }
 
 impl HttpClient {
@@ -34,7 +34,7 @@ impl HttpClient {
         Self {
             identity: ClientContext { api: Api::Http, address: Some(peer.address), principal },
             has_console_password,
-            streaming: peer.streaming,
+            streaming_flag: peer.streaming,
         }
     }
 }

@@ -196,13 +196,13 @@ mod tests {
         use leasehold_state_machine::{DenialReason, Rejection};
         for (error, status) in [
             (CallError::invalid("a", "b"), 400),
-            (CallError::Rejected(Rejection::Denied(DenialReason::Unnamed)), 401),
+            (CallError::Rejected(Rejection::Denied(DenialReason::TokenRequired)), 401),
             (CallError::Rejected(Rejection::Denied(DenialReason::NotOwner)), 403),
             (CallError::Rejected(Rejection::BodyMismatch), 400),
             (CallError::Rejected(Rejection::LimitReached { limit: "leases_max".into(), max: 1 }), 429),
-            (CallError::Rejected(Rejection::LimitConflict { name: "a".into(), limit: 2, asked: 3 }), 409),
+            (CallError::Rejected(Rejection::PermitLimitConflict { name: "a".into(), limit: 2, requested: 3 }), 409),
             (CallError::LimitReached { limit: "waits_max", max: 1 }, 503),
-            (CallError::Rejected(Rejection::Level { needed: 4, level: 3 }), 503),
+            (CallError::Rejected(Rejection::FormatLevel { required: 4, current: 3 }), 503),
             (CallError::Submit(SubmitError::LevelTooLow { needed: 4, level: 3 }), 503),
             (CallError::Submit(SubmitError::OutcomeUnknown), 504),
             (CallError::Stopping, 503),

@@ -21,16 +21,16 @@ use crate::error::CallError;
 
 impl RequestHandler<'_> {
     /// Starts an event stream. The stream holds its permit and its watch until it ends or the client disconnects.
-    pub(super) async fn events(&self, mut fields: JsonFields) -> EndpointResult {
+    pub(super) async fn stream_events(&self, mut fields: JsonFields) -> EndpointResult {
         let message = v1::WatchRequest {
             namespace: fields.take_string("namespace")?,
             target: parse_target(&mut fields)?,
             after: parse_after(&mut fields)?,
         };
         fields.finish()?;
-        let permit = self.long_lived.try_acquire(self.calls.quota_class(self.client.identity.principal))?;
-        let watch = self.calls.watch(message, self.time, self.client.identity).await?;
-        let guards = (permit, self.client.streaming.begin());
+        let permit = self.limiter.try_acquire(self.calls.quota_class(self.client.identity.principal))?;
+        let watch = self.calls.watch(message, self.timing, self.client.identity).await?;
+        let guards = (permit, self.client.streaming_flag.begin());
         let events = stream::unfold(Some((watch, Arc::clone(self.event_cache), guards)), |state| async {
             let (mut watch, cache, guards) = state?;
             let (text, next) = match watch.next().await {

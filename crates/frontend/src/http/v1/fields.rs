@@ -18,28 +18,30 @@ pub(super) struct JsonFields {
     /// Prepended to field names in errors, for example `locks[0].`. Empty at the top level.
     path_prefix: String,
     /// Fields not yet consumed, with their names as the client spelled them.
-    remaining: Vec<(String, Value)>,
+    unread_fields: Vec<(String, Value)>,
     /// The field names requested so far.
     known_names: Vec<&'static str>,
 }
 
 impl JsonFields {
     pub(super) fn new(path_prefix: String, object: Map<String, Value>) -> Self {
-        Self { path_prefix, remaining: object.into_iter().collect(), known_names: Vec::with_capacity(16) }
+        Self { path_prefix, unread_fields: object.into_iter().collect(), known_names: Vec::with_capacity(16) }
     }
 
     /// Returns a field's value without consuming it, or `None` if it is absent or null.
     pub(super) fn peek(&self, name: &str) -> Option<&Value> {
-        let (_, value) = self.remaining.iter().find(|(key, _)| names_match(key, name))?;
+        let (_, value) = self.unread_fields.iter().find(|(key, _)| names_match(key, name))?;
         (!value.is_null()).then_some(value)
     }
 
     /// Consumes a field of any type.
     pub(super) fn take(&mut self, name: &'static str) -> Result<Option<Value>, CallError> {
         self.known_names.push(name);
-        let Some(index) = self.remaining.iter().position(|(key, _)| names_match(key, name)) else { return Ok(None) };
-        let (key, value) = self.remaining.swap_remove(index);
-        if let Some((duplicate, _)) = self.remaining.iter().find(|(duplicate, _)| names_match(duplicate, name)) {
+        let Some(index) = self.unread_fields.iter().position(|(key, _)| names_match(key, name)) else {
+            return Ok(None);
+        };
+        let (key, value) = self.unread_fields.swap_remove(index);
+        if let Some((duplicate, _)) = self.unread_fields.iter().find(|(duplicate, _)| names_match(duplicate, name)) {
             let problem = format!("given twice, as {} and {}", escape_truncated(&key), escape_truncated(duplicate));
             return Err(self.field_error(name, problem));
         }
@@ -89,11 +91,12 @@ impl JsonFields {
 
     /// Fails if an unknown field remains, and suggests the closest known name.
     pub(super) fn finish(self) -> Result<(), CallError> {
-        let Some((key, _)) = self.remaining.first() else { return Ok(()) };
-        let distance = |candidate: &&&str| strsim::damerau_levenshtein(&normalize(candidate), &normalize(key));
+        let Some((key, _)) = self.unread_fields.first() else { return Ok(()) };
+        let distance =
+            |candidate: &&&str| strsim::damerau_levenshtein(&normalize_name(candidate), &normalize_name(key));
         // Match both misspelled and abbreviated names.
         let is_similar = |candidate: &&&str| {
-            distance(candidate) <= 2 || normalize(candidate).starts_with(&normalize(key)) && key.len() > 1
+            distance(candidate) <= 2 || normalize_name(candidate).starts_with(&normalize_name(key)) && key.len() > 1
         };
         let closest = self.known_names.iter().filter(is_similar).min_by_key(distance);
         let suggestion = closest.map_or(String::new(), |closest| format!(": did you mean {closest}?"));
@@ -107,7 +110,7 @@ impl JsonFields {
 }
 
 /// Lowercases a name and strips non-alphanumeric characters.
-fn normalize(name: &str) -> String {
+fn normalize_name(name: &str) -> String {
     normalized_chars(name).collect()
 }
 
@@ -167,7 +170,7 @@ fn escape_truncated(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn fields(json: &str) -> JsonFields {
+    fn parse_fields(json: &str) -> JsonFields {
         let Value::Object(object) = serde_json::from_str(json).unwrap() else { panic!("not an object: {json}") };
         JsonFields::new(String::new(), object)
     }
@@ -175,15 +178,15 @@ mod tests {
     #[test]
     fn field_names_ignore_case_and_separators() {
         for name in ["ttl_ms", "ttlMs", "TTL_MS", "ttl-ms", "TtlMs", "ttlms"] {
-            assert_eq!(fields(&format!(r#"{{"{name}": 5}}"#)).take_u64("ttl_ms"), Ok(Some(5)), "{name}");
+            assert_eq!(parse_fields(&format!(r#"{{"{name}": 5}}"#)).take_u64("ttl_ms"), Ok(Some(5)), "{name}");
         }
-        let twice = fields(r#"{"ttl_ms": 5, "ttlMs": 6}"#).take_u64("ttl_ms").unwrap_err().to_string();
+        let twice = parse_fields(r#"{"ttl_ms": 5, "ttlMs": 6}"#).take_u64("ttl_ms").unwrap_err().to_string();
         assert!(twice.starts_with("ttl_ms: given twice") && twice.contains("ttlMs"), "{twice}");
     }
 
     #[test]
     fn integers_are_parsed_from_numbers_and_strings() {
-        let parse = |value: &str| fields(&format!(r#"{{"n_ms": {value}}}"#)).take_u64("n_ms");
+        let parse = |value: &str| parse_fields(&format!(r#"{{"n_ms": {value}}}"#)).take_u64("n_ms");
         for fifteen in ["15", "15.0", "1.5e1", "\"15\"", "\" 15 \"", "\"1.5e1\""] {
             assert_eq!(parse(fifteen), Ok(Some(15)), "{fifteen}");
         }
@@ -206,27 +209,29 @@ mod tests {
                 "{bad}: {message}"
             );
         }
-        assert!(fields(r#"{"n": 4294967296}"#).take_u32("n").unwrap_err().to_string().contains("4294967295"));
+        assert!(parse_fields(r#"{"n": 4294967296}"#).take_u32("n").unwrap_err().to_string().contains("4294967295"));
     }
 
     #[test]
     fn strings_and_booleans_are_coerced() {
-        assert_eq!(fields(r#"{"a": 42}"#).take_string("a").as_deref(), Ok("42"));
-        assert_eq!(fields(r#"{"a": null}"#).take_string("a").as_deref(), Ok(""));
-        let error = fields(r#"{"id": ["sesame"]}"#).take_string("id").unwrap_err().to_string();
+        assert_eq!(parse_fields(r#"{"a": 42}"#).take_string("a").as_deref(), Ok("42"));
+        assert_eq!(parse_fields(r#"{"a": null}"#).take_string("a").as_deref(), Ok(""));
+        let error = parse_fields(r#"{"id": ["sesame"]}"#).take_string("id").unwrap_err().to_string();
         assert_eq!(error, "id: must be a string, not a list");
         for (literal, is_true) in
             [("true", true), ("\"True\"", true), ("1", true), ("false", false), ("\"false\"", false)]
         {
-            assert_eq!(fields(&format!(r#"{{"a": {literal}}}"#)).take_bool("a"), Ok(is_true), "{literal}");
+            assert_eq!(parse_fields(&format!(r#"{{"a": {literal}}}"#)).take_bool("a"), Ok(is_true), "{literal}");
         }
-        assert!(fields(r#"{"a": "yes!"}"#).take_bool("a").unwrap_err().to_string().contains("must be true or false"));
+        assert!(
+            parse_fields(r#"{"a": "yes!"}"#).take_bool("a").unwrap_err().to_string().contains("must be true or false")
+        );
     }
 
     #[test]
     fn unknown_field_error_suggests_closest_name() {
         let error_for = |name: &str| {
-            let mut fields = fields(&format!(r#"{{"{name}": 1}}"#));
+            let mut fields = parse_fields(&format!(r#"{{"{name}": 1}}"#));
             fields.take_u64("ttl_ms").unwrap();
             fields.take_string("namespace").unwrap();
             fields.finish().unwrap_err().to_string()

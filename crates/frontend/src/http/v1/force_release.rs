@@ -19,7 +19,7 @@ impl RequestHandler<'_> {
         };
         fields.finish()?;
         self.authorize_operator(&message.namespace).await.map_err(|error| error.with_lock(Some(&message.name)))?;
-        let ended = self.calls.force_release(message, self.time, self.client.identity).await?;
+        let ended = self.calls.force_release(message, self.timing, self.client.identity).await?;
         Ok(LabeledResponse::ok(&ForceReleaseJson::new(ended.released, ended.reason())))
     }
 
@@ -28,7 +28,7 @@ impl RequestHandler<'_> {
         fields.finish()?;
         let namespace = self.session_namespace(validate::session_id("session", &lease)?).await?;
         self.authorize_operator(&namespace).await?;
-        let closed = self.calls.close_lease(v1::CloseLeaseRequest { lease }, self.time, self.client.identity).await?;
+        let closed = self.calls.close_lease(v1::CloseLeaseRequest { lease }, self.timing, self.client.identity).await?;
         Ok(LabeledResponse::ok(&CloseSessionJson::new(closed.closed, closed.grants_ended)))
     }
 
@@ -47,15 +47,15 @@ impl RequestHandler<'_> {
         };
         if client.identity.principal.is_some() && check().is_err() {
             // This node may not have applied the token's creation yet.
-            calls.read_barrier(self.time).await?;
+            calls.read_barrier(self.timing).await?;
         }
         check()
     }
 
     /// Returns the namespace of a session, or an empty string if the session is not open.
     async fn session_namespace(&self, session: LeaseId) -> Result<String, CallError> {
-        self.calls.read_barrier(self.time).await?;
-        let found = self.calls.node().state().session(session);
+        self.calls.read_barrier(self.timing).await?;
+        let found = self.calls.node().state().get_session(session);
         Ok(found.map(|session| session.namespace).unwrap_or_default())
     }
 }

@@ -11,22 +11,26 @@ use crate::auth::QuotaClass;
 use crate::error::CallError;
 use crate::quota::{FairShares, SharePermit};
 
-pub(super) struct LongLivedLimiter {
+pub(super) struct LongRequestLimiter {
     permits: Arc<Semaphore>,
-    max: usize,
+    capacity: usize,
     shares: FairShares,
 }
 
-impl LongLivedLimiter {
+impl LongRequestLimiter {
     /// Allows long-lived requests to use three quarters of the connections.
     pub(super) fn new(connections_max: usize) -> Self {
-        let max = (connections_max - connections_max / 4).min(Semaphore::MAX_PERMITS);
-        Self { permits: Arc::new(Semaphore::new(max)), max, shares: FairShares::new("principal_http_waits_max", max) }
+        let capacity = (connections_max - connections_max / 4).min(Semaphore::MAX_PERMITS);
+        Self {
+            permits: Arc::new(Semaphore::new(capacity)),
+            capacity,
+            shares: FairShares::new("principal_http_waits_max", capacity),
+        }
     }
 
     /// Admits a long-lived request, which counts against the limits until the result is dropped.
     pub(super) fn try_acquire(&self, class: QuotaClass) -> Result<(OwnedSemaphorePermit, SharePermit), CallError> {
-        let limit_error = CallError::LimitReached { limit: "http_waits_max", max: self.max };
+        let limit_error = CallError::LimitReached { limit: "http_waits_max", max: self.capacity };
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| limit_error)?;
         Ok((permit, self.shares.try_acquire(class)?))
     }

@@ -31,7 +31,7 @@ use self::error::HttpError;
 pub(crate) use self::error::forbidden_response;
 use self::event_cache::EventCache;
 use self::fields::JsonFields;
-use self::long_lived::LongLivedLimiter;
+use self::long_lived::LongRequestLimiter;
 use crate::accept::connections::Peer;
 use crate::calls::{CallHandler, CallTimer, CallTiming};
 use crate::metrics::Api;
@@ -71,16 +71,16 @@ enum Endpoint {
 /// State shared by all requests.
 struct HttpApiState {
     calls: Arc<CallHandler>,
-    long_lived: LongLivedLimiter,
+    limiter: LongRequestLimiter,
     event_cache: Arc<EventCache>,
 }
 
 /// The context of one request, with a method for each endpoint.
 struct RequestHandler<'a> {
     calls: &'a Arc<CallHandler>,
-    long_lived: &'a LongLivedLimiter,
+    limiter: &'a LongRequestLimiter,
     event_cache: &'a Arc<EventCache>,
-    time: CallTiming,
+    timing: CallTiming,
     client: &'a HttpClient,
 }
 
@@ -108,12 +108,12 @@ fn json_response<T: Serialize>(status: StatusCode, value: &T) -> Response {
 
 /// Builds the routes under `/v1/`.
 pub(crate) fn routes(calls: Arc<CallHandler>) -> Router {
-    let long_lived = LongLivedLimiter::new(calls.options().connections_max);
+    let limiter = LongRequestLimiter::new(calls.options().connections_max);
     Router::new()
         .route("/v1/", any(serve))
         .route("/v1/{*call}", any(serve))
         .layer(DefaultBodyLimit::max(body::BODY_BYTES_MAX))
-        .with_state(Arc::new(HttpApiState { calls, long_lived, event_cache: Arc::default() }))
+        .with_state(Arc::new(HttpApiState { calls, limiter, event_cache: Arc::default() }))
 }
 
 async fn serve(State(api): State<Arc<HttpApiState>>, peer: ConnectInfo<Peer>, request: Request) -> Response {
@@ -142,7 +142,7 @@ impl HttpApiState {
         if endpoint != Endpoint::ClusterStatus {
             client.identity.count_if_anonymous();
         }
-        let fields = body::read(request, deadline_after(self.calls.options().call_default)).await;
+        let fields = body::read(request, deadline_after(self.calls.options().default_timeout)).await;
         let may_wait = fields.as_ref().is_ok_and(|fields| fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0));
         let call = CallTimer::start(Api::Http, endpoint.metric_label(may_wait));
         let dispatched = async { self.dispatch(endpoint, fields?, &client).await };
@@ -159,9 +159,9 @@ impl HttpApiState {
     }
 
     async fn dispatch(&self, endpoint: Endpoint, fields: JsonFields, client: &HttpClient) -> EndpointResult {
-        let time = CallTiming::start(None, self.calls.options());
-        let Self { calls, long_lived, event_cache } = self;
-        let handler = RequestHandler { calls, long_lived, event_cache, time, client };
+        let timing = CallTiming::start(None, self.calls.options());
+        let Self { calls, limiter, event_cache } = self;
+        let handler = RequestHandler { calls, limiter, event_cache, timing, client };
         // This future is moved several times per request, so the rare calls are boxed to keep it small.
         match endpoint {
             Endpoint::Hold => handler.hold(fields).await,
@@ -170,7 +170,7 @@ impl HttpApiState {
             Endpoint::GetLock => Box::pin(handler.get_lock(fields)).await,
             Endpoint::History => Box::pin(handler.history(fields)).await,
             Endpoint::ListSessions => Box::pin(handler.list_sessions(fields)).await,
-            Endpoint::Events => Box::pin(handler.events(fields)).await,
+            Endpoint::Events => Box::pin(handler.stream_events(fields)).await,
             Endpoint::ClusterStatus => Box::pin(handler.cluster_status(fields)).await,
             Endpoint::ForceRelease => Box::pin(handler.force_release(fields)).await,
             Endpoint::CloseSession => Box::pin(handler.close_session(fields)).await,

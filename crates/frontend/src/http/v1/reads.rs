@@ -31,7 +31,7 @@ impl RequestHandler<'_> {
             stale: false,
         };
         fields.finish()?;
-        let page = self.calls.list(message, self.time, self.client.identity).await?;
+        let page = self.calls.list(message, self.timing, self.client.identity).await?;
         let locks = page.locks.iter().map(Into::into).collect();
         Ok(LabeledResponse::ok(&LocksJson { locks, next_page_token: non_empty(&page.next_page_token) }))
     }
@@ -40,7 +40,7 @@ impl RequestHandler<'_> {
         let (namespace, name) = (fields.take_string("namespace")?, fields.take_string("name")?);
         fields.finish()?;
         let found =
-            self.calls.get(v1::GetRequest { namespace, name, stale: false }, self.time, self.client.identity).await?;
+            self.calls.get(v1::GetRequest { namespace, name, stale: false }, self.timing, self.client.identity).await?;
         Ok(LabeledResponse::ok(&LockJson::from(&found.lock.unwrap_or_default())))
     }
 
@@ -48,8 +48,10 @@ impl RequestHandler<'_> {
         let (namespace, name, limit) =
             (fields.take_string("namespace")?, fields.take_string("name")?, fields.take_u32("limit")?);
         fields.finish()?;
-        let history =
-            self.calls.history(v1::HistoryRequest { namespace, name, limit }, self.time, self.client.identity).await?;
+        let history = self
+            .calls
+            .history(v1::HistoryRequest { namespace, name, limit }, self.timing, self.client.identity)
+            .await?;
         Ok(LabeledResponse::ok(&HistoryJson::from(&history)))
     }
 
@@ -61,7 +63,7 @@ impl RequestHandler<'_> {
             stale: false,
         };
         fields.finish()?;
-        let page = self.calls.list_sessions(message, self.time, self.client.identity).await?;
+        let page = self.calls.list_sessions(message, self.timing, self.client.identity).await?;
         let sessions = page.sessions.iter().map(Into::into).collect();
         Ok(LabeledResponse::ok(&SessionsJson { sessions, next_page_token: non_empty(&page.next_page_token) }))
     }
@@ -70,7 +72,7 @@ impl RequestHandler<'_> {
         fields.finish()?;
         if self.client.identity.principal.is_some() && self.calls.authorize_status(&self.client.identity).is_err() {
             // This node may not have applied the token's creation yet.
-            self.calls.read_barrier(self.time).await?;
+            self.calls.read_barrier(self.timing).await?;
         }
         self.calls.authorize_status(&self.client.identity)?;
         Ok(LabeledResponse::ok(&StatusJson::from(&self.calls.cluster_status().await)))

@@ -47,7 +47,7 @@ impl RedisClient {
         if by_password.is_some() && !requires_token(server, password) {
             return by_password;
         }
-        find_account_by_token(&server.calls, password, self.call_time(server)).await
+        find_account_by_token(&server.calls, password, self.call_timing(server)).await
     }
 
     pub(super) async fn handle_auth(&mut self, server: &RedisServer, user: Option<&[u8]>, password: &[u8]) -> Reply {

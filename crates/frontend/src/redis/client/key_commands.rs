@@ -18,7 +18,7 @@ use crate::metrics;
 /// A command that may run concurrently with others in a pipeline, and the account it runs under.
 pub(in crate::redis) struct PipelinedCommand {
     command: Command,
-    pub(in crate::redis) words: Vec<Bytes>,
+    pub(in crate::redis) argv: Vec<Bytes>,
     account: Arc<Account>,
 }
 
@@ -38,7 +38,7 @@ impl RedisClient {
         let (command, account) = (parse(request).ok()?, Arc::clone(self.account.as_ref()?));
         let is_key_command = match &command {
             // Commands that return values run alone, because an active `WATCH` records what the client has read.
-            Command::Keys(command) => !command.returns_values(),
+            Command::Keyspace(command) => !command.returns_values(),
             Command::Eval { .. } | Command::EvalSha { .. } => true,
             _ => false,
         };
@@ -46,20 +46,20 @@ impl RedisClient {
             && self.reject_in_subscriber_mode(&command).is_none()
             && self.check_database(&command).is_ok();
         let can_pipeline = is_key_command && runs_immediately && self.update_quota_class(server);
-        can_pipeline.then(|| PipelinedCommand { command, words: request.words.clone(), account })
+        can_pipeline.then(|| PipelinedCommand { command, argv: request.argv.clone(), account })
     }
 
     /// Handles a command concurrently with others. The permit limits the number of such commands on the node.
     pub(in crate::redis) async fn handle_pipelined_command(
         &self,
         server: &RedisServer,
-        PipelinedCommand { command, words, account }: PipelinedCommand,
+        PipelinedCommand { command, argv, account }: PipelinedCommand,
         turn: Turn,
         _permit: Option<SemaphorePermit<'_>>,
     ) -> CommandResponse {
         server.count_command();
         let call = CallTimer::start(metrics::Api::Redis, command.name());
-        let result = self.execute_key_command(server, &account, &command, &words, &turn).await;
+        let result = self.execute_key_command(server, &account, &command, &argv, &turn).await;
         self.finish_call(call, result, false)
     }
 
@@ -68,12 +68,12 @@ impl RedisClient {
         server: &RedisServer,
         account: &Account,
         command: &Command,
-        words: &[Bytes],
+        argv: &[Bytes],
         turn: &Turn,
     ) -> Result<CommandResponse> {
         let (script, keys, args) = match command {
-            Command::Keys(command) => {
-                return self.run_program(server, account, &Program::Command(command), words, turn).await;
+            Command::Keyspace(command) => {
+                return self.run_program(server, account, &Program::Command(command), argv, turn).await;
             }
             Command::Eval { body, keys, args } => (server.scripts.load(body)?.1, keys, args),
             Command::EvalSha { sha1, keys, args } => match server.scripts.get(*sha1) {
@@ -86,6 +86,6 @@ impl RedisClient {
                 return Err(CommandError::rejected("internal", problem));
             }
         };
-        self.run_program(server, account, &Program::Script { script: &script, keys, args }, words, turn).await
+        self.run_program(server, account, &Program::Script { script: &script, keys, args }, argv, turn).await
     }
 }

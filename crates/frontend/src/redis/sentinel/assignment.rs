@@ -22,8 +22,8 @@ impl SentinelClient {
             IpAddr::V4(address) => u128::from(address.to_bits()),
             IpAddr::V6(address) => address.to_bits(),
         };
-        let client = mix((client >> 64) as u64).wrapping_add(client as u64);
-        let weight = |node: u64| mix(mix(client) ^ node);
+        let client = splitmix64((client >> 64) as u64).wrapping_add(client as u64);
+        let weight = |node: u64| splitmix64(splitmix64(client) ^ node);
         available.iter().max_by_key(|(node, _)| weight(**node)).map(|(_, address)| self.reachable_address(address))
     }
 
@@ -43,7 +43,7 @@ impl SentinelClient {
 }
 
 /// The `SplitMix64` finalizer, which spreads small input differences over all bits.
-fn mix(value: u64) -> u64 {
+fn splitmix64(value: u64) -> u64 {
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     value ^ (value >> 31)
@@ -53,42 +53,42 @@ fn mix(value: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn nodes(numbers: &[u64]) -> NodeAddresses {
+    fn node_addresses(numbers: &[u64]) -> NodeAddresses {
         numbers.iter().map(|number| (*number, format!("node-{number}:7403"))).collect()
     }
 
-    fn client(number: u8) -> SentinelClient {
+    fn sentinel_client(number: u8) -> SentinelClient {
         SentinelClient { peer_ip: IpAddr::from([10, 0, 0, number]), local_ip: IpAddr::from([10, 0, 1, 1]) }
     }
 
     #[test]
     fn clients_are_balanced_and_move_only_when_their_node_fails() {
-        let (all, fewer) = (nodes(&[1, 2, 3]), nodes(&[1, 3]));
+        let (all, fewer) = (node_addresses(&[1, 2, 3]), node_addresses(&[1, 3]));
         let mut counts = BTreeMap::<String, usize>::new();
-        for client in (0..=255).map(client) {
+        for client in (0..=255).map(sentinel_client) {
             let node = client.choose_master(&all).unwrap();
             let next = client.choose_master(&fewer).unwrap();
             assert!(next == node || node == "node-2:7403", "{client:?}: from {node} to {next}");
             *counts.entry(node).or_default() += 1;
         }
         assert!(counts.len() == 3 && counts.values().all(|count| (60..=110).contains(count)), "{counts:?}");
-        assert_eq!(client(1).choose_master(&nodes(&[])), None);
+        assert_eq!(sentinel_client(1).choose_master(&node_addresses(&[])), None);
     }
 
     /// Nodes running different builds must compute the same assignment.
     #[test]
     fn master_assignment_is_stable_across_builds() {
-        let all = nodes(&[1, 2, 3, 4, 5]);
-        let masters: Vec<String> = (1..=6).map(|number| client(number).choose_master(&all).unwrap()).collect();
+        let all = node_addresses(&[1, 2, 3, 4, 5]);
+        let masters: Vec<String> = (1..=6).map(|number| sentinel_client(number).choose_master(&all).unwrap()).collect();
         assert_eq!(masters, [1, 2, 2, 1, 3, 4].map(|node| format!("node-{node}:7403")));
-        let mapped = SentinelClient { peer_ip: "::ffff:10.0.0.1".parse().unwrap(), ..client(1) };
-        assert_eq!(mapped.choose_master(&all), client(1).choose_master(&all));
+        let mapped = SentinelClient { peer_ip: "::ffff:10.0.0.1".parse().unwrap(), ..sentinel_client(1) };
+        assert_eq!(mapped.choose_master(&all), sentinel_client(1).choose_master(&all));
     }
 
     #[test]
     fn loopback_and_wildcard_addresses_are_replaced_with_local_ip() {
         let local = SentinelClient { peer_ip: IpAddr::from([127, 0, 0, 1]), local_ip: IpAddr::from([127, 0, 0, 1]) };
-        let remote = client(1);
+        let remote = sentinel_client(1);
         for (address, for_local, for_remote) in [
             ("127.0.0.1:7403", "127.0.0.1:7403", "10.0.1.1:7403"),
             ("0.0.0.0:7403", "127.0.0.1:7403", "10.0.1.1:7403"),

@@ -29,7 +29,7 @@ impl MasterWatcher {
                 return std::future::pending().await;
             }
             let topology = self.topology.borrow_and_update();
-            if let Some(new_master) = self.client.choose_master(&topology.available)
+            if let Some(new_master) = self.client.choose_master(&topology.available_nodes)
                 && topology.has_leader
                 && new_master != self.master
             {

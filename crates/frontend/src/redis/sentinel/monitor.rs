@@ -15,14 +15,14 @@ use super::assignment::{NodeAddresses, SentinelClient};
 /// The interval between polls while there are subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a request waits for a new poll. Some clients time out after 100 ms.
-const POLL_WAIT_MAX: Duration = Duration::from_millis(50);
+const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 /// A node that returns itself as the master delays its reply, so that other nodes queried concurrently reply first.
 /// go-redis keeps using the first Sentinel that replies, and would miss the failover if that Sentinel froze together
 /// with its master.
 const SELF_AS_MASTER_DELAY: Duration = Duration::from_millis(30);
 /// How long a request waits if there is no usable poll result. It covers a whole poll, so that all nodes return the
 /// same master.
-const FIRST_POLL_WAIT_MAX: Duration = Duration::from_secs(1);
+const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A poll result up to this age is reused, because clients that lose their node all query at the same time.
 const FRESH_POLL_AGE_MAX: Duration = Duration::from_millis(100);
 /// A poll result older than this is discarded.
@@ -36,7 +36,7 @@ pub(in crate::redis) struct SentinelMonitor {
     node: Node,
     /// This node's advertised Redis address.
     own_address: String,
-    tracked: Mutex<BTreeMap<u64, TrackedNode>>,
+    tracked_nodes: Mutex<BTreeMap<u64, TrackedNode>>,
     node_count: AtomicUsize,
     /// The completion time of the last poll.
     last_poll_at: watch::Sender<Option<Instant>>,
@@ -54,7 +54,7 @@ struct TrackedNode {
 /// The cluster state that is published to subscribers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Topology {
-    pub(super) available: NodeAddresses,
+    pub(super) available_nodes: NodeAddresses,
     /// Whether this node has a leader. If not, it may be the one that is partitioned.
     pub(super) has_leader: bool,
 }
@@ -62,8 +62,8 @@ pub(super) struct Topology {
 impl SentinelMonitor {
     pub(in crate::redis) fn new(node: Node, own_address: String) -> Self {
         let (last_poll_at, topology) = (watch::Sender::new(None), watch::Sender::default());
-        let (tracked, node_count, poll_requested) = Default::default();
-        Self { node, own_address, tracked, node_count, last_poll_at, topology, poll_requested }
+        let (tracked_nodes, node_count, poll_requested) = Default::default();
+        Self { node, own_address, tracked_nodes, node_count, last_poll_at, topology, poll_requested }
     }
 
     /// Advertises this node to Redis clients and polls the other nodes on demand. Runs until the future is dropped.
@@ -78,16 +78,16 @@ impl SentinelMonitor {
             }
             let nodes = self.node.redis_nodes().await;
             self.node_count.store(nodes.len(), Ordering::Relaxed);
-            let has_leader = self.node.leader().borrow().is_some();
-            let available = {
-                let mut tracked = self.tracked.lock();
+            let has_leader = self.node.watch_leader().borrow().is_some();
+            let available_nodes = {
+                let mut tracked = self.tracked_nodes.lock();
                 if !self.has_polled_within(USABLE_POLL_AGE_MAX) {
                     tracked.clear();
                 }
                 record_poll(&mut tracked, nodes);
                 available_addresses(&tracked)
             };
-            let topology = Topology { available, has_leader };
+            let topology = Topology { available_nodes, has_leader };
             self.topology.send_if_modified(|before| {
                 let is_new = *before != topology;
                 *before = topology;
@@ -107,11 +107,11 @@ impl SentinelMonitor {
             let mut last_poll_at = self.last_poll_at.subscribe();
             self.poll_requested.notify_one();
             // An unresponsive node slows down the poll. On timeout, use the previous result.
-            let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_WAIT_MAX } else { FIRST_POLL_WAIT_MAX };
+            let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_TIMEOUT } else { FIRST_POLL_TIMEOUT };
             let _elapsed = timeout(max, last_poll_at.changed()).await;
         }
         let tracked = if self.has_polled_within(USABLE_POLL_AGE_MAX) {
-            available_addresses(&self.tracked.lock())
+            available_addresses(&self.tracked_nodes.lock())
         } else {
             NodeAddresses::new()
         };
@@ -150,7 +150,7 @@ fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, Re
     tracked.retain(|node, _| nodes.contains_key(node));
     for (node, state) in nodes {
         match state {
-            RedisNodeState::Closed => {
+            RedisNodeState::NotListening => {
                 tracked.remove(&node);
             }
             RedisNodeState::Unresponsive => {
@@ -162,7 +162,7 @@ fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, Re
                 let failed_polls = tracked.get(&node).map_or(0, |tracked| tracked.failed_polls) + 1;
                 tracked.insert(node, TrackedNode { address, failed_polls });
             }
-            RedisNodeState::Open(address) => {
+            RedisNodeState::Listening(address) => {
                 tracked.insert(node, TrackedNode { address, failed_polls: 0 });
             }
         }
@@ -181,21 +181,21 @@ mod tests {
     #[test]
     fn closed_node_is_dropped_at_once_and_silent_node_after_two_polls() {
         let mut tracked = BTreeMap::new();
-        let serving = |node: u64| RedisNodeState::Open(format!("node-{node}"));
+        let serving = |node: u64| RedisNodeState::Listening(format!("node-{node}"));
         let leaderless = |node: u64| RedisNodeState::Leaderless(format!("node-{node}"));
         let mut poll = |states: [RedisNodeState; 3]| {
             record_poll(&mut tracked, (1..).zip(states).collect());
             available_addresses(&tracked).into_keys().collect::<Vec<u64>>()
         };
         assert_eq!(
-            poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]),
+            poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::NotListening]),
             [1],
             "node 2's state is unknown"
         );
         assert_eq!(poll([serving(1), serving(2), serving(3)]), [1, 2, 3]);
-        assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]), [1, 2]);
-        assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::Closed]), [1]);
-        assert_eq!(poll([leaderless(1), leaderless(2), RedisNodeState::Closed]), [1], "during an election");
-        assert_eq!(poll([serving(1), serving(2), RedisNodeState::Closed]), [1, 2]);
+        assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::NotListening]), [1, 2]);
+        assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::NotListening]), [1]);
+        assert_eq!(poll([leaderless(1), leaderless(2), RedisNodeState::NotListening]), [1], "during an election");
+        assert_eq!(poll([serving(1), serving(2), RedisNodeState::NotListening]), [1, 2]);
     }
 }

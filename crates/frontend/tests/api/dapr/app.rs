@@ -13,11 +13,11 @@ use tonic::{Code, Request, Status};
 
 use crate::server::{Server, with_timeout};
 
-pub(super) const STORE: &str = "lockstore";
+pub(super) const STORE_NAME: &str = "lockstore";
 
 /// A Dapr endpoint and the headers that the application sends to it.
 #[derive(Debug, Clone)]
-pub(super) enum App {
+pub(super) enum DaprApp {
     Grpc { address: SocketAddr, headers: Vec<(&'static str, String)> },
     Http { address: SocketAddr, headers: Vec<(&'static str, String)> },
 }
@@ -36,21 +36,24 @@ pub(super) struct HttpResponse {
 }
 
 /// Returns options with one store that is open to all clients.
-pub(super) fn options() -> FrontendOptions {
-    options_with(DaprOptions { stores: vec![DaprStore::with_dev_defaults(STORE)], ..DaprOptions::default() })
+pub(super) fn default_options() -> FrontendOptions {
+    options_with_dapr(DaprOptions { stores: vec![DaprStore::with_dev_defaults(STORE_NAME)], ..DaprOptions::default() })
 }
 
-pub(super) fn options_with(dapr: DaprOptions) -> FrontendOptions {
+pub(super) fn options_with_dapr(dapr: DaprOptions) -> FrontendOptions {
     FrontendOptions { dapr, ..FrontendOptions::default() }
 }
 
 /// Returns a gRPC and an HTTP client for the same application.
-pub(super) fn grpc_and_http_apps(server: &Server) -> [App; 2] {
-    [App::Grpc { address: server.client, headers: Vec::new() }, App::Http { address: server.http, headers: Vec::new() }]
+pub(super) fn grpc_and_http_apps(server: &Server) -> [DaprApp; 2] {
+    [
+        DaprApp::Grpc { address: server.grpc_addr, headers: Vec::new() },
+        DaprApp::Http { address: server.http_addr, headers: Vec::new() },
+    ]
 }
 
 /// Sends a raw request and reads the response until EOF.
-pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> HttpResponse {
+pub(super) async fn round_trip(address: SocketAddr, request: &[u8]) -> HttpResponse {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
     let mut response = String::new();
@@ -60,7 +63,7 @@ pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> HttpRespons
     HttpResponse { status, body: body.to_owned() }
 }
 
-pub(super) fn post(path: &str, headers: &[(&'static str, String)], body: &str) -> Vec<u8> {
+pub(super) fn post_request(path: &str, headers: &[(&'static str, String)], body: &str) -> Vec<u8> {
     let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     let length = body.len();
     let head =
@@ -68,8 +71,8 @@ pub(super) fn post(path: &str, headers: &[(&'static str, String)], body: &str) -
     format!("{head}{body}").into_bytes()
 }
 
-pub(super) async fn get(address: SocketAddr, path: &str) -> HttpResponse {
-    exchange(address, format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").as_bytes()).await
+pub(super) async fn http_get(address: SocketAddr, path: &str) -> HttpResponse {
+    round_trip(address, format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").as_bytes()).await
 }
 
 /// Waits until the node reports healthy, as applications do before their first call.
@@ -78,7 +81,7 @@ pub(super) async fn wait_until_healthy(address: SocketAddr) {
         // The node updates its health status only periodically.
         let response = with_timeout(async {
             loop {
-                let response = get(address, path).await;
+                let response = http_get(address, path).await;
                 if response.status != 500 {
                     return response;
                 }
@@ -89,7 +92,7 @@ pub(super) async fn wait_until_healthy(address: SocketAddr) {
     }
 }
 
-impl App {
+impl DaprApp {
     /// Returns a copy that sends an additional header.
     pub(super) fn with_header(&self, name: &'static str, value: &str) -> Self {
         let mut app = self.clone();
@@ -98,7 +101,7 @@ impl App {
         app
     }
 
-    fn request<T>(headers: &[(&'static str, String)], message: T) -> Request<T> {
+    fn grpc_request<T>(headers: &[(&'static str, String)], message: T) -> Request<T> {
         let mut request = Request::new(message);
         for (name, value) in headers {
             request.metadata_mut().append(*name, MetadataValue::try_from(value).unwrap());
@@ -106,11 +109,11 @@ impl App {
         request
     }
 
-    fn client(address: SocketAddr) -> DaprClient<Channel> {
+    fn grpc_client(address: SocketAddr) -> DaprClient<Channel> {
         DaprClient::new(Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy())
     }
 
-    pub(super) async fn try_lock_in(
+    pub(super) async fn try_lock_in_store(
         &self,
         store: &str,
         resource: &str,
@@ -126,13 +129,15 @@ impl App {
                     expiry_in_seconds: seconds,
                 };
                 let response =
-                    with_timeout(Self::client(*address).try_lock_alpha1(Self::request(headers, message))).await;
+                    with_timeout(Self::grpc_client(*address).try_lock_alpha1(Self::grpc_request(headers, message)))
+                        .await;
                 response.map(|response| response.into_inner().success).map_err(CallError::Grpc)
             }
             Self::Http { address, headers } => {
                 let (resource, owner) = (json_string(resource), json_string(owner));
                 let body = format!(r#"{{"resourceId":{resource},"lockOwner":{owner},"expiryInSeconds":{seconds}}}"#);
-                let response = exchange(*address, &post(&format!("/v1.0-alpha1/lock/{store}"), headers, &body)).await;
+                let response =
+                    round_trip(*address, &post_request(&format!("/v1.0-alpha1/lock/{store}"), headers, &body)).await;
                 match (response.status, response.body.as_str()) {
                     (200, r#"{"success":true}"#) => Ok(true),
                     (200, r#"{"success":false}"#) => Ok(false),
@@ -142,7 +147,7 @@ impl App {
         }
     }
 
-    pub(super) async fn unlock_in(&self, store: &str, resource: &str, owner: &str) -> Result<i32, CallError> {
+    pub(super) async fn unlock_in_store(&self, store: &str, resource: &str, owner: &str) -> Result<i32, CallError> {
         match self {
             Self::Grpc { address, headers } => {
                 let message = dapr::UnlockRequest {
@@ -151,12 +156,13 @@ impl App {
                     lock_owner: owner.into(),
                 };
                 let response =
-                    with_timeout(Self::client(*address).unlock_alpha1(Self::request(headers, message))).await;
+                    with_timeout(Self::grpc_client(*address).unlock_alpha1(Self::grpc_request(headers, message))).await;
                 response.map(|response| response.into_inner().status).map_err(CallError::Grpc)
             }
             Self::Http { address, headers } => {
                 let body = format!(r#"{{"resourceId":{},"lockOwner":{}}}"#, json_string(resource), json_string(owner));
-                let response = exchange(*address, &post(&format!("/v1.0-alpha1/unlock/{store}"), headers, &body)).await;
+                let response =
+                    round_trip(*address, &post_request(&format!("/v1.0-alpha1/unlock/{store}"), headers, &body)).await;
                 let status = response.body.strip_prefix(r#"{"status":"#).and_then(|rest| rest.strip_suffix('}'));
                 match (response.status, status) {
                     (200, Some(status)) => Ok(status.parse().unwrap()),
@@ -167,26 +173,26 @@ impl App {
     }
 
     pub(super) async fn try_lock(&self, resource: &str, owner: &str, seconds: i32) -> bool {
-        self.try_lock_in(STORE, resource, owner, seconds).await.unwrap()
+        self.try_lock_in_store(STORE_NAME, resource, owner, seconds).await.unwrap()
     }
 
     pub(super) async fn unlock(&self, resource: &str, owner: &str) -> i32 {
-        self.unlock_in(STORE, resource, owner).await.unwrap()
+        self.unlock_in_store(STORE_NAME, resource, owner).await.unwrap()
     }
 
     /// Returns the `id` field of the metadata response.
     pub(super) async fn metadata_id(&self) -> Result<String, CallError> {
         match self {
             Self::Grpc { address, headers } => {
-                let request = Self::request(headers, dapr::GetMetadataRequest {});
-                let response = with_timeout(Self::client(*address).get_metadata(request)).await;
+                let request = Self::grpc_request(headers, dapr::GetMetadataRequest {});
+                let response = with_timeout(Self::grpc_client(*address).get_metadata(request)).await;
                 response.map(|response| response.into_inner().id).map_err(CallError::Grpc)
             }
             Self::Http { address, headers } => {
                 let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
                 let request =
                     format!("GET /v1.0/metadata HTTP/1.1\r\nhost: test\r\nconnection: close\r\n{headers}\r\n");
-                let response = exchange(*address, request.as_bytes()).await;
+                let response = round_trip(*address, request.as_bytes()).await;
                 let value: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
                 let id = value["id"].as_str().filter(|_| response.status == 200);
                 id.map(str::to_owned).ok_or(CallError::Http(response.status, response.body))

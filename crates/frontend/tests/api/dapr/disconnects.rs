@@ -5,23 +5,23 @@ use leasehold_proto::dapr::dapr_client::DaprClient;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::app::{STORE, get, options, post};
+use super::app::{STORE_NAME, default_options, http_get, post_request};
 use crate::server::{Server, with_timeout};
 
 /// Returns whether the metrics report an abandoned try-lock on this API.
 async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {
     let line = format!(r#"leasehold_calls_total{{door="{api}",call="try_lock",result="given_up",api="{api}"}}"#);
-    get(server.http, "/metrics").await.body.contains(&line)
+    http_get(server.http_addr, "/metrics").await.body.contains(&line)
 }
 
 /// Without a leader, the call would block for several seconds. If it ends immediately, its handler was dropped, along
 /// with the guard that cancels the acquire.
 #[tokio::test]
 async fn http_disconnect_cancels_call() {
-    let server = Server::start_without_quorum(options()).await;
-    let mut stream = TcpStream::connect(server.http).await.unwrap();
+    let server = Server::start_without_quorum(default_options()).await;
+    let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
     let body = r#"{"resourceId":"r","lockOwner":"o","expiryInSeconds":60}"#;
-    stream.write_all(&post("/v1.0-alpha1/lock/lockstore", &[], body)).await.unwrap();
+    stream.write_all(&post_request("/v1.0-alpha1/lock/lockstore", &[], body)).await.unwrap();
     stream.flush().await.unwrap();
     drop(stream);
     with_timeout(async { while !is_counted_as_abandoned(&server, "dapr-http").await {} }).await;
@@ -29,13 +29,13 @@ async fn http_disconnect_cancels_call() {
 
 #[tokio::test]
 async fn grpc_disconnect_cancels_call() {
-    let server = Server::start_without_quorum(options()).await;
+    let server = Server::start_without_quorum(default_options()).await;
     let channel = server.channel();
     // A call may be dropped before it reaches the server, so retry until one is counted.
     let calls = async {
         loop {
             let message = dapr::TryLockRequest {
-                store_name: STORE.into(),
+                store_name: STORE_NAME.into(),
                 resource_id: "r".into(),
                 lock_owner: "o".into(),
                 expiry_in_seconds: 60,

@@ -2,17 +2,17 @@
 
 use leasehold_frontend::FrontendOptions;
 
-use super::app::{STORE, exchange, options, post};
+use super::app::{STORE_NAME, default_options, post_request, round_trip};
 use crate::server::Server;
 
 #[tokio::test]
 async fn request_from_unlisted_origin_is_rejected() {
     let origins = vec!["https://locks.example.org".to_owned()];
-    let server = Server::start_with(FrontendOptions { http_origins: origins, ..options() }).await;
-    let lock = format!("/v1.0-alpha1/lock/{STORE}");
+    let server = Server::start_with(FrontendOptions { http_origins: origins, ..default_options() }).await;
+    let lock = format!("/v1.0-alpha1/lock/{STORE_NAME}");
     let try_lock = async |name: &str, headers: &[(&'static str, String)]| {
         let body = format!(r#"{{"resourceId":"{name}","lockOwner":"me","expiryInSeconds":60}}"#);
-        exchange(server.http, &post(&lock, headers, &body)).await
+        round_trip(server.http_addr, &post_request(&lock, headers, &body)).await
     };
     let origin_headers = |origin: &str| vec![("origin", origin.to_owned()), ("content-type", "text/plain".to_owned())];
 

@@ -31,7 +31,7 @@ impl JsonResponse {
 }
 
 /// Builds a raw request with `Connection: close`.
-pub(super) fn request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
+pub(super) fn raw_request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head =
         format!("{line} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
@@ -39,7 +39,7 @@ pub(super) fn request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
 }
 
 /// Sends raw bytes and reads until EOF.
-async fn send(address: SocketAddr, request: &[u8]) -> String {
+async fn send_raw(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
     let mut text = String::new();
@@ -49,12 +49,12 @@ async fn send(address: SocketAddr, request: &[u8]) -> String {
 
 /// Sends a raw request and returns the status line and headers in lowercase.
 pub(super) async fn response_head(address: SocketAddr, request: &[u8]) -> String {
-    send(address, request).await.split("\r\n\r\n").next().unwrap().to_lowercase()
+    send_raw(address, request).await.split("\r\n\r\n").next().unwrap().to_lowercase()
 }
 
 /// Sends a raw request and parses the JSON response.
-pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> JsonResponse {
-    let text = send(address, request).await;
+pub(super) async fn round_trip(address: SocketAddr, request: &[u8]) -> JsonResponse {
+    let text = send_raw(address, request).await;
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     let json = serde_json::from_str(body).unwrap_or_else(|_| panic!("no JSON: {text:?}"));
@@ -62,10 +62,10 @@ pub(super) async fn exchange(address: SocketAddr, request: &[u8]) -> JsonRespons
 }
 
 /// Calls an endpoint with `token`, or anonymously if it is empty, and validates the response against the spec.
-pub(super) async fn call_as(server: &Server, token: &str, name: &str, body: &Value) -> JsonResponse {
+pub(super) async fn call_with_token(server: &Server, token: &str, name: &str, body: &Value) -> JsonResponse {
     let header = if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
-    let sent = request(&format!("POST /v1/{name}"), &header, body.to_string().as_bytes());
-    let response = exchange(server.http, &sent).await;
+    let sent = raw_request(&format!("POST /v1/{name}"), &header, body.to_string().as_bytes());
+    let response = round_trip(server.http_addr, &sent).await;
     let post = &OPENAPI_SPEC["paths"][format!("/v1/{name}")]["post"];
     let status_key = if response.status == 200 { "200" } else { "default" };
     let schema = &resolve_ref(&post["responses"][status_key])["content"]["application/json"]["schema"];
@@ -81,7 +81,7 @@ pub(super) fn resolve_ref(value: &'static Value) -> &'static Value {
 }
 
 pub(super) async fn call(server: &Server, name: &str, body: Value) -> JsonResponse {
-    call_as(server, "", name, &body).await
+    call_with_token(server, "", name, &body).await
 }
 
 /// Calls an endpoint, asserts success and returns the body.
@@ -92,11 +92,11 @@ pub(super) async fn call_ok(server: &Server, name: &str, body: Value) -> Value {
 }
 
 /// Returns a distinct hold id for each number.
-pub(super) fn id(number: u64) -> String {
+pub(super) fn hold_id(number: u64) -> String {
     format!("{:016x}{number:016x}", 0xB0B_u64)
 }
 
 /// Builds a hold request with a TTL of one minute.
-pub(super) fn hold(number: u64, lock: &str) -> Value {
-    json!({"id": id(number), "lock": lock, "ttl_ms": 60_000})
+pub(super) fn hold_body(number: u64, lock: &str) -> Value {
+    json!({"id": hold_id(number), "lock": lock, "ttl_ms": 60_000})
 }

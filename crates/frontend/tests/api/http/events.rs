@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::client::{OPENAPI_SPEC, call, call_ok, request};
+use super::client::{OPENAPI_SPEC, call, call_ok, raw_request};
 use super::schema::find_violation;
 use crate::server::{Server, with_timeout};
 
@@ -17,8 +17,8 @@ struct EventStream(BufReader<TcpStream>);
 impl EventStream {
     /// Opens a stream and waits for its `started` event.
     async fn open(server: &Server, body: Value) -> Self {
-        let mut stream = TcpStream::connect(server.http).await.unwrap();
-        stream.write_all(&request("POST /v1/events", "", body.to_string().as_bytes())).await.unwrap();
+        let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+        stream.write_all(&raw_request("POST /v1/events", "", body.to_string().as_bytes())).await.unwrap();
         let mut events = Self(BufReader::new(stream));
         assert_eq!(events.next().await["type"], "started");
         events
@@ -52,8 +52,8 @@ impl EventStream {
 async fn events_stream_live_and_resume_after_revision() {
     let server = Server::start().await;
     let mut events = EventStream::open(&server, json!({"name": "a"})).await;
-    server.hold("b").await;
-    let (grant, _) = server.hold("a").await;
+    server.hold_lock("b").await;
+    let (grant, _) = server.hold_lock("a").await;
     let granted = events.next_skipping_progress().await;
     let token = json!(grant.token.to_string());
     assert_eq!((&granted["type"], &granted["name"], &granted["token"]), (&json!("granted"), &json!("a"), &token));
@@ -76,8 +76,9 @@ async fn final_event_reports_end_reason() {
 
 #[tokio::test]
 async fn stream_without_events_does_not_time_out() {
-    let (idle_max, watch_progress) = (Duration::from_millis(100), Duration::from_millis(20));
-    let server = Server::start_with(FrontendOptions { idle_max, watch_progress, ..FrontendOptions::default() }).await;
+    let (idle_timeout, progress_interval) = (Duration::from_millis(100), Duration::from_millis(20));
+    let server =
+        Server::start_with(FrontendOptions { idle_timeout, progress_interval, ..FrontendOptions::default() }).await;
     let mut events = EventStream::open(&server, json!({"name": "a"})).await;
     // An idle connection would be closed after twice `idle_max`.
     for _ in 0..20 {
@@ -94,8 +95,8 @@ async fn disconnect_frees_watch_slot() {
     drop(events);
     let is_free = async {
         loop {
-            let mut stream = TcpStream::connect(server.http).await.unwrap();
-            stream.write_all(&request("POST /v1/events", "", b"{}")).await.unwrap();
+            let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+            stream.write_all(&raw_request("POST /v1/events", "", b"{}")).await.unwrap();
             let mut line = String::new();
             BufReader::new(stream).read_line(&mut line).await.unwrap();
             if line.contains(" 200 ") {

@@ -6,16 +6,16 @@ use leasehold_frontend::FrontendOptions;
 use leasehold_platform::settings::Secret;
 use serde_json::{Value, json};
 
-use super::client::{OPENAPI_SPEC, call_as, exchange, hold, id, request, resolve_ref};
+use super::client::{OPENAPI_SPEC, call_with_token, hold_body, hold_id, raw_request, resolve_ref, round_trip};
 use super::schema::find_violation;
-use crate::server::{Server, open_session, session_id};
+use crate::server::{Server, open_session_request, session_id};
 
 #[tokio::test]
 async fn node_serves_openapi_spec_listing_all_endpoints() {
     let server = Server::start().await;
-    let spec = exchange(server.http, &request("GET /v1/openapi.json", "", b"")).await;
+    let spec = round_trip(server.http_addr, &raw_request("GET /v1/openapi.json", "", b"")).await;
     assert_eq!((spec.status, &spec.json), (200, &*OPENAPI_SPEC));
-    let unknown = exchange(server.http, &request("POST /v1/", "", b"{}")).await;
+    let unknown = round_trip(server.http_addr, &raw_request("POST /v1/", "", b"{}")).await;
     let described: BTreeSet<&str> = OPENAPI_SPEC["paths"].as_object().unwrap().keys().map(String::as_str).collect();
     let known = unknown.message().split([' ', ',']).filter(|word| word.starts_with("/v1/"));
     assert_eq!(known.collect::<BTreeSet<_>>(), described);
@@ -26,16 +26,16 @@ async fn node_serves_openapi_spec_listing_all_endpoints() {
 async fn requests_and_responses_match_openapi_spec() {
     let console_password = Some(Secret::from("sesame"));
     let server = Server::start_with(FrontendOptions { console_password, ..FrontendOptions::default() }).await;
-    let (grant, _) = server.hold("forced").await;
-    server.locks().open_session(open_session(1)).await.unwrap();
+    let (grant, _) = server.hold_lock("forced").await;
+    server.lock_client().open_session(open_session_request(1)).await.unwrap();
     let full = json!({
-        "id": id(2), "locks": ["b", {"name": "c", "mode": "permits", "permits": 1, "limit": 5}], "ttl_ms": 60_000, "wait_ms": 100,
+        "id": hold_id(2), "locks": ["b", {"name": "c", "mode": "permits", "permits": 1, "limit": 5}], "ttl_ms": 60_000, "wait_ms": 100,
         "send": 1, "namespace": "default", "owner": "me", "metadata": "host-3", "client": "c1", "actor": "main", "lock_delay_ms": 10
     });
     let calls: Vec<(&str, Value)> = vec![
-        ("hold", hold(1, "a")),
+        ("hold", hold_body(1, "a")),
         ("hold", full),
-        ("hold", hold(3, "a")),
+        ("hold", hold_body(3, "a")),
         ("locks", json!({"namespace": "default", "prefix": "", "longest_wait_first": false, "page_size": 10})),
         ("lock", json!({"name": "a"})),
         ("locks", json!({"longest_wait_first": true, "all_namespaces": true})),
@@ -45,14 +45,14 @@ async fn requests_and_responses_match_openapi_spec() {
         ("history", json!({"name": "a"})),
         ("history", json!({"namespace": "default", "name": "forced", "limit": 10})),
         ("session/close", json!({"session": session_id(1)})),
-        ("release", json!({"id": id(1)})),
-        ("release", json!({"id": id(1)})),
+        ("release", json!({"id": hold_id(1)})),
+        ("release", json!({"id": hold_id(1)})),
     ];
     for (name, body) in &calls {
         let post = &OPENAPI_SPEC["paths"][format!("/v1/{name}")]["post"];
         let schema = &resolve_ref(&post["requestBody"])["content"]["application/json"]["schema"];
         assert_eq!(find_violation(&OPENAPI_SPEC, schema, body, name), None, "{body}");
-        let response = call_as(&server, "sesame", name, body).await;
+        let response = call_with_token(&server, "sesame", name, body).await;
         assert_eq!(response.status, 200, "{name}: {response:?}");
     }
     // The events endpoint is validated by its own tests.

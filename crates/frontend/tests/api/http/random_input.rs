@@ -10,10 +10,10 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::client::{call_ok, request};
+use super::client::{call_ok, raw_request};
 use crate::server::Server;
 
-const BODIES: [&str; 8] = [
+const SEED_BODIES: [&str; 8] = [
     r#"{"id":"00000000000000010000000000000001","lock":"a","ttl_ms":300,"wait_ms":1,"send":2}"#,
     r#"{"id":"00000000-0000-0001-0000-000000000002","locks":["a",{"name":"b","mode":"shared"}],"ttl_ms":"300"}"#,
     r#"{"id":"00000000000000010000000000000003","locks":[{"name":"c","permits":1,"limit":5}],"token":"12","ttl_ms":300}"#,
@@ -23,7 +23,7 @@ const BODIES: [&str; 8] = [
     r#"{"name":"a","token":12,"reason":"test","namespace":""}"#,
     r#"{"session":"00000000000000010000000000000001"}"#,
 ];
-const CALLS: [&str; 11] = [
+const ENDPOINTS: [&str; 11] = [
     "hold",
     "hold",
     "release",
@@ -55,7 +55,7 @@ const JSON_FRAGMENTS: [&str; 14] = [
 
 /// Returns a valid body with up to three random mutations.
 fn mutated_body(random: &mut StdRng) -> Vec<u8> {
-    let mut body = BODIES.choose(random).unwrap().as_bytes().to_vec();
+    let mut body = SEED_BODIES.choose(random).unwrap().as_bytes().to_vec();
     for _ in 0..random.random_range(0..4) {
         let (one, other) = (random.random_range(0..=body.len()), random.random_range(0..=body.len()));
         let (from, to) = (one.min(other), one.max(other));
@@ -76,9 +76,9 @@ async fn mutated_bodies_never_cause_internal_error() {
     for seed in [1, rand::random()] {
         let mut random = StdRng::seed_from_u64(seed);
         for _ in 0..1_000 {
-            let (call, body) = (*CALLS.choose(&mut random).unwrap(), mutated_body(&mut random));
-            let mut stream = TcpStream::connect(server.http).await.unwrap();
-            stream.write_all(&request(&format!("POST /v1/{call}"), "", &body)).await.unwrap();
+            let (call, body) = (*ENDPOINTS.choose(&mut random).unwrap(), mutated_body(&mut random));
+            let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+            stream.write_all(&raw_request(&format!("POST /v1/{call}"), "", &body)).await.unwrap();
             let mut line = String::new();
             // Some bodies request a long wait, so give up after a short timeout.
             let Ok(read) = timeout(Duration::from_millis(200), BufReader::new(stream).read_line(&mut line)).await

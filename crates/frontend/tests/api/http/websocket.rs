@@ -13,15 +13,15 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role as Side;
 
-use super::client::{call_ok, exchange, hold, id, request};
+use super::client::{call_ok, hold_body, hold_id, raw_request, round_trip};
 use crate::server::{Server, eventually, with_timeout};
 
-struct Socket(WebSocketStream<TcpStream>);
+struct WebSocketClient(WebSocketStream<TcpStream>);
 
-impl Socket {
+impl WebSocketClient {
     /// Opens a WebSocket with extra headers. Returns the HTTP status if the upgrade is rejected.
-    async fn open_with(server: &Server, headers: &str) -> Result<Self, u16> {
-        let mut stream = TcpStream::connect(server.http).await.unwrap();
+    async fn open_with_headers(server: &Server, headers: &str) -> Result<Self, u16> {
+        let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
         // The key and its hash are the example from RFC 6455.
         let upgrade = format!(
             "GET /v1/connect HTTP/1.1\r\nhost: test\r\nconnection: keep-alive, Upgrade\r\nupgrade: WebSocket\r\n\
@@ -38,12 +38,12 @@ impl Socket {
         }
         assert_eq!(head.contains("protocol: leasehold.v1\r\n"), headers.contains("leasehold.v1"), "{head}");
         let mut socket = Self(WebSocketStream::from_raw_socket(stream, Side::Client, None).await);
-        assert_eq!(socket.message().await, json!({"leader": true, "responses": []}));
+        assert_eq!(socket.read_message().await, json!({"leader": true, "responses": []}));
         Ok(socket)
     }
 
     async fn open(server: &Server) -> Self {
-        Self::open_with(server, "").await.unwrap()
+        Self::open_with_headers(server, "").await.unwrap()
     }
 
     async fn send(&mut self, requests: impl IntoIterator<Item = (u64, &str, Value)>) {
@@ -51,15 +51,15 @@ impl Socket {
         self.0.send(Message::text(Value::from_iter(requests).to_string())).await.unwrap();
     }
 
-    async fn message(&mut self) -> Value {
+    async fn read_message(&mut self) -> Value {
         serde_json::from_str(with_timeout(self.0.next()).await.unwrap().unwrap().to_text().unwrap()).unwrap()
     }
 
     /// Reads at least `count` responses and returns them by request number.
-    async fn responses(&mut self, count: usize) -> BTreeMap<u64, Value> {
+    async fn read_responses(&mut self, count: usize) -> BTreeMap<u64, Value> {
         let mut responses = BTreeMap::new();
         while responses.len() < count {
-            let message = self.message().await;
+            let message = self.read_message().await;
             let list = message["responses"].as_array().unwrap();
             responses.extend(list.iter().map(|response| (response["n"].as_u64().unwrap(), response.clone())));
         }
@@ -68,10 +68,10 @@ impl Socket {
 
     async fn call(&mut self, call: &str, body: Value) -> Value {
         self.send([(0, call, body)]).await;
-        self.responses(1).await[&0]["body"].clone()
+        self.read_responses(1).await[&0]["body"].clone()
     }
 
-    async fn close_code(&mut self) -> u16 {
+    async fn read_close_code(&mut self) -> u16 {
         match with_timeout(self.0.next()).await {
             Some(Ok(Message::Close(Some(frame)))) => frame.code.into(),
             other => panic!("expected a close frame, got {other:?}"),
@@ -79,56 +79,56 @@ impl Socket {
     }
 }
 
-fn long_poll(number: u64, lock: &str) -> Value {
-    json!({"id": id(number), "lock": lock, "ttl_ms": 60_000, "wait_ms": 10_000})
+fn long_poll_body(number: u64, lock: &str) -> Value {
+    json!({"id": hold_id(number), "lock": lock, "ttl_ms": 60_000, "wait_ms": 10_000})
 }
 
 #[tokio::test]
 async fn each_request_in_batch_gets_own_response() {
     let server = Server::start().await;
-    let mut socket = Socket::open(&server).await;
-    call_ok(&server, "hold", hold(9, "taken")).await;
+    let mut socket = WebSocketClient::open(&server).await;
+    call_ok(&server, "hold", hold_body(9, "taken")).await;
     socket
         .send([
-            (1, "hold", hold(1, "a")),
-            (2, "hold", hold(2, "taken")),
-            (3, "hold", json!({"id": id(3), "lock": "b", "ttl": 5})),
+            (1, "hold", hold_body(1, "a")),
+            (2, "hold", hold_body(2, "taken")),
+            (3, "hold", json!({"id": hold_id(3), "lock": "b", "ttl": 5})),
             (4, "convert", json!({})),
             (5, "release", json!([])),
-            (6, "release", json!({"id": id(9)})),
+            (6, "release", json!({"id": hold_id(9)})),
         ])
         .await;
-    let responses = socket.responses(6).await;
+    let responses = socket.read_responses(6).await;
     assert_eq!(
         Value::from_iter(responses.values().map(|one| one["status"].clone())),
         json!([200, 200, 400, 404, 400, 200])
     );
-    assert_eq!(responses[&1]["body"]["locks"], call_ok(&server, "hold", hold(1, "a")).await["locks"]);
+    assert_eq!(responses[&1]["body"]["locks"], call_ok(&server, "hold", hold_body(1, "a")).await["locks"]);
     assert!(responses[&3]["body"]["message"].as_str().unwrap().contains("did you mean ttl_ms?"));
     assert_eq!(responses[&6]["body"], json!({"released": true}));
-    assert_eq!(socket.call("hold", hold(7, "a")).await["state"], "refused");
+    assert_eq!(socket.call("hold", hold_body(7, "a")).await["state"], "refused");
     socket.0.send(Message::text(r#"[{"n":8,"call":"hold","body":{"lock":"\ud800"}}]"#)).await.unwrap();
-    assert_eq!(socket.responses(1).await[&8]["body"]["reason"], "NOT_JSON");
+    assert_eq!(socket.read_responses(1).await[&8]["body"]["reason"], "NOT_JSON");
 }
 
 #[tokio::test]
 async fn locks_and_queue_positions_outlive_the_connection() {
     let server = Server::start().await;
-    let mut first = Socket::open(&server).await;
-    let token = first.call("hold", hold(1, "a")).await["locks"][0]["token"].clone();
-    first.send([(2, "hold", long_poll(2, "a"))]).await;
+    let mut first = WebSocketClient::open(&server).await;
+    let token = first.call("hold", hold_body(1, "a")).await["locks"][0]["token"].clone();
+    first.send([(2, "hold", long_poll_body(2, "a"))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     drop(first);
 
-    let mut second = Socket::open(&server).await;
-    let mut renewal = long_poll(1, "a");
+    let mut second = WebSocketClient::open(&server).await;
+    let mut renewal = long_poll_body(1, "a");
     renewal["token"] = token;
-    second.send([(3, "hold", long_poll(3, "a"))]).await;
+    second.send([(3, "hold", long_poll_body(3, "a"))]).await;
     eventually("queued behind", || server.queue_length("a") == 2).await;
-    second.send([(1, "hold", renewal), (2, "hold", long_poll(2, "a"))]).await;
-    assert_eq!(second.call("hold", hold(4, "b")).await["state"], "held", "long polls do not block");
-    call_ok(&server, "release", json!({"id": id(1)})).await;
-    let pushed = second.responses(2).await;
+    second.send([(1, "hold", renewal), (2, "hold", long_poll_body(2, "a"))]).await;
+    assert_eq!(second.call("hold", hold_body(4, "b")).await["state"], "held", "long polls do not block");
+    call_ok(&server, "release", json!({"id": hold_id(1)})).await;
+    let pushed = second.read_responses(2).await;
     assert_eq!((&pushed[&1]["body"]["state"], &pushed[&2]["body"]["state"]), (&json!("lost"), &json!("held")));
 }
 
@@ -136,24 +136,24 @@ async fn locks_and_queue_positions_outlive_the_connection() {
 async fn limits_reject_waiters_but_never_a_renewal() {
     let options = FrontendOptions { stream_waits_max: 1, stream_operations_max: 2, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let mut socket = Socket::open(&server).await;
-    let mut renewal = long_poll(1, "a");
-    renewal["token"] = socket.call("hold", hold(1, "a")).await["locks"][0]["token"].clone();
-    socket.send((2..5).map(|n| (n, "hold", long_poll(n, "a")))).await;
-    assert_eq!(socket.responses(1).await[&4]["status"], 503);
+    let mut socket = WebSocketClient::open(&server).await;
+    let mut renewal = long_poll_body(1, "a");
+    renewal["token"] = socket.call("hold", hold_body(1, "a")).await["locks"][0]["token"].clone();
+    socket.send((2..5).map(|n| (n, "hold", long_poll_body(n, "a")))).await;
+    assert_eq!(socket.read_responses(1).await[&4]["status"], 503);
     assert_eq!(socket.call("hold", renewal).await["state"], "held");
-    socket.send((10..30).map(|n| (n, "hold", hold(n, &n.to_string())))).await;
-    assert!(socket.responses(20).await.values().all(|response| response["body"]["state"] == "held"));
+    socket.send((10..30).map(|n| (n, "hold", hold_body(n, &n.to_string())))).await;
+    assert!(socket.read_responses(20).await.values().all(|response| response["body"]["state"] == "held"));
 }
 
 #[tokio::test]
 async fn upgrade_requires_valid_token_and_listed_origin() {
     let server = Server::start().await;
     server.grant_access("app", "lht_app", Role::Use, &["default"]).await;
-    let mut anonymous = Socket::open(&server).await;
-    server.change_access(ChangeAccess::Require { on: true }).await;
-    anonymous.send([(1, "hold", hold(1, "a"))]).await;
-    assert_eq!(anonymous.close_code().await, 1008);
+    let mut anonymous = WebSocketClient::open(&server).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
+    anonymous.send([(1, "hold", hold_body(1, "a"))]).await;
+    assert_eq!(anonymous.read_close_code().await, 1008);
 
     let bearer = "authorization: Bearer lht_app\r\n";
     for (headers, status) in [
@@ -161,23 +161,23 @@ async fn upgrade_requires_valid_token_and_listed_origin() {
         ("authorization: Bearer lht_other\r\n".to_owned(), 401),
         (format!("{bearer}origin: https://other.example\r\n"), 403),
     ] {
-        assert_eq!(Socket::open_with(&server, &headers).await.err(), Some(status), "{headers}");
+        assert_eq!(WebSocketClient::open_with_headers(&server, &headers).await.err(), Some(status), "{headers}");
     }
-    let plain = exchange(server.http, &request("GET /v1/connect", bearer, b"")).await;
+    let plain = round_trip(server.http_addr, &raw_request("GET /v1/connect", bearer, b"")).await;
     assert_eq!((plain.status, plain.reason()), (426, "NOT_WEBSOCKET"));
 
     let mut sockets = Vec::new();
     for headers in [bearer, "sec-websocket-protocol: leasehold.v1, leasehold.bearer.lht_app\r\n"] {
-        let mut socket = Socket::open_with(&server, headers).await.unwrap();
-        assert_eq!(socket.call("hold", hold(2, "a")).await["state"], "held");
-        socket.send([(3, "hold", json!({"id": id(3), "lock": "a", "namespace": "other"}))]).await;
-        assert_eq!(socket.responses(1).await[&3]["status"], 403);
+        let mut socket = WebSocketClient::open_with_headers(&server, headers).await.unwrap();
+        assert_eq!(socket.call("hold", hold_body(2, "a")).await["state"], "held");
+        socket.send([(3, "hold", json!({"id": hold_id(3), "lock": "a", "namespace": "other"}))]).await;
+        assert_eq!(socket.read_responses(1).await[&3]["status"], 403);
         sockets.push(socket);
     }
     server.change_access(ChangeAccess::Revoke { name: "app".into() }).await;
     for mut socket in sockets {
-        socket.send([(4, "release", json!({"id": id(2)}))]).await;
-        assert_eq!(socket.close_code().await, 1008);
+        socket.send([(4, "release", json!({"id": hold_id(2)}))]).await;
+        assert_eq!(socket.read_close_code().await, 1008);
     }
 }
 
@@ -187,31 +187,31 @@ async fn malformed_message_closes_connection() {
     for (text, code) in
         [("{}".to_owned(), 1007), (r#"[{"call":"hold"}]"#.to_owned(), 1007), (" ".repeat(262_145), 1009)]
     {
-        let mut socket = Socket::open(&server).await;
+        let mut socket = WebSocketClient::open(&server).await;
         let _closed_early = socket.0.send(Message::text(text)).await;
-        assert_eq!(socket.close_code().await, code);
+        assert_eq!(socket.read_close_code().await, code);
     }
-    let mut unmasked = Socket::open(&server).await;
+    let mut unmasked = WebSocketClient::open(&server).await;
     unmasked.0.get_mut().write_all(b"\x81\x02[]").await.unwrap();
-    assert_eq!(unmasked.close_code().await, 1002);
+    assert_eq!(unmasked.read_close_code().await, 1002);
 }
 
 #[tokio::test]
 async fn client_that_does_not_read_is_disconnected() {
     let server = Server::start_with(FrontendOptions { stream_unread_bytes_max: 1, ..FrontendOptions::default() }).await;
-    let mut socket = Socket::open(&server).await;
+    let mut socket = WebSocketClient::open(&server).await;
     let requests = Value::from_iter((0..5_000).map(|n| json!({"n": n, "call": "other"}))).to_string();
     with_timeout(async { while socket.0.send(Message::text(&requests)).await.is_ok() {} }).await;
 }
 
 #[tokio::test]
 async fn only_idle_connection_times_out() {
-    let idle_max = Duration::from_secs(2);
-    let server = Server::start_with(FrontendOptions { idle_max, ..FrontendOptions::default() }).await;
-    let (mut idle, mut busy) = (Socket::open(&server).await, Socket::open(&server).await);
+    let idle_timeout = Duration::from_secs(2);
+    let server = Server::start_with(FrontendOptions { idle_timeout, ..FrontendOptions::default() }).await;
+    let (mut idle, mut busy) = (WebSocketClient::open(&server).await, WebSocketClient::open(&server).await);
     let working = async {
         loop {
-            assert_eq!(busy.call("hold", hold(1, "a")).await["state"], "held");
+            assert_eq!(busy.call("hold", hold_body(1, "a")).await["state"], "held");
         }
     };
     tokio::select! {
@@ -223,11 +223,11 @@ async fn only_idle_connection_times_out() {
 #[tokio::test]
 async fn shutdown_completes_long_polls_before_closing() {
     let mut server = Server::start().await;
-    let mut socket = Socket::open(&server).await;
-    socket.call("hold", hold(1, "a")).await;
-    socket.send([(2, "hold", long_poll(2, "a"))]).await;
+    let mut socket = WebSocketClient::open(&server).await;
+    socket.call("hold", hold_body(1, "a")).await;
+    socket.send([(2, "hold", long_poll_body(2, "a"))]).await;
     eventually("queued", || server.queue_length("a") == 1).await;
     server.stop_frontend().await;
-    assert_eq!(socket.responses(1).await[&2]["body"]["state"], "waiting");
-    assert_eq!(socket.close_code().await, 1001);
+    assert_eq!(socket.read_responses(1).await[&2]["body"]["state"], "waiting");
+    assert_eq!(socket.read_close_code().await, 1001);
 }

@@ -40,7 +40,7 @@ impl<'a> Client<'a> {
     }
 
     /// Calls a method such as `LockService/Get` and returns its first response.
-    pub(super) async fn try_grpc<A, B>(&self, method: &str, message: A) -> Result<B, Status>
+    pub(super) async fn try_call_grpc<A, B>(&self, method: &str, message: A) -> Result<B, Status>
     where
         A: Message + 'static,
         B: Message + Default + 'static,
@@ -59,20 +59,20 @@ impl<'a> Client<'a> {
         Ok(with_timeout(responses.message()).await?.expect("a response"))
     }
 
-    pub(super) async fn grpc<A, B>(&self, method: &str, message: A) -> Option<B>
+    pub(super) async fn call_grpc<A, B>(&self, method: &str, message: A) -> Option<B>
     where
         A: Message + 'static,
         B: Message + Default + 'static,
     {
-        let response = self.try_grpc(method, message).await;
+        let response = self.try_call_grpc(method, message).await;
         response.inspect_err(|status| assert!(is_denial(status.code()), "{method}: {status:?}")).ok()
     }
 
     /// Sends one operation on a new `Connect` stream.
-    pub(super) async fn stream(&self, operation: OperationKind) -> Option<Body> {
+    pub(super) async fn call_stream(&self, operation: OperationKind) -> Option<Body> {
         let operations = vec![v1::Operation { id: 1, timeout_ms: 0, operation: Some(operation) }];
         let mut response: v1::ConnectResponse =
-            self.grpc("LockService/Connect", v1::ConnectRequest { operations }).await?;
+            self.call_grpc("LockService/Connect", v1::ConnectRequest { operations }).await?;
         match response.answers.remove(0).answer.unwrap() {
             Body::Error(error) => {
                 assert!(is_denial(error.code.into()), "{error:?}");
@@ -83,13 +83,13 @@ impl<'a> Client<'a> {
     }
 
     /// Sends a POST, or a GET if there is no body. Returns the response, or only its status line for an event stream.
-    pub(super) async fn http(&self, path: &str, body: Option<serde_json::Value>) -> Option<String> {
+    pub(super) async fn call_http(&self, path: &str, body: Option<serde_json::Value>) -> Option<String> {
         let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
         let token =
             if self.token.is_empty() { String::new() } else { format!("authorization: Bearer {}\r\n", self.token) };
         let head =
             format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ndapr-app-id: app\r\n{token}");
-        let mut stream = BufReader::new(TcpStream::connect(self.server.http).await.unwrap());
+        let mut stream = BufReader::new(TcpStream::connect(self.server.http_addr).await.unwrap());
         stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
         let mut response = String::new();
         with_timeout(stream.read_line(&mut response)).await.unwrap();
@@ -105,7 +105,7 @@ impl<'a> Client<'a> {
     }
 
     /// Sends one command on a new connection, even if `AUTH` fails.
-    pub(super) async fn redis(&self, words: &[&str]) -> Option<Value> {
+    pub(super) async fn call_redis(&self, words: &[&str]) -> Option<Value> {
         let mut redis = RespClient::connect_to(self.server).await;
         if !self.token.is_empty() {
             redis.call(&format!("AUTH {}", self.token)).await;

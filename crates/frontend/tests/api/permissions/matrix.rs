@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use leasehold_consensus::debug::dump_log;
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
-use leasehold_platform::net::{Dialer, Plaintext, Security};
+use leasehold_platform::net::{Dialer, PlaintextMode, TlsPolicy};
 use leasehold_platform::tls::{ClientTls, ClusterSecret, NodeTls};
 use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::Value;
 use tonic::transport::Endpoint;
 
 use super::client::Client;
-use super::probes::{Api, Probe, STORE, next_number};
+use super::probes::{Api, Probe, STORE_NAME, next_probe_id};
 use crate::server::{Server, with_timeout};
 
 const SECURITY_DOC: &str = include_str!("../../../../../docs/security.md");
@@ -20,21 +20,25 @@ const TABLE_HEADER: &str =
     "| Operation | Calls | No valid token | Other namespace | `read` | `use` | `admin` | `admin` for `*` | Secret |";
 
 /// A row of the permission table.
-struct Row {
+struct PermissionRow {
     operation: &'static str,
     calls: Vec<&'static str>,
     /// For each credential: `yes`, `no`, or `gRPC` for "over gRPC only".
     cells: Vec<&'static str>,
 }
 
-fn table() -> Vec<Row> {
+fn permission_table() -> Vec<PermissionRow> {
     let lines =
         SECURITY_DOC.lines().skip_while(|line| *line != TABLE_HEADER).skip(2).take_while(|line| line.starts_with('|'));
     let row = |line: &'static str| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        Row { operation: cells[0], calls: cells[1].split('`').skip(1).step_by(2).collect(), cells: cells[2..].to_vec() }
+        PermissionRow {
+            operation: cells[0],
+            calls: cells[1].split('`').skip(1).step_by(2).collect(),
+            cells: cells[2..].to_vec(),
+        }
     };
-    let rows: Vec<Row> = lines.map(row).collect();
+    let rows: Vec<PermissionRow> = lines.map(row).collect();
     assert!(!rows.is_empty(), "docs/security.md has no table that begins with {TABLE_HEADER}");
     rows
 }
@@ -55,7 +59,7 @@ fn permission_table_lists_every_call() {
     let calls = protos.into_iter().flat_map(methods).chain(access_methods.map(|method| format!("Access.{method}")));
     let calls = calls.chain(openapi["paths"].as_object().unwrap().keys().cloned());
     // `Connect` only carries other calls.
-    let listed: BTreeSet<&str> = table().into_iter().flat_map(|row| row.calls).chain(["Connect"]).collect();
+    let listed: BTreeSet<&str> = permission_table().into_iter().flat_map(|row| row.calls).chain(["Connect"]).collect();
     let missing: Vec<String> = calls.filter(|call| !listed.contains(call.as_str())).collect();
     assert!(missing.is_empty(), "add {missing:?} to the table in docs/security.md, and to probes.rs");
 }
@@ -63,11 +67,11 @@ fn permission_table_lists_every_call() {
 /// Returns the cases in which a client's results differ from its column of the table.
 async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
     let mut differences = Vec::new();
-    for Row { operation, calls, cells } in table() {
+    for PermissionRow { operation, calls, cells } in permission_table() {
         let holders = if operation.contains(" own ") { vec![client, other] } else { vec![other] };
         for (call, api) in calls.iter().flat_map(|call| Api::for_call(call).iter().map(move |api| (call, *api))) {
             let is_cluster_wide = operation.contains("cluster");
-            let probe = Probe { client, holders: &holders, api, is_cluster_wide, number: next_number() };
+            let probe = Probe { client, setup_clients: &holders, api, is_cluster_wide, id: next_probe_id() };
             let documented = match cells[column] {
                 "yes" => true,
                 "no" => false,
@@ -86,11 +90,11 @@ async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permissions_match_table_and_denied_calls_write_no_log_entry() {
     let secrets = [ClusterSecret::generate().unwrap()];
-    let security = Some(Security::new(NodeTls::of_secrets(&secrets, Vec::new()).unwrap(), Plaintext::Taken));
-    let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults(STORE)], ..DaprOptions::default() };
+    let security = Some(TlsPolicy::new(NodeTls::from_secrets(&secrets, Vec::new()).unwrap(), PlaintextMode::Allowed));
+    let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults(STORE_NAME)], ..DaprOptions::default() };
     let server = Server::start_with(FrontendOptions { security, dapr, ..FrontendOptions::default() }).await;
     let dialer = Dialer::tcp().encrypted(&ClientTls::of_secrets(&secrets).unwrap());
-    let channel = with_timeout(dialer.connect(&Endpoint::from_shared(format!("http://{}", server.client)).unwrap()))
+    let channel = with_timeout(dialer.connect(&Endpoint::from_shared(format!("http://{}", server.grpc_addr)).unwrap()))
         .await
         .unwrap();
     let other = Client::with_new_token(&server, "other", Role::Use, "default").await;
@@ -106,8 +110,8 @@ async fn permissions_match_table_and_denied_calls_write_no_log_entry() {
         (6, Client { server: &server, channel, token: secrets[0].line() }),
     ];
     server.change_access(ChangeAccess::Revoke { name: "revoked".into() }).await;
-    server.change_access(ChangeAccess::Require { on: true }).await;
-    let required_at = *server.node.applied().borrow();
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
+    let required_at = *server.node.watch_applied().borrow();
 
     let found =
         join_all(clients.iter().map(|(column, client)| find_mismatches(client, *column, &other))).await.concat();

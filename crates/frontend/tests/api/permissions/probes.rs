@@ -12,11 +12,13 @@ use serde_json::json;
 
 use super::client::{Client, is_denial};
 use super::resp::{Value, bulk};
-use crate::server::{acquire, expect_granted, open_session, release, renewal, session_id};
+use crate::server::{
+    acquire_request, expect_granted, open_session_request, release_request, renew_request, session_id,
+};
 
-pub(super) const STORE: &str = "store";
+pub(super) const STORE_NAME: &str = "store";
 const OWNER: &str = "tester";
-const UNLOCK: &str =
+const UNLOCK_SCRIPT: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,29 +44,29 @@ impl Api {
 pub(super) struct Probe<'a> {
     pub(super) client: &'a Client<'a>,
     /// Candidates for setting up the lock or session that the call targets. The first one with permission is used.
-    pub(super) holders: &'a [&'a Client<'a>],
+    pub(super) setup_clients: &'a [&'a Client<'a>],
     pub(super) api: Api,
     /// Whether limit calls target the cluster instead of the namespace.
     pub(super) is_cluster_wide: bool,
-    pub(super) number: u64,
+    pub(super) id: u64,
 }
 
 /// Returns a unique probe number.
-pub(super) fn next_number() -> u64 {
-    static NEXT: AtomicU64 = AtomicU64::new(1);
-    NEXT.fetch_add(1, Ordering::Relaxed)
+pub(super) fn next_probe_id() -> u64 {
+    static NEXT_ID: AtomicU64 = AtomicU64::new(1);
+    NEXT_ID.fetch_add(1, Ordering::Relaxed)
 }
 
 /// Sends a `LockService` request through the probe's API.
-macro_rules! send {
+macro_rules! send_operation {
     ($probe:ident, $method:literal, $variant:ident, $request:expr) => {
         if $probe.api == Api::Stream {
-            let Body::$variant(response) = $probe.client.stream(OperationKind::$variant($request)).await? else {
+            let Body::$variant(response) = $probe.client.call_stream(OperationKind::$variant($request)).await? else {
                 panic!($method)
             };
             response
         } else {
-            $probe.client.grpc(concat!("LockService/", $method), $request).await?
+            $probe.client.call_grpc(concat!("LockService/", $method), $request).await?
         }
     };
 }
@@ -82,7 +84,7 @@ impl Probe<'_> {
 
     /// Returns the probe's lock name, in the form that the Dapr API uses.
     fn lock_name(&self) -> String {
-        format!("lock||app||{}", self.number)
+        format!("lock||app||{}", self.id)
     }
 
     async fn is_held(&self) -> bool {
@@ -91,17 +93,17 @@ impl Probe<'_> {
             .server
             .node
             .state()
-            .lock_truncated("default", &self.lock_name(), 0)
+            .get_lock_truncated("default", &self.lock_name(), 0)
             .is_some_and(|lock| lock.holder_count > 0)
     }
 
     fn request_id(&self) -> Option<v1::RequestId> {
-        Some(v1::RequestId { client: self.number, counter: 1 })
+        Some(v1::RequestId { client: self.id, counter: 1 })
     }
 
     fn hold_request(&self) -> v1::HoldRequest {
-        let locks = acquire(&self.lock_name(), None).locks;
-        v1::HoldRequest { id: session_id(self.number), locks, ttl_ms: 60_000, ..Default::default() }
+        let locks = acquire_request(&self.lock_name(), None).locks;
+        v1::HoldRequest { id: session_id(self.id), locks, ttl_ms: 60_000, ..Default::default() }
     }
 
     async fn call_as_holder<A, B>(&self, method: &str, request: A) -> B
@@ -109,8 +111,8 @@ impl Probe<'_> {
         A: prost::Message + Clone + 'static,
         B: prost::Message + Default + 'static,
     {
-        for holder in self.holders {
-            if let Some(response) = holder.grpc(method, request.clone()).await {
+        for holder in self.setup_clients {
+            if let Some(response) = holder.call_grpc(method, request.clone()).await {
                 return response;
             }
         }
@@ -119,68 +121,84 @@ impl Probe<'_> {
 
     /// Acquires the lock, and returns its fencing token and its lease.
     async fn acquire_lock(&self) -> (u64, String) {
-        let request = v1::AcquireRequest { request_id: self.request_id(), ..acquire(&self.lock_name(), None) };
+        let request = v1::AcquireRequest { request_id: self.request_id(), ..acquire_request(&self.lock_name(), None) };
         let granted = expect_granted(self.call_as_holder("LockService/Acquire", request).await);
         (granted.grants[0].token, granted.lease)
     }
 
     async fn prepare_session(&self) -> String {
         let _: v1::OpenSessionResponse =
-            self.call_as_holder("LockService/OpenSession", open_session(self.number)).await;
-        session_id(self.number)
+            self.call_as_holder("LockService/OpenSession", open_session_request(self.id)).await;
+        session_id(self.id)
     }
 
     async fn prepare_hold(&self) -> String {
         let _: v1::HoldResponse = self.call_as_holder("HoldService/Hold", self.hold_request()).await;
-        session_id(self.number)
+        session_id(self.id)
     }
 
     async fn call_lock_service(&self, call: &str) -> Option<bool> {
         let name = self.lock_name();
         Some(match call {
-            "Acquire" => !expect_granted(send!(self, "Acquire", Acquire, acquire(&name, None))).grants.is_empty(),
-            "OpenSession" => send!(self, "OpenSession", OpenSession, open_session(self.number)).ttl_ms > 0,
+            "Acquire" => !expect_granted(send_operation!(self, "Acquire", Acquire, acquire_request(&name, None)))
+                .grants
+                .is_empty(),
+            "OpenSession" => {
+                send_operation!(self, "OpenSession", OpenSession, open_session_request(self.id)).ttl_ms > 0
+            }
             "CancelAcquire" => {
                 self.acquire_lock().await;
                 let cancel = v1::CancelAcquireRequest { request_id: self.request_id(), attempt: 1 };
-                send!(self, "CancelAcquire", Cancel, cancel).undid_grant
+                send_operation!(self, "CancelAcquire", Cancel, cancel).undid_grant
             }
-            "Release" => send!(self, "Release", Release, release(&name, self.acquire_lock().await.0)).released,
+            "Release" => {
+                send_operation!(self, "Release", Release, release_request(&name, self.acquire_lock().await.0)).released
+            }
             "Renew" => {
-                let renew = renewal(vec![v1::RenewLease { lease: self.acquire_lock().await.1, ..Default::default() }]);
-                send!(self, "Renew", Renew, renew).leases[0].alive
+                let renew =
+                    renew_request(vec![v1::RenewLease { lease: self.acquire_lock().await.1, ..Default::default() }]);
+                send_operation!(self, "Renew", Renew, renew).leases[0].alive
             }
             "CloseLease" => {
-                send!(self, "CloseLease", CloseLease, v1::CloseLeaseRequest { lease: self.prepare_session().await })
-                    .closed
+                send_operation!(
+                    self,
+                    "CloseLease",
+                    CloseLease,
+                    v1::CloseLeaseRequest { lease: self.prepare_session().await }
+                )
+                .closed
             }
             "SetValue" => {
                 let set = v1::SetValueRequest { name, token: self.acquire_lock().await.0, ..Default::default() };
-                send!(self, "SetValue", SetValue, set).set
+                send_operation!(self, "SetValue", SetValue, set).set
             }
             "ForceRelease" => {
                 let (token, reason) = (self.acquire_lock().await.0, "stuck".to_owned());
                 let force = v1::ForceReleaseRequest { name, token, reason, ..Default::default() };
-                send!(self, "ForceRelease", ForceRelease, force).released
+                send_operation!(self, "ForceRelease", ForceRelease, force).released
             }
-            "Get" => send!(self, "Get", Get, v1::GetRequest { name, ..Default::default() }).lock.is_some(),
+            "Get" => send_operation!(self, "Get", Get, v1::GetRequest { name, ..Default::default() }).lock.is_some(),
             "List" => {
                 self.acquire_lock().await;
-                !send!(self, "List", List, v1::ListRequest { prefix: name, ..Default::default() }).locks.is_empty()
+                !send_operation!(self, "List", List, v1::ListRequest { prefix: name, ..Default::default() })
+                    .locks
+                    .is_empty()
             }
             "CheckToken" => {
                 let check = v1::CheckTokenRequest { name, token: self.acquire_lock().await.0, ..Default::default() };
-                send!(self, "CheckToken", CheckToken, check).current
+                send_operation!(self, "CheckToken", CheckToken, check).current
             }
             "GetSession" => {
                 let get = v1::GetSessionRequest { session: self.prepare_session().await, stale: false };
-                send!(self, "GetSession", GetSession, get).session.is_some()
+                send_operation!(self, "GetSession", GetSession, get).session.is_some()
             }
             "ListSessions" => {
                 self.prepare_session().await;
-                !send!(self, "ListSessions", ListSessions, v1::ListSessionsRequest::default()).sessions.is_empty()
+                !send_operation!(self, "ListSessions", ListSessions, v1::ListSessionsRequest::default())
+                    .sessions
+                    .is_empty()
             }
-            "Watch" => send!(self, "Watch", Watch, v1::WatchRequest::default()).from.is_some(),
+            "Watch" => send_operation!(self, "Watch", Watch, v1::WatchRequest::default()).from.is_some(),
             _ => return Box::pin(self.call_other_service(call)).await,
         })
     }
@@ -188,55 +206,57 @@ impl Probe<'_> {
     async fn call_other_service(&self, call: &str) -> Option<bool> {
         let client = self.client;
         let namespace = if self.is_cluster_wide { "" } else { "default" }.to_owned();
-        let (store_name, resource_id, lock_owner) = (STORE.to_owned(), self.number.to_string(), OWNER.to_owned());
+        let (store_name, resource_id, lock_owner) = (STORE_NAME.to_owned(), self.id.to_string(), OWNER.to_owned());
         // A single node cannot perform membership or leadership changes, so only the permission check matters.
         let is_permitted = |result: Result<(), tonic::Status>| !result.is_err_and(|status| is_denial(status.code()));
         let method = format!("ClusterService/{call}");
         Some(match call {
             "Hold" => {
-                client.grpc::<_, ()>("HoldService/Hold", self.hold_request()).await?;
+                client.call_grpc::<_, ()>("HoldService/Hold", self.hold_request()).await?;
                 self.is_held().await
             }
             "EndHold" => {
                 let end = v1::EndHoldRequest { id: self.prepare_hold().await };
-                client.grpc::<_, v1::EndHoldResponse>("HoldService/EndHold", end).await?.released
+                client.call_grpc::<_, v1::EndHoldResponse>("HoldService/EndHold", end).await?.released
             }
-            "Status" => !client.grpc::<_, v1::StatusResponse>(&method, ()).await?.nodes.is_empty(),
+            "Status" => !client.call_grpc::<_, v1::StatusResponse>(&method, ()).await?.nodes.is_empty(),
             "GetLimits" => {
-                client.grpc::<_, ()>(&method, v1::GetLimitsRequest { namespace, stale: false }).await.is_some()
+                client.call_grpc::<_, ()>(&method, v1::GetLimitsRequest { namespace, stale: false }).await.is_some()
             }
             "SetLimits" => {
                 let changes = vec![v1::LimitChange { name: "leases_max".into(), value: Some(1_000_000) }];
-                client.grpc::<_, ()>(&method, v1::SetLimitsRequest { namespace, changes }).await.is_some()
+                client.call_grpc::<_, ()>(&method, v1::SetLimitsRequest { namespace, changes }).await.is_some()
             }
-            "Backup" | "RaiseLevel" => client.grpc::<_, ()>(&method, ()).await.is_some(),
-            "TransferLeader" => is_permitted(client.try_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await),
-            "RemoveNode" => is_permitted(client.try_grpc(&method, v1::RemoveNodeRequest { node: 9 }).await),
-            "Access.List" => client.grpc::<_, ()>("AccessService/List", ()).await.is_some(),
+            "Backup" | "RaiseLevel" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
+            "TransferLeader" => {
+                is_permitted(client.try_call_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await)
+            }
+            "RemoveNode" => is_permitted(client.try_call_grpc(&method, v1::RemoveNodeRequest { node: 9 }).await),
+            "Access.List" => client.call_grpc::<_, ()>("AccessService/List", ()).await.is_some(),
             "Access.ListLocks" => {
                 let list = v1::ListPrincipalLocksRequest { principal: "other".into(), ..Default::default() };
-                client.grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
+                client.call_grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
             }
             "History" => {
                 let history = v1::HistoryRequest { name: self.lock_name(), ..Default::default() };
-                client.grpc::<_, ()>("LockService/History", history).await.is_some()
+                client.call_grpc::<_, ()>("LockService/History", history).await.is_some()
             }
             "Access.Change" => {
                 let (name, role) = (self.lock_name(), v1::AccessRole::Read.into());
                 let token_sha256 = TokenHash::from_token(name.as_bytes()).0.to_vec();
                 let grant = v1::GrantAccess { name, token_sha256, role, namespaces: vec![namespace + "*"] };
                 let change = v1::ChangeAccessRequest { change: Some(v1::change_access_request::Change::Grant(grant)) };
-                client.grpc::<_, ()>("AccessService/Change", change).await.is_some()
+                client.call_grpc::<_, ()>("AccessService/Change", change).await.is_some()
             }
-            "GetMetadata" => client.grpc::<_, ()>("Dapr/GetMetadata", ()).await.is_some(),
+            "GetMetadata" => client.call_grpc::<_, ()>("Dapr/GetMetadata", ()).await.is_some(),
             "TryLockAlpha1" => {
                 let lock = dapr::TryLockRequest { store_name, resource_id, lock_owner, expiry_in_seconds: 60 };
-                client.grpc::<_, dapr::TryLockResponse>("Dapr/TryLockAlpha1", lock).await?.success
+                client.call_grpc::<_, dapr::TryLockResponse>("Dapr/TryLockAlpha1", lock).await?.success
             }
             "UnlockAlpha1" => {
                 self.acquire_lock().await;
                 let unlock = dapr::UnlockRequest { store_name, resource_id, lock_owner };
-                client.grpc::<_, dapr::UnlockResponse>("Dapr/UnlockAlpha1", unlock).await?.status == 0
+                client.call_grpc::<_, dapr::UnlockResponse>("Dapr/UnlockAlpha1", unlock).await?.status == 0
             }
             _ => panic!("no probe for {call}"),
         })
@@ -244,13 +264,13 @@ impl Probe<'_> {
 
     async fn call_http(&self, call: &str) -> Option<bool> {
         let name = self.lock_name();
-        let dapr_body = json!({"resourceId": self.number.to_string(), "lockOwner": OWNER, "expiryInSeconds": 60});
+        let dapr_body = json!({"resourceId": self.id.to_string(), "lockOwner": OWNER, "expiryInSeconds": 60});
         let (body, expected) = match call {
             "/livez" | "/readyz" | "/metrics" | "/version" | "/v1.0/metadata" => (None, ""),
             "/v1/cluster" => (Some(json!({})), "peer_address"),
             "/v1/locks" | "/v1/sessions" | "/v1/events" => (Some(json!({})), ""),
             "/v1/lock" | "/v1/history" => (Some(json!({"name": name})), ""),
-            "/v1/hold" => (Some(json!({"id": session_id(self.number), "lock": name})), r#""held""#),
+            "/v1/hold" => (Some(json!({"id": session_id(self.id), "lock": name})), r#""held""#),
             "/v1/release" => (Some(json!({"id": self.prepare_hold().await})), r#""released":true"#),
             "/v1/force-release" => (
                 Some(json!({"name": name, "token": self.acquire_lock().await.0, "reason": "stuck"})),
@@ -264,8 +284,8 @@ impl Probe<'_> {
             }
             _ => panic!("no probe for {call}"),
         };
-        let path = if call.starts_with("/v1.0-alpha1") { format!("{call}/{STORE}") } else { call.to_owned() };
-        Some(self.client.http(&path, body).await?.contains(expected))
+        let path = if call.starts_with("/v1.0-alpha1") { format!("{call}/{STORE_NAME}") } else { call.to_owned() };
+        Some(self.client.call_http(&path, body).await?.contains(expected))
     }
 
     /// Probes a Redis command. A token for another namespace operates in that namespace, which does not count as
@@ -276,12 +296,14 @@ impl Probe<'_> {
             self.acquire_lock().await;
         }
         Some(match call {
-            "PING" => client.redis(&["PING"]).await.is_some(),
-            "GET" => client.redis(&["GET", &name]).await? == bulk(OWNER),
-            "EXISTS" => client.redis(&["EXISTS", &name]).await? == Value::Integer(1),
-            "PTTL" => client.redis(&["PTTL", &name]).await?.integer() > 0,
-            "SET" => client.redis(&["SET", &name, OWNER, "NX", "PX", "60000"]).await.is_some() && self.is_held().await,
-            "EVAL" => client.redis(&["EVAL", UNLOCK, "1", &name, OWNER]).await? == Value::Integer(1),
+            "PING" => client.call_redis(&["PING"]).await.is_some(),
+            "GET" => client.call_redis(&["GET", &name]).await? == bulk(OWNER),
+            "EXISTS" => client.call_redis(&["EXISTS", &name]).await? == Value::Integer(1),
+            "PTTL" => client.call_redis(&["PTTL", &name]).await?.expect_integer() > 0,
+            "SET" => {
+                client.call_redis(&["SET", &name, OWNER, "NX", "PX", "60000"]).await.is_some() && self.is_held().await
+            }
+            "EVAL" => client.call_redis(&["EVAL", UNLOCK_SCRIPT, "1", &name, OWNER]).await? == Value::Integer(1),
             _ => panic!("no probe for {call}"),
         })
     }

@@ -6,16 +6,16 @@ use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::json;
 
 use super::client::Client;
-use crate::server::{Server, acquire, expect_granted, release, renewal, session_id};
+use crate::server::{Server, acquire_request, expect_granted, release_request, renew_request, session_id};
 
-const REQUIRE: ChangeAccess = ChangeAccess::Require { on: true };
+const REQUIRE_TOKENS: ChangeAccess = ChangeAccess::RequireToken { enabled: true };
 
 /// Acquires a lock, or queues for it, as the actor `main` of the process `process-of-OWNER`.
-async fn hold(client: &Client<'_>, number: u64, owner: &str, (namespace, lock): (&str, &str)) -> String {
+async fn send_hold(client: &Client<'_>, number: u64, owner: &str, (namespace, lock): (&str, &str)) -> String {
     let (id, process) = (session_id(number), format!("process-of-{owner}"));
     let body = json!({"id": id, "namespace": namespace, "lock": lock, "owner": owner, "client": process, "actor": "main",
         "ttl_ms": 600_000, "wait_ms": 0});
-    client.http("/v1/hold", Some(body)).await.unwrap()
+    client.call_http("/v1/hold", Some(body)).await.unwrap()
 }
 
 #[tokio::test]
@@ -23,25 +23,25 @@ async fn deadlock_cycle_hides_unreadable_namespaces_and_client_ids() {
     let server = Server::start().await;
     let narrow = Client::with_new_token(&server, "narrow", Role::Use, "open").await;
     let wide = Client::with_new_token(&server, "wide", Role::Use, "*").await;
-    server.change_access(REQUIRE).await;
-    hold(&narrow, 1, "ann", ("open", "x")).await;
-    hold(&wide, 2, "bob", ("open", "y")).await;
-    hold(&wide, 3, "cleo", ("closed", "merger")).await;
-    hold(&wide, 4, "bob", ("closed", "merger")).await;
-    hold(&wide, 5, "cleo", ("open", "x")).await;
+    server.change_access(REQUIRE_TOKENS).await;
+    send_hold(&narrow, 1, "ann", ("open", "x")).await;
+    send_hold(&wide, 2, "bob", ("open", "y")).await;
+    send_hold(&wide, 3, "cleo", ("closed", "merger")).await;
+    send_hold(&wide, 4, "bob", ("closed", "merger")).await;
+    send_hold(&wide, 5, "cleo", ("open", "x")).await;
     let steps = |response: &str| {
         assert!(!response.contains("process-of"), "{response}");
         let body: serde_json::Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
         let step = |step: &serde_json::Value| format!("{} {}", step["owner"], step["waits_for"]).replace('"', "");
         body["cycle"].as_array().unwrap_or_else(|| panic!("{response}")).iter().map(step).collect::<Vec<_>>()
     };
-    assert_eq!(steps(&hold(&narrow, 6, "ann", ("open", "y")).await), ["ann y", "(hidden) (hidden)", "cleo x"]);
-    assert_eq!(steps(&hold(&wide, 7, "ann", ("open", "y")).await), ["ann y", "bob merger", "cleo x"]);
+    assert_eq!(steps(&send_hold(&narrow, 6, "ann", ("open", "y")).await), ["ann y", "(hidden) (hidden)", "cleo x"]);
+    assert_eq!(steps(&send_hold(&wide, 7, "ann", ("open", "y")).await), ["ann y", "bob merger", "cleo x"]);
 
     // Holders and waiters also have actors. A process has the same pseudonym everywhere.
     let lock = async |client: &Client<'_>, namespace: &str, name: &str| {
         let get = v1::GetRequest { namespace: namespace.into(), name: name.into(), stale: false };
-        client.grpc::<_, v1::GetResponse>("LockService/Get", get).await.unwrap().lock.unwrap()
+        client.call_grpc::<_, v1::GetResponse>("LockService/Get", get).await.unwrap().lock.unwrap()
     };
     let (x, merger) = (lock(&narrow, "open", "x").await, lock(&wide, "closed", "merger").await);
     assert!(!format!("{x:?} {merger:?}").contains("process-of"), "{x:?} {merger:?}");
@@ -54,15 +54,17 @@ async fn live_and_ended_leases_are_indistinguishable_without_use_role() {
     let server = Server::start().await;
     let worker = Client::with_new_token(&server, "worker", Role::Use, "*").await;
     let reader = Client::with_new_token(&server, "reader", Role::Read, "billing").await;
-    let (_, old) = server.hold("from before").await;
-    server.change_access(REQUIRE).await;
-    let take = async |name| expect_granted(worker.grpc("LockService/Acquire", acquire(name, None)).await.unwrap());
+    let (_, old) = server.hold_lock("from before").await;
+    server.change_access(REQUIRE_TOKENS).await;
+    let take = async |name| {
+        expect_granted(worker.call_grpc("LockService/Acquire", acquire_request(name, None)).await.unwrap())
+    };
     let (live, ended) = (take("a").await, take("b").await);
-    worker.grpc::<_, ()>("LockService/Release", release("b", ended.grants[0].token)).await.unwrap();
+    worker.call_grpc::<_, ()>("LockService/Release", release_request("b", ended.grants[0].token)).await.unwrap();
 
     let observe = async |client: &Client<'_>, target: &v1::Granted| {
         let renew = |leases: &[&String]| {
-            renewal(
+            renew_request(
                 leases.iter().map(|lease| v1::RenewLease { lease: (*lease).clone(), ..Default::default() }).collect(),
             )
         };
@@ -74,11 +76,15 @@ async fn live_and_ended_leases_are_indistinguishable_without_use_role() {
         let close = v1::CloseLeaseRequest { lease: target.lease.clone() };
         let grant = &target.grants[0];
         (
-            client.try_grpc("LockService/Renew", renew(&[&target.lease])).await.map(last).map_err(error_message),
-            client.try_grpc("LockService/Renew", renew(&[&old, &target.lease])).await.map(last).map_err(error_message),
-            client.try_grpc::<_, ()>("LockService/CloseLease", close).await.map_err(error_message),
+            client.try_call_grpc("LockService/Renew", renew(&[&target.lease])).await.map(last).map_err(error_message),
             client
-                .try_grpc::<_, ()>("LockService/Release", release(&grant.name, grant.token))
+                .try_call_grpc("LockService/Renew", renew(&[&old, &target.lease]))
+                .await
+                .map(last)
+                .map_err(error_message),
+            client.try_call_grpc::<_, ()>("LockService/CloseLease", close).await.map_err(error_message),
+            client
+                .try_call_grpc::<_, ()>("LockService/Release", release_request(&grant.name, grant.token))
                 .await
                 .map_err(error_message),
         )
@@ -94,12 +100,12 @@ async fn unlock_in_forbidden_namespace_does_not_confirm_guessed_owner() {
     let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
     let server = Server::start_with(FrontendOptions { dapr, ..FrontendOptions::default() }).await;
     let outsider = Client::with_new_token(&server, "stranger", Role::Use, "billing").await;
-    server.hold("lock||app||job").await;
-    server.change_access(REQUIRE).await;
+    server.hold_lock("lock||app||job").await;
+    server.change_access(REQUIRE_TOKENS).await;
     let denial = async |owner: &str| {
         let unlock =
             dapr::UnlockRequest { store_name: "store".into(), resource_id: "job".into(), lock_owner: owner.into() };
-        outsider.try_grpc::<_, ()>("Dapr/UnlockAlpha1", unlock).await.unwrap_err().message().to_owned()
+        outsider.try_call_grpc::<_, ()>("Dapr/UnlockAlpha1", unlock).await.unwrap_err().message().to_owned()
     };
     assert_eq!(denial("tester").await, denial("somebody else").await);
 }
@@ -111,15 +117,15 @@ async fn anonymous_status_returns_only_addresses_sent_by_client() {
         (Client::anonymous(&server), Client::with_new_token(&server, "reader", Role::Read, "a").await);
     let status = async |client: &Client<'_>| {
         let request = v1::StatusRequest { wait_ms: 0, known_addresses: vec!["learnt:7400".into()] };
-        client.grpc::<_, v1::StatusResponse>("ClusterService/Status", request).await.unwrap()
+        client.call_grpc::<_, v1::StatusResponse>("ClusterService/Status", request).await.unwrap()
     };
     let full = status(&anonymous).await;
-    assert_eq!(full.nodes[0].address, server.client.to_string(), "tokens are still optional");
-    server.change_access(REQUIRE).await;
+    assert_eq!(full.nodes[0].address, server.grpc_addr.to_string(), "tokens are still optional");
+    server.change_access(REQUIRE_TOKENS).await;
 
     let public = status(&anonymous).await;
     assert_eq!(public.nodes, [v1::NodeStatus { address: "learnt:7400".into(), ..Default::default() }]);
     assert_eq!((public.cluster_id, public.leader, public.version), (full.cluster_id, Some(1), String::new()));
     assert!(public.advice.contains("token"), "{}", public.advice);
-    assert_eq!(status(&reader).await.nodes[0].peer_address, server.peer.to_string());
+    assert_eq!(status(&reader).await.nodes[0].peer_address, server.peer_addr.to_string());
 }

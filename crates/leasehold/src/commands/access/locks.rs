@@ -14,10 +14,10 @@ use crate::commands::{diagnose, print_result};
 #[derive(Debug, clap::Args)]
 pub(crate) struct AccessLocksArgs {
     /// The principal, as listed by `access ls`
-    #[arg(value_parser = parse::principal_name)]
+    #[arg(value_parser = parse::parse_principal)]
     name: String,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -38,16 +38,16 @@ impl<'a> From<&'a PrincipalLock> for PrincipalLockJson<'a> {
 }
 
 pub(in crate::commands) async fn run(args: AccessLocksArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
     let locks = diagnose(&options, leasehold_client::principal_locks(&options, &name).await).await?;
     let json: Vec<_> = locks.iter().map(PrincipalLockJson::from).collect();
     let header = ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS"];
-    print_result(args.output.output, &json, || output::print_table(header, locks.iter().cloned().map(row)))?;
+    print_result(args.output.output, &json, || output::print_table(header, locks.iter().cloned().map(lock_row)))?;
     Ok(Exit::Ok)
 }
 
-fn row(lock: PrincipalLock) -> [String; 7] {
+fn lock_row(lock: PrincipalLock) -> [String; 7] {
     let holder = lock.holder.unwrap_or_default();
     let mode = mode_text(holder.mode(), holder.permits, holder.limit);
     let (token, left) = (holder.token.to_string(), format_duration_ms(holder.left_ms));

@@ -6,7 +6,7 @@ mod require;
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms, print_data, print_notice, printable};
+use leasehold_cli::output::{self, Format, format_duration_ms, print_notice, print_output, sanitize};
 use leasehold_client::{
     AccessChange, AccessEntry, AccessRole, ClientOptions, DropOldAccess, GrantAccess, ListAccessResponse, RevokeAccess,
     RotateAccess,
@@ -25,17 +25,17 @@ use super::{diagnose, print_result};
 #[derive(Debug, clap::Args)]
 pub(crate) struct GrantArgs {
     /// Principal (user or service) to issue the token to
-    #[arg(value_parser = parse::principal_name)]
+    #[arg(value_parser = parse::parse_principal)]
     name: String,
     /// Namespaces the token can access, comma-separated: a name, a prefix ('billing*'), or all ('*')
     // Use a different id, so that the warnings for the `namespace` argument of other subcommands do not apply.
-    #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = parse::namespace_patterns)]
+    #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = parse::parse_patterns)]
     namespaces: Vec<NamespacePatterns>,
     /// Role to grant in the selected namespaces
     #[arg(long, default_value = "use", ignore_case = true, value_parser = lenient_enum::<Role>())]
     role: Role,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -43,7 +43,7 @@ pub(crate) struct GrantArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct AccessLsArgs {
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -51,10 +51,10 @@ pub(crate) struct AccessLsArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct RevokeArgs {
     /// Principal whose tokens to revoke, as shown by `access ls`
-    #[arg(value_parser = parse::principal_name)]
+    #[arg(value_parser = parse::parse_principal)]
     name: String,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -62,13 +62,13 @@ pub(crate) struct RevokeArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct RotateArgs {
     /// Principal whose token to rotate, as shown by `access ls`
-    #[arg(value_parser = parse::principal_name)]
+    #[arg(value_parser = parse::parse_principal)]
     name: String,
     /// Revoke the previous token, once the new one is in use everywhere
     #[arg(long)]
     finish: bool,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -86,7 +86,7 @@ struct AccessJson<'a> {
     /// Whether anonymous clients are rejected.
     required: bool,
     #[serde(rename = "callers")]
-    callers: Vec<PrincipalJson<'a>>,
+    principals: Vec<PrincipalJson<'a>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -96,29 +96,36 @@ struct PrincipalJson<'a> {
     namespaces: &'a [String],
     /// The number of valid tokens: 2 during a rotation, and 0 for a revoked password.
     #[serde(rename = "tokens")]
-    tokens: u32,
+    token_count: u32,
     /// Whether the credential is a password from a node's config file.
     #[serde(rename = "configured")]
-    configured: bool,
+    is_password: bool,
     age_ms: u64,
 }
 
 impl<'a> From<&'a AccessEntry> for PrincipalJson<'a> {
     fn from(entry: &'a AccessEntry) -> Self {
         let AccessEntry { name, namespaces, tokens, configured, age_ms, .. } = entry;
-        Self { name, role: role_name(entry), namespaces, tokens: *tokens, configured: *configured, age_ms: *age_ms }
+        Self {
+            name,
+            role: role_name(entry),
+            namespaces,
+            token_count: *tokens,
+            is_password: *configured,
+            age_ms: *age_ms,
+        }
     }
 }
 
 /// The JSON output of `access revoke`.
 #[derive(Debug, Serialize)]
-struct RevokedJson<'a> {
+struct RevokeJson<'a> {
     #[serde(rename = "revoked")]
-    revoked: &'a str,
+    principal: &'a str,
 }
 
 pub(super) async fn grant(args: GrantArgs) -> Result<Exit, Failure> {
-    let (options, token) = (args.reach.options(), AccessToken::generate());
+    let (options, token) = (args.connection.client_options(), AccessToken::generate());
     let (name, role) = (args.name, AccessRole::from(args.role).into());
     let namespaces = args.namespaces.into_iter().flat_map(|NamespacePatterns(patterns)| patterns).collect();
     let grant = GrantAccess { name: name.clone(), token_sha256: token.sha256().to_vec(), role, namespaces };
@@ -127,10 +134,10 @@ pub(super) async fn grant(args: GrantArgs) -> Result<Exit, Failure> {
 }
 
 pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
-    let ListAccessResponse { entries, required, .. } = list_access(&args.reach.options()).await?;
-    let json = AccessJson { required, callers: entries.iter().map(PrincipalJson::from).collect() };
+    let ListAccessResponse { entries, required, .. } = list_access(&args.connection.client_options()).await?;
+    let json = AccessJson { required, principals: entries.iter().map(PrincipalJson::from).collect() };
     print_result(args.output.output, &json, || {
-        output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(row));
+        output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(principal_row));
         print_notice(if required {
             "leasehold: authentication is required: anonymous clients are rejected"
         } else {
@@ -141,10 +148,10 @@ pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
 }
 
 pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
     change_access(&options, AccessChange::Revoke(RevokeAccess { name: name.clone() })).await?;
-    print_result(args.output.output, &RevokedJson { revoked: &name }, || {
+    print_result(args.output.output, &RevokeJson { principal: &name }, || {
         output::print_table(["REVOKED"], [[name.clone()]]);
         print_notice(
             "leasehold: the principal's locks stay held until their leases expire; to release one now, use \
@@ -155,13 +162,13 @@ pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
 }
 
 pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
     if !args.finish {
         let token = AccessToken::generate();
         let rotate = RotateAccess { name: name.clone(), token_sha256: token.sha256().to_vec() };
         register_token(&options, AccessChange::Rotate(rotate), &name).await?;
-        let shown = printable(&name);
+        let shown = sanitize(&name);
         print_notice(&format!(
             "leasehold: the previous token stays valid until you run `leasehold access rotate {shown} --finish`"
         ));
@@ -178,8 +185,8 @@ pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
 /// Prints a new token. In table format, stdout gets only the token, so that it can be redirected to a file.
 fn print_token(token: &AccessToken, name: &str, format: Format) -> Result<Exit, Failure> {
     print_result(format, &TokenJson { name, token: token.text() }, || {
-        print_data(token.text());
-        let name = printable(name);
+        print_output(token.text());
+        let name = sanitize(name);
         print_notice(&format!(
             "leasehold: this token is shown only once. Store it in a file that only {name} can read, and set \
                  LEASEHOLD_TOKEN_FILE to its path"
@@ -201,7 +208,7 @@ async fn change_access(options: &ClientOptions, change: AccessChange) -> Result<
 async fn register_token(options: &ClientOptions, token_change: AccessChange, name: &str) -> Result<(), Failure> {
     let changed = change_access(options, token_change).await;
     if changed.as_ref().is_err_and(|failure| failure.outcome_unknown) {
-        let name = printable(name);
+        let name = sanitize(name);
         print_notice(&format!(
             "leasehold: if `leasehold access ls` shows a new token for {name}, it was issued but cannot be retrieved: \
              revoke {name} and start over"
@@ -223,7 +230,7 @@ fn credential_text(entry: &AccessEntry) -> String {
     }
 }
 
-fn row(entry: &AccessEntry) -> [String; 5] {
+fn principal_row(entry: &AccessEntry) -> [String; 5] {
     let age = format_duration_ms(entry.age_ms / 1_000 * 1_000);
     [entry.name.clone(), role_name(entry), entry.namespaces.join(","), credential_text(entry), age]
 }

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::printable;
+use leasehold_cli::output::sanitize;
 use leasehold_client::{AccessEntry, AccessRole};
 use leasehold_platform::settings;
 
@@ -58,7 +58,7 @@ impl<E: ValueEnum + Clone + Send + Sync + 'static> TypedValueParser for LenientE
 pub(super) struct NamespacePatterns(pub(super) Vec<String>);
 
 /// Parses a comma-separated list of namespace patterns.
-pub(super) fn namespace_patterns(text: &str) -> Result<NamespacePatterns, String> {
+pub(super) fn parse_patterns(text: &str) -> Result<NamespacePatterns, String> {
     let list = settings::clean_list(text).map_err(|error| error.to_string())?;
     if list.is_empty() {
         return Err("is empty: specify a namespace, or '*' for all namespaces".to_owned());
@@ -67,27 +67,27 @@ pub(super) fn namespace_patterns(text: &str) -> Result<NamespacePatterns, String
 }
 
 /// Parses a principal name, stripping surrounding quotes and whitespace.
-pub(super) fn principal_name(text: &str) -> Result<String, String> {
+pub(super) fn parse_principal(text: &str) -> Result<String, String> {
     let name = settings::clean(text).map_err(|error| error.to_string())?.text;
     if name.is_empty() { Err("is empty: specify the name of a principal".to_owned()) } else { Ok(name) }
 }
 
 /// Finds the principal with exactly this name. The error suggests the closest match.
-pub(super) fn find_principal(known: &[AccessEntry], name: &str) -> Result<String, Failure> {
-    let names = || known.iter().map(|entry| entry.name.as_str());
-    if names().any(|known| known == name) {
+pub(super) fn find_principal(entries: &[AccessEntry], name: &str) -> Result<String, Failure> {
+    let names = || entries.iter().map(|entry| entry.name.as_str());
+    if names().any(|entries| entries == name) {
         return Ok(name.to_owned());
     }
     // Suggest a name that differs only in case, but do not accept it: it may be a different principal, which would lose
     // all its locks.
     let wanted = name.to_lowercase();
-    let distance = |known: &&str| strsim::damerau_levenshtein(&known.to_lowercase(), &wanted);
-    let nearest = names().min_by_key(distance).filter(|known| distance(known) <= EDIT_DISTANCE_MAX);
+    let distance = |entries: &&str| strsim::damerau_levenshtein(&entries.to_lowercase(), &wanted);
+    let nearest = names().min_by_key(distance).filter(|entries| distance(entries) <= EDIT_DISTANCE_MAX);
     let advice = match nearest {
-        Some(nearest) => format!("did you mean {}?", printable(nearest)),
+        Some(nearest) => format!("did you mean {}?", sanitize(nearest)),
         None => "run `leasehold access ls` to list the principals".to_owned(),
     };
-    Err(Failure::new(Exit::Rejected, format!("unknown principal {}: {advice}", printable(name))))
+    Err(Failure::new(Exit::Rejected, format!("unknown principal {}: {advice}", sanitize(name))))
 }
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ mod tests {
     fn namespace_patterns_are_cleaned_and_validated() {
         for text in ["billing*,orders", "'billing*, orders'", "\"billing*\",\"orders\"", " billing* ,orders,\n"] {
             assert_eq!(
-                namespace_patterns(text),
+                parse_patterns(text),
                 Ok(NamespacePatterns(vec!["billing*".into(), "orders".into()])),
                 "{text:?}"
             );
@@ -106,7 +106,7 @@ mod tests {
         for (text, expected) in
             [("", "is empty"), ("''", "is empty"), ("$TEAM", "contains a variable"), ("bil\u{200b}ling", "U+200B")]
         {
-            assert!(namespace_patterns(text).unwrap_err().contains(expected), "{text:?}");
+            assert!(parse_patterns(text).unwrap_err().contains(expected), "{text:?}");
         }
     }
 
@@ -115,7 +115,7 @@ mod tests {
         let entry = |name: &str| AccessEntry { name: name.to_owned(), ..Default::default() };
         let known = [entry("Billing"), entry("ORDERS"), entry("orders")];
         let found =
-            |input: &str| find_principal(&known, &principal_name(input).unwrap()).map_err(|failure| failure.message);
+            |input: &str| find_principal(&known, &parse_principal(input).unwrap()).map_err(|failure| failure.message);
         assert_eq!(found("' Billing '").as_deref(), Ok("Billing"));
         assert!(found("billing").unwrap_err().contains("did you mean Billing?"));
         assert_eq!(found("orders").as_deref(), Ok("orders"));

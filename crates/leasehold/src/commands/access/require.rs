@@ -31,13 +31,13 @@ pub(crate) struct RequireArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 #[derive(Debug, Serialize)]
-struct RequiredJson {
+struct TokenPolicyJson {
     required: bool,
 }
 
@@ -46,18 +46,18 @@ struct RequiredJson {
 struct DryRunJson<'a> {
     /// Whether `access require on` would succeed now.
     #[serde(rename = "possible")]
-    possible: bool,
+    would_succeed: bool,
     /// The number of leases and sessions in the cluster that were created anonymously.
     anonymous_leases: u64,
     /// Legacy alias for `anonymous_leases`.
     #[serde(rename = "leases_of_nobody")]
-    leases_of_nobody: u64,
+    legacy_anonymous_leases: u64,
     nodes: Vec<AnonymousUsageJson<'a>>,
     /// Nodes that did not respond.
     unreachable_nodes: &'a [u64],
     /// Legacy alias for `unreachable_nodes`.
     #[serde(rename = "not_asked")]
-    not_asked: &'a [u64],
+    legacy_unreachable_nodes: &'a [u64],
 }
 
 #[derive(Debug, Serialize)]
@@ -65,7 +65,7 @@ struct AnonymousUsageJson<'a> {
     node: u64,
     /// The period that the counts cover, which is the node's uptime.
     #[serde(rename = "counted_ms")]
-    counted_ms: u64,
+    period_ms: u64,
     /// The number of anonymous calls per API.
     calls: BTreeMap<&'a str, u64>,
 }
@@ -73,12 +73,12 @@ struct AnonymousUsageJson<'a> {
 impl<'a> From<&'a UnnamedUse> for AnonymousUsageJson<'a> {
     fn from(usage: &'a UnnamedUse) -> Self {
         let calls = usage.calls.iter().map(|api_calls| (api_calls.door.as_str(), api_calls.calls)).collect();
-        Self { node: usage.node_id, counted_ms: usage.counted_ms, calls }
+        Self { node: usage.node_id, period_ms: usage.counted_ms, calls }
     }
 }
 
 pub(in crate::commands) async fn run(args: RequireArgs) -> Result<Exit, Failure> {
-    let (options, format) = (args.reach.options(), args.output.output);
+    let (options, format) = (args.connection.client_options(), args.output.output);
     let (on, dry_run) = (args.state == Switch::On, args.dry_run);
     if dry_run && !on {
         return Err(Failure::usage(
@@ -98,7 +98,7 @@ pub(in crate::commands) async fn run(args: RequireArgs) -> Result<Exit, Failure>
     } else {
         "leasehold: authentication is now optional: anonymous clients have full access"
     };
-    print_result(format, &RequiredJson { required: on }, || print_notice(notice))?;
+    print_result(format, &TokenPolicyJson { required: on }, || print_notice(notice))?;
     Ok(Exit::Ok)
 }
 
@@ -136,17 +136,17 @@ impl AnonymousUsage {
         Ok(Self { by_node, unreachable_nodes })
     }
 
-    fn print(&self, possible: bool, format: Format) -> Result<(), Failure> {
+    fn print(&self, would_succeed: bool, format: Format) -> Result<(), Failure> {
         let leases = self.by_node.values().map(|usage| usage.leases).max().unwrap_or_default();
         if format == Format::Json {
             let nodes = self.by_node.values().map(AnonymousUsageJson::from).collect();
             output::print_json(&DryRunJson {
-                possible,
+                would_succeed,
                 anonymous_leases: leases,
-                leases_of_nobody: leases,
+                legacy_anonymous_leases: leases,
                 nodes,
                 unreachable_nodes: &self.unreachable_nodes,
-                not_asked: &self.unreachable_nodes,
+                legacy_unreachable_nodes: &self.unreachable_nodes,
             })?;
             return Ok(());
         }
@@ -160,7 +160,7 @@ impl AnonymousUsage {
                  their holders can still renew and release them, but cannot acquire new locks"
             ));
         }
-        if possible {
+        if would_succeed {
             let calls: u64 = self.by_node.values().flat_map(|usage| &usage.calls).map(|api| api.calls).sum();
             let found = match calls {
                 0 => "no anonymous calls were recorded".to_owned(),

@@ -4,7 +4,7 @@
 //! JSON, so a kind is recognized anywhere in the line.
 
 /// Modules whose log lines contain no lock names or values at level INFO and above.
-const NODE_TARGETS: [&str; 6] = [
+const SAFE_LOG_TARGETS: [&str; 6] = [
     "leasehold::",
     "leasehold_consensus::",
     "leasehold_frontend::",
@@ -15,7 +15,7 @@ const NODE_TARGETS: [&str; 6] = [
 /// Substrings of systemd's messages and of the first line of a panic. The panic message itself is on the next line.
 const PROCESS_EVENT_MARKERS: [&str; 3] = ["leasehold.service: ", "leasehold.service - ", " panicked at "];
 /// Lowercase names of settings and fields that identify a namespace or a client.
-const NAME_FIELDS: [&str; 7] =
+const IDENTIFYING_FIELDS: [&str; 7] =
     ["namespace", "passwords", "app_id", "app-id", "dapr_store", "dapr-store", "dapr.tokens"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ enum Sensitivity {
 /// Returns the lines to keep, and the number of omitted lines.
 pub(super) fn filter(log: &str, source: LogSource, with_names: bool) -> (String, usize) {
     let (mut kept, mut omitted) = (String::new(), 0);
-    for line in log.lines().map(without_colors).filter(|line| !line.trim().is_empty()) {
+    for line in log.lines().map(strip_colors).filter(|line| !line.trim().is_empty()) {
         let sensitivity = classify_line(&line, source);
         if sensitivity == Sensitivity::Safe || (with_names && sensitivity == Sensitivity::MayContainNames) {
             kept.extend([line.as_str(), "\n"]);
@@ -57,14 +57,14 @@ fn classify_line(line: &str, source: LogSource) -> Sensitivity {
         return Sensitivity::MayContainSecrets;
     }
     let is_audit = words.windows(2).any(|pair| pair == ["target", "audit"]);
-    let is_node_event = has_word(&["INFO", "WARN", "ERROR"]) && contains(line, &NODE_TARGETS);
+    let is_node_event = has_word(&["INFO", "WARN", "ERROR"]) && contains(line, &SAFE_LOG_TARGETS);
     // A node prints startup errors in this form. Client commands use it too, and their messages contain lock names.
     let is_message = line.starts_with("leasehold: ") || line.contains("]: leasehold: ");
     if is_audit || (is_message && source == LogSource::Unknown) {
         Sensitivity::MayContainNames
     } else if !is_node_event && !is_message && !contains(line, &PROCESS_EVENT_MARKERS) {
         Sensitivity::MayContainSecrets
-    } else if contains(&line.to_lowercase(), &NAME_FIELDS) {
+    } else if contains(&line.to_lowercase(), &IDENTIFYING_FIELDS) {
         Sensitivity::MayContainNames
     } else {
         Sensitivity::Safe
@@ -72,7 +72,7 @@ fn classify_line(line: &str, source: LogSource) -> Sensitivity {
 }
 
 /// Removes the color codes that a node writes to a terminal.
-fn without_colors(line: &str) -> String {
+fn strip_colors(line: &str) -> String {
     let mut parts = line.split('\u{1b}');
     let first = parts.next();
     first.into_iter().chain(parts.map(|part| part.split_once('m').map_or(part, |(_, rest)| rest))).collect()

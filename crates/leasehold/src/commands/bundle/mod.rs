@@ -53,7 +53,7 @@ pub(crate) struct BundleArgs {
     #[arg(long)]
     with_names: bool,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
 }
 
 struct BundleFile {
@@ -71,7 +71,7 @@ pub(super) async fn run(args: BundleArgs) -> Result<Exit, Failure> {
     let settings = settings::collect(args.config);
     let mut files =
         vec![BundleFile::new("version.txt", version_text()), BundleFile::new("settings.txt", settings.text)];
-    files.extend(nodes::collect(&args.reach.options(), &args.http).await);
+    files.extend(nodes::collect(&args.connection.client_options(), &args.http).await);
     let logs = logs::collect(&args.log, args.with_names)?;
     if logs.is_empty() {
         output::print_notice("leasehold: no logs found on this machine: add them with --log (see --help)");

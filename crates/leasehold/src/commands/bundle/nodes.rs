@@ -19,7 +19,7 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 20;
 /// These pages are served over plaintext even if the node requires TLS.
 const HTTP_PAGES: [&str; 3] = ["metrics", "readyz", "version"];
 /// Strings in the version and metrics pages that identify a Leasehold node.
-const NODE_MARKERS: [&str; 2] = [r#"{"name":"leasehold","#, "\nleasehold_build_info{"];
+const NODE_SIGNATURES: [&str; 2] = [r#"{"name":"leasehold","#, "\nleasehold_build_info{"];
 /// The offset of the default HTTP port from the default client port.
 const HTTP_PORT_OFFSET: u16 = 2;
 
@@ -50,7 +50,7 @@ pub(super) async fn collect(options: &ClientOptions, http: &[String]) -> Vec<Bun
 /// Fetches `HTTP_PAGES` from a node. The port may be a guess, so response bodies from any other service are omitted.
 async fn fetch_pages(options: &ClientOptions, address: &str) -> Vec<BundleFile> {
     let responses = join_all(HTTP_PAGES.map(|page| http_get(options, address, page))).await;
-    let is_node = responses.iter().flatten().any(|page| NODE_MARKERS.iter().any(|marker| page.contains(marker)));
+    let is_node = responses.iter().flatten().any(|page| NODE_SIGNATURES.iter().any(|marker| page.contains(marker)));
     let to_file = |(page, response): (&str, Result<String, String>)| {
         let text = match response {
             Ok(response) => {

@@ -47,7 +47,7 @@ const TUNING_PREFIX: &str = "tuning.";
 const SECRET_KEYWORDS: [&str; 4] = ["password", "secret", "token", "tls-key"];
 
 #[derive(Default)]
-pub(super) struct CollectedSettings {
+pub(super) struct SettingsReport {
     /// The contents of `settings.txt` in the bundle.
     pub(super) text: String,
     /// Strings that must not appear anywhere in the bundle.
@@ -57,8 +57,8 @@ pub(super) struct CollectedSettings {
     working_dir: PathBuf,
 }
 
-pub(super) fn collect(config: Option<PathBuf>) -> CollectedSettings {
-    let mut settings = CollectedSettings::default();
+pub(super) fn collect(config: Option<PathBuf>) -> SettingsReport {
+    let mut settings = SettingsReport::default();
     let default_config = || Some(PathBuf::from(CONFIG_PATH_DEFAULT)).filter(|path| path.exists());
     settings.config_files.extend(config.or_else(default_config));
     settings.add_heading("environment of this command");
@@ -75,7 +75,7 @@ pub(super) fn collect(config: Option<PathBuf>) -> CollectedSettings {
     settings
 }
 
-impl CollectedSettings {
+impl SettingsReport {
     fn add_heading(&mut self, source: &str) {
         let _infallible = writeln!(self.text, "\n# {source}");
     }

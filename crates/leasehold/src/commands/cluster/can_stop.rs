@@ -23,7 +23,7 @@ pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quor
 
 /// How long to keep waiting while there is no quorum or all nodes are stopping. This is long enough for an election to
 /// finish, and for the queue entries of restarted nodes to expire.
-const FUTILE_WAIT_TIMEOUT: Duration = stop_queue::TTL.saturating_add(Duration::from_secs(5));
+const STALL_TIMEOUT: Duration = stop_queue::TTL.saturating_add(Duration::from_secs(5));
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CanStopArgs {
@@ -34,7 +34,7 @@ pub(crate) struct CanStopArgs {
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     wait: Option<Duration>,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -58,7 +58,7 @@ struct CanStopJson<'a> {
 }
 
 pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     if args.node.is_none() && options.endpoints.len() > 1 {
         return Err(Failure::usage("NODE is required with several endpoints: pass a node id, or a single endpoint"));
     }
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
         let is_futile = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable);
         futile_since = is_futile.then(|| futile_since.unwrap_or(now));
         if matches!(verdict, Verdict::Safe | Verdict::ClusterTooSmall)
-            || futile_since.is_some_and(|since| now.since(since) >= FUTILE_WAIT_TIMEOUT)
+            || futile_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT)
         {
             break (verdict, reason);
         }
@@ -92,7 +92,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     };
     match args.output.output {
         Format::Json => output::print_json(&CanStopJson { can_stop: verdict == Verdict::Safe, reason: &reason })?,
-        Format::Table => output::print_data(&reason),
+        Format::Table => output::print_output(&reason),
     };
     Ok(match verdict {
         Verdict::Safe => Exit::Ok,
@@ -116,7 +116,7 @@ impl StopCheck {
             Err(reason) => return unavailable(reason),
         };
         let node = *self.node.get_or_insert(status.node_id);
-        let (verdict, reason) = evaluate(&status, node, &StoppingNodes::default())?;
+        let (verdict, reason) = check_can_stop(&status, node, &StoppingNodes::default())?;
         let (Some(queue), Verdict::Safe | Verdict::NeededForQuorum, Some(_)) =
             (&mut self.queue, verdict, status.leader)
         else {
@@ -133,13 +133,13 @@ impl StopCheck {
         });
         // Read the status after the queue, so that a node that stops in between shows up in at least one of them.
         match quorum::fetch_status(&self.options).await? {
-            Ok(status) => evaluate(&status, node, &stopping),
+            Ok(status) => check_can_stop(&status, node, &stopping),
             Err(reason) => unavailable(reason),
         }
     }
 }
 
-fn evaluate(status: &StatusResponse, node: u64, stopping: &StoppingNodes) -> Result<(Verdict, String), Failure> {
+fn check_can_stop(status: &StatusResponse, node: u64, stopping: &StoppingNodes) -> Result<(Verdict, String), Failure> {
     let member = status.nodes.iter().find(|member| member.id == node);
     if member.is_some_and(|member| member.catching_up.is_some()) {
         return Ok((Verdict::Safe, format!("node {node} can stop: it is not a voter yet")));
@@ -151,7 +151,8 @@ fn evaluate(status: &StatusResponse, node: u64, stopping: &StoppingNodes) -> Res
         let message = format!("the cluster has no node {node}: `leasehold cluster status` lists its nodes");
         return Err(Failure::new(Exit::Rejected, message));
     }
-    let ahead: Vec<u64> = quorum.healthy_voters().filter(|id| *id != node && stopping.ahead.contains(id)).collect();
+    let ahead: Vec<u64> =
+        quorum.healthy_voters().filter(|id| *id != node && stopping.queued_ahead.contains(id)).collect();
     if quorum.healthy_voters().all(|id| id != node) || ahead.len() < quorum.failures_tolerated as usize {
         return Ok((Verdict::Safe, format!("node {node} can stop: the other nodes form a quorum")));
     }
@@ -174,10 +175,14 @@ mod tests {
 
     /// Returns the verdict for node 2. `queue` lists the stopping nodes in queue order.
     fn verdict(applied: &[u64], failures_tolerated: Option<u32>, queue: &[u64]) -> Verdict {
-        let ahead = queue.iter().copied().take_while(|id| *id != 2).collect();
-        evaluate(&quorum::example_status(applied, failures_tolerated), 2, &StoppingNodes { ahead, all: queue.to_vec() })
-            .unwrap()
-            .0
+        let queued_ahead = queue.iter().copied().take_while(|id| *id != 2).collect();
+        check_can_stop(
+            &quorum::status_fixture(applied, failures_tolerated),
+            2,
+            &StoppingNodes { queued_ahead, all: queue.to_vec() },
+        )
+        .unwrap()
+        .0
     }
 
     #[test]

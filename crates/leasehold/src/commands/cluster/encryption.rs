@@ -6,7 +6,7 @@ use leasehold_json::SecretRotation;
 use super::group_nodes_by;
 
 /// Reported instead of a secret's name by a node that uses a certificate from a custom CA.
-const CUSTOM_CERTIFICATE: &str = "own";
+const CUSTOM_CA_NAME: &str = "own";
 
 /// Summarizes which nodes use TLS. Returns `None` if none does and all have loopback addresses.
 pub(super) fn encryption_summary(nodes: &[NodeStatus]) -> Option<String> {
@@ -30,13 +30,13 @@ pub(super) fn encryption_summary(nodes: &[NodeStatus]) -> Option<String> {
 /// Summarizes which secrets each node uses and trusts, and whether the next rotation step can begin. Returns `None` if
 /// no node has a secret.
 pub(super) fn secrets_summary(nodes: &[NodeStatus]) -> Option<String> {
-    if nodes.iter().flat_map(|node| &node.secrets).all(|secret| secret == CUSTOM_CERTIFICATE) {
+    if nodes.iter().flat_map(|node| &node.secrets).all(|secret| secret == CUSTOM_CA_NAME) {
         return None;
     }
     let name = |node: &NodeStatus| match node.secrets.as_slice() {
         [] if node.encryption == "none" => "no secret".to_owned(),
         [] => "secret unknown".to_owned(),
-        [own] if own == CUSTOM_CERTIFICATE => "custom certificate".to_owned(),
+        [own] if own == CUSTOM_CA_NAME => "custom certificate".to_owned(),
         [used] => format!("secret {used}"),
         [used, trusted @ ..] => format!("secret {used}, also trusts {}", trusted.join(", ")),
     };
@@ -44,7 +44,7 @@ pub(super) fn secrets_summary(nodes: &[NodeStatus]) -> Option<String> {
     let summary: Vec<String> = groups.iter().map(|(secret, nodes)| format!("{nodes}: {secret}")).collect();
     let advice = match SecretRotation::from_nodes(nodes) {
         None => "",
-        Some(SecretRotation::Open) => ". Give all nodes the same secret file before the next rotation step",
+        Some(SecretRotation::InProgress) => ". Give all nodes the same secret file before the next rotation step",
         Some(SecretRotation::Done) => {
             ". Start the next rotation step once all clients have the ca.pem that `leasehold secret ca` prints for \
              both secrets"

@@ -21,7 +21,7 @@ pub(crate) struct HealthArgs {
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     wait: Option<Duration>,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -36,7 +36,7 @@ struct HealthReport {
 }
 
 pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
-    let (options, clock) = (args.reach.options(), Clock::system());
+    let (options, clock) = (args.connection.client_options(), Clock::system());
     let start = clock.now();
     let report = loop {
         let report = match quorum::fetch_status(&options).await? {
@@ -50,7 +50,7 @@ pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
     };
     match args.output.output {
         Format::Json => output::print_json(&report)?,
-        Format::Table => output::print_data(&format!("{}: {}", report.health, report.reason)),
+        Format::Table => output::print_output(&format!("{}: {}", report.health, report.reason)),
     };
     Ok(report.exit)
 }

@@ -9,7 +9,7 @@ use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status
 /// How often `--wait` checks the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// `EX_TEMPFAIL`: the check failed, but may succeed later.
-pub(super) const EXIT_TEMPFAIL: Exit = Exit::Code(75);
+pub(super) const EXIT_TEMPFAIL: Exit = Exit::Custom(75);
 
 /// Returns the status, or the reason why no node responded. Fails if a retry cannot help.
 pub(super) async fn fetch_status(options: &ClientOptions) -> Result<Result<StatusResponse, String>, Failure> {
@@ -37,7 +37,7 @@ pub(super) struct Quorum<'a> {
     /// The failures tolerated once all voters are up and have caught up.
     failures_tolerated_max: usize,
     /// Voters with a lower applied index are lagging.
-    applied_min: u64,
+    applied_index_min: u64,
 }
 
 impl<'a> Quorum<'a> {
@@ -54,18 +54,18 @@ impl<'a> Quorum<'a> {
             nodes: &status.nodes,
             failures_tolerated,
             failures_tolerated_max: voters().count().saturating_sub(majority),
-            applied_min: *applied.get(lagging)?,
+            applied_index_min: *applied.get(lagging)?,
         })
     }
 
     /// Returns the ids of the voters that are up and have caught up.
     pub(super) fn healthy_voters(&self) -> impl Iterator<Item = u64> {
-        self.nodes.iter().filter(|node| self.problem(node).is_none()).map(|node| node.id)
+        self.nodes.iter().filter(|node| self.node_problem(node).is_none()).map(|node| node.id)
     }
 
     /// Describes each node that does not count towards the quorum. Empty if the cluster is healthy.
     pub(super) fn problems(&self) -> Vec<String> {
-        let describe = |node: &NodeStatus| Some(format!("node {} is {}", node.id, self.problem(node)?));
+        let describe = |node: &NodeStatus| Some(format!("node {} is {}", node.id, self.node_problem(node)?));
         let mut problems: Vec<String> = self.nodes.iter().filter_map(describe).collect();
         if problems.is_empty() && (self.failures_tolerated as usize) < self.failures_tolerated_max {
             problems.push("a majority of the nodes is lagging".to_owned());
@@ -73,20 +73,20 @@ impl<'a> Quorum<'a> {
         problems
     }
 
-    fn problem(&self, node: &NodeStatus) -> Option<&'static str> {
+    fn node_problem(&self, node: &NodeStatus) -> Option<&'static str> {
         if !node.up {
             Some("down")
         } else if node.catching_up.is_some() {
             Some("joining")
         } else {
-            (node.applied < self.applied_min).then_some("lagging")
+            (node.applied < self.applied_index_min).then_some("lagging")
         }
     }
 }
 
 /// Builds the status of a cluster whose nodes have these applied indexes. An index of 0 means that the node is down.
 #[cfg(test)]
-pub(super) fn example_status(applied: &[u64], failures_tolerated: Option<u32>) -> StatusResponse {
+pub(super) fn status_fixture(applied: &[u64], failures_tolerated: Option<u32>) -> StatusResponse {
     let node = |(id, &applied): (u64, &u64)| NodeStatus { id, up: applied > 0, applied, ..Default::default() };
     let nodes = (1..).zip(applied).map(node).collect();
     StatusResponse { leader: Some(1), nodes, failures_tolerated, ..Default::default() }
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn only_nodes_that_reduce_failure_tolerance_are_reported() {
         let problems = |applied, tolerated| {
-            Quorum::from_status(&example_status(applied, Some(tolerated))).unwrap().problems().join("; ")
+            Quorum::from_status(&status_fixture(applied, Some(tolerated))).unwrap().problems().join("; ")
         };
         assert_eq!(problems(&[90, 88, 89], 1), "");
         assert_eq!(problems(&[90, 20, 89], 0), "node 2 is lagging");

@@ -22,7 +22,7 @@ const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct StoppingNodes {
     /// The nodes that were queued before this command.
-    pub(super) ahead: Vec<u64>,
+    pub(super) queued_ahead: Vec<u64>,
     pub(super) all: Vec<u64>,
 }
 
@@ -71,7 +71,7 @@ impl StopQueue {
         for holder in client.get(LOCK_NAME).await?.holders {
             let id = holder.owner.strip_prefix(OWNER_PREFIX).and_then(|id| id.parse::<u64>().ok());
             stopping.all.extend(id);
-            stopping.ahead.extend(id.filter(|_| holder.token < token.0));
+            stopping.queued_ahead.extend(id.filter(|_| holder.token < token.0));
         }
         Ok(stopping)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
-use leasehold_cli::output::{print_data, print_notice, program_invocation};
+use leasehold_cli::output::{print_notice, print_output, program_command};
 use leasehold_cli::signals::{self, Signals};
 use leasehold_platform::net::Dialer;
 
@@ -37,17 +37,17 @@ const CLUSTER_OPTIONS: LocalClusterOptions<'_> = LocalClusterOptions {
     dir_prefix: "leasehold-demo-",
     parent_dir: None,
     prefer_default_ports: true,
-    redis: false,
-    flags: &["--dapr-store", DEMO_STORE_NAME],
+    enable_redis: false,
+    node_flags: &["--dapr-store", DEMO_STORE_NAME],
 };
 
 pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
-    let mut signals = Signals::listen_for_termination()?;
+    let mut signals = Signals::for_termination()?;
     let secure_demo = if args.secure { Some(SecureDemo::new()?) } else { None };
     let mut nodes = start_cluster(args.nodes, secure_demo.as_ref()).await?;
     let result = tokio::select! {
         told = run_scenario(&mut nodes, args.exit, secure_demo.as_ref()) => told,
-        signal = signals.next() => Ok(Exit::Code(signals::exit_code(signal))),
+        signal = signals.next() => Ok(Exit::Custom(signals::exit_code(signal))),
     };
     nodes.kill_all().await;
     if let Err(failure) = &result {
@@ -60,9 +60,9 @@ pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
 
 /// Starts all nodes on the default ports. Retries with free ports if another process binds one of them first.
 async fn start_cluster(count: u64, secure_demo: Option<&SecureDemo>) -> Result<LocalCluster, Failure> {
-    let mut flags = CLUSTER_OPTIONS.flags.to_vec();
+    let mut flags = CLUSTER_OPTIONS.node_flags.to_vec();
     flags.extend(secure_demo.iter().flat_map(|secure_demo| ["--secret-file", secure_demo.secret_path()]));
-    let options = LocalClusterOptions { flags: &flags, ..CLUSTER_OPTIONS };
+    let options = LocalClusterOptions { node_flags: &flags, ..CLUSTER_OPTIONS };
     let mut nodes = LocalCluster::prepare(count, options)?;
     if !nodes.start_all().await? {
         nodes.kill_all().await;
@@ -73,30 +73,34 @@ async fn start_cluster(count: u64, secure_demo: Option<&SecureDemo>) -> Result<L
 }
 
 /// Runs all steps, then keeps the cluster running for the user unless `exit` is set.
-async fn run_scenario(nodes: &mut LocalCluster, exit: bool, secure_demo: Option<&SecureDemo>) -> Result<Exit, Failure> {
+async fn run_scenario(
+    nodes: &mut LocalCluster,
+    exit_when_done: bool,
+    secure_demo: Option<&SecureDemo>,
+) -> Result<Exit, Failure> {
     let scenario = Scenario::new(secure_demo.map_or_else(Dialer::tcp, SecureDemo::dialer));
     Box::pin(scenario.run(nodes)).await?;
     if let Some(secure_demo) = secure_demo {
         Box::pin(secure_demo.run(&scenario, nodes)).await?;
     }
-    if exit {
+    if exit_when_done {
         return Ok(Exit::Ok);
     }
-    print_data("");
-    print_data("The cluster keeps running until you press Ctrl-C. Try this in another terminal:");
-    print_data("");
-    print_data(&format!("  export LEASEHOLD_ENDPOINTS={}", nodes.endpoints().join(",")));
+    print_output("");
+    print_output("The cluster keeps running until you press Ctrl-C. Try this in another terminal:");
+    print_output("");
+    print_output(&format!("  export LEASEHOLD_ENDPOINTS={}", nodes.endpoints().join(",")));
     let scheme = if secure_demo.is_some() { "https://" } else { "" };
     let http: Vec<_> = nodes.addresses().map(|node| format!("{scheme}{}", node.http)).collect();
-    print_data(&format!("  export LEASEHOLD_HTTP={}", http.join(",")));
+    print_output(&format!("  export LEASEHOLD_HTTP={}", http.join(",")));
     if let Some(secure_demo) = secure_demo {
-        print_data(&format!("  export LEASEHOLD_SECRET_FILE={}", secure_demo.secret_path()));
+        print_output(&format!("  export LEASEHOLD_SECRET_FILE={}", secure_demo.secret_path()));
     }
-    let leasehold = program_invocation();
-    print_data(&format!("  {leasehold} cluster status"));
-    print_data(&format!("  {leasehold} acquire my-lock --ttl 1m"));
-    print_data(&format!("  {leasehold} get my-lock"));
-    print_data(&format!("  {leasehold} lock other-lock -- sh -c 'echo \"token $LEASEHOLD_TOKEN\"; sleep 5'"));
+    let leasehold = program_command();
+    print_output(&format!("  {leasehold} cluster status"));
+    print_output(&format!("  {leasehold} acquire my-lock --ttl 1m"));
+    print_output(&format!("  {leasehold} get my-lock"));
+    print_output(&format!("  {leasehold} lock other-lock -- sh -c 'echo \"token $LEASEHOLD_TOKEN\"; sleep 5'"));
     std::future::pending().await
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
 use leasehold_cli::local_cluster::LocalCluster;
-use leasehold_cli::output::print_data;
+use leasehold_cli::output::print_output;
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, ClientOptions, Guard, LockInfo, StatusResponse, Token, TryAcquire, cluster_status};
 use leasehold_platform::net::Dialer;
@@ -18,21 +18,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct Scenario {
     clock: Clock,
-    start: Moment,
+    started_at: Moment,
     dialer: Dialer,
 }
 
 impl Scenario {
     pub(super) fn new(dialer: Dialer) -> Self {
         let clock = Clock::system();
-        let start = clock.now();
-        Self { clock, start, dialer }
+        let started_at = clock.now();
+        Self { clock, started_at, dialer }
     }
 
     pub(super) async fn run(&self, nodes: &mut LocalCluster) -> Result<(), Failure> {
         let (leader, [one, other]) = self.wait_for_cluster(nodes).await?;
-        let alice = self.client(nodes, one, "alice").await?;
-        let bob = self.client(nodes, other, "bob").await?;
+        let alice = self.connect(nodes, one, "alice").await?;
+        let bob = self.connect(nodes, other, "bob").await?;
         let guard = self.acquire_lock(&alice, &bob, one, other).await?;
         let waiting = self.queue_waiter(&bob, other).await?;
         self.kill_leader(nodes, leader, other, &guard, &bob).await?;
@@ -41,28 +41,28 @@ impl Scenario {
     }
 
     pub(super) fn print_step(&self, text: &str) {
-        let since = self.clock.now().since(self.start);
-        print_data(&format!("{:>7.3} s  {text}", since.as_secs_f64()));
+        let since = self.clock.now().since(self.started_at);
+        print_output(&format!("{:>7.3} s  {text}", since.as_secs_f64()));
     }
 
-    fn options(&self, endpoints: Vec<String>, owner: &str) -> ClientOptions {
+    fn client_options(&self, endpoints: Vec<String>, owner: &str) -> ClientOptions {
         let (owner, dialer) = (owner.to_owned(), self.dialer.clone());
         ClientOptions { owner, dialer, session_ttl: TTL, ..ClientOptions::new(endpoints) }
     }
 
-    async fn client(&self, nodes: &LocalCluster, id: u64, owner: &str) -> Result<Client, Failure> {
-        Ok(Client::connect(self.options(vec![nodes.endpoint(id)?], owner)).await?)
+    async fn connect(&self, nodes: &LocalCluster, id: u64, owner: &str) -> Result<Client, Failure> {
+        Ok(Client::connect(self.client_options(vec![nodes.endpoint(id)?], owner)).await?)
     }
 
     /// Waits until a leader is elected and all nodes are up. Returns the leader and two other nodes.
     async fn wait_for_cluster(&self, nodes: &mut LocalCluster) -> Result<(u64, [u64; 2]), Failure> {
-        let ids = nodes.ids();
+        let ids = nodes.node_ids();
         let dir = nodes.dir().display();
         self.print_step(&format!("starting {} server processes on loopback, data in {dir}", ids.len()));
-        let all = self.options(nodes.endpoints(), "demo");
+        let all = self.client_options(nodes.endpoints(), "demo");
         let (leader, status) = with_step_timeout("a leader", async {
             loop {
-                nodes.check_none_exited()?;
+                nodes.ensure_running()?;
                 if let Some((leader, status)) = current_leader(&all).await
                     && status.nodes.iter().all(|node| node.up)
                 {
@@ -80,20 +80,28 @@ impl Scenario {
         }
     }
 
-    async fn acquire_lock(&self, alice: &Client, bob: &Client, one: u64, other: u64) -> Result<Guard, Failure> {
+    async fn acquire_lock(
+        &self,
+        alice: &Client,
+        bob: &Client,
+        alice_node: u64,
+        bob_node: u64,
+    ) -> Result<Guard, Failure> {
         let outcome = with_step_timeout("the lock", async { Ok(alice.lock(LOCK_NAME).try_acquire().await?) }).await?;
         let TryAcquire::Acquired(guard) = outcome else {
             return Err(Failure::internal(format!("{LOCK_NAME} is already held in a new cluster")));
         };
         let token = guard.token();
-        self.print_step(&format!("alice acquired the lock {LOCK_NAME:?} through node {one}: fencing token {token}"));
+        self.print_step(&format!(
+            "alice acquired the lock {LOCK_NAME:?} through node {alice_node}: fencing token {token}"
+        ));
         let lock = with_step_timeout("a read of the lock", async { Ok(bob.get(LOCK_NAME).await?) }).await?;
-        expect_holder(&lock, "alice", token)?;
-        self.print_step(&format!("node {other} agrees: held by alice, token {token}"));
+        check_holder(&lock, "alice", token)?;
+        self.print_step(&format!("node {bob_node} agrees: held by alice, token {token}"));
         Ok(guard)
     }
 
-    async fn queue_waiter(&self, bob: &Client, other: u64) -> Result<PendingAcquire, Failure> {
+    async fn queue_waiter(&self, bob: &Client, bob_node: u64) -> Result<PendingAcquire, Failure> {
         let waiting = tokio::spawn(bob.lock(LOCK_NAME).acquire());
         with_step_timeout("the queue", async {
             while bob.get(LOCK_NAME).await?.waiter_count == 0 {
@@ -102,7 +110,7 @@ impl Scenario {
             Ok(())
         })
         .await?;
-        self.print_step(&format!("bob is queued for the lock through node {other}"));
+        self.print_step(&format!("bob is queued for the lock through node {bob_node}"));
         Ok(waiting)
     }
 
@@ -114,14 +122,14 @@ impl Scenario {
         guard: &Guard,
         bob: &Client,
     ) -> Result<(), Failure> {
-        let pid = nodes.kill(leader).await?;
+        let pid = nodes.kill_node(leader).await?;
         let killed = self.clock.now();
         self.print_step(&format!("kill -9 {pid}: node {leader}, the leader, is down"));
         let read = async { Ok(bob.get(LOCK_NAME).await?) };
         let lock = with_step_timeout("a read of the lock after the leader died", read).await?;
         let gap = self.clock.now().since(killed);
-        expect_holder(&lock, "alice", guard.token())?;
-        let survivors = self.options(vec![nodes.endpoint(other)?], "demo");
+        check_holder(&lock, "alice", guard.token())?;
+        let survivors = self.client_options(vec![nodes.endpoint(other)?], "demo");
         let (successor, status) = with_step_timeout("a new leader", async {
             loop {
                 match current_leader(&survivors).await {
@@ -143,14 +151,14 @@ impl Scenario {
         Ok(())
     }
 
-    async fn release_to_waiter(&self, guard: Guard, waiting: PendingAcquire) -> Result<(), Failure> {
+    async fn release_to_waiter(&self, guard: Guard, pending_acquire: PendingAcquire) -> Result<(), Failure> {
         let old = guard.token();
         let response = with_step_timeout("the release", async { Ok(guard.release().await?) }).await?;
         if !response.released {
             return Err(Failure::internal("alice lost the lock before releasing it"));
         }
         self.print_step("alice released it");
-        let granted = async { Ok(waiting.await.map_err(|error| Failure::internal(error.to_string()))??) };
+        let granted = async { Ok(pending_acquire.await.map_err(|error| Failure::internal(error.to_string()))??) };
         let guard = with_step_timeout("bob's turn", granted).await?;
         let new = guard.token();
         if new <= old {
@@ -164,12 +172,12 @@ impl Scenario {
     }
 
     async fn restart_and_catch_up(&self, nodes: &mut LocalCluster, killed_node: u64) -> Result<(), Failure> {
-        nodes.start(killed_node)?;
+        nodes.start_node(killed_node)?;
         self.print_step(&format!("restarting node {killed_node} with its existing data"));
-        let all = self.options(nodes.endpoints(), "demo");
+        let all = self.client_options(nodes.endpoints(), "demo");
         let applied = with_step_timeout("the node to catch up", async {
             loop {
-                nodes.check_none_exited()?;
+                nodes.ensure_running()?;
                 if let Some((_, status)) = current_leader(&all).await
                     && let Some(applied) = common_applied_index(&status)
                 {
@@ -181,7 +189,7 @@ impl Scenario {
         .await?;
         self.print_step(&format!(
             "node {killed_node} has caught up: all {} nodes have applied the log up to index {applied}",
-            nodes.ids().len()
+            nodes.node_ids().len()
         ));
         Ok(())
     }
@@ -201,7 +209,7 @@ fn common_applied_index(status: &StatusResponse) -> Option<u64> {
     status.nodes.iter().all(|node| node.up && node.applied == first).then_some(first)
 }
 
-fn expect_holder(lock: &LockInfo, owner: &str, token: Token) -> Result<(), Failure> {
+fn check_holder(lock: &LockInfo, owner: &str, token: Token) -> Result<(), Failure> {
     match lock.holders.as_slice() {
         [holder] if holder.owner == owner && holder.token == token.0 => Ok(()),
         other => {

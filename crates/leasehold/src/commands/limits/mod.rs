@@ -4,13 +4,13 @@ mod text;
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, printable};
+use leasehold_cli::output::{self, print_notice, sanitize};
 use leasehold_client::{Error, LimitChange, LimitInfo, LimitUnit};
 use leasehold_json::{non_empty, strip_enum_prefix as enum_name};
 use leasehold_platform::settings;
 use serde::Serialize;
 
-use self::text::{humanize_error, short_name, value_text};
+use self::text::{cli_name, humanize_error, value_text};
 use super::{diagnose, print_result};
 
 /// Selects the namespace for other subcommands. `limits set` ignores it, and applies to all namespaces unless
@@ -27,7 +27,7 @@ pub(crate) struct LimitsGetArgs {
     #[arg(value_parser = text::parse_namespace)]
     by_flag: Option<String>,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -41,7 +41,7 @@ pub(crate) struct LimitsSetArgs {
     #[arg(long, value_parser = text::parse_namespace)]
     namespace: Option<String>,
     #[command(flatten)]
-    reach: ConnectionArgs,
+    connection: ConnectionArgs,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -65,14 +65,14 @@ struct LimitJson<'a> {
     default: u64,
     /// Whether this namespace overrides the limit.
     #[serde(rename = "own")]
-    own: bool,
+    is_override: bool,
     lowest: u64,
     highest: u64,
     /// `None` for limits that apply to a single request.
     used: Option<u64>,
     /// The namespace with the highest usage, for a limit common to all namespaces.
     #[serde(rename = "used_by")]
-    used_by: Option<&'a str>,
+    top_namespace: Option<&'a str>,
 }
 
 impl<'a> LimitJson<'a> {
@@ -83,34 +83,34 @@ impl<'a> LimitJson<'a> {
             value_before,
             unit: enum_name(info.unit().as_str_name(), "LIMIT_UNIT_"),
             default: info.default_value,
-            own: info.own,
+            is_override: info.own,
             lowest: info.lowest,
             highest: info.highest,
             used: info.used,
-            used_by: non_empty(&info.used_by),
+            top_namespace: non_empty(&info.used_by),
         }
     }
 }
 
 pub(super) async fn get(args: LimitsGetArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let namespace = args.namespace.or(args.by_flag);
     let limits = diagnose(&options, leasehold_client::limits(&options, namespace.as_deref()).await).await?.limits;
     let json = limits.iter().map(|info| LimitJson::new(info, None)).collect();
     print_result(args.output.output, &LimitsJson { namespace: namespace.as_deref(), limits: json }, || {
-        output::print_table(["LIMIT", "VALUE", "IN USE", "DEFAULT", "RANGE"], limits.iter().map(row));
+        output::print_table(["LIMIT", "VALUE", "IN USE", "DEFAULT", "RANGE"], limits.iter().map(limit_row));
     })?;
     Ok(Exit::Ok)
 }
 
-fn row(info: &LimitInfo) -> [String; 5] {
+fn limit_row(info: &LimitInfo) -> [String; 5] {
     let text = |value| value_text(value, info.unit());
     let range = if info.lowest == info.highest {
         "fixed".to_owned()
     } else {
         format!("{} to {}", text(info.lowest), text(info.highest))
     };
-    [short_name(&info.name), text(info.value), usage_text(info), text(info.default_value), range]
+    [cli_name(&info.name), text(info.value), usage_text(info), text(info.default_value), range]
 }
 
 /// Formats the current usage and its percentage of the limit.
@@ -122,7 +122,7 @@ fn usage_text(info: &LimitInfo) -> String {
 }
 
 pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
-    let options = args.reach.options();
+    let options = args.connection.client_options();
     let namespace = args.namespace.as_deref();
     // Fetch the limits and their units from the cluster, which may run a different build.
     let known = diagnose(&options, leasehold_client::limits(&options, namespace).await).await?.limits;
@@ -146,7 +146,7 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
     print_result(args.output.output, &LimitsJson { namespace, limits: json }, || {
         let row = |(info, before): &(LimitInfo, u64)| {
             let text = |value| value_text(value, info.unit());
-            [short_name(&info.name), text(*before), text(info.value), usage_text(info)]
+            [cli_name(&info.name), text(*before), text(info.value), usage_text(info)]
         };
         output::print_table(["LIMIT", "BEFORE", "NOW", "IN USE"], changed.iter().map(row));
     })?;
@@ -156,7 +156,7 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
 /// Returns a warning if the current usage exceeds the limit.
 fn over_limit_warning(info: &LimitInfo, namespace: Option<&str>) -> Option<String> {
     let used = info.used.filter(|used| *used > info.value)?;
-    let (name, namespace_name) = (short_name(&info.name), printable(namespace.unwrap_or(&info.used_by)));
+    let (name, namespace_name) = (cli_name(&info.name), sanitize(namespace.unwrap_or(&info.used_by)));
     let (used, value) = (value_text(used, info.unit()), value_text(info.value, info.unit()));
     Some(format!(
         "leasehold: namespace {namespace_name} exceeds the new {name} (usage {used}, limit {value}). Existing holders are not \

@@ -13,14 +13,14 @@ const RESET_KEYWORD: &str = "default";
 const EDIT_DISTANCE_MAX: usize = 3;
 
 /// Splits a limit name into lowercase words and drops the unit, which the CLI treats as part of the value.
-fn significant_words(name: &str) -> Vec<String> {
+fn split_limit_name(name: &str) -> Vec<String> {
     let words = name.split(['-', '_']).map(str::to_lowercase);
     words.filter(|word| !matches!(word.as_str(), "ms" | "bytes" | "")).collect()
 }
 
 /// Returns the CLI name of a limit, such as `ttl-max` for `ttl_ms_max`.
-pub(super) fn short_name(name: &str) -> String {
-    significant_words(name).join("-")
+pub(super) fn cli_name(name: &str) -> String {
+    split_limit_name(name).join("-")
 }
 
 /// Rejects an empty namespace: it may come from an unset variable in a script, and must not select all namespaces.
@@ -32,13 +32,13 @@ pub(super) fn parse_namespace(text: &str) -> Result<String, String> {
 }
 
 /// Parses `LIMIT=VALUE`.
-pub(super) fn parse_change(text: &str, known: &[LimitInfo]) -> Result<LimitChange, String> {
+pub(super) fn parse_change(text: &str, limits: &[LimitInfo]) -> Result<LimitChange, String> {
     let Some((name, value)) = text.split_once('=') else {
         return Err(format!("{text:?} has no value: expected LIMIT=VALUE, such as leases-max=100000"));
     };
     let (name, value) = (settings::trim_whitespace(name), settings::trim_quotes_and_whitespace(value));
-    let info = known.iter().find(|info| significant_words(&info.name) == significant_words(name));
-    let info = info.ok_or_else(|| unknown_limit_message(name, known))?;
+    let info = limits.iter().find(|info| split_limit_name(&info.name) == split_limit_name(name));
+    let info = info.ok_or_else(|| unknown_limit_message(name, limits))?;
     if value.eq_ignore_ascii_case(RESET_KEYWORD) {
         return Ok(LimitChange { name: info.name.clone(), value: None });
     }
@@ -49,23 +49,23 @@ pub(super) fn parse_change(text: &str, known: &[LimitInfo]) -> Result<LimitChang
         LimitUnit::Milliseconds => parse_duration(value).map(to_millis),
         LimitUnit::Count | LimitUnit::Unspecified => parse_count(value),
     };
-    let value = read.map_err(|problem| format!("{}: {value:?} {problem}", short_name(&info.name)))?;
+    let value = read.map_err(|problem| format!("{}: {value:?} {problem}", cli_name(&info.name)))?;
     Ok(LimitChange { name: info.name.clone(), value: Some(value) })
 }
 
 /// Suggests the closest limit name, or lists all names if none is close.
-fn unknown_limit_message(name: &str, known: &[LimitInfo]) -> String {
+fn unknown_limit_message(name: &str, limits: &[LimitInfo]) -> String {
     let sorted = |name: &str| {
-        let mut words = significant_words(name);
+        let mut words = split_limit_name(name);
         words.sort_unstable();
         words.join("-")
     };
     let distance = |info: &&LimitInfo| strsim::damerau_levenshtein(&sorted(&info.name), &sorted(name));
-    let nearest = known.iter().min_by_key(distance).filter(|info| distance(info) <= EDIT_DISTANCE_MAX);
+    let nearest = limits.iter().min_by_key(distance).filter(|info| distance(info) <= EDIT_DISTANCE_MAX);
     match nearest {
-        Some(info) => format!("unknown limit {name:?}: did you mean {}?", short_name(&info.name)),
+        Some(info) => format!("unknown limit {name:?}: did you mean {}?", cli_name(&info.name)),
         None => {
-            let names: Vec<String> = known.iter().map(|info| short_name(&info.name)).collect();
+            let names: Vec<String> = limits.iter().map(|info| cli_name(&info.name)).collect();
             format!("unknown limit {name:?}; valid limits are {}", names.join(", "))
         }
     }
@@ -128,8 +128,8 @@ fn with_thousands_separators(value: u64) -> String {
 }
 
 /// Rewrites a server error that starts with a limit name to use the CLI's names and units.
-pub(super) fn humanize_error(message: &str, known: &[LimitInfo]) -> String {
-    let found = known.iter().find_map(|info| Some((info, message.strip_prefix(&info.name)?.strip_prefix(": ")?)));
+pub(super) fn humanize_error(message: &str, limits: &[LimitInfo]) -> String {
+    let found = limits.iter().find_map(|info| Some((info, message.strip_prefix(&info.name)?.strip_prefix(": ")?)));
     let Some((info, problem)) = found else { return message.to_owned() };
     let word = |word: &str| {
         let number = word.trim_end_matches([':', ',', ';']);
@@ -139,7 +139,7 @@ pub(super) fn humanize_error(message: &str, known: &[LimitInfo]) -> String {
         }
     };
     let problem: Vec<String> = problem.split(' ').map(word).collect();
-    format!("{}: {}", short_name(&info.name), problem.join(" "))
+    format!("{}: {}", cli_name(&info.name), problem.join(" "))
 }
 
 #[cfg(test)]

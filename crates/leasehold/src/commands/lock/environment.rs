@@ -9,7 +9,7 @@ use leasehold_platform::settings;
 pub(super) struct Environment(pub(super) Vec<(&'static str, Option<String>)>);
 
 /// Returns the variables for the lock names, the tokens, the lease and the connection settings.
-pub(super) fn for_command(guard: &MultiGuard, client: &ClientArgs) -> Environment {
+pub(super) fn command_env(guard: &MultiGuard, client: &ClientArgs) -> Environment {
     let grants: Vec<(&str, u64)> = guard.grants().iter().map(|grant| (grant.name.as_str(), grant.token.0)).collect();
     let mut variables = lock_variables(&grants);
     variables.push(("LEASEHOLD_LEASE", Some(guard.lease().to_string())));

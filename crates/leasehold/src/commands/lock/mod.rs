@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_cli::args::{ClientArgs, parse_duration};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, printable};
+use leasehold_cli::output::{self, print_notice, sanitize};
 use leasehold_cli::signals::{self, CLEANUP_TIMEOUT, Signals};
 use leasehold_cli::{broken_pipe, connectivity};
 use leasehold_client::clock::{Clock, Moment};
@@ -13,7 +13,7 @@ use leasehold_client::{Client, Error, LockSetBuilder, LockSpec, MultiGuard, Sess
 use rustix::process::{Signal, kill_current_process_group};
 
 use super::acquisition::first_blocking_lock;
-use super::lock_format::{held_text, loss_reason_text};
+use super::lock_format::{busy_lock_text, loss_reason_text};
 use super::reason_suffix;
 use super::wait_reporter::WaitReporter;
 use crate::cli::{HolderArgs, LockRequestArgs};
@@ -38,7 +38,7 @@ pub(crate) struct LockArgs {
     #[arg(required = true, value_name = "NAME")]
     pub(crate) names: Vec<String>,
     #[command(flatten)]
-    take: LockRequestArgs,
+    request: LockRequestArgs,
     /// Hold the lock at least this long, even if CMD exits sooner; keeps a job scheduled on several hosts from
     /// running twice because of clock skew
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
@@ -51,7 +51,7 @@ pub(crate) struct LockArgs {
 }
 
 /// The locks to acquire, and the command to run while holding them.
-pub(super) struct LockedJob {
+pub(super) struct LockJob {
     /// Names the locks in messages.
     pub(super) description: String,
     pub(super) locks: Vec<LockSpec>,
@@ -59,7 +59,7 @@ pub(super) struct LockedJob {
     /// Suppresses the message that names the holder of a busy lock.
     pub(super) is_quiet: bool,
     /// The locks are held at least this long, even if the command exits sooner.
-    pub(super) hold_min: Duration,
+    pub(super) hold_time_min: Duration,
     pub(super) ttl: Duration,
     /// An existing session to use instead of opening a new one.
     pub(super) session: Option<SessionId>,
@@ -70,7 +70,7 @@ pub(super) struct LockedJob {
     pub(super) command: Vec<OsString>,
 }
 
-impl LockedJob {
+impl LockJob {
     fn wait_reporter<'a>(&'a self, client: &'a Client) -> WaitReporter<'a> {
         let owner = self.holder.owner.as_deref().unwrap_or(&client.options().owner);
         WaitReporter { client, locks: &self.locks, owner, is_quiet: self.is_quiet }
@@ -78,18 +78,18 @@ impl LockedJob {
 }
 
 pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
-    let LockArgs { names, take, at_least, client, command } = args;
-    let job = LockedJob {
+    let LockArgs { names, request, at_least, client, command } = args;
+    let job = LockJob {
         description: names.join(", "),
-        locks: take.lock_specs(&names),
-        wait: take.wait.wait(),
-        is_quiet: take.wait.quiet,
-        hold_min: at_least.unwrap_or_default(),
-        ttl: take.ttl(),
-        session: take.session,
-        actor: take.actor,
-        lock_delay: take.lock_delay,
-        holder: take.who,
+        locks: request.lock_specs(&names),
+        wait: request.wait.wait(),
+        is_quiet: request.wait.quiet,
+        hold_time_min: at_least.unwrap_or_default(),
+        ttl: request.ttl(),
+        session: request.session,
+        actor: request.actor,
+        lock_delay: request.lock_delay,
+        holder: request.holder,
         client,
         command,
     };
@@ -97,12 +97,12 @@ pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
 }
 
 /// Acquires the locks, runs the command, and releases the locks.
-pub(super) async fn run_locked(mut job: LockedJob) -> Result<Exit, Failure> {
-    job.description = printable(&job.description);
+pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
+    job.description = sanitize(&job.description);
     // Install the handlers first, so that a signal cannot terminate the process without releasing the locks.
-    let mut signals = Signals::listen_for_termination()?;
+    let mut signals = Signals::for_termination()?;
     // These signals are meant for the command, so ignore them until it has started.
-    let _ignored_signals = Signals::listen_for_log_only()?;
+    let _ignored_signals = Signals::for_logging()?;
     let mut options = job.client.options();
     options.session_ttl = job.ttl;
     if let Some(owner) = &job.holder.owner {
@@ -114,7 +114,7 @@ pub(super) async fn run_locked(mut job: LockedJob) -> Result<Exit, Failure> {
         signal = wait_for_cancellation(&mut signals, is_verbose) => return Ok(signals::terminate_with_signal(signal)),
     };
     let exit = tokio::select! {
-        taken = acquire_checked(&client, &mut job) => Ok(taken),
+        taken = acquire_unless_nested(&client, &mut job) => Ok(taken),
         // Dropping the future cancels the request.
         signal = wait_for_cancellation(&mut signals, is_verbose) => Err(signal),
     };
@@ -134,13 +134,13 @@ pub(super) async fn run_locked(mut job: LockedJob) -> Result<Exit, Failure> {
 async fn wait_for_cancellation(signals: &mut Signals, is_verbose: bool) -> Signal {
     tokio::select! {
         signal = signals.next() => signal,
-        () = broken_pipe::wait_for_output_closed_while_blocked(false, is_verbose) => Signal::PIPE,
+        () = broken_pipe::wait_for_broken_pipe(false, is_verbose) => Signal::PIPE,
     }
 }
 
 /// Acquires the locks, after checking that an enclosing `leasehold lock` does not hold them. Returns `None` if they are
 /// busy.
-async fn acquire_checked(client: &Client, job: &mut LockedJob) -> Result<Option<MultiGuard>, Failure> {
+async fn acquire_unless_nested(client: &Client, job: &mut LockJob) -> Result<Option<MultiGuard>, Failure> {
     if job.wait != Wait::Try {
         job.wait_reporter(client).check_not_held_by_parent().await?;
     }
@@ -148,7 +148,7 @@ async fn acquire_checked(client: &Client, job: &mut LockedJob) -> Result<Option<
 }
 
 /// Acquires the locks under a session, whose watch reports a loss immediately.
-async fn acquire_locks(client: &Client, job: &mut LockedJob) -> Result<Option<MultiGuard>, Error> {
+async fn acquire_locks(client: &Client, job: &mut LockJob) -> Result<Option<MultiGuard>, Error> {
     let locks = job.locks.clone();
     if let Some(id) = job.session {
         let session = client.attach_session(id).await?;
@@ -171,7 +171,7 @@ async fn acquire_locks(client: &Client, job: &mut LockedJob) -> Result<Option<Mu
 /// Sends the request and waits as specified by `--try` or `--wait`.
 async fn send_acquire<L>(
     client: &Client,
-    job: &LockedJob,
+    job: &LockJob,
     mut request: LockSetBuilder<L>,
 ) -> Result<Option<MultiGuard>, Error> {
     if let Some(owner) = &job.holder.owner {
@@ -191,32 +191,32 @@ async fn send_acquire<L>(
             TryAcquire::Acquired(guard) => Ok(Some(guard)),
             TryAcquire::Held(held) => {
                 if !job.is_quiet {
-                    print_notice(&format!("leasehold: {}", held_text(&held)));
+                    print_notice(&format!("leasehold: {}", busy_lock_text(&held)));
                 }
                 Ok(None)
             }
         },
         Wait::For(timeout) => {
-            let guard = job.wait_reporter(client).report_during(request.acquire_timeout(timeout)).await?;
+            let guard = job.wait_reporter(client).report_while_waiting(request.acquire_timeout(timeout)).await?;
             if guard.is_none() && !job.is_quiet {
                 let held = first_blocking_lock(client, &job.locks).await;
                 let timeout = output::format_duration(timeout);
-                print_notice(&format!("leasehold: not acquired within {timeout}: {}", held_text(&held)));
+                print_notice(&format!("leasehold: not acquired within {timeout}: {}", busy_lock_text(&held)));
             }
             Ok(guard)
         }
-        Wait::Forever => job.wait_reporter(client).report_during(request.acquire()).await.map(Some),
+        Wait::Forever => job.wait_reporter(client).report_while_waiting(request.acquire()).await.map(Some),
     }
 }
 
 /// Runs the command, then releases the locks. An inner `Err` is the signal with which this process must terminate.
 async fn run_and_release(
-    job: &LockedJob,
+    job: &LockJob,
     guard: MultiGuard,
     signals: &mut Signals,
 ) -> Result<Result<Exit, Signal>, Failure> {
-    let hold_deadline = Clock::system().now().after(job.hold_min);
-    let mut environment = environment::for_command(&guard, &job.client);
+    let hold_deadline = Clock::system().now().after(job.hold_time_min);
+    let mut environment = environment::command_env(&guard, &job.client);
     environment.0.extend(notify::start_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
     let connection = job.client.connection.settings();
     let held_locks = HeldLocks { description: &job.description, guard: &guard, ttl: job.ttl };
@@ -225,14 +225,14 @@ async fn run_and_release(
         outcome = supervise(&job.command, &environment, &connection, &held_locks, signals) => outcome?,
         never = renewal_warning::warn_on_stalled_renewal(&held_locks) => match never {},
     };
-    let (exit, was_received, is_stop_requested) = match outcome {
-        CommandOutcome::Lost(reason) => {
+    let (exit, reached_wrapper, is_stop_requested) = match outcome {
+        CommandOutcome::LockLost(reason) => {
             print_notice(&format!("leasehold: lost {}: {reason}", job.description));
             return Ok(Ok(Exit::LockLost));
         }
-        CommandOutcome::Exited { code, is_stop_requested } => (Ok(Exit::Code(code)), true, is_stop_requested),
-        CommandOutcome::Signaled { signal, was_received, is_stop_requested } => {
-            (Err(signal), was_received, is_stop_requested)
+        CommandOutcome::Exited { code, is_stop_requested } => (Ok(Exit::Custom(code)), true, is_stop_requested),
+        CommandOutcome::Signaled { signal, reached_wrapper, is_stop_requested } => {
+            (Err(signal), reached_wrapper, is_stop_requested)
         }
     };
     // If a lock was lost before the command exited, the end of its work was unprotected.
@@ -241,14 +241,14 @@ async fn run_and_release(
         return Ok(Ok(Exit::LockLost));
     }
     let stop_signal = if is_stop_requested { None } else { hold_until(job, &guard, hold_deadline, signals).await };
-    if !job.hold_min.is_zero() && guard.loss().is_some() {
+    if !job.hold_time_min.is_zero() && guard.loss().is_some() {
         // The command finished before the loss, which has already been reported.
         return Ok(exit);
     }
-    if !release(job, guard).await {
+    if !release_locks(job, guard).await {
         return Ok(Ok(Exit::LockLost));
     }
-    if let (false, Err(signal)) = (was_received, &exit) {
+    if let (false, Err(signal)) = (reached_wrapper, &exit) {
         // The terminal signaled only the command's process group. Forward the signal so that an enclosing script
         // receives it too.
         let _ = kill_current_process_group(*signal);
@@ -257,12 +257,7 @@ async fn run_and_release(
 }
 
 /// Holds the locks until `hold_deadline`, a signal or the loss of a lock. Returns the signal, if any.
-async fn hold_until(
-    job: &LockedJob,
-    guard: &MultiGuard,
-    hold_deadline: Moment,
-    signals: &mut Signals,
-) -> Option<Signal> {
+async fn hold_until(job: &LockJob, guard: &MultiGuard, hold_deadline: Moment, signals: &mut Signals) -> Option<Signal> {
     let clock = Clock::system();
     loop {
         let left = hold_deadline.since(clock.now());
@@ -282,13 +277,13 @@ async fn hold_until(
 
 /// Releases the locks. Returns whether all of them were still held. A failed request is reported but does not count as
 /// a loss.
-async fn release(job: &LockedJob, guard: MultiGuard) -> bool {
+async fn release_locks(job: &LockJob, guard: MultiGuard) -> bool {
     match guard.release().await {
         Ok(locks) => {
             let lost = locks.iter().filter(|lock| !lock.released);
             let held = lost.clone().count() == 0;
             for lock in lost {
-                let (name, reason) = (printable(&lock.name), reason_suffix(lock.reason));
+                let (name, reason) = (sanitize(&lock.name), reason_suffix(lock.reason));
                 print_notice(&format!("leasehold: lost {name} before releasing it{reason}"));
             }
             held

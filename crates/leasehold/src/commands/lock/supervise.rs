@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_cli::connection::ConnectionSettings;
 use leasehold_cli::exit::Failure;
-use leasehold_cli::output::{print_notice, printable};
+use leasehold_cli::output::{print_notice, sanitize};
 use leasehold_cli::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
@@ -17,8 +17,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::environment::Environment;
 use super::terminal::{StopAction, Terminal};
 use crate::commands::lock_format::loss_reason_text;
-use crate::reaper::control::{ControlChannel, Instruction, MessageSender, ReaperEnds, Report};
-use crate::reaper::{ReaperArgs, SignalMargins, descendants, release_standard_streams};
+use crate::reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report};
+use crate::reaper::{ReaperArgs, SignalMargins, descendants, detach_stdio};
 
 /// The delay between SIGTERM and SIGKILL after the cluster has reported the lock as lost. It is short because another
 /// client may already hold the lock.
@@ -40,11 +40,11 @@ pub(super) enum CommandOutcome {
     /// The command exited, or was killed by a signal (code 128 + the signal number). `is_stop_requested` is set if this
     /// process received a termination signal other than SIGHUP in the meantime.
     Exited { code: u8, is_stop_requested: bool },
-    /// The command was killed by a signal that was also meant for this process. `was_received` is false if only the
+    /// The command was killed by a signal that was also meant for this process. `reached_wrapper` is false if only the
     /// command received it, as happens with Ctrl-C while the command has the terminal.
-    Signaled { signal: Signal, was_received: bool, is_stop_requested: bool },
+    Signaled { signal: Signal, reached_wrapper: bool, is_stop_requested: bool },
     /// The command was terminated because a lock was lost or about to be lost.
-    Lost(String),
+    LockLost(String),
 }
 
 /// Runs the command to completion. None of its descendants remain afterwards.
@@ -58,11 +58,11 @@ pub(super) async fn supervise(
     let failed = |error| Failure::internal(format!("cannot start the command's supervisor process (reaper): {error}"));
     // Adopt the reaper's descendants if it dies. Some containers do not permit this.
     let _best_effort = set_child_subreaper(Some(getpid()));
-    let mut forwarded_signals = Signals::listen_for_forwarded()?;
-    let ControlChannel { instructions, mut reports, reaper_ends } = ControlChannel::new(connection).map_err(failed)?;
+    let mut forwarded_signals = Signals::for_forwarding()?;
+    let ControlChannel { instructions, mut reports, reaper_pipes } = ControlChannel::new(connection).map_err(failed)?;
     let mut supervisor = Supervisor::new(held_locks, instructions);
-    let mut reaper = supervisor.start_reaper(&reaper_ends, command, environment).map_err(failed)?;
-    let mut reaper_ends = Some(reaper_ends);
+    let mut reaper = supervisor.start_reaper(&reaper_pipes, command, environment).map_err(failed)?;
+    let mut reaper_pipes = Some(reaper_pipes);
     let mut deadline_ticker = interval(DEADLINE_UPDATE_INTERVAL.min(held_locks.ttl / 30).max(Duration::from_millis(5)));
     deadline_ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -74,20 +74,20 @@ pub(super) async fn supervise(
                 Some(report) => {
                     // The reaper has opened its ends. Close ours, so that the report pipe reaches EOF when the reaper
                     // exits.
-                    reaper_ends = None;
+                    reaper_pipes = None;
                     supervisor.handle_report(report);
                 }
                 None => break,
             },
             // Until the first report, this process holds the write end too, so the reaper's exit does not cause an EOF.
-            _ = reaper.wait(), if reaper_ends.is_some() => break,
+            _ = reaper.wait(), if reaper_pipes.is_some() => break,
             signal = signals.next() => supervisor.handle_termination_signal(signal),
             signal = forwarded_signals.next() => supervisor.handle_forwarded_signal(signal),
             loss = held_locks.guard.lost(), if !supervisor.is_lock_lost => supervisor.handle_loss(&loss),
             _ = deadline_ticker.tick() => supervisor.update_deadline(),
         }
     }
-    drop(reaper_ends);
+    drop(reaper_pipes);
     while let Some(report) = reports.next().await {
         supervisor.handle_report(report);
     }
@@ -107,7 +107,7 @@ pub(super) async fn supervise(
 /// The state of a running command.
 struct Supervisor<'a> {
     held_locks: &'a HeldLocks<'a>,
-    instructions: MessageSender,
+    to_reaper: MessageSender,
     terminal: Option<Terminal>,
     /// Whether the command gets the terminal whenever this job is in the foreground.
     shares_terminal: bool,
@@ -129,16 +129,16 @@ struct Supervisor<'a> {
     /// Whether a lock has actually been lost.
     is_lock_lost: bool,
     /// Whether the reaper was still running well after its SIGKILL was due, which suggests that the reaper is stopped.
-    is_overdue: bool,
+    is_reaper_overdue: bool,
 }
 
 impl<'a> Supervisor<'a> {
-    fn new(held_locks: &'a HeldLocks<'a>, instructions: MessageSender) -> Self {
+    fn new(held_locks: &'a HeldLocks<'a>, to_reaper: MessageSender) -> Self {
         let (clock, margins) = (Clock::system(), SignalMargins::from_ttl(held_locks.ttl));
         let deadline = clock.now().after(held_locks.guard.deadline_left());
         Self {
             held_locks,
-            instructions,
+            to_reaper,
             terminal: Terminal::open_controlling(),
             shares_terminal: false,
             clock,
@@ -152,7 +152,7 @@ impl<'a> Supervisor<'a> {
             is_stop_requested: false,
             loss_reason: None,
             is_lock_lost: false,
-            is_overdue: false,
+            is_reaper_overdue: false,
         }
     }
 
@@ -160,11 +160,11 @@ impl<'a> Supervisor<'a> {
     /// not when the process does.
     fn start_reaper(
         &mut self,
-        reaper_ends: &ReaperEnds,
+        reaper_ends: &ReaperPipes,
         command: &[OsString],
         environment: &Environment,
     ) -> io::Result<Child> {
-        let wrapper_group = self.terminal.as_ref().and_then(Terminal::group_to_lend_from);
+        let wrapper_group = self.terminal.as_ref().and_then(Terminal::interactive_group);
         self.shares_terminal = wrapper_group.is_some();
         let mut reaper = ReaperArgs::command(reaper_ends, self.deadline, self.margins, wrapper_group, command)?;
         for (name, value) in &environment.0 {
@@ -174,7 +174,7 @@ impl<'a> Supervisor<'a> {
             };
         }
         let reaper = reaper.spawn()?;
-        release_standard_streams();
+        detach_stdio();
         Ok(reaper)
     }
 
@@ -185,11 +185,11 @@ impl<'a> Supervisor<'a> {
                 if let Some(terminal) = &mut self.terminal
                     && self.shares_terminal
                 {
-                    terminal.record_lent_to(group);
+                    terminal.record_foreground(group);
                 }
             }
             Report::Stopped(stop_signal) => self.handle_command_stopped(stop_signal),
-            Report::Expiring => self.handle_expiring(),
+            Report::LeaseExpiring => self.handle_lease_expiring(),
             Report::Exited(code) => {
                 self.exit_code = Some(code);
                 self.reclaim_terminal();
@@ -197,7 +197,7 @@ impl<'a> Supervisor<'a> {
             Report::Killed(signal) => {
                 self.exit_code = Some(exit_code(signal));
                 self.killed_by = Some(signal);
-                let has_terminal = self.terminal.as_ref().is_some_and(Terminal::is_lent);
+                let has_terminal = self.terminal.as_ref().is_some_and(Terminal::is_held_by_command);
                 self.was_interrupted = has_terminal && [Signal::INT, Signal::QUIT].contains(&signal);
                 self.reclaim_terminal();
             }
@@ -207,7 +207,7 @@ impl<'a> Supervisor<'a> {
     fn handle_command_stopped(&mut self, stop_signal: Signal) {
         let (Some(terminal), Some(group)) = (&mut self.terminal, self.process_group) else { return };
         if terminal.handle_command_stopped(group, stop_signal) == StopAction::Resume {
-            self.instructions.send(&Instruction::Signal(Signal::CONT));
+            self.to_reaper.send(&Instruction::Signal(Signal::CONT));
         }
     }
 
@@ -222,7 +222,7 @@ impl<'a> Supervisor<'a> {
         // SIGHUP is not a stop request, because many programs use it to reload their settings.
         self.is_stop_requested |= signal != Signal::HUP;
         self.record_signal(signal);
-        self.instructions.send(&Instruction::Signal(signal));
+        self.to_reaper.send(&Instruction::Signal(signal));
     }
 
     fn handle_forwarded_signal(&mut self, signal: Signal) {
@@ -232,22 +232,22 @@ impl<'a> Supervisor<'a> {
             && self.shares_terminal
             && let (Some(terminal), Some(group), None) = (&mut self.terminal, self.process_group, self.exit_code)
         {
-            terminal.lend_to(group);
+            terminal.move_to_foreground(group);
         }
-        self.instructions.send(&Instruction::Signal(signal));
+        self.to_reaper.send(&Instruction::Signal(signal));
     }
 
     fn update_deadline(&mut self) {
         let now = self.clock.now();
         if self.loss_reason.is_none() {
             self.deadline = now.after(self.held_locks.guard.deadline_left());
-            self.instructions.send(&Instruction::Deadline(self.deadline));
+            self.to_reaper.send(&Instruction::Deadline(self.deadline));
         }
-        if self.deadline.since(now) <= self.margins.kill / 2 {
-            self.is_overdue = true;
+        if self.deadline.since(now) <= self.margins.sigkill / 2 {
+            self.is_reaper_overdue = true;
             // Kill before printing, because printing may block. The same order applies in `handle_loss`.
             descendants::send_sigkill_to_all();
-            self.handle_expiring();
+            self.handle_lease_expiring();
         }
     }
 
@@ -264,14 +264,14 @@ impl<'a> Supervisor<'a> {
         // If only some of the locks were lost, name them.
         let lost: Vec<String> = self.held_locks.guard.lost_locks().into_iter().map(|(name, _)| name).collect();
         let is_partial = !lost.is_empty() && lost.len() < self.held_locks.guard.grants().len();
-        let prefix = if is_partial { format!("{}: ", printable(&lost.join(", "))) } else { String::new() };
-        self.deadline = self.deadline.min(self.clock.now().after(grace + self.margins.kill));
-        self.instructions.send(&Instruction::Deadline(self.deadline));
-        self.instructions.send(&Instruction::Terminate(grace));
+        let prefix = if is_partial { format!("{}: ", sanitize(&lost.join(", "))) } else { String::new() };
+        self.deadline = self.deadline.min(self.clock.now().after(grace + self.margins.sigkill));
+        self.to_reaper.send(&Instruction::Deadline(self.deadline));
+        self.to_reaper.send(&Instruction::Terminate(grace));
         self.record_loss(format!("{prefix}{}", loss_reason_text(loss)));
     }
 
-    fn handle_expiring(&mut self) {
+    fn handle_lease_expiring(&mut self) {
         if self.loss_reason.is_none() {
             self.record_loss("its lease cannot be renewed in time".to_owned());
         }
@@ -292,16 +292,16 @@ impl<'a> Supervisor<'a> {
     /// descendants.
     async fn finish(mut self, mut reaper: Child) -> Result<CommandOutcome, Failure> {
         let status = reaper.wait().await;
-        if self.is_overdue || !status.as_ref().is_ok_and(std::process::ExitStatus::success) {
-            descendants::kill_until_none_left(KILL_TIMEOUT).await;
+        if self.is_reaper_overdue || !status.as_ref().is_ok_and(std::process::ExitStatus::success) {
+            descendants::kill_and_reap_all(KILL_TIMEOUT).await;
         }
         self.reclaim_terminal();
-        let was_received = self.killed_by.is_some_and(|signal| self.received_signals.contains(&signal));
-        let shared_signal = self.killed_by.filter(|_| was_received || self.was_interrupted);
+        let reached_wrapper = self.killed_by.is_some_and(|signal| self.received_signals.contains(&signal));
+        let shared_signal = self.killed_by.filter(|_| reached_wrapper || self.was_interrupted);
         let is_stop_requested = self.is_stop_requested || self.was_interrupted;
         match (self.loss_reason, shared_signal, self.exit_code, status) {
-            (Some(reason), ..) => Ok(CommandOutcome::Lost(reason)),
-            (None, Some(signal), ..) => Ok(CommandOutcome::Signaled { signal, was_received, is_stop_requested }),
+            (Some(reason), ..) => Ok(CommandOutcome::LockLost(reason)),
+            (None, Some(signal), ..) => Ok(CommandOutcome::Signaled { signal, reached_wrapper, is_stop_requested }),
             (None, None, Some(code), _) => Ok(CommandOutcome::Exited { code, is_stop_requested }),
             (None, None, None, Ok(status)) => Err(Failure::internal(format!(
                 "the command was stopped because its supervisor process (reaper) exited: {status}"

@@ -20,7 +20,7 @@ pub(super) struct Terminal {
     file: File,
     own_group: Pid,
     /// The command's process group, while it has the terminal.
-    lent_to: Option<Pid>,
+    command_group: Option<Pid>,
     /// The terminal settings from before the command started.
     saved_settings: Option<Termios>,
 }
@@ -39,33 +39,33 @@ impl Terminal {
     pub(super) fn open_controlling() -> Option<Self> {
         let file = controlling_terminal()?;
         let saved_settings = tcgetattr(&file).ok();
-        Some(Self { file, own_group: getpgrp(), lent_to: None, saved_settings })
+        Some(Self { file, own_group: getpgrp(), command_group: None, saved_settings })
     }
 
     /// Returns our process group if the command should get the terminal at startup. That requires our group to be in
     /// the foreground, and both stdin and stdout to be the terminal, so that no other process in our group can need it.
-    pub(super) fn group_to_lend_from(&self) -> Option<Pid> {
+    pub(super) fn interactive_group(&self) -> Option<Pid> {
         let is_interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         (is_interactive && self.is_own_group_foreground()).then_some(self.own_group)
     }
 
     /// Records that the command moves itself to the foreground at startup.
-    pub(super) fn record_lent_to(&mut self, group: Pid) {
-        self.lent_to = Some(group);
+    pub(super) fn record_foreground(&mut self, group: Pid) {
+        self.command_group = Some(group);
     }
 
     /// Moves `group` to the foreground, provided that our own group is in the foreground.
-    pub(super) fn lend_to(&mut self, group: Pid) {
+    pub(super) fn move_to_foreground(&mut self, group: Pid) {
         // `tcsetpgrp` fails if the group no longer exists.
         if self.is_own_group_foreground() && tcsetpgrp(&self.file, group).is_ok() {
-            self.lent_to = Some(group);
+            self.command_group = Some(group);
         }
     }
 
     /// Moves our own group back to the foreground if the terminal was lent. `restore` also restores the saved terminal
     /// settings, which a killed command cannot do itself.
     pub(super) fn reclaim(&mut self, restore: bool) {
-        if self.lent_to.take().is_some() {
+        if self.command_group.take().is_some() {
             make_foreground(&self.file, self.own_group, self.saved_settings.as_ref().filter(|_| restore));
         }
     }
@@ -75,7 +75,7 @@ impl Terminal {
     pub(super) fn handle_command_stopped(&mut self, group: Pid, signal: Signal) -> StopAction {
         let wants_terminal = signal == Signal::TTIN || signal == Signal::TTOU;
         if wants_terminal {
-            self.lend_to(group);
+            self.move_to_foreground(group);
             // The command has the terminal now, or got it while it was stopped.
             if self.is_foreground(group) {
                 return StopAction::Resume;
@@ -85,18 +85,18 @@ impl Terminal {
             // No shell could resume this job, so ignore Ctrl-Z, as the kernel does for an orphaned process group.
             return if signal == Signal::TSTP { StopAction::Resume } else { StopAction::LeaveStopped };
         }
-        let was_lent = self.lent_to.is_some();
+        let was_lent = self.command_group.is_some();
         self.reclaim(false);
         // Stop the whole job, so that the shell notices. This process also stops here until the shell resumes it.
         let _ = kill_current_process_group(Signal::STOP);
         if was_lent || wants_terminal {
-            self.lend_to(group);
+            self.move_to_foreground(group);
         }
         StopAction::Resume
     }
 
-    pub(super) fn is_lent(&self) -> bool {
-        self.lent_to.is_some()
+    pub(super) fn is_held_by_command(&self) -> bool {
+        self.command_group.is_some()
     }
 
     fn is_own_group_foreground(&self) -> bool {

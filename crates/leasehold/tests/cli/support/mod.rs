@@ -45,7 +45,7 @@ pub(crate) fn leasehold() -> Command {
 
 /// Returns a `PATH` that starts with the binary's directory. Scripts call the binary by name, because its path may need
 /// quoting.
-pub(crate) fn path_with_binary() -> String {
+pub(crate) fn search_path() -> String {
     let directory = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
     format!("{}:{}", directory.display(), std::env::var("PATH").unwrap())
 }
@@ -128,7 +128,7 @@ pub(crate) fn eventually_with_message(description: impl Fn() -> String, mut cond
 pub(crate) struct Cluster {
     nodes: Vec<Child>,
     /// Each node's arguments, excluding the test's extra flags.
-    arguments: Vec<Vec<String>>,
+    node_args: Vec<Vec<String>>,
     pub(crate) dir: TempDir,
     /// The client addresses of all nodes, in the format of `--endpoints`.
     pub(crate) endpoints: String,
@@ -177,16 +177,16 @@ impl Cluster {
             let dir = tempfile::tempdir().unwrap();
             let (client, peer, http) = (&addresses[..total], &addresses[total..2 * total], &addresses[2 * total..]);
             let listed: Vec<String> = (1..).zip(peer).map(|(id, peer)| format!("{id}={peer}")).collect();
-            let arguments = |at: usize| {
+            let node_args = |at: usize| {
                 let id = (at + 1).to_string();
                 let data_dir = dir.path().join(format!("data-{id}")).to_str().unwrap().to_owned();
                 let serve = ["serve", "--node-id", &id, "--bootstrap", "--peers", &listed.join(",")].map(str::to_owned);
                 let listen = ["--listen", &client[at], "--peer-listen", &peer[at], "--http-listen", &http[at]];
                 serve.into_iter().chain(listen.map(str::to_owned)).chain(["--data-dir".to_owned(), data_dir]).collect()
             };
-            let arguments: Vec<Vec<String>> = (0..count).map(arguments).collect();
-            let nodes = start_nodes(&dir, &arguments, flags);
-            let mut cluster = Self { nodes, arguments, endpoints: client[..count].join(","), dir, secret_file: None };
+            let node_args: Vec<Vec<String>> = (0..count).map(node_args).collect();
+            let nodes = start_nodes(&dir, &node_args, flags);
+            let mut cluster = Self { nodes, node_args, endpoints: client[..count].join(","), dir, secret_file: None };
             if cluster.nodes.iter_mut().zip(client).all(|(node, client)| wait_until_listening(node, client)) {
                 return cluster;
             }
@@ -202,7 +202,7 @@ impl Cluster {
     /// Returns the client, peer and HTTP addresses of each node, in that order.
     pub(crate) fn listen_addresses(&self) -> Vec<&str> {
         let is_port = |flag: &str| ["--listen", "--peer-listen", "--http-listen"].contains(&flag);
-        let pairs = self.arguments.iter().flat_map(|words| words.windows(2));
+        let pairs = self.node_args.iter().flat_map(|words| words.windows(2));
         pairs.filter(|pair| is_port(&pair[0])).map(|pair| pair[1].as_str()).collect()
     }
 
@@ -226,7 +226,7 @@ impl Cluster {
     }
 
     /// Signals all nodes.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub(crate) fn signal_all(&self, signal: Signal) {
         self.nodes.iter().for_each(|node| send_signal(node, signal));
     }
 
@@ -248,11 +248,11 @@ impl Cluster {
 
     /// Stops all nodes with SIGTERM, restarts them on their existing data with `flags`, and waits for a leader.
     pub(crate) fn restart(mut self, flags: &[&str]) -> Self {
-        self.signal(Signal::TERM);
+        self.signal_all(Signal::TERM);
         for node in &mut self.nodes {
             assert_eq!(node.wait().unwrap().code(), Some(0));
         }
-        self.nodes = start_nodes(&self.dir, &self.arguments, flags);
+        self.nodes = start_nodes(&self.dir, &self.node_args, flags);
         Self::wait_for_leader(self)
     }
 
@@ -262,7 +262,7 @@ impl Cluster {
         send_signal(node, Signal::TERM);
         assert_eq!(node.wait().unwrap().code(), Some(0));
         let log = std::fs::File::options().append(true).open(self.dir.path().join(format!("log-{id}"))).unwrap();
-        *node = leasehold().args(&self.arguments[id - 1]).args(flags).stderr(log).spawn().unwrap();
+        *node = leasehold().args(&self.node_args[id - 1]).args(flags).stderr(log).spawn().unwrap();
     }
 
     /// Restarts one node, and waits until there is a leader and all nodes are up.
@@ -279,16 +279,16 @@ impl Cluster {
     }
 
     /// Returns the JSON output of `leasehold get`.
-    pub(crate) fn get(&self, name: &str) -> Value {
+    pub(crate) fn get_lock(&self, name: &str) -> Value {
         self.run(["get", name, "-o", "json"]).json()
     }
 
     pub(crate) fn waiter_count(&self, name: &str) -> usize {
-        self.get(name)["waiters"].as_array().unwrap().len()
+        self.get_lock(name)["waiters"].as_array().unwrap().len()
     }
 
     pub(crate) fn holder_count(&self, name: &str) -> usize {
-        self.get(name)["holders"].as_array().unwrap().len()
+        self.get_lock(name)["holders"].as_array().unwrap().len()
     }
 
     /// Acquires a lock and returns its token and lease.
@@ -343,7 +343,7 @@ pub(crate) fn is_alive(pid: i32) -> bool {
 pub(crate) struct BackgroundProcess {
     pub(crate) child: Child,
     stdout: Option<BufReader<ChildStdout>>,
-    started: Moment,
+    started_at: Moment,
     clock: Clock,
 }
 
@@ -352,7 +352,7 @@ impl BackgroundProcess {
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let stdout = Some(BufReader::new(child.stdout.take().unwrap()));
         let clock = Clock::system();
-        Self { child, stdout, started: clock.now(), clock }
+        Self { child, stdout, started_at: clock.now(), clock }
     }
 
     pub(crate) fn read_line(&mut self) -> String {
@@ -386,7 +386,7 @@ impl BackgroundProcess {
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
-        self.clock.now().since(self.started)
+        self.clock.now().since(self.started_at)
     }
 
     /// Waits for the process to exit and returns its remaining output.

@@ -15,7 +15,7 @@ pub(crate) const HEARTBEAT_FILE_VARIABLE: &str = "LEASEHOLD_TEST_ALIVE";
 
 /// Returns the command, its descendants and the reaper, which all have `endpoint` and `token` in their environment. The
 /// token alone is not enough, because clusters bootstrapped in the same second issue the same tokens.
-pub(crate) fn processes_under_lock(endpoint: &str, token: &str) -> Vec<i32> {
+pub(crate) fn pids_under_lock(endpoint: &str, token: &str) -> Vec<i32> {
     let markers = [format!("LEASEHOLD_ENDPOINTS={endpoint}"), format!("LEASEHOLD_TOKEN={token}")];
     let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let has_markers = |pid: &i32| {
@@ -25,7 +25,7 @@ pub(crate) fn processes_under_lock(endpoint: &str, token: &str) -> Vec<i32> {
     pids.filter(has_markers).filter(|pid| is_alive(*pid)).collect()
 }
 
-pub(crate) fn children(pid: u32) -> Vec<i32> {
+pub(crate) fn child_pids(pid: u32) -> Vec<i32> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     let lists = threads.map(|thread| fs::read_to_string(thread.path().join("children")).unwrap_or_default());
     lists.flat_map(|list| list.split_whitespace().map(|pid| pid.parse().unwrap()).collect::<Vec<_>>()).collect()
@@ -46,18 +46,18 @@ pub(crate) fn run_heartbeat_if_requested() {
     let Some(file) = std::env::var_os(HEARTBEAT_FILE_VARIABLE) else { return };
     setsid().unwrap();
     // No test waits longer than this.
-    while has_run_less_than(Duration::from_secs(120)) {
+    while is_runtime_below(Duration::from_secs(120)) {
         write_uptime(Path::new(&file));
         // This is the heartbeat interval, not a wait for some condition.
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-fn has_run_less_than(limit: Duration) -> bool {
+fn is_runtime_below(limit: Duration) -> bool {
     use std::sync::OnceLock;
-    static START: OnceLock<Duration> = OnceLock::new();
+    static START_UPTIME: OnceLock<Duration> = OnceLock::new();
     // Read the start time first, so that the subtraction cannot underflow.
-    let start = *START.get_or_init(uptime);
+    let start = *START_UPTIME.get_or_init(uptime);
     uptime() - start < limit
 }
 
@@ -96,7 +96,7 @@ impl HeartbeatProcess {
     }
 
     /// Returns the uptime at the last heartbeat.
-    pub(crate) fn last_alive(&self) -> Option<Duration> {
+    pub(crate) fn last_heartbeat(&self) -> Option<Duration> {
         let text = fs::read_to_string(self.heartbeat_file()).ok()?;
         Some(Duration::from_secs_f64(text.parse().unwrap()))
     }

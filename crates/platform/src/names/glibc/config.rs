@@ -20,7 +20,7 @@ pub(super) struct ResolverConfig {
     /// Whether all matching lines of `/etc/hosts` are used, rather than only the first.
     pub(super) allows_multiple_addresses: bool,
     /// Whether `/etc/nsswitch.conf` puts DNS before `/etc/hosts`.
-    pub(super) dns_first: bool,
+    pub(super) is_dns_first: bool,
     /// The address families to try in order, until one yields an address.
     pub(super) families: &'static [AddressFamily],
     /// The contents of the file named by `HOSTALIASES`.
@@ -36,7 +36,7 @@ impl ResolverConfig {
             resolv_conf: ResolvConf::parse(&resolv_conf, &hostname.to_string_lossy(), domains, &options),
             hosts_file: read_or_empty("/etc/hosts"),
             allows_multiple_addresses: read_multi_option(),
-            dns_first: is_dns_before_files(),
+            is_dns_first: is_dns_before_files(),
             families: configured_families(),
             aliases_file: env::var_os("HOSTALIASES").map(read_or_empty).unwrap_or_default(),
         }

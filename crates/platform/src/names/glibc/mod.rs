@@ -25,7 +25,7 @@ pub(super) async fn resolve(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
         let listed = hosts::find_addresses(&config.hosts_file, relative, AddressFamily::Any);
         return Ok(if listed.is_empty() { LOOPBACK_ADDRESSES.to_vec() } else { listed });
     }
-    if !config.dns_first
+    if !config.is_dns_first
         && let Some(listed) = lookup_in_hosts_file(&config, host)
     {
         return Ok(listed);

@@ -39,7 +39,7 @@ pub(super) async fn query(conf: &ResolvConf, server: SocketAddr, question: Query
         request.edns.insert(Edns::new()).set_max_payload(EDNS_PAYLOAD_BYTES);
     }
     if !conf.use_vc {
-        let response = query_udp(server, &request, RETRANSMIT_DELAY_MAX.min(conf.timeout(0) / 2)).await?;
+        let response = query_udp(server, &request, RETRANSMIT_DELAY_MAX.min(conf.server_timeout(0) / 2)).await?;
         if !response.is_truncated {
             return Ok(response.outcome);
         }

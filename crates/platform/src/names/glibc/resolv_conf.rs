@@ -48,7 +48,7 @@ impl ResolvConf {
     }
 
     /// Returns how long to wait for the server at this position before the next one is queried.
-    pub(super) fn timeout(&self, position: usize) -> Duration {
+    pub(super) fn server_timeout(&self, position: usize) -> Duration {
         let shares = if position == 0 { 1 } else { self.servers.len() };
         Duration::from_secs(((self.timeout_secs << position) / shares).max(1) as u64)
     }

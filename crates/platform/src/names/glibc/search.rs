@@ -20,7 +20,7 @@ const SERVERS_DEFAULT: &[SocketAddr] = &[SocketAddr::new(IpAddr::V4(Ipv4Addr::LO
 
 /// Returns the addresses of the first candidate name that has records.
 pub(super) async fn search(conf: &ResolvConf, host: &str, family: AddressFamily) -> Result<Vec<IpAddr>, ResolveError> {
-    let mut waiting = candidates(conf, host).into_iter();
+    let mut waiting = candidate_names(conf, host).into_iter();
     let mut running = FuturesOrdered::new();
     let mut error = ResolveError::Unknown;
     let mut skip_search_list = false;
@@ -55,7 +55,7 @@ struct Candidate {
     is_from_search_list: bool,
 }
 
-fn candidates(conf: &ResolvConf, host: &str) -> Vec<Candidate> {
+fn candidate_names(conf: &ResolvConf, host: &str) -> Vec<Candidate> {
     let candidate = |text: &str, is_from_search_list| Some(Candidate { name: parse_name(text)?, is_from_search_list });
     let unchanged = candidate(host, false);
     if host.ends_with('.') {
@@ -99,7 +99,7 @@ async fn query_servers(conf: &ResolvConf, name: &Name, family: AddressFamily) ->
             }));
         }
         let mut outcomes = [QueryOutcome::NoResponse, QueryOutcome::NoResponse];
-        while let Ok(Some((index, result))) = timeout(conf.timeout(position), queries.next()).await {
+        while let Ok(Some((index, result))) = timeout(conf.server_timeout(position), queries.next()).await {
             let Ok(outcome) = result else {
                 queries.clear();
                 outcomes.fill(QueryOutcome::NoResponse);

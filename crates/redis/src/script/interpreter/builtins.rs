@@ -17,7 +17,7 @@ impl Interpreter<'_> {
             Builtin::ToString => self.builtin_tostring(line, self.first_argument(line, "tostring", arguments)?)?,
             Builtin::Type => Value::client_string(self.first_argument(line, "type", arguments)?.type_name()),
             Builtin::Unpack => return self.builtin_unpack(line, arguments),
-            Builtin::Sub => self.builtin_sub(line, arguments)?,
+            Builtin::Substring => self.builtin_sub(line, arguments)?,
             Builtin::Len => Value::Number(self.string_argument(line, "len", arguments, 0)?.bytes.len() as f64),
             Builtin::Lower => self.map_string(line, "lower", arguments, <[u8]>::to_ascii_lowercase)?,
             Builtin::Upper => self.map_string(line, "upper", arguments, <[u8]>::to_ascii_uppercase)?,
@@ -89,7 +89,7 @@ impl Interpreter<'_> {
         let value = self.first_argument(line, "tonumber", arguments)?;
         match arguments.get(1) {
             None | Some(Value::Nil | Value::Number(10.0)) => {}
-            Some(_) => return Err(self.unsupported(line, "'tonumber' with a base other than 10")),
+            Some(_) => return Err(self.unsupported_error(line, "'tonumber' with a base other than 10")),
         }
         Ok(value.to_number().map_or(Value::Nil, Value::Number))
     }
@@ -101,7 +101,7 @@ impl Interpreter<'_> {
             Value::Nil => Ok(Value::client_string("nil")),
             Value::Boolean(true) => Ok(Value::client_string("true")),
             Value::Boolean(false) => Ok(Value::client_string("false")),
-            other => Err(self.unsupported(line, format_args!("'tostring' of a {}", other.type_name()))),
+            other => Err(self.unsupported_error(line, format_args!("'tostring' of a {}", other.type_name()))),
         }
     }
 
@@ -129,21 +129,21 @@ impl Interpreter<'_> {
         let absolute = |index: f64| if index < 0.0 { (length + index + 1.0).max(0.0) } else { index };
         let (from, to) = (absolute(from.trunc()).max(1.0), absolute(to.trunc()).min(length));
         let bytes = if from <= to { text.bytes.slice(from as usize - 1..to as usize) } else { Default::default() };
-        Ok(Value::String(LuaString { bytes, origin: text.origin.derived() }))
+        Ok(Value::String(LuaString { bytes, origin: text.origin.to_derived() }))
     }
 
     fn map_string(&mut self, line: u32, name: &str, arguments: &[Value], map: fn(&[u8]) -> Vec<u8>) -> Result<Value> {
         let text = self.string_argument(line, name, arguments, 0)?;
         self.charge_memory(text.bytes.len())?;
         self.charge_steps_for_bytes(text.bytes.len())?;
-        Ok(Value::String(LuaString { bytes: map(&text.bytes).into(), origin: text.origin.derived() }))
+        Ok(Value::String(LuaString { bytes: map(&text.bytes).into(), origin: text.origin.to_derived() }))
     }
 
     /// Implements `string.format` for `%s`, `%d`, `%i` and `%%`.
     fn builtin_format(&mut self, line: u32, arguments: &[Value]) -> Result<Value> {
         let format = self.string_argument(line, "format", arguments, 0)?;
         self.charge_steps_for_bytes(format.bytes.len())?;
-        let mut origin = format.origin.derived();
+        let mut origin = format.origin.to_derived();
         let (mut out, mut next) = (Vec::new(), 1);
         let mut bytes = format.bytes.iter();
         while let Some(byte) = bytes.next() {
@@ -174,7 +174,9 @@ impl Interpreter<'_> {
                     self.charge_memory(digits.len())?;
                     out.extend_from_slice(digits.as_bytes());
                 }
-                _ => return Err(self.unsupported(line, "'string.format' with specifiers other than %s, %d and %%")),
+                _ => {
+                    return Err(self.unsupported_error(line, "'string.format' with specifiers other than %s, %d and %%"));
+                }
             }
             next += 1;
         }
@@ -194,7 +196,7 @@ impl Interpreter<'_> {
         if self.tables[table].insert(index, value.clone()) {
             return Ok(());
         }
-        Err(self.unsupported(line, "'table.insert' with an out-of-bounds position"))
+        Err(self.unsupported_error(line, "'table.insert' with an out-of-bounds position"))
     }
 
     fn min_or_max(&self, line: u32, function: &str, arguments: &[Value], choose: fn(f64, f64) -> f64) -> Result<Value> {

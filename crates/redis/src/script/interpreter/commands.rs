@@ -9,9 +9,9 @@ use crate::{
     operation::{ArgumentError, KeyOperation, Operation},
     script::{
         number::{self, ARGUMENT_PRECISION},
-        value::{LuaString, Origin, Table, Value},
+        value::{LuaString, StringOrigin, Table, Value},
     },
-    text::printable,
+    text::to_printable,
 };
 
 impl Interpreter<'_> {
@@ -39,7 +39,7 @@ impl Interpreter<'_> {
             self.charge_steps(1)?;
             words.push(match argument {
                 Value::String(text) => {
-                    from_client &= text.origin == Origin::Client;
+                    from_client &= text.origin == StringOrigin::Client;
                     text.bytes.clone()
                 }
                 Value::Number(number) => number::to_string(*number, ARGUMENT_PRECISION).into(),
@@ -52,13 +52,13 @@ impl Interpreter<'_> {
         let Some(spec) = CommandSpec::find(name).filter(|spec| spec.is_allowed_in_scripts()) else {
             return Err(self.command_not_allowed(line, name));
         };
-        if !spec.accepts_word_count(words.len()) {
+        if !spec.accepts_argc(words.len()) {
             return Ok(Err("ERR Wrong number of args calling Redis command from script".into()));
         }
         let call = match KeyOperation::parse(spec.name, args) {
             Ok(call) => call,
             Err(error @ ArgumentError::Invalid(_)) => return Ok(Err(error.into_message())),
-            Err(ArgumentError::Unsupported(reason)) => return Err(self.unsupported(line, reason)),
+            Err(ArgumentError::Unsupported(reason)) => return Err(self.unsupported_error(line, reason)),
         };
         let keys = self.declared_key_indices(line, &call.keys)?;
         match self.keyspace.execute(&call.operation, &keys, from_client)? {
@@ -75,7 +75,7 @@ impl Interpreter<'_> {
             Some(_) => "This Redis command is not allowed from script",
             None => "Unknown Redis command called from script",
         };
-        let (sha1, name) = (self.sha1, printable(name));
+        let (sha1, name) = (self.sha1, to_printable(name));
         let message = format!(
             "ERR {redis} script: {sha1}, on @user_script:{line}. Scripts cannot call '{name}' here, and this script \
              had no effect"
@@ -90,7 +90,7 @@ impl Interpreter<'_> {
         for key in keys {
             self.charge_steps_for_bytes(key.len())?;
             let Some(index) = self.key_indices.get(key) else {
-                let key = printable(key);
+                let key = to_printable(key);
                 let reason = format!("on line {line} it uses the key '{key}', which is not in KEYS");
                 return Err(self.rejection("undeclared_key", reason));
             };
@@ -105,8 +105,8 @@ impl Interpreter<'_> {
             let is_empty_range = bytes.is_empty() && matches!(operation, Operation::GetRange { .. });
             let origin = match key {
                 // Matching an empty substring does not prove that the client knows the owner.
-                Some(key) if !is_empty_range => Origin::Key(*key),
-                _ => Origin::Derived,
+                Some(key) if !is_empty_range => StringOrigin::Key(*key),
+                _ => StringOrigin::Derived,
             };
             Value::String(LuaString { bytes, origin })
         };

@@ -35,8 +35,8 @@ impl Interpreter<'_> {
             match function {
                 Value::Builtin(builtin) => interpreter.call_builtin(line, builtin, &arguments),
                 Value::Function(closure) => {
-                    interpreter.charge_memory(closure.captured.len() * size_of::<usize>())?;
-                    interpreter.run_function(&closure.function, closure.captured.clone(), arguments)
+                    interpreter.charge_memory(closure.captured_cells.len() * size_of::<usize>())?;
+                    interpreter.run_function(&closure.function, closure.captured_cells.clone(), arguments)
                 }
                 other => Err(interpreter.type_error(line, "call", &other)),
             }
@@ -91,7 +91,7 @@ impl Interpreter<'_> {
                 self.eval_binary(line, *operator, &left, &right)
             }
             ExpressionKind::Parenthesized(inner) => self.eval(inner, frame),
-            _ => Err(self.unsupported(line, "a simple expression where a compound one was expected")),
+            _ => Err(self.unsupported_error(line, "a simple expression where a compound one was expected")),
         }
     }
 
@@ -118,7 +118,7 @@ impl Interpreter<'_> {
         }
         match table {
             Value::Table(table) => Ok(self.tables[*table].get(key)),
-            Value::String(_) => Err(self.unsupported(line, "indexing a string")),
+            Value::String(_) => Err(self.unsupported_error(line, "indexing a string")),
             other => Err(self.type_error(line, "index", other)),
         }
     }
@@ -133,7 +133,7 @@ impl Interpreter<'_> {
         self.charge_memory(2 * VALUE_BYTES)?;
         match key {
             Value::Table(_) | Value::Function(_) | Value::Builtin(_) => {
-                Err(self.unsupported(line, format_args!("a {} used as a table key", key.type_name())))
+                Err(self.unsupported_error(line, format_args!("a {} used as a table key", key.type_name())))
             }
             _ if self.tables[*table].set(key, value) => Ok(()),
             Value::Nil => Err(self.runtime_error(line, "table index is nil")),

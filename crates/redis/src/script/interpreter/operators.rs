@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Interpreter, Result};
 use crate::script::{
     ast::BinaryOp,
-    value::{LuaString, Origin, Value},
+    value::{LuaString, StringOrigin, Value},
 };
 
 impl Interpreter<'_> {
@@ -22,8 +22,10 @@ impl Interpreter<'_> {
             (Value::String(left), Value::String(right)) => {
                 self.charge_steps_for_bytes(left.bytes.len().min(right.bytes.len()))?;
                 let equal = left.bytes == right.bytes;
-                if let (true, (Origin::Key(key), Origin::Client) | (Origin::Client, Origin::Key(key))) =
-                    (equal, (left.origin, right.origin))
+                if let (
+                    true,
+                    (StringOrigin::Key(key), StringOrigin::Client) | (StringOrigin::Client, StringOrigin::Key(key)),
+                ) = (equal, (left.origin, right.origin))
                 {
                     self.keyspace.mark_owner_checked(key);
                 }
@@ -66,7 +68,7 @@ impl Interpreter<'_> {
             BinaryOp::Divide => left / right,
             BinaryOp::Modulo => left - (left / right).floor() * right,
             BinaryOp::Power => left.powf(right),
-            _ => return Err(self.unsupported(line, "a non-arithmetic operator")),
+            _ => return Err(self.unsupported_error(line, "a non-arithmetic operator")),
         }))
     }
 

@@ -18,11 +18,11 @@ impl Interpreter<'_> {
     pub(super) fn run_function(
         &mut self,
         function: &Function,
-        captured: Vec<usize>,
+        upvalues: Vec<usize>,
         arguments: Vec<Value>,
     ) -> Result<Vec<Value>> {
         self.charge_memory(function.slot_count * size_of::<usize>())?;
-        let mut frame = Frame { slots: vec![0; function.slot_count], captured };
+        let mut frame = Frame { slots: vec![0; function.slot_count], upvalues };
         let mut arguments = arguments.into_iter();
         for slot in 0..function.parameter_count {
             let argument = arguments.next().unwrap_or(Value::Nil);
@@ -85,14 +85,14 @@ impl Interpreter<'_> {
                 }
                 return self.run_nested_block(else_block, frame);
             }
-            StatementKind::NumericFor { slot, from, to, step, body } => {
-                let from = self.eval_for_bound("initial value", from, frame)?;
-                let to = self.eval_for_bound("limit", to, frame)?;
+            StatementKind::NumericFor { slot, start, limit, step, body } => {
+                let start = self.eval_for_bound("initial value", start, frame)?;
+                let limit = self.eval_for_bound("limit", limit, frame)?;
                 let step = step.as_ref().map_or(Ok(1.0), |step| self.eval_for_bound("step", step, frame))?;
-                return self.run_numeric_for(*slot, from, to, step, body, frame);
+                return self.run_numeric_for(*slot, start, limit, step, body, frame);
             }
-            StatementKind::GenericFor { slots, table: table_expression, iteration, body } => {
-                return self.run_generic_for(slots, table_expression, *iteration, body, frame);
+            StatementKind::GenericFor { slots, table: table_expression, iterator, body } => {
+                return self.run_generic_for(slots, table_expression, *iterator, body, frame);
             }
             StatementKind::Return(values) => return self.eval_list(values, frame).map(Flow::Return),
             StatementKind::Break => return Ok(Flow::Break),
@@ -201,14 +201,14 @@ impl Interpreter<'_> {
     /// Creates a closure, capturing its variables from `frame`.
     pub(super) fn new_closure(&mut self, function: &std::sync::Arc<Function>, frame: &Frame) -> Result<Value> {
         self.charge_memory(size_of::<Closure>() + function.captures.len() * size_of::<usize>())?;
-        let captured = function.captures.iter().map(|variable| cell_index(*variable, frame)).collect();
-        Ok(Value::Function(Closure { function: function.clone(), captured }.into()))
+        let captured_cells = function.captures.iter().map(|variable| cell_index(*variable, frame)).collect();
+        Ok(Value::Function(Closure { function: function.clone(), captured_cells }.into()))
     }
 }
 
 pub(super) fn cell_index(variable: VariableRef, frame: &Frame) -> usize {
     match variable {
         VariableRef::Slot(slot) => frame.slots[slot],
-        VariableRef::Captured(captured) => frame.captured[captured],
+        VariableRef::Captured(captured) => frame.upvalues[captured],
     }
 }

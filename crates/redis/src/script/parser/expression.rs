@@ -8,7 +8,7 @@ use crate::{
         ast::{BinaryOp, Builtin, Expression, ExpressionKind, Function, UnaryOp},
         lexer::{ParseError, Token},
     },
-    text::printable,
+    text::to_printable,
 };
 
 const UNARY_PRECEDENCE: u8 = 8;
@@ -184,12 +184,12 @@ impl Parser {
                 self.position -= 1;
                 match found {
                     Some(builtin) => ExpressionKind::Builtin(builtin),
-                    None => return self.error(format!("'{name}.{}'", printable(function.as_bytes()))),
+                    None => return self.error(format!("'{name}.{}'", to_printable(function.as_bytes()))),
                 }
             }
             _ => match Builtin::find(None, name) {
                 Some(builtin) => ExpressionKind::Builtin(builtin),
-                None => return self.error(format!("'{}'", printable(name.as_bytes()))),
+                None => return self.error(format!("'{}'", to_printable(name.as_bytes()))),
             },
         };
         self.position += 1;

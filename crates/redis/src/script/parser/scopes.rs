@@ -17,7 +17,7 @@ struct FunctionScope {
     /// The variables in declaration order, indexed by slot. A later variable shadows an earlier one of the same name.
     variables: Vec<String>,
     slot_count: usize,
-    captured: Vec<(String, VariableRef)>,
+    captures: Vec<(String, VariableRef)>,
 }
 
 impl Scopes {
@@ -28,7 +28,7 @@ impl Scopes {
     /// Returns the function's slot count and its captured variables, as references in the enclosing function.
     pub(super) fn end_function(&mut self) -> (usize, Vec<VariableRef>) {
         let function = self.functions.pop().unwrap_or_default();
-        (function.slot_count, function.captured.into_iter().map(|(_, variable_ref)| variable_ref).collect())
+        (function.slot_count, function.captures.into_iter().map(|(_, variable_ref)| variable_ref).collect())
     }
 
     /// Returns a marker to pass to [`Scopes::end_scope`].
@@ -81,10 +81,10 @@ impl FunctionScope {
     }
 
     fn capture(&mut self, name: &str, variable_ref: VariableRef) -> usize {
-        let existing = self.captured.iter().position(|(captured, at)| captured == name && *at == variable_ref);
+        let existing = self.captures.iter().position(|(captured, at)| captured == name && *at == variable_ref);
         existing.unwrap_or_else(|| {
-            self.captured.push((name.to_owned(), variable_ref));
-            self.captured.len() - 1
+            self.captures.push((name.to_owned(), variable_ref));
+            self.captures.len() - 1
         })
     }
 }

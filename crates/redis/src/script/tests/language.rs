@@ -1,9 +1,9 @@
 //! Tests for the supported Lua subset and the rejection of everything else.
 
-use super::{expect_rejection, held, reply_and_effect, run, script_reply};
+use super::{expect_rejection, held_entry, reply_and_effect, run_script, script_reply};
 use crate::{Effect, Entry, Reply, Script, sha1};
 
-fn integers(numbers: &[i64]) -> Reply {
+fn integer_array(numbers: &[i64]) -> Reply {
     Reply::Array(numbers.iter().map(|number| Reply::Integer(*number)).collect())
 }
 
@@ -18,7 +18,7 @@ fn lua_to_reply_conversion_matches_redis() {
     assert_eq!(script_reply("return false"), Reply::Nil);
     assert_eq!(script_reply("return nil"), Reply::Nil);
     assert_eq!(script_reply("local x = 1"), Reply::Nil);
-    assert_eq!(script_reply("return {1, 2, nil, 4}"), integers(&[1, 2]));
+    assert_eq!(script_reply("return {1, 2, nil, 4}"), integer_array(&[1, 2]));
     assert_eq!(script_reply("return {1, {2, {ok = 'fine'}}}"), {
         let inner = Reply::Array(vec![Reply::Integer(2), Reply::Status("fine".into())]);
         Reply::Array(vec![Reply::Integer(1), inner])
@@ -43,7 +43,7 @@ fn reply_to_lua_conversion_matches_redis() {
 #[test]
 fn operator_precedence_matches_lua() {
     assert_eq!(script_reply("return {1 + 2 * 3, (1 + 2) * 3, 2 ^ 3 ^ 2, -2 ^ 2, 7 % 3, -7 % 3, 7 / 2}"), {
-        integers(&[7, 9, 512, -4, 1, 2, 3])
+        integer_array(&[7, 9, 512, -4, 1, 2, 3])
     });
     assert_eq!(script_reply("return '10' + 5 .. ''"), Reply::text("15"));
     assert_eq!(script_reply("return 'a' .. 1 .. 2.5"), Reply::text("a12.5"));
@@ -56,7 +56,7 @@ fn operator_precedence_matches_lua() {
 
 #[test]
 fn statements_behave_as_in_lua() {
-    assert_eq!(script_reply("local a, b, c = 1, 2 a, b = b, a return {a, b, c}"), integers(&[2, 1]));
+    assert_eq!(script_reply("local a, b, c = 1, 2 a, b = b, a return {a, b, c}"), integer_array(&[2, 1]));
     assert_eq!(script_reply("local s = 0 for i = 10, 1, -3 do s = s + i end return s"), Reply::Integer(22));
     assert_eq!(
         script_reply("local s = 0 while true do s = s + 1 if s == 5 then break end end return s"),
@@ -85,7 +85,7 @@ fn functions_support_closures_and_recursion() {
     assert_eq!(script_reply(counter), expected);
     let per_iteration_capture = "local fs = {} for i = 1, 3 do fs[i] = function() i = i + 10 return i end end
         fs[1]() return {fs[1](), fs[2](), (fs[3]())}";
-    assert_eq!(script_reply(per_iteration_capture), integers(&[21, 12, 13]));
+    assert_eq!(script_reply(per_iteration_capture), integer_array(&[21, 12, 13]));
     let nested_capture =
         "local x = 1 local function a() local function b() x = x + 1 return x end return b() end a() return a()";
     assert_eq!(script_reply(nested_capture), Reply::Integer(3));
@@ -94,12 +94,12 @@ fn functions_support_closures_and_recursion() {
 #[test]
 fn tables_support_insert_remove_and_named_fields() {
     assert_eq!(script_reply("local t = {} t[2] = 2 t[1] = 1 table.insert(t, 3) table.insert(t, 1, 0) return t"), {
-        integers(&[0, 1, 2, 3])
+        integer_array(&[0, 1, 2, 3])
     });
     assert_eq!(script_reply("local t = {1, 2, 3} t[3] = nil return #t"), Reply::Integer(2));
     assert_eq!(script_reply("local t = {a = {b = 1}, ['c d'] = 2} return t.a.b + t['c d']"), Reply::Integer(3));
-    assert_eq!(script_reply("return {unpack({1, 2, 3}, 2)}"), integers(&[2, 3]));
-    assert_eq!(script_reply("return {table.unpack({1, 2}), 3}"), integers(&[1, 3]));
+    assert_eq!(script_reply("return {unpack({1, 2, 3}, 2)}"), integer_array(&[2, 3]));
+    assert_eq!(script_reply("return {table.unpack({1, 2}), 3}"), integer_array(&[1, 3]));
     assert_eq!(script_reply("local t = {} t[-0.0] = 1 return t[0]"), Reply::Integer(1));
 }
 
@@ -120,7 +120,7 @@ fn builtin_functions_behave_as_in_lua() {
 
 #[test]
 fn runtime_errors_match_redis() {
-    let text = |body: &str| match reply_and_effect(body, &[], &[held("x")]).0 {
+    let text = |body: &str| match reply_and_effect(body, &[], &[held_entry("x")]).0 {
         Reply::Error(text) => text,
         other => panic!("not an error: {other:?}"),
     };
@@ -174,7 +174,7 @@ fn disallowed_command_is_rejected_only_when_executed() {
     let body =
         "if redis.call('DEL', KEYS[1]) == 0 then return 'free' end\nreturn redis.pcall('H' .. 'GET', KEYS[1], 'f')";
     assert_eq!(reply_and_effect(body, &[], &[Entry::Absent]).0, Reply::text("free"));
-    let rejection = expect_rejection(body, &[], &[held("x")]);
+    let rejection = expect_rejection(body, &[], &[held_entry("x")]);
     assert_eq!(rejection.kind, "not_understood");
     let name = sha1(body.as_bytes());
     let expected = format!("ERR Unknown Redis command called from script script: {name}, on @user_script:2. ");
@@ -184,7 +184,7 @@ fn disallowed_command_is_rejected_only_when_executed() {
         ("return redis.call('eval', '', 0)", "ERR This Redis command is not allowed from script script: "),
         ("return redis.pcall('MULTI')", "ERR This Redis command is not allowed from script script: "),
     ] {
-        let message = run(body, &[], &[]).expect_err("refused").message;
+        let message = run_script(body, &[], &[]).expect_err("refused").message;
         assert!(message.starts_with(redis), "{message}");
     }
 }
@@ -192,10 +192,10 @@ fn disallowed_command_is_rejected_only_when_executed() {
 #[test]
 fn pcall_catches_syntax_errors_but_not_unsupported_options() {
     let body = "local r = redis.pcall('SET', KEYS[1], 'x', 'PX', 5, 'IFNE', 'x') return r.err";
-    assert_eq!(reply_and_effect(body, &[], &[held("x")]), (Reply::text("ERR syntax error"), Effect::None));
+    assert_eq!(reply_and_effect(body, &[], &[held_entry("x")]), (Reply::text("ERR syntax error"), Effect::None));
     let option = expect_rejection("return redis.pcall('SET', KEYS[1], 'x', 'KEEPTTL')", &[], &[Entry::Absent]);
     assert!(option.message.contains("the SET option KEEPTTL"), "{}", option.message);
-    let condition = expect_rejection("return redis.pcall('DELEX', KEYS[1], 'IFNE', 'x')", &[], &[held("x")]);
+    let condition = expect_rejection("return redis.pcall('DELEX', KEYS[1], 'IFNE', 'x')", &[], &[held_entry("x")]);
     assert!(condition.message.contains("DELEX with IFNE"), "{}", condition.message);
 }
 

@@ -34,22 +34,22 @@ proptest! {
         let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
         let mut log = TestLog::bootstrapped();
         checkpoint.write(log.state.take_changes()).unwrap();
-        let (mut taken, mut on_disk) = (log.state.rows(), log.state.rows());
+        let (mut taken, mut on_disk) = (log.state.to_rows(), log.state.to_rows());
         for step in steps.into_iter().chain([BacklogStep::Defer, BacklogStep::Snapshot, BacklogStep::FlushBacklog]) {
             match step {
                 BacklogStep::Acquire(lock, ttl_ms) => log.acquire(lock, ttl_ms),
                 BacklogStep::Write => {
                     checkpoint.write(log.state.take_changes()).unwrap();
-                    taken = log.state.rows();
+                    taken = log.state.to_rows();
                 }
                 BacklogStep::Defer => {
-                    checkpoint.defer(log.state.take_changes());
-                    taken = log.state.rows();
+                    checkpoint.defer_write(log.state.take_changes());
+                    taken = log.state.to_rows();
                     prop_assert!(checkpoint.has_backlog());
                 }
                 BacklogStep::Snapshot => {
                     let snapshot = SnapshotFile::write(&snapshots, &checkpoint).unwrap().unwrap();
-                    prop_assert_eq!(&snapshot.load().unwrap().rows(), &taken);
+                    prop_assert_eq!(&snapshot.load().unwrap().to_rows(), &taken);
                     snapshot.remove_older(&snapshots).unwrap();
                 }
                 BacklogStep::FlushBacklog => {
@@ -60,7 +60,7 @@ proptest! {
             if !checkpoint.has_backlog() {
                 on_disk.clone_from(&taken);
             }
-            prop_assert_eq!(&checkpoint.load().unwrap().unwrap().rows(), &on_disk);
+            prop_assert_eq!(&checkpoint.load().unwrap().unwrap().to_rows(), &on_disk);
         }
     }
 }
@@ -71,7 +71,7 @@ fn checkpoint_with_base_snapshot(dir: &Path) -> (TestLog, Checkpoint, SnapshotFi
     let mut log = TestLog::bootstrapped();
     (0..20).for_each(|lock| log.acquire(lock, 60_000));
     drop(log.state.take_unsorted_changes());
-    let base = SnapshotFile::write_state(&dir.join("snapshots"), &mut log.state).unwrap();
+    let base = SnapshotFile::write_from_state(&dir.join("snapshots"), &mut log.state).unwrap();
     checkpoint.defer_install(&base).unwrap();
     log.acquire(99, 60_000);
     checkpoint.write(log.state.take_changes()).unwrap();

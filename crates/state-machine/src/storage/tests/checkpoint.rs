@@ -18,82 +18,88 @@ fn new_directory_has_no_checkpoint() {
 #[test]
 fn rows_survive_reopen() {
     let mut expected = sample_rows(500, 1);
-    let (dir, checkpoint) = checkpoint_with(&expected);
+    let (dir, checkpoint) = checkpoint_with_rows(&expected);
     let removed = expected.pop_first().unwrap().0;
-    let mut second = changes_from(&RowMap::from([(b"new".to_vec(), vec![7; 3_000])]));
+    let mut second = rows_to_changes(&RowMap::from([(b"new".to_vec(), vec![7; 3_000])]));
     second.rows.push(RowChange { key: removed, value: None });
     expected.insert(b"new".to_vec(), vec![7; 3_000]);
     checkpoint.write(second).unwrap();
     drop(checkpoint);
-    assert_eq!(rows_of(&Checkpoint::open(dir.path()).unwrap()).unwrap(), expected);
+    assert_eq!(checkpoint_rows(&Checkpoint::open(dir.path()).unwrap()).unwrap(), expected);
 }
 
 #[test]
 fn replace_removes_all_old_rows() {
-    let (dir, checkpoint) = checkpoint_with(&sample_rows(2_500, 1));
+    let (dir, checkpoint) = checkpoint_with_rows(&sample_rows(2_500, 1));
     let mut expected = sample_rows(1_200, 2);
     checkpoint.replace(expected.clone()).unwrap();
-    assert_eq!(rows_of(&checkpoint).unwrap(), expected);
-    checkpoint.write(changes_from(&sample_rows(1, 3))).unwrap();
+    assert_eq!(checkpoint_rows(&checkpoint).unwrap(), expected);
+    checkpoint.write(rows_to_changes(&sample_rows(1, 3))).unwrap();
     drop(checkpoint);
     expected.extend(sample_rows(1, 3));
-    assert_eq!(rows_of(&Checkpoint::open(dir.path()).unwrap()).unwrap(), expected);
+    assert_eq!(checkpoint_rows(&Checkpoint::open(dir.path()).unwrap()).unwrap(), expected);
 }
 
 #[test]
 fn interrupted_replace_invalidates_checkpoint_until_retried() {
-    let (dir, checkpoint) = checkpoint_with(&sample_rows(2_500, 1));
+    let (dir, checkpoint) = checkpoint_with_rows(&sample_rows(2_500, 1));
 
     // Fail partway through the rows.
     let rows = sample_rows(2_500, 2)
         .into_iter()
         .enumerate()
         .map(|(n, row)| if n < 1_500 { Ok(row) } else { Err(CheckpointError::InUse { path: "cut".into() }) });
-    assert!(matches!(checkpoint.replace_all(rows), Err(CheckpointError::InUse { .. })));
+    assert!(matches!(checkpoint.try_replace(rows), Err(CheckpointError::InUse { .. })));
     for _ in 0..2 {
         assert!(checkpoint.load().unwrap().is_none());
         assert!(checkpoint.pin().header().unwrap().is_none(), "it yields no snapshot");
-        assert!(matches!(checkpoint.write(changes_from(&sample_rows(1, 3))), Err(CheckpointError::Replacing { .. })));
+        assert!(matches!(
+            checkpoint.write(rows_to_changes(&sample_rows(1, 3))),
+            Err(CheckpointError::ReplaceIncomplete { .. })
+        ));
         checkpoint.flush().unwrap();
     }
     drop(checkpoint);
 
     let reopened = Checkpoint::open(dir.path()).unwrap();
     assert!(reopened.load().unwrap().is_none());
-    assert!(matches!(reopened.write(changes_from(&sample_rows(1, 3))), Err(CheckpointError::Replacing { .. })));
+    assert!(matches!(
+        reopened.write(rows_to_changes(&sample_rows(1, 3))),
+        Err(CheckpointError::ReplaceIncomplete { .. })
+    ));
     reopened.replace(sample_rows(10, 4)).unwrap();
-    assert_eq!(rows_of(&reopened).unwrap(), sample_rows(10, 4));
-    reopened.write(changes_from(&sample_rows(1, 5))).unwrap();
+    assert_eq!(checkpoint_rows(&reopened).unwrap(), sample_rows(10, 4));
+    reopened.write(rows_to_changes(&sample_rows(1, 5))).unwrap();
 }
 
 #[test]
 fn write_above_atomic_row_limit_succeeds() {
-    let (dir, checkpoint) = checkpoint_with(&sample_rows(10, 1));
+    let (dir, checkpoint) = checkpoint_with_rows(&sample_rows(10, 1));
     let mut new = sample_rows(u32::try_from(ATOMIC_WRITE_ROWS_MAX).unwrap() + 1, 2);
-    checkpoint.write(changes_from(&new)).unwrap();
+    checkpoint.write(rows_to_changes(&new)).unwrap();
     assert!(!checkpoint.is_replacing());
-    assert_eq!(rows_of(&checkpoint).unwrap(), new);
+    assert_eq!(checkpoint_rows(&checkpoint).unwrap(), new);
     let removed = new.iter().skip(1).map(|(key, _)| RowChange { key: key.clone(), value: None }).collect();
     checkpoint.write(Changes { rows: removed, ..Changes::default() }).unwrap();
     drop(checkpoint);
     let reopened = Checkpoint::open(dir.path()).unwrap();
     assert!(!reopened.is_replacing());
     new.retain(|key, _| *key == 0_u32.to_be_bytes());
-    assert_eq!(rows_of(&reopened).unwrap(), new);
+    assert_eq!(checkpoint_rows(&reopened).unwrap(), new);
 }
 
 #[test]
 fn snapshot_install_replaces_all_rows() {
-    let (_dir, checkpoint) = checkpoint_with(&sample_rows(50, 1));
+    let (_dir, checkpoint) = checkpoint_with_rows(&sample_rows(50, 1));
     let snapshots = tempfile::tempdir().unwrap();
     let snapshot = write_snapshot(snapshots.path(), 9, 2, &sample_rows(3_000, 2));
     checkpoint.install(&snapshot).unwrap();
-    assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(3_000, 2));
+    assert_eq!(checkpoint_rows(&checkpoint).unwrap(), sample_rows(3_000, 2));
 }
 
 #[test]
 fn corrupt_snapshot_install_leaves_no_checkpoint() {
-    let (_dir, checkpoint) = checkpoint_with(&sample_rows(50, 1));
+    let (_dir, checkpoint) = checkpoint_with_rows(&sample_rows(50, 1));
     let snapshots = tempfile::tempdir().unwrap();
     let snapshot = write_snapshot(snapshots.path(), 9, 2, &sample_rows(3_000, 2));
     let mut bytes = std::fs::read(&snapshot.path).unwrap();
@@ -112,7 +118,7 @@ fn unknown_version_is_rejected_with_path_in_error() {
     db.insert("m/version", &[9]).unwrap();
     drop(db);
     let error = Checkpoint::open(dir.path()).unwrap_err();
-    assert!(matches!(error, CheckpointError::Version { found: 9, supported: 3, .. }), "{error}");
+    assert!(matches!(error, CheckpointError::UnsupportedVersion { found: 9, supported: 3, .. }), "{error}");
     assert!(error.is_discardable());
     let text = error.to_string();
     assert!(text.contains(dir.path().to_str().unwrap()), "{text}");
@@ -124,7 +130,7 @@ fn store_without_version_key_is_rejected() {
     let db = open_sled(dir.path());
     db.insert("something", "else").unwrap();
     drop(db);
-    assert!(matches!(Checkpoint::open(dir.path()), Err(CheckpointError::Restore { .. })));
+    assert!(matches!(Checkpoint::open(dir.path()), Err(CheckpointError::InvalidState { .. })));
 }
 
 #[test]
@@ -142,11 +148,11 @@ fn discard_removes_directory_and_allows_reopen() {
     let dir = parent.path().join("checkpoint");
     Checkpoint::discard(&dir).unwrap();
     let checkpoint = Checkpoint::open(&dir).unwrap();
-    checkpoint.write(changes_from(&sample_rows(10, 1))).unwrap();
+    checkpoint.write(rows_to_changes(&sample_rows(10, 1))).unwrap();
     drop(checkpoint);
     Checkpoint::discard(&dir).unwrap();
     assert!(file_names_in(parent.path()).is_empty());
-    assert!(rows_of(&Checkpoint::open(&dir).unwrap()).unwrap().is_empty());
+    assert!(checkpoint_rows(&Checkpoint::open(&dir).unwrap()).unwrap().is_empty());
 }
 
 #[derive(Debug, Clone)]
@@ -199,10 +205,10 @@ proptest! {
                     checkpoint = Checkpoint::open(dir.path()).unwrap();
                 }
             }
-            prop_assert_eq!(&rows_of(&checkpoint).unwrap(), &model);
+            prop_assert_eq!(&checkpoint_rows(&checkpoint).unwrap(), &model);
         }
         drop(checkpoint);
-        prop_assert_eq!(&rows_of(&Checkpoint::open(dir.path()).unwrap()).unwrap(), &model);
+        prop_assert_eq!(&checkpoint_rows(&Checkpoint::open(dir.path()).unwrap()).unwrap(), &model);
     }
 }
 

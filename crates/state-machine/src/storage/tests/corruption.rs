@@ -12,7 +12,7 @@ fn populate_checkpoint(dir: &Path) {
     for generation in 0..4 {
         let checkpoint = Checkpoint::open(dir).unwrap();
         for part in 0..3 {
-            checkpoint.write(changes_from(&sample_rows(700 * (part + 1), generation))).unwrap();
+            checkpoint.write(rows_to_changes(&sample_rows(700 * (part + 1), generation))).unwrap();
         }
     }
 }
@@ -30,8 +30,8 @@ fn files_under(dir: &Path) -> Vec<PathBuf> {
 /// Uses the checkpoint as a node would, and returns the rows that it found.
 fn open_read_and_write(dir: &Path) -> Result<RowMap, CheckpointError> {
     let checkpoint = Checkpoint::open(dir)?;
-    let rows = rows_of(&checkpoint)?;
-    checkpoint.write(changes_from(&sample_rows(10, 99)))?;
+    let rows = checkpoint_rows(&checkpoint)?;
+    checkpoint.write(rows_to_changes(&sample_rows(10, 99)))?;
     checkpoint.flush()?;
     Ok(rows)
 }
@@ -98,7 +98,7 @@ fn stale_open_marker_blocks_open_until_discard() {
     std::fs::write(parent.path().join("checkpoint.opening"), "").unwrap();
     for _ in 0..2 {
         let error = Checkpoint::open(&dir).unwrap_err();
-        assert!(matches!(error, CheckpointError::Interrupted { .. }), "{error}");
+        assert!(matches!(error, CheckpointError::OpenInterrupted { .. }), "{error}");
     }
     Checkpoint::discard(&dir).unwrap();
     assert!(open_read_and_write(&dir).unwrap().is_empty());

@@ -20,20 +20,20 @@ const WRITES_ENV_VAR: &str = "LEASEHOLD_CRASH_WRITES";
 /// Number of writes after which the writer is killed in the first rounds. Later rounds use random numbers.
 const FIRST_KILL_POINTS: [usize; 3] = [1, 2, 10];
 const ROUNDS: usize = 8;
-const ROWS: u32 = 400;
+const ROW_COUNT: u32 = 400;
 /// Number of writes between flushes.
-const FLUSH_EVERY: usize = 10;
+const WRITES_PER_FLUSH: usize = 10;
 
 /// Entry point of the child process that is killed; not a test.
 #[test]
 #[ignore = "child process of other tests: cargo test -p leasehold-state-machine random_kill"]
 fn write_rows_until_killed() {
     write_until_killed(|checkpoint, generation| {
-        let rows = sample_rows(ROWS, generation as u32);
-        if generation.is_multiple_of(FLUSH_EVERY) {
+        let rows = sample_rows(ROW_COUNT, generation as u32);
+        if generation.is_multiple_of(WRITES_PER_FLUSH) {
             checkpoint.replace(rows).unwrap();
         } else {
-            checkpoint.write(changes_from(&rows)).unwrap();
+            checkpoint.write(rows_to_changes(&rows)).unwrap();
         }
     });
 }
@@ -46,7 +46,7 @@ fn write_states_until_killed() {
     write_until_killed(|checkpoint, generation| {
         apply_generation(&mut log, generation);
         checkpoint.write(log.state.take_changes()).unwrap();
-        if generation.is_multiple_of(FLUSH_EVERY) {
+        if generation.is_multiple_of(WRITES_PER_FLUSH) {
             checkpoint.flush().unwrap();
         }
     });
@@ -67,7 +67,7 @@ fn write_until_killed(mut write: impl FnMut(&Checkpoint, usize)) {
 #[test]
 fn random_kill_never_leaves_partial_checkpoint() {
     let mut found = 0;
-    for (path, written, context) in kill_rounds("write_rows_until_killed") {
+    for (path, written, context) in run_kill_rounds("write_rows_until_killed") {
         let checkpoint = match Checkpoint::open(&path) {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
@@ -77,11 +77,11 @@ fn random_kill_never_leaves_partial_checkpoint() {
         };
         // An interrupted replacement is detected. Otherwise the rows are exactly one generation.
         if checkpoint.is_replacing() {
-            assert!((written + 1).is_multiple_of(FLUSH_EVERY), "{context}: nothing was being replaced");
+            assert!((written + 1).is_multiple_of(WRITES_PER_FLUSH), "{context}: nothing was being replaced");
             assert!(checkpoint.load().unwrap().is_none());
             continue;
         }
-        let generation = generation_of(&rows_of(&checkpoint).unwrap(), &context);
+        let generation = generation_of(&checkpoint_rows(&checkpoint).unwrap(), &context);
         assert_generation_in_range(generation, written, &context);
         found += usize::from(generation > 0);
     }
@@ -91,7 +91,7 @@ fn random_kill_never_leaves_partial_checkpoint() {
 #[test]
 fn random_kill_recovers_only_previously_written_state() {
     let mut found = 0;
-    for (path, written, context) in kill_rounds("write_states_until_killed") {
+    for (path, written, context) in run_kill_rounds("write_states_until_killed") {
         let checkpoint = match Checkpoint::open(&path).and_then(|checkpoint| checkpoint.load()) {
             Ok(checkpoint) => checkpoint,
             Err(error) => {
@@ -106,7 +106,7 @@ fn random_kill_recovers_only_previously_written_state() {
         // Replay the same entries up to the checkpoint's last applied entry.
         let mut log = TestLog::bootstrapped();
         let mut generation = 0;
-        while log.state.applied() < state.applied() {
+        while log.state.last_applied() < state.last_applied() {
             generation += 1;
             apply_generation(&mut log, generation);
         }
@@ -121,26 +121,26 @@ fn random_kill_recovers_only_previously_written_state() {
 #[test]
 fn exit_after_write_loses_only_unflushed_writes() {
     let dir = tempfile::tempdir().unwrap();
-    for writes in [1, FLUSH_EVERY] {
+    for writes in [1, WRITES_PER_FLUSH] {
         let path = dir.path().join(writes.to_string());
         let mut writer = WriterProcess::start("write_rows_until_killed", &path, Some(writes));
         assert_eq!(writer.wait_for_writes(usize::MAX), writes);
         assert!(writer.child.wait().unwrap().success());
         let checkpoint = Checkpoint::open(&path).unwrap();
-        let generation = generation_of(&rows_of(&checkpoint).unwrap(), "the only round");
+        let generation = generation_of(&checkpoint_rows(&checkpoint).unwrap(), "the only round");
         assert_generation_in_range(generation, writes, "the only round");
         if generation == 0 {
             assert!(checkpoint.load().unwrap().is_none(), "no row, no state");
         }
         // The checkpoint is usable regardless of what survived.
-        checkpoint.replace(sample_rows(ROWS, 99)).unwrap();
-        assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(ROWS, 99));
+        checkpoint.replace(sample_rows(ROW_COUNT, 99)).unwrap();
+        assert_eq!(checkpoint_rows(&checkpoint).unwrap(), sample_rows(ROW_COUNT, 99));
     }
 }
 
 /// Starts and kills a writer in each round. Yields the directory, the number of completed writes, and context for
 /// assertion messages.
-fn kill_rounds(writer: &'static str) -> impl Iterator<Item = (PathBuf, usize, String)> {
+fn run_kill_rounds(writer: &'static str) -> impl Iterator<Item = (PathBuf, usize, String)> {
     let dir = tempfile::tempdir().unwrap();
     let mut rng = StdRng::seed_from_u64(7);
     (0..ROUNDS).map(move |round| {
@@ -201,12 +201,12 @@ fn apply_generation(log: &mut TestLog, generation: usize) {
 fn generation_of(rows: &RowMap, context: &str) -> usize {
     let Some(row) = rows.values().next() else { return 0 };
     let generation = std::str::from_utf8(row).unwrap().rsplit(' ').next().unwrap().parse().unwrap();
-    assert!(*rows == sample_rows(ROWS, generation), "{context}: wrong rows for generation {generation}: {rows:?}");
+    assert!(*rows == sample_rows(ROW_COUNT, generation), "{context}: wrong rows for generation {generation}: {rows:?}");
     generation as usize
 }
 
 /// Asserts that the generation is between the last flush and the last write that was started.
 fn assert_generation_in_range(generation: usize, written: usize, context: &str) {
-    let flushed = written - written % FLUSH_EVERY;
+    let flushed = written - written % WRITES_PER_FLUSH;
     assert!((flushed..=written + 1).contains(&generation), "{context}: found generation {generation}");
 }

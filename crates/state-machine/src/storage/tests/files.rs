@@ -40,7 +40,10 @@ fn record_bit_flips_and_truncations_are_detected() {
             let error = read_record(&path, MAGIC, 3).unwrap_err();
             match offset {
                 0..8 => assert!(matches!(error, RecordError::BadMagic { .. }), "byte {offset}: {error}"),
-                8 => assert!(matches!(error, RecordError::Version { supported: 3, .. }), "byte {offset}: {error}"),
+                8 => assert!(
+                    matches!(error, RecordError::UnsupportedVersion { supported: 3, .. }),
+                    "byte {offset}: {error}"
+                ),
                 _ => assert!(matches!(error, RecordError::Corrupt { .. }), "byte {offset}: {error}"),
             }
             assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");

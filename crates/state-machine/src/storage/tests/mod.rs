@@ -14,7 +14,7 @@ mod compaction;
 mod corruption;
 mod crash;
 mod files;
-mod gate;
+mod pin_lock;
 mod snapshot;
 mod tables;
 
@@ -27,20 +27,20 @@ fn sample_rows(count: u32, generation: u32) -> RowMap {
     (0..count).map(|n| (n.to_be_bytes().to_vec(), format!("row {n} of generation {generation}").into_bytes())).collect()
 }
 
-fn changes_from(table: &RowMap) -> Changes {
+fn rows_to_changes(table: &RowMap) -> Changes {
     let rows = table.iter().map(|(key, value)| RowChange { key: key.clone(), value: Some(value.clone()) }).collect();
     Changes { rows, ..Changes::default() }
 }
 
 /// Creates a checkpoint with these rows in a temporary directory.
-fn checkpoint_with(rows: &RowMap) -> (tempfile::TempDir, Checkpoint) {
+fn checkpoint_with_rows(rows: &RowMap) -> (tempfile::TempDir, Checkpoint) {
     let dir = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(dir.path()).unwrap();
-    checkpoint.write(changes_from(rows)).unwrap();
+    checkpoint.write(rows_to_changes(rows)).unwrap();
     (dir, checkpoint)
 }
 
-fn rows_of(checkpoint: &Checkpoint) -> Result<RowMap, CheckpointError> {
+fn checkpoint_rows(checkpoint: &Checkpoint) -> Result<RowMap, CheckpointError> {
     checkpoint.load_rows()?.collect()
 }
 
@@ -64,8 +64,8 @@ fn write_snapshot(dir: &Path, index: u64, term: u64, table: &RowMap) -> Snapshot
     builder.finish().unwrap()
 }
 
-fn rows_of_file(file: &SnapshotFile) -> Result<RowMap, SnapshotError> {
-    file.rows()?.1.collect()
+fn snapshot_rows(file: &SnapshotFile) -> Result<RowMap, SnapshotError> {
+    file.read_rows()?.1.collect()
 }
 
 fn file_names_in(dir: &Path) -> Vec<String> {

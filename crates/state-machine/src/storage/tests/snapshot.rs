@@ -19,8 +19,11 @@ fn snapshot_round_trips() {
         let opened = SnapshotFile::open(&written.path).unwrap();
         assert_eq!(opened.header, written.header);
         assert_eq!(opened.header.row_count, rows.len() as u64);
-        assert_eq!((opened.bytes, written.bytes), (written.bytes, std::fs::metadata(&written.path).unwrap().len()));
-        assert_eq!(rows_of_file(&opened).unwrap(), rows);
+        assert_eq!(
+            (opened.size_bytes, written.size_bytes),
+            (written.size_bytes, std::fs::metadata(&written.path).unwrap().len())
+        );
+        assert_eq!(snapshot_rows(&opened).unwrap(), rows);
         assert_eq!(file_names_in(dir.path()).len(), 1);
     }
 }
@@ -37,11 +40,14 @@ fn snapshot_bit_flips_and_truncations_are_detected() {
             std::fs::write(&written.path, &bad).unwrap();
             let error = SnapshotFile::open(&written.path).unwrap_err();
             match offset {
-                8 => assert!(matches!(error, SnapshotError::Version { supported: 3, .. }), "byte {offset}: {error}"),
+                8 => assert!(
+                    matches!(error, SnapshotError::UnsupportedVersion { supported: 3, .. }),
+                    "byte {offset}: {error}"
+                ),
                 _ => assert!(matches!(error, SnapshotError::Corrupt { .. }), "byte {offset}: {error}"),
             }
             assert!(error.to_string().contains(written.path.to_str().unwrap()), "{error}");
-            assert!(rows_of_file(&written).is_err(), "byte {offset}, when reading rows");
+            assert!(snapshot_rows(&written).is_err(), "byte {offset}, when reading rows");
         }
         std::fs::write(&written.path, &good[..offset]).unwrap();
         let error = SnapshotFile::open(&written.path).unwrap_err();
@@ -75,13 +81,13 @@ fn oversized_length_field_is_reported_as_corruption() {
 #[test]
 fn newest_orders_snapshots_by_index_then_term() {
     let dir = tempfile::tempdir().unwrap();
-    assert!(SnapshotFile::newest(&dir.path().join("missing")).unwrap().is_none());
-    assert!(SnapshotFile::newest(dir.path()).unwrap().is_none());
+    assert!(SnapshotFile::open_newest(&dir.path().join("missing")).unwrap().is_none());
+    assert!(SnapshotFile::open_newest(dir.path()).unwrap().is_none());
     for (index, term) in [(9, 9), (100, 1), (100, 2), (11, 50)] {
         write_snapshot(dir.path(), index, term, &sample_rows(3, 1));
     }
     std::fs::write(dir.path().join("snapshot-notes.txt"), "kept").unwrap();
-    let newest = SnapshotFile::newest(dir.path()).unwrap().unwrap();
+    let newest = SnapshotFile::open_newest(dir.path()).unwrap().unwrap();
     assert_eq!(newest.header.last_entry, Some(entry_id(100, 2)));
     assert_eq!(
         file_names_in(dir.path())[..4].last(),
@@ -89,7 +95,7 @@ fn newest_orders_snapshots_by_index_then_term() {
     );
     newest.remove_older(dir.path()).unwrap();
     assert_eq!(file_names_in(dir.path()).len(), 2);
-    assert_eq!(SnapshotFile::newest(dir.path()).unwrap().unwrap().header, newest.header);
+    assert_eq!(SnapshotFile::open_newest(dir.path()).unwrap().unwrap().header, newest.header);
 }
 
 #[test]
@@ -99,9 +105,9 @@ fn newest_falls_back_to_older_snapshot_on_corruption() {
     let newer = write_snapshot(dir.path(), 20, 1, &sample_rows(3, 2));
     let intact = std::fs::read(&newer.path).unwrap();
     std::fs::write(&newer.path, &intact[..intact.len() - 1]).unwrap();
-    assert_eq!(SnapshotFile::newest(dir.path()).unwrap().unwrap().header, older.header);
+    assert_eq!(SnapshotFile::open_newest(dir.path()).unwrap().unwrap().header, older.header);
     std::fs::remove_file(&older.path).unwrap();
-    let error = SnapshotFile::newest(dir.path()).unwrap_err();
+    let error = SnapshotFile::open_newest(dir.path()).unwrap_err();
     assert!(matches!(&error, SnapshotError::Corrupt { path, .. } if *path == newer.path), "{error}");
     assert!(newer.path.exists(), "corrupt files are kept");
 }
@@ -111,7 +117,7 @@ fn newest_ignores_snapshot_with_mismatched_file_name() {
     let dir = tempfile::tempdir().unwrap();
     let older = write_snapshot(dir.path(), 10, 1, &sample_rows(3, 1));
     std::fs::copy(&older.path, dir.path().join("snapshot-00000000000000000030-00000000000000000001.snap")).unwrap();
-    assert_eq!(SnapshotFile::newest(dir.path()).unwrap().unwrap().path, older.path);
+    assert_eq!(SnapshotFile::open_newest(dir.path()).unwrap().unwrap().path, older.path);
 }
 
 #[test]
@@ -122,8 +128,8 @@ fn newest_fails_on_unknown_snapshot_version() {
     let mut bytes = std::fs::read(&newer.path).unwrap();
     bytes[8] += 1;
     std::fs::write(&newer.path, bytes).unwrap();
-    let error = SnapshotFile::newest(dir.path()).unwrap_err();
-    assert!(matches!(error, SnapshotError::Version { found: 4, .. }), "{error}");
+    let error = SnapshotFile::open_newest(dir.path()).unwrap_err();
+    assert!(matches!(error, SnapshotError::UnsupportedVersion { found: 4, .. }), "{error}");
     assert!(error.to_string().contains("run the Leasehold release that wrote it"), "{error}");
 }
 
@@ -133,7 +139,7 @@ fn newest_removes_stale_temporary_files_but_keeps_active_ones() {
     std::fs::write(dir.path().join("snapshot-4711-0.tmp"), "half of a snapsh").unwrap();
     let (in_progress, _file) = TemporaryFile::create(dir.path(), "snapshot-").unwrap();
     let intact = write_snapshot(dir.path(), 10, 1, &sample_rows(3, 1));
-    assert_eq!(SnapshotFile::newest(dir.path()).unwrap().unwrap().header, intact.header);
+    assert_eq!(SnapshotFile::open_newest(dir.path()).unwrap().unwrap().header, intact.header);
     assert_eq!(file_names_in(dir.path()).len(), 2);
     assert!(in_progress.path().exists());
     drop(in_progress);
@@ -157,14 +163,14 @@ fn snapshot_is_transferred_in_chunks() {
         }
         receiver.write_chunk(&chunk[..read]).unwrap();
     }
-    assert_eq!(receiver.received_bytes(), sent.bytes);
-    assert!(SnapshotFile::newest(&to).unwrap().is_none(), "hidden until complete");
+    assert_eq!(receiver.received_bytes(), sent.size_bytes);
+    assert!(SnapshotFile::open_newest(&to).unwrap().is_none(), "hidden until complete");
     let received = receiver.finish().unwrap();
-    assert!(SnapshotFile::newest(&to).unwrap().is_none(), "hidden until renamed");
+    assert!(SnapshotFile::open_newest(&to).unwrap().is_none(), "hidden until renamed");
     let received = received.persist().unwrap();
-    assert_eq!((&received.header, received.bytes), (&sent.header, sent.bytes));
-    assert_eq!(rows_of_file(&received).unwrap(), sample_rows(2_000, 1));
-    assert_eq!(SnapshotFile::newest(&to).unwrap().unwrap().path, received.path);
+    assert_eq!((&received.header, received.size_bytes), (&sent.header, sent.size_bytes));
+    assert_eq!(snapshot_rows(&received).unwrap(), sample_rows(2_000, 1));
+    assert_eq!(SnapshotFile::open_newest(&to).unwrap().unwrap().path, received.path);
 }
 
 #[test]
@@ -191,7 +197,7 @@ fn truncated_foreign_or_dropped_transfer_leaves_no_file() {
     let unwanted = unwanted.finish().unwrap();
     let copy = unwanted.clone();
     drop(unwanted);
-    assert_eq!(rows_of_file(&copy).unwrap(), sample_rows(20, 1));
+    assert_eq!(snapshot_rows(&copy).unwrap(), sample_rows(20, 1));
     drop(copy);
 
     let mut dropped = SnapshotReceiver::create(&to, None).unwrap();

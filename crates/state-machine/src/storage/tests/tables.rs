@@ -21,7 +21,7 @@ impl TestLog {
         log.state.apply_membership(entry_id(1, 1), b"three nodes".to_vec());
         log.apply(
             0,
-            Operation::Found(BootstrapCluster {
+            Operation::Bootstrap(BootstrapCluster {
                 cluster: CLUSTER,
                 counter_start: 1 << 20,
                 limits: Limits::default(),
@@ -33,9 +33,9 @@ impl TestLog {
 
     fn apply(&mut self, step_ms: u64, operation: Operation) {
         let stamped_by = entry_id(0, 1).leader;
-        let at = LogTime(self.state.now().0 + step_ms);
+        let time = LogTime(self.state.now().0 + step_ms);
         let commands = vec![Command { principal: None, not_after: None, operation }];
-        self.state.apply(entry_id(self.next_index, 1), &Batch { at, stamped_by, commands });
+        self.state.apply(entry_id(self.next_index, 1), &Batch { time, stamped_by, commands });
         self.next_index += 1;
     }
 
@@ -50,7 +50,7 @@ impl TestLog {
                 locks: vec![LockRequest { name: format!("lock-{lock}"), mode: Mode::Exclusive }],
                 owner: "somebody".to_owned(),
                 metadata: String::new(),
-                lease: LeaseRequest::Own { ttl_ms },
+                lease: LeaseRequest::Dedicated { ttl_ms },
                 wait: Wait::For { wait_ms: 5_000 },
                 actor: None,
                 lock_delay_ms: 0,
@@ -69,10 +69,10 @@ impl TestLog {
 }
 
 pub(super) fn assert_same_state(actual: &mut StateMachine, expected: &mut StateMachine) {
-    assert_eq!(actual.applied(), expected.applied());
+    assert_eq!(actual.last_applied(), expected.last_applied());
     assert_eq!(actual.now(), expected.now());
     assert_eq!(actual.state_hash(), expected.state_hash());
-    assert_eq!(actual.rows(), expected.rows());
+    assert_eq!(actual.to_rows(), expected.to_rows());
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn snapshot_of_checkpoint_restores_same_state() {
     let mut log = TestLog::with_locks(300);
     checkpoint.write(log.state.take_changes()).unwrap();
     let snapshot = SnapshotFile::write(&snapshots, &checkpoint).unwrap().unwrap();
-    assert_eq!(snapshot.header.last_entry, log.state.applied());
+    assert_eq!(snapshot.header.last_entry, log.state.last_applied());
     assert_eq!(snapshot.header.cluster, Some(CLUSTER));
     assert_eq!(snapshot.header.membership, Some((entry_id(1, 1), b"three nodes".to_vec())));
     assert!(!checkpoint.is_pinned());
@@ -101,7 +101,7 @@ fn snapshot_of_checkpoint_restores_same_state() {
     assert_same_state(&mut other.load().unwrap().unwrap(), &mut log.state);
     let again = SnapshotFile::write(&dir.path().join("again"), &other).unwrap().unwrap();
     assert_eq!(std::fs::read(&again.path).unwrap(), std::fs::read(&snapshot.path).unwrap());
-    let from_state = SnapshotFile::write_state(&dir.path().join("of-state"), &mut log.state).unwrap();
+    let from_state = SnapshotFile::write_from_state(&dir.path().join("of-state"), &mut log.state).unwrap();
     assert_eq!(std::fs::read(&from_state.path).unwrap(), std::fs::read(&snapshot.path).unwrap());
 }
 
@@ -110,18 +110,18 @@ fn state_hash_mismatch_fails_load_and_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
     let mut log = TestLog::with_locks(20);
-    let mut rows = log.state.rows();
+    let mut rows = log.state.to_rows();
     rows.pop();
     checkpoint.replace(rows).unwrap();
     let error = checkpoint.load().unwrap_err();
     assert!(
-        matches!(error, CheckpointError::Restore { source: crate::RestoreError::HashMismatch { .. }, .. }),
+        matches!(error, CheckpointError::InvalidState { source: crate::RestoreError::HashMismatch { .. }, .. }),
         "{error}"
     );
     assert!(error.is_discardable());
     let snapshots = dir.path().join("snapshots");
     let error = SnapshotFile::write(&snapshots, &checkpoint).unwrap_err();
-    assert!(matches!(error, SnapshotError::Checkpoint(CheckpointError::Restore { .. })), "{error}");
+    assert!(matches!(error, SnapshotError::Checkpoint(CheckpointError::InvalidState { .. })), "{error}");
     assert!(file_names_in(&snapshots).is_empty());
     assert!(!checkpoint.is_pinned());
 }
@@ -134,14 +134,14 @@ fn checkpoint_missing_earlier_changes_fails_to_load() {
     drop(log.state.take_changes());
     log.acquire(999, 5_000);
     checkpoint.write(log.state.take_changes()).unwrap();
-    assert!(matches!(checkpoint.load(), Err(CheckpointError::Restore { .. })));
+    assert!(matches!(checkpoint.load(), Err(CheckpointError::InvalidState { .. })));
 }
 
 #[test]
 fn snapshot_with_mismatched_header_is_corrupt() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = TestLog::with_locks(20);
-    let snapshot = write_snapshot(dir.path(), 4_711, 1, &log.state.rows().into_iter().collect());
+    let snapshot = write_snapshot(dir.path(), 4_711, 1, &log.state.to_rows().into_iter().collect());
     assert!(matches!(snapshot.load(), Err(SnapshotError::Corrupt { .. })));
 }
 
@@ -183,14 +183,14 @@ proptest! {
                 StorageStep::Tick(ms) => log.apply(ms, Operation::Tick),
                 StorageStep::Checkpoint => {
                     checkpoint.write(log.state.take_changes()).unwrap();
-                    saved = Some((log.state.rows(), log.next_index));
+                    saved = Some((log.state.to_rows(), log.next_index));
                 }
                 StorageStep::Snapshot => {
                     let snapshot = SnapshotFile::write(&snapshots, &checkpoint).unwrap();
                     prop_assert_eq!(snapshot.is_some(), saved.is_some());
                     if let (Some(snapshot), Some((rows, _))) = (snapshot, &saved) {
-                        prop_assert_eq!(&snapshot.load().unwrap().rows(), rows);
-                        prop_assert_eq!(SnapshotFile::newest(&snapshots).unwrap().unwrap().path, snapshot.path);
+                        prop_assert_eq!(&snapshot.load().unwrap().to_rows(), rows);
+                        prop_assert_eq!(SnapshotFile::open_newest(&snapshots).unwrap().unwrap().path, snapshot.path);
                     }
                 }
                 StorageStep::Crash => {
@@ -200,7 +200,7 @@ proptest! {
                     prop_assert_eq!(loaded.is_some(), saved.is_some());
                     log = match (loaded, &saved) {
                         (Some(mut state), Some((rows, next))) => {
-                            prop_assert_eq!(&state.rows(), rows);
+                            prop_assert_eq!(&state.to_rows(), rows);
                             TestLog { state, next_index: *next }
                         }
                         _ => TestLog::bootstrapped(),

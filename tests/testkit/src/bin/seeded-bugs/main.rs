@@ -132,7 +132,7 @@ async fn run_reproducers(
         for reproducer in &patch.reproducers {
             eprint!("{}: {} ", reproducer.fault, patch.name);
             let reproduction = runner.reproduce(scratch, patch, *reproducer).await?;
-            match &reproduction.failure {
+            match &reproduction.failing_seed {
                 Some(failure) => eprintln!("found by seed {}: {}", failure.seed, failure.violated_invariants),
                 None => eprintln!("NOT FOUND"),
             }

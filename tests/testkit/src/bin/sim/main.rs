@@ -24,9 +24,9 @@ fn main() -> ExitCode {
         // The HTTP/2 library discards streams on a one-second timer that reads std's clock. This guard makes that clock
         // follow simulated time too.
         let _clock = SimClocksGuard::init();
-        runner::run_one(&arguments)
+        runner::run_as_child(&arguments)
     } else {
-        runner::run_all(&arguments)
+        runner::run_all_seeds(&arguments)
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,

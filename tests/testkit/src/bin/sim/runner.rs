@@ -14,7 +14,7 @@ use super::arguments::Arguments;
 use super::summary::Summary;
 
 /// Runs one seed and prints the outcome as one line of JSON.
-pub(super) fn run_one(arguments: &Arguments) -> Result<bool> {
+pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
     let options = SimOptions {
         clients: arguments.clients,
         clock_ppm: arguments.clock_ppm,
@@ -23,7 +23,7 @@ pub(super) fn run_one(arguments: &Arguments) -> Result<bool> {
         without_faults: arguments.without_faults.clone(),
         only_fault: arguments.only_fault,
         websocket: arguments.websocket,
-        level: arguments.level,
+        format_level: arguments.level,
         round_trip_ms: arguments.round_trip_ms,
         ..SimOptions::new(arguments.first_seed, arguments.steps)
     };
@@ -44,7 +44,7 @@ pub(super) enum SeedResult {
 }
 
 /// Runs all seeds, up to `jobs` at a time.
-pub(super) fn run_all(arguments: &Arguments) -> Result<bool> {
+pub(super) fn run_all_seeds(arguments: &Arguments) -> Result<bool> {
     let seeds: VecDeque<u64> = (0..arguments.seeds).map(|number| arguments.first_seed.wrapping_add(number)).collect();
     let pending = Mutex::new(seeds);
     let summary = Mutex::new(Summary::new(arguments));
@@ -56,12 +56,17 @@ pub(super) fn run_all(arguments: &Arguments) -> Result<bool> {
             let result = run_seed(arguments, seed)?;
             let mut summary = summary.lock().unwrap_or_else(PoisonError::into_inner);
             summary.add(seed, result);
-            if arguments.stop_at_first && summary.failed_seeds() > 0 {
+            if arguments.stop_at_first && summary.failure_count() > 0 {
                 // Seeds that have already started, which include all earlier ones, still finish.
                 pending.lock().unwrap_or_else(PoisonError::into_inner).clear();
             }
             if std::io::stderr().is_terminal() {
-                eprint!("\r{} seeds of {}, {} violations ", summary.seeds(), arguments.seeds, summary.failed_seeds());
+                eprint!(
+                    "\r{} seeds of {}, {} violations ",
+                    summary.seed_count(),
+                    arguments.seeds,
+                    summary.failure_count()
+                );
             }
         }
     };
@@ -74,7 +79,7 @@ pub(super) fn run_all(arguments: &Arguments) -> Result<bool> {
     if let Some(path) = &arguments.json {
         std::fs::write(path, summary.to_json(started_at.elapsed())?).with_context(|| path.display().to_string())?;
     }
-    Ok(summary.is_clean())
+    Ok(summary.passed())
 }
 
 fn run_seed(arguments: &Arguments, seed: u64) -> Result<SeedResult> {

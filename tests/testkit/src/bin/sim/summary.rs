@@ -17,7 +17,7 @@ const SHOWN_FAILURES_MAX: usize = 10;
 #[derive(Default)]
 pub(super) struct Summary {
     arguments: Arguments,
-    seeds: u64,
+    seed_count: u64,
     failed_seeds: BTreeMap<u64, Vec<String>>,
     fault_counts: BTreeMap<InjectedFault, u64>,
     membership_changes: BTreeMap<MembershipChange, u64>,
@@ -29,7 +29,7 @@ pub(super) struct Summary {
     grants: u64,
     entries: u64,
     syncs: u64,
-    terms: usize,
+    term_count: usize,
 }
 
 fn role_name(injected: InjectedFault) -> String {
@@ -42,7 +42,7 @@ impl Summary {
     }
 
     pub(super) fn add(&mut self, seed: u64, result: SeedResult) {
-        self.seeds += 1;
+        self.seed_count += 1;
         let mut problems = Vec::new();
         match result {
             SeedResult::Completed(outcome) => self.add_outcome(&outcome, &mut problems),
@@ -79,19 +79,19 @@ impl Summary {
         self.grants += outcome.grants;
         self.entries += outcome.entries;
         self.syncs += outcome.syncs;
-        self.terms += outcome.terms;
+        self.term_count += outcome.terms;
     }
 
-    pub(super) fn seeds(&self) -> u64 {
-        self.seeds
+    pub(super) fn seed_count(&self) -> u64 {
+        self.seed_count
     }
 
-    pub(super) fn failed_seeds(&self) -> usize {
+    pub(super) fn failure_count(&self) -> usize {
         self.failed_seeds.len()
     }
 
     /// Returns whether no seed failed and, with `--require-coverage`, every coverage cell was hit.
-    pub(super) fn is_clean(&self) -> bool {
+    pub(super) fn passed(&self) -> bool {
         self.failed_seeds.is_empty() && (!self.arguments.require_coverage || self.uncovered_cells().is_empty())
     }
 
@@ -110,13 +110,13 @@ impl Summary {
     }
 
     fn seeds_per_minute(&self, elapsed: Duration) -> f64 {
-        self.seeds as f64 * 60.0 / elapsed.as_secs_f64().max(0.001)
+        self.seed_count as f64 * 60.0 / elapsed.as_secs_f64().max(0.001)
     }
 
     pub(super) fn print(&self, elapsed: Duration) {
         println!(
             "{} seeds from {}, {} steps each{}: {:.2} simulated hours in {:.1} s, {:.0} seeds a minute",
-            self.seeds,
+            self.seed_count,
             self.arguments.first_seed,
             self.arguments.steps,
             if self.arguments.run_once { "" } else { ", each run twice and compared" },
@@ -124,10 +124,10 @@ impl Summary {
             elapsed.as_secs_f64(),
             self.seeds_per_minute(elapsed)
         );
-        let Self { calls, grants, entries, syncs, terms, .. } = self;
+        let Self { calls, grants, entries, syncs, term_count, .. } = self;
         let faults: u64 = self.fault_counts.values().sum();
         println!(
-            "{calls} calls, {grants} grants, {entries} log entries, {syncs} syncs, {terms} terms, {faults} faults"
+            "{calls} calls, {grants} grants, {entries} log entries, {syncs} syncs, {term_count} terms, {faults} faults"
         );
         println!("changes of members: {:?}", self.membership_changes);
         println!("changes of callers: {:?}", self.access_changes);
@@ -147,7 +147,7 @@ impl Summary {
             let repeat = self.arguments.child_args(*seed).join(" ");
             println!("  repeat: cargo run --release -p leasehold-testkit --bin sim -- {repeat}");
         }
-        println!("{} passed, {} failed", self.seeds - self.failed_seeds.len() as u64, self.failed_seeds.len());
+        println!("{} passed, {} failed", self.seed_count - self.failed_seeds.len() as u64, self.failed_seeds.len());
     }
 
     pub(super) fn to_json(&self, elapsed: Duration) -> Result<String> {
@@ -158,9 +158,9 @@ impl Summary {
         let failed_seeds: Vec<_> =
             self.failed_seeds.iter().map(|(seed, problems)| json!({ "seed": seed, "problems": problems })).collect();
         let summary = json!({
-            "first": self.arguments.first_seed, "seeds": self.seeds, "steps": self.arguments.steps, "twice": !self.arguments.run_once,
+            "first": self.arguments.first_seed, "seeds": self.seed_count, "steps": self.arguments.steps, "twice": !self.arguments.run_once,
             "simulated_hours": self.simulated_hours(), "seconds": elapsed.as_secs_f64(), "seeds_per_minute": self.seeds_per_minute(elapsed),
-            "calls": self.calls, "grants": self.grants, "entries": self.entries, "syncs": self.syncs, "terms": self.terms,
+            "calls": self.calls, "grants": self.grants, "entries": self.entries, "syncs": self.syncs, "terms": self.term_count,
             "hits": fault_counts, "cells": coverage_cells,
             "never_hit": self.uncovered_cells(), "member_changes": self.membership_changes,
             "caller_changes": self.access_changes, "websocket_events": self.websocket_events,

@@ -28,7 +28,7 @@ pub(super) fn inject(
 }
 
 /// Moves the wall clock alternately forward and back, on every fifth tick.
-pub(super) fn strobe(testbed: &mut Testbed, id: u64, ticks: u64) -> Result<()> {
+pub(super) fn strobe_wall_clock(testbed: &mut Testbed, id: u64, ticks: u64) -> Result<()> {
     if !ticks.is_multiple_of(5) {
         return Ok(());
     }

@@ -81,7 +81,7 @@ pub(super) fn inject(
                 _ => DnsServerMode::RespondAfter(Duration::from_millis(random.random_range(DNS_DELAY_MS))),
             };
             notes.push(format!("{behavior:?}"));
-            network.set_dns_behavior(host, behavior);
+            network.set_dns_mode(host, behavior);
             Ok(())
         }
         _ => Ok(()),

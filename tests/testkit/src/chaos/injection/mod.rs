@@ -69,7 +69,7 @@ enum FaultState {
     /// Number of ticks so far.
     Periodic(u64),
     /// Idle connections that are kept open.
-    Flood {
+    ConnectionFlood {
         _connections: Vec<TcpStream>,
     },
     /// The original limit on open files.
@@ -141,8 +141,8 @@ impl OngoingFault {
                 FaultState::RollingRestart(RollingRestart::default())
             }
             (ChaosFault::Wiped, Victim::Node(id)) => FaultState::Wiped(WipedNode::wipe_and_restart(testbed, id)?),
-            (fault, Victim::Node(id)) => process::inject_node(testbed, fault, id, random).await?,
-            (fault, Victim::Client(number)) => process::inject_client(testbed, fault, number)?,
+            (fault, Victim::Node(id)) => process::inject_node_fault(testbed, fault, id, random).await?,
+            (fault, Victim::Client(number)) => process::inject_client_fault(testbed, fault, number)?,
             (_, Victim::AllNodes) => FaultState::Stateless,
         };
         Ok(())
@@ -151,7 +151,7 @@ impl OngoingFault {
     /// Advances the fault. Called repeatedly until the fault is healed.
     pub async fn tick(&mut self, testbed: &mut Testbed) -> Result<()> {
         match &mut self.state {
-            FaultState::Stateless | FaultState::Flood { .. } | FaultState::FileLimit(_) => Ok(()),
+            FaultState::Stateless | FaultState::ConnectionFlood { .. } | FaultState::FileLimit(_) => Ok(()),
             FaultState::Recovering { next_kill_at, kills_left } => {
                 if let (Victim::Node(id), true) = (self.victim, *kills_left > 0 && Moment::now() >= *next_kill_at) {
                     *kills_left -= 1;
@@ -171,7 +171,7 @@ impl OngoingFault {
                 *ticks += 1;
                 let (fault, ticks) = (self.step.fault, *ticks);
                 match (fault, self.victim) {
-                    (ChaosFault::WallStrobe, Victim::Node(id)) => clocks::strobe(testbed, id, ticks),
+                    (ChaosFault::WallStrobe, Victim::Node(id)) => clocks::strobe_wall_clock(testbed, id, ticks),
                     (_, victim) => process::starve_cpu(testbed, victim, ticks),
                 }
             }
@@ -218,9 +218,11 @@ impl OngoingFault {
             // Do not restart the process: another fault may control it and may have cut its power.
             (FaultScope::Ports, _) => Ok(()),
             (FaultScope::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
-            (_, Victim::Node(id)) => process::revive_node(testbed, id, &mut self.notes),
-            (_, Victim::Client(number)) => process::revive_client(testbed, number),
-            (_, Victim::AllNodes) => (1..=NODES).try_for_each(|id| process::revive_node(testbed, id, &mut self.notes)),
+            (_, Victim::Node(id)) => process::ensure_node_running(testbed, id, &mut self.notes),
+            (_, Victim::Client(number)) => process::ensure_client_running(testbed, number),
+            (_, Victim::AllNodes) => {
+                (1..=NODES).try_for_each(|id| process::ensure_node_running(testbed, id, &mut self.notes))
+            }
         }
     }
 }

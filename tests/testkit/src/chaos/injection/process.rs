@@ -28,7 +28,7 @@ const SPARE_FILE_DESCRIPTORS: usize = 1;
 const RECOVERY_KILL_DELAY_MS: RangeInclusive<u64> = 5..=400;
 const RECOVERY_KILL_COUNT: RangeInclusive<u32> = 1..=2;
 
-pub(super) async fn inject_node(
+pub(super) async fn inject_node_fault(
     testbed: &mut Testbed,
     fault: ChaosFault,
     id: u64,
@@ -55,14 +55,14 @@ pub(super) async fn inject_node(
         ChaosFault::FewDescriptors => return lower_file_limit(testbed, id),
         ChaosFault::ConnectionFlood => {
             let address = testbed.node(id).spec.client_address();
-            return Ok(FaultState::Flood { _connections: open_idle_connections(&address).await });
+            return Ok(FaultState::ConnectionFlood { _connections: open_idle_connections(&address).await });
         }
         _ => {}
     }
     Ok(FaultState::Stateless)
 }
 
-pub(super) fn inject_client(testbed: &mut Testbed, fault: ChaosFault, number: u32) -> Result<FaultState> {
+pub(super) fn inject_client_fault(testbed: &mut Testbed, fault: ChaosFault, number: u32) -> Result<FaultState> {
     let client = testbed.client(number);
     match fault {
         ChaosFault::Kill => client.kill()?,
@@ -91,7 +91,7 @@ pub(super) fn starve_cpu(testbed: &mut Testbed, victim: Victim, ticks: u64) -> R
 }
 
 /// Resumes the node if it is paused, or restarts it if it has exited.
-pub(super) fn revive_node(testbed: &mut Testbed, id: u64, notes: &mut Vec<String>) -> Result<()> {
+pub(super) fn ensure_node_running(testbed: &mut Testbed, id: u64, notes: &mut Vec<String>) -> Result<()> {
     testbed.node(id).signal(Signal::CONT)?;
     if let Some(status) = testbed.node(id).try_wait()? {
         notes.push(format!("it had ended: {}", describe_exit(status)));
@@ -102,7 +102,7 @@ pub(super) fn revive_node(testbed: &mut Testbed, id: u64, notes: &mut Vec<String
     Ok(())
 }
 
-pub(super) fn revive_client(testbed: &mut Testbed, number: u32) -> Result<()> {
+pub(super) fn ensure_client_running(testbed: &mut Testbed, number: u32) -> Result<()> {
     let client = testbed.client(number);
     client.signal(Signal::CONT)?;
     if client.pid().is_none() {

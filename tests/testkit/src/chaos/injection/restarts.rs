@@ -18,7 +18,7 @@ const RAISE_LEVEL_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub(super) struct RollingRestart {
     /// Number of nodes that have been restarted and are responding.
-    restarted: u64,
+    restarted_count: u64,
     stage: RestartStage,
     unclean_exits: Vec<String>,
 }
@@ -34,7 +34,7 @@ enum RestartStage {
 
 impl RollingRestart {
     pub(super) async fn tick(&mut self, testbed: &mut Testbed, raise_level: bool) -> Result<()> {
-        let id = self.restarted + 1;
+        let id = self.restarted_count + 1;
         if id > testbed.nodes.len() as u64 {
             self.stage = RestartStage::Done;
             return Ok(());
@@ -64,7 +64,7 @@ impl RollingRestart {
                 // The node has rejoined once it reports a leader.
                 let status = timeout(RESPONSE_TIMEOUT, target.status(&spec)).await.ok().flatten();
                 if status.is_some_and(|status| status.leader.is_some()) {
-                    self.restarted = id;
+                    self.restarted_count = id;
                     self.stage = RestartStage::Idle;
                 }
             }
@@ -85,7 +85,7 @@ impl RollingRestart {
         violations: &mut Vec<String>,
     ) -> Result<()> {
         violations.extend(self.unclean_exits);
-        notes.push(format!("{} restarted", self.restarted));
+        notes.push(format!("{} restarted", self.restarted_count));
         if raise_level {
             testbed.nodes.iter_mut().for_each(|node| node.options.level_max = None);
             let (specs, deadline) = (testbed.node_specs(), testbed.contention_monitor.deadline(RAISE_LEVEL_TIMEOUT));

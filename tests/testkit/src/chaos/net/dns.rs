@@ -16,7 +16,7 @@ use anyhow::{Context, Result};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::super::shell::{run, run_with_input};
-use super::{HUB_ADDRESS, Host};
+use super::{DRIVER_ADDRESS, Host};
 
 const DNS_PORT: u16 = 5_353;
 /// How often a server checks whether it should stop.
@@ -37,7 +37,7 @@ pub enum DnsServerMode {
 /// The DNS servers of a run. They stop when this value is dropped.
 #[derive(Debug, Default)]
 pub(super) struct MockDnsServers {
-    behaviors: BTreeMap<Host, Arc<Mutex<DnsServerMode>>>,
+    modes: BTreeMap<Host, Arc<Mutex<DnsServerMode>>>,
     stop: Arc<AtomicBool>,
 }
 
@@ -49,7 +49,7 @@ pub fn node_hostname(node: u64) -> String {
 impl MockDnsServers {
     /// Starts the DNS server for `host` in its namespace.
     pub(super) fn serve(&mut self, host: Host, namespace: &str) -> Result<()> {
-        run(&["ip", "-n", namespace, "route", "add", "default", "via", HUB_ADDRESS])?;
+        run(&["ip", "-n", namespace, "route", "add", "default", "via", DRIVER_ADDRESS])?;
         let rule = format!("udp dport 53 redirect to :{DNS_PORT}");
         let table = format!("table ip names {{\nchain way {{\ntype nat hook output priority -100;\n{rule}\n}}\n}}\n");
         run_with_input(&["nsenter", &format!("--net=/run/netns/{namespace}"), "nft", "-f", "-"], &table)?;
@@ -63,20 +63,20 @@ impl MockDnsServers {
         let socket = bound.join().ok().context("a name server")??;
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         let behavior = Arc::new(Mutex::new(DnsServerMode::RespondAfter(Duration::ZERO)));
-        self.behaviors.insert(host, Arc::clone(&behavior));
+        self.modes.insert(host, Arc::clone(&behavior));
         let stop = Arc::clone(&self.stop);
         thread::spawn(move || serve_queries(&Arc::new(socket), &behavior, &stop));
         Ok(())
     }
 
-    pub(super) fn set(&self, host: Host, behavior: DnsServerMode) {
-        if let Some(current) = self.behaviors.get(&host) {
+    pub(super) fn set_mode(&self, host: Host, behavior: DnsServerMode) {
+        if let Some(current) = self.modes.get(&host) {
             *current.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
         }
     }
 
     pub(super) fn heal(&self) {
-        self.behaviors.keys().for_each(|host| self.set(*host, DnsServerMode::RespondAfter(Duration::ZERO)));
+        self.modes.keys().for_each(|host| self.set_mode(*host, DnsServerMode::RespondAfter(Duration::ZERO)));
     }
 }
 

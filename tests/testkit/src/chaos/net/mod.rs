@@ -1,14 +1,14 @@
 //! The network of a run: either one namespace per node and client process, connected by a bridge, or plain loopback.
 //!
-//! The driver moves into its own namespace, the hub, which contains the bridge. Nothing is created in the machine's
+//! The driver moves into its own namespace, which contains the bridge. Nothing is created in the machine's
 //! root namespace, so concurrent runs can use the same addresses.
 
 mod dns;
-mod hub;
+mod driver_netns;
 mod rules;
 
-pub use dns::{DnsServerMode, can_redirect_dns as names_are_possible, node_hostname};
-pub use hub::{enter_hub, remove_leftovers};
+pub use dns::{DnsServerMode, can_redirect_dns, node_hostname};
+pub use driver_netns::{enter_driver_netns, remove_stale_namespaces};
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -68,8 +68,8 @@ pub enum PacketFault {
     Duplicate,
 }
 
-/// Address of the hub, where the driver runs.
-const HUB_ADDRESS: &str = "10.99.0.254";
+/// Address of the driver.
+const DRIVER_ADDRESS: &str = "10.99.0.254";
 const REORDER_QUEUE_PACKETS_MAX: &str = "30";
 
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ pub struct ChaosNetwork {
     namespace_prefix: Option<String>,
     hosts: BTreeSet<Host>,
     rules: PacketRules,
-    shaped_host: Option<Host>,
+    throttled_host: Option<Host>,
     dns: MockDnsServers,
 }
 
@@ -89,13 +89,13 @@ impl ChaosNetwork {
         Self::default()
     }
 
-    /// Creates one namespace per host. The process must be in the hub; see [`enter_hub`].
+    /// Creates one namespace per host. The process must have called [`enter_driver_netns`].
     pub fn with_namespaces(hosts: &[Host]) -> Result<Self> {
         let mut network = Self::loopback();
-        network.namespace_prefix = Some(hub::namespace_prefix());
+        network.namespace_prefix = Some(driver_netns::namespace_prefix());
         run(&["ip", "link", "set", "lo", "up"])?;
         run(&["ip", "link", "add", "br0", "type", "bridge"])?;
-        run(&["ip", "addr", "add", &format!("{HUB_ADDRESS}/24"), "dev", "br0"])?;
+        run(&["ip", "addr", "add", &format!("{DRIVER_ADDRESS}/24"), "dev", "br0"])?;
         run(&["ip", "link", "set", "br0", "up"])?;
         for host in hosts {
             network.add_host(*host)?;
@@ -127,8 +127,8 @@ impl ChaosNetwork {
         Ok(())
     }
 
-    pub fn set_dns_behavior(&mut self, host: Host, behavior: DnsServerMode) {
-        self.dns.set(host, behavior);
+    pub fn set_dns_mode(&mut self, host: Host, behavior: DnsServerMode) {
+        self.dns.set_mode(host, behavior);
     }
 
     /// Returns the name of the host's namespace, or `None` on loopback.
@@ -162,7 +162,7 @@ impl ChaosNetwork {
     /// Limits the host's outbound bandwidth to `kbit` kbit/s.
     pub fn limit_bandwidth(&mut self, host: Host, kbit: u32) -> Result<()> {
         let Some(name) = self.namespace(host) else { return Ok(()) };
-        self.shaped_host = Some(host);
+        self.throttled_host = Some(host);
         let rate = format!("{kbit}kbit");
         let args = ["tc", "-n", &name, "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", &rate];
         run(&[&args[..], &["burst", "16kb", "latency", "400ms"]].concat()).map(drop)
@@ -172,7 +172,7 @@ impl ChaosNetwork {
     /// Packets that overflow the queue are dropped.
     pub fn reorder_packets(&mut self, host: Host, per_mille: u32, kbit: u32) -> Result<()> {
         let Some(name) = self.namespace(host) else { return Ok(()) };
-        self.shaped_host = Some(host);
+        self.throttled_host = Some(host);
         let rate = format!("{kbit}kbit");
         let add = |args: &[&str]| {
             let argv = [&["tc", "-n", &name, args[0], "add", "dev", "eth0"][..], &args[1..]].concat();
@@ -184,14 +184,14 @@ impl ChaosNetwork {
         let slow_class = ["class", "parent", "1:", "classid", REORDER_CLASS_ID, "htb", "rate", &rate];
         add(&[&slow_class[..], &["burst", "1", "cburst", "1", "quantum", "1600"]].concat())?;
         add(&["qdisc", "parent", REORDER_CLASS_ID, "pfifo", "limit", REORDER_QUEUE_PACKETS_MAX])?;
-        self.rules.reorder(host, per_mille);
+        self.rules.add_reordering(host, per_mille);
         self.apply_rules(BTreeSet::from([host]))
     }
 
     /// Removes all network and DNS faults.
     pub fn heal(&mut self) -> Result<()> {
         self.dns.heal();
-        if let Some(name) = self.shaped_host.take().and_then(|host| self.namespace(host)) {
+        if let Some(name) = self.throttled_host.take().and_then(|host| self.namespace(host)) {
             run(&["tc", "-n", &name, "qdisc", "del", "dev", "eth0", "root"])?;
         }
         if self.rules.is_empty() {
@@ -218,7 +218,7 @@ impl Drop for ChaosNetwork {
             let _ = run(&["ip", "netns", "del", &name]);
         }
         if self.namespace_prefix.is_some() {
-            hub::remove_hub();
+            driver_netns::remove_driver_netns();
         }
     }
 }

@@ -13,7 +13,7 @@ pub(super) const REORDER_CLASS_ID: &str = "1:2";
 pub(super) struct PacketRules {
     faults: BTreeMap<(Host, Host), BTreeSet<PacketFault>>,
     /// For each host, how many outbound packets per thousand go through its slow queue.
-    reorder: BTreeMap<Host, u32>,
+    reorder_rates: BTreeMap<Host, u32>,
 }
 
 impl PacketRules {
@@ -21,12 +21,12 @@ impl PacketRules {
         self.faults.entry((from, to)).or_default().insert(fault);
     }
 
-    pub(super) fn reorder(&mut self, from: Host, per_mille: u32) {
-        self.reorder.insert(from, per_mille);
+    pub(super) fn add_reordering(&mut self, from: Host, per_mille: u32) {
+        self.reorder_rates.insert(from, per_mille);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.faults.is_empty() && self.reorder.is_empty()
+        self.faults.is_empty() && self.reorder_rates.is_empty()
     }
 
     /// Returns an `nft` script that replaces the host's entire table.
@@ -53,7 +53,7 @@ impl PacketRules {
                 };
             }
         }
-        if let Some(per_mille) = self.reorder.get(&host) {
+        if let Some(per_mille) = self.reorder_rates.get(&host) {
             let _ = writeln!(output, "numgen random mod 1000 < {per_mille} meta priority set {REORDER_CLASS_ID}");
         }
         let mut table = String::from("table ip chaos {}\ndelete table ip chaos\ntable ip chaos {\n");
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn reordered_packets_use_senders_slow_queue() {
         let mut rules = PacketRules::default();
-        rules.reorder(Host::Node(1), 70);
+        rules.add_reordering(Host::Node(1), 70);
         assert!(!rules.is_empty() && !rules.to_nft_table(Host::Node(2)).contains("chain"));
         let table = rules.to_nft_table(Host::Node(1));
         assert!(table.contains("numgen random mod 1000 < 70 meta priority set 1:2"), "{table}");

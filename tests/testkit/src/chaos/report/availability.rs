@@ -29,7 +29,7 @@ impl ServiceGap {
 
 /// Statistics for one second of a run.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub struct SecondStats {
+pub struct PerSecondStats {
     /// Seconds since the start of the run.
     pub second: u64,
     pub responses: usize,
@@ -67,20 +67,20 @@ pub(super) fn find_gaps<'a>(records: impl Iterator<Item = &'a Record>, started: 
     gaps.filter(|gap| gap.length_ms >= GAP_MS_MIN).collect()
 }
 
-pub(super) fn stats_by_second<'a>(records: impl Iterator<Item = &'a Record>, started: Moment) -> Vec<SecondStats> {
+pub(super) fn stats_by_second<'a>(records: impl Iterator<Item = &'a Record>, started: Moment) -> Vec<PerSecondStats> {
     let mut seconds: BTreeMap<u64, (usize, Vec<Duration>)> = BTreeMap::new();
     for record in records {
         let Some(completed_at) = record.completed_at.filter(|completed_at| *completed_at >= started) else { continue };
         let (responses, latencies) = seconds.entry(ms_since(completed_at, started) / 1_000).or_default();
         *responses += 1;
         if !is_blocking_acquire(record) {
-            latencies.push(completed_at.since(record.sent_at()));
+            latencies.push(completed_at.duration_since(record.sent_at()));
         }
     }
     let second = |(second, (responses, latencies)): (u64, (usize, Vec<Duration>))| {
         let percentiles = (!latencies.is_empty()).then(|| Percentiles::new(latencies));
         let percentile = |percent| percentiles.as_ref().map(|percentiles| percentiles.percentile_ms(percent));
-        SecondStats { second, responses, p50_ms: percentile(50), p99_ms: percentile(99) }
+        PerSecondStats { second, responses, p50_ms: percentile(50), p99_ms: percentile(99) }
     };
     seconds.into_iter().map(second).collect()
 }

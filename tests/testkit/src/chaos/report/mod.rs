@@ -2,7 +2,7 @@
 
 mod availability;
 
-pub use availability::{GapSummary, SecondStats, ServiceGap};
+pub use availability::{GapSummary, PerSecondStats, ServiceGap};
 
 use std::fmt::Write;
 
@@ -54,7 +54,7 @@ pub struct RunReport {
     pub unsupported_faults: Vec<(ChaosFault, String)>,
     /// Leader changes, as pairs of timestamp and new leader.
     #[serde(rename = "leaders")]
-    pub leaders: Vec<(u64, Option<u64>)>,
+    pub leader_changes: Vec<(u64, Option<u64>)>,
     /// Periods without any successful response.
     pub gaps: Vec<ServiceGap>,
     /// Periods without any grant.
@@ -62,26 +62,26 @@ pub struct RunReport {
     pub grant_gap_summary: GapSummary,
     /// The result of the client-side mutual exclusion check. Only set for the compete workload.
     #[serde(rename = "exclusion")]
-    pub exclusion: Option<ExclusionVerdict>,
+    pub mutual_exclusion: Option<ExclusionVerdict>,
     /// Number of updates lost by resources that do not check fencing tokens (C10).
     #[serde(rename = "unguarded_lost_updates")]
-    pub unguarded_lost_updates: usize,
+    pub unfenced_lost_updates: usize,
     pub cpu_contention: ContentionStats,
     /// Periods during which the whole machine stalled. They are not attributed to the cluster.
     pub stalls: Vec<ServiceGap>,
     /// Response counts and latencies for each second.
     #[serde(rename = "by_second")]
-    pub by_second: Vec<SecondStats>,
+    pub per_second_stats: Vec<PerSecondStats>,
     /// Check results for each invariant.
     pub invariants: Vec<InvariantRow>,
     /// Descriptions of all violations.
     pub violations: Vec<String>,
     /// Time from healing the last fault until every client process had new grants (C13).
     #[serde(rename = "fresh_grants_ms")]
-    pub fresh_grants_ms: Option<u64>,
+    pub time_to_new_grants_ms: Option<u64>,
     /// Time from healing the last fault until all nodes had converged.
     #[serde(rename = "converged_ms")]
-    pub converged_ms: Option<u64>,
+    pub time_to_converge_ms: Option<u64>,
     /// The cells that were hit, with their hit counts.
     pub coverage: Vec<(CoverageCell, u64)>,
 }
@@ -110,7 +110,7 @@ pub struct InvariantRow {
     pub rule: String,
     /// Number of facts checked against the invariant.
     #[serde(rename = "checked")]
-    pub checked: usize,
+    pub check_count: usize,
     pub violated: bool,
 }
 
@@ -119,8 +119,8 @@ const INVARIANTS: [Invariant; 16] = [C1, C2, C3, C4, C5, C6, C7, C8, C9, C10, C1
 impl RunReport {
     pub(super) fn new(data: &ReportInput<'_>, capabilities: &Capabilities, leaders: &[LeaderChange]) -> Self {
         let records = &data.verdict.checker_input.history.records;
-        let offset_ms = |moment: Moment| ms_since(moment, data.started);
-        let calls = || records.iter().filter(|record| record.is_call());
+        let offset_ms = |moment: Moment| ms_since(moment, data.started_at);
+        let calls = || records.iter().filter(|record| record.is_api_call());
         let count_responses =
             |predicate: fn(&Response) -> bool| calls().filter(|record| predicate(&record.response)).count();
         let faults = data.plan_outcome.faults.iter().map(|completed_fault| FaultRow {
@@ -133,12 +133,12 @@ impl RunReport {
             phases_hit: phases_hit_by(completed_fault, data.phases),
             notes: completed_fault.notes.clone(),
         });
-        let cells = Coverage::cells().map(|cell| (cell, data.coverage.hits(cell))).filter(|(_, hits)| *hits > 0);
+        let cells = Coverage::all_cells().map(|cell| (cell, data.coverage.hits(cell))).filter(|(_, hits)| *hits > 0);
         let unsupported = capabilities.unsupported_faults().into_iter().map(|(fault, why)| (fault, why.to_owned()));
         let stalls = data.plan_outcome.stalls.iter();
         let completed = || records.iter().filter(|record| has_definite_response(record));
         let grant_gaps =
-            availability::find_gaps(records.iter().filter(|record| record.as_grant().is_some()), data.started);
+            availability::find_gaps(records.iter().filter(|record| record.as_grant().is_some()), data.started_at);
         Self {
             target: data.target_name.clone(),
             workload: data.options.workload,
@@ -154,19 +154,19 @@ impl RunReport {
             faults: faults.collect(),
             skipped_steps: data.plan_outcome.skipped_steps.clone(),
             unsupported_faults: unsupported.collect(),
-            leaders: leaders.iter().map(|change| (offset_ms(change.observed_at), change.leader)).collect(),
-            gaps: availability::find_gaps(completed(), data.started),
+            leader_changes: leaders.iter().map(|change| (offset_ms(change.observed_at), change.leader)).collect(),
+            gaps: availability::find_gaps(completed(), data.started_at),
             grant_gap_summary: GapSummary::from_gaps(&grant_gaps),
             grant_gaps,
-            exclusion: data.verdict.exclusion.clone(),
-            unguarded_lost_updates: data.verdict.unguarded_lost_updates,
+            mutual_exclusion: data.verdict.mutual_exclusion.clone(),
+            unfenced_lost_updates: data.verdict.unfenced_lost_updates,
             cpu_contention: data.cpu_contention,
-            stalls: stalls.map(|(from, until)| ServiceGap::between(*from, *until, data.started)).collect(),
-            by_second: availability::stats_by_second(completed(), data.started),
+            stalls: stalls.map(|(from, until)| ServiceGap::between(*from, *until, data.started_at)).collect(),
+            per_second_stats: availability::stats_by_second(completed(), data.started_at),
             invariants: INVARIANTS.iter().map(|invariant| invariant_row(*invariant, data)).collect(),
             violations: collect_violations(data),
-            fresh_grants_ms: data.verdict.time_to_fresh_grants.map(to_millis),
-            converged_ms: data.verdict.time_to_converge.map(to_millis),
+            time_to_new_grants_ms: data.verdict.time_to_new_grants.map(to_millis),
+            time_to_converge_ms: data.verdict.time_to_converge.map(to_millis),
             coverage: cells.collect(),
         }
     }
@@ -192,10 +192,10 @@ impl RunReport {
         let GapSummary { count, p50_ms, p99_ms, max_ms, .. } = self.grant_gap_summary;
         // Writing to a `String` cannot fail.
         let _ = write!(text, "{count} gaps without a grant: p50 {p50_ms} ms, p99 {p99_ms} ms, longest {max_ms} ms; ");
-        if let Some(exclusion) = &self.exclusion {
+        if let Some(exclusion) = &self.mutual_exclusion {
             let _ = write!(text, "{exclusion}; ");
         }
-        let fresh = self.fresh_grants_ms.map_or("never".to_owned(), |ms| format!("{ms} ms"));
+        let fresh = self.time_to_new_grants_ms.map_or("never".to_owned(), |ms| format!("{ms} ms"));
         let _ = write!(text, "fresh grants {fresh} after the last fault; {} violations", self.violations.len());
         text
     }
@@ -203,13 +203,13 @@ impl RunReport {
 
 /// Returns the milliseconds from `started` to `moment`, or 0 if `moment` is earlier.
 fn ms_since(moment: Moment, started: Moment) -> u64 {
-    to_millis(moment.since(started))
+    to_millis(moment.duration_since(started))
 }
 
 /// Returns whether the call completed and the cluster executed it.
 fn has_definite_response(record: &Record) -> bool {
     record.completed_at.is_some()
-        && record.is_call()
+        && record.is_api_call()
         && !matches!(record.response, Response::Unknown | Response::Failed { .. })
 }
 
@@ -220,7 +220,7 @@ fn invariant_row(invariant: Invariant, data: &ReportInput<'_>) -> InvariantRow {
     InvariantRow {
         name: name.to_owned(),
         rule: rule.trim_end_matches(')').to_owned(),
-        checked: report.checked(invariant),
+        check_count: report.checked_count(invariant),
         violated: report.violations().iter().any(|violation| violation.invariant == invariant),
     }
 }

@@ -17,14 +17,14 @@ use super::super::facts::{Facts, TokenHistory};
 use super::super::intervals::BusyIntervals;
 use super::leases::LeaseIndex;
 use super::model::{LeaseNumber, Operation, TokenNumber};
-use super::search::Interval;
+use super::search::TimedOperation;
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record, Response};
 
 /// The operations on one lock.
 #[derive(Debug, Default)]
 pub(super) struct LockHistory {
-    pub(super) intervals: Vec<Interval>,
+    pub(super) intervals: Vec<TimedOperation>,
     /// The lock's fencing tokens, indexed by `TokenNumber`.
     pub(super) tokens: Vec<u64>,
     /// Number of denials that an unobserved waiter or holder could explain.
@@ -32,25 +32,25 @@ pub(super) struct LockHistory {
 }
 
 /// A grant that appeared in the response to an acquire or a read.
-struct KnownGrant<'a> {
+struct ReportedGrant<'a> {
     token: u64,
     mode: Mode,
     lease: Option<&'a str>,
-    replaces: Option<u64>,
-    begin: Moment,
+    replaced_token: Option<u64>,
+    earliest_grant_time: Moment,
     /// Upper bound on the time of the grant.
-    granted_by: Moment,
+    latest_grant_time: Moment,
     token_history: Option<&'a TokenHistory<'a>>,
 }
 
-const FOREVER: Moment = Moment(u64::MAX);
+const END_OF_TIME: Moment = Moment(u64::MAX);
 
 pub(super) fn build_lock_history<'a>(
     facts: &'a Facts<'a>,
     leases: &LeaseIndex<'a>,
     records: &[&'a Record],
 ) -> LockHistory {
-    let known = known_grants(facts, records);
+    let known = reported_grants(facts, records);
     let mut builder = LockHistoryBuilder {
         facts,
         leases,
@@ -62,7 +62,7 @@ pub(super) fn build_lock_history<'a>(
     for (grant, superseded_at) in known.iter().zip(superseded_at) {
         builder.add_grant(grant, superseded_at);
     }
-    builder.leases();
+    builder.add_lease_operations();
     let blockers = unobserved_blockers(facts, leases, records);
     for record in records {
         builder.add_observation(record, &blockers);
@@ -71,49 +71,52 @@ pub(super) fn build_lock_history<'a>(
 }
 
 /// Returns all grants of the lock that any client observed, in token order.
-fn known_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<KnownGrant<'a>> {
-    let mut known: BTreeMap<u64, KnownGrant<'a>> = BTreeMap::new();
+fn reported_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<ReportedGrant<'a>> {
+    let mut known: BTreeMap<u64, ReportedGrant<'a>> = BTreeMap::new();
     for record in records {
-        let Some(((acquire, token, lease), granted_by)) = record.as_grant().zip(record.completed_at) else { continue };
-        let grant = known.entry(token).or_insert(KnownGrant {
+        let Some(((acquire, token, lease), latest_grant_time)) = record.as_grant().zip(record.completed_at) else {
+            continue;
+        };
+        let grant = known.entry(token).or_insert(ReportedGrant {
             token,
             mode: acquire.mode,
             lease: Some(lease),
-            replaces: acquire.replaces,
-            begin: record.invoked_at,
-            granted_by,
+            replaced_token: acquire.replaces,
+            earliest_grant_time: record.invoked_at,
+            latest_grant_time,
             token_history: facts.tokens.get(&token),
         });
-        (grant.begin, grant.granted_by) = (grant.begin.min(record.invoked_at), grant.granted_by.min(granted_by));
+        (grant.earliest_grant_time, grant.latest_grant_time) =
+            (grant.earliest_grant_time.min(record.invoked_at), grant.latest_grant_time.min(latest_grant_time));
     }
     for record in records {
         let Response::Read { holders, .. } = &record.response else { continue };
         let Some(completed_at) = record.completed_at else { continue };
         for holder in holders {
-            let grant = known.entry(holder.token).or_insert(KnownGrant {
+            let grant = known.entry(holder.token).or_insert(ReportedGrant {
                 token: holder.token,
                 mode: holder.mode,
                 lease: None,
-                replaces: None,
-                begin: Moment::default(),
-                granted_by: completed_at,
+                replaced_token: None,
+                earliest_grant_time: Moment::default(),
+                latest_grant_time: completed_at,
                 token_history: facts.tokens.get(&holder.token),
             });
-            grant.granted_by = grant.granted_by.min(completed_at);
+            grant.latest_grant_time = grant.latest_grant_time.min(completed_at);
         }
     }
     known.into_values().collect()
 }
 
 /// Returns, for each grant, the time by which it had ended because a later conflicting grant had completed.
-fn superseded_times(known: &[KnownGrant<'_>]) -> Vec<Option<Moment>> {
+fn superseded_times(known: &[ReportedGrant<'_>]) -> Vec<Option<Moment>> {
     let mut earliest: BTreeMap<Mode, Moment> = BTreeMap::new();
     let mut superseded_at = vec![None; known.len()];
     for (grant, superseded_at) in known.iter().zip(&mut superseded_at).rev() {
         let others = earliest.iter().filter(|(mode, _)| !are_compatible(**mode, grant.mode));
         *superseded_at = others.map(|(_, granted)| *granted).min();
-        let own = earliest.entry(grant.mode).or_insert(grant.granted_by);
-        *own = grant.granted_by.min(*own);
+        let own = earliest.entry(grant.mode).or_insert(grant.latest_grant_time);
+        *own = grant.latest_grant_time.min(*own);
     }
     superseded_at
 }
@@ -127,13 +130,13 @@ struct LockHistoryBuilder<'a, 'b> {
 }
 
 impl<'a> LockHistoryBuilder<'a, '_> {
-    fn add(&mut self, operation: Operation, begin: Moment, end: Option<Moment>) {
-        self.history.intervals.push(Interval { operation, begin, end });
+    fn add_operation(&mut self, operation: Operation, begin: Moment, end: Option<Moment>) {
+        self.history.intervals.push(TimedOperation { operation, begin, end });
     }
 
     /// Adds an operation that spans the duration of a completed call.
-    fn add_completed(&mut self, record: &Record, operation: Operation) {
-        self.add(operation, record.invoked_at, record.completed_at);
+    fn add_completed_call(&mut self, record: &Record, operation: Operation) {
+        self.add_operation(operation, record.invoked_at, record.completed_at);
     }
 
     fn lease_number(&mut self, lease: Option<&'a str>) -> LeaseNumber {
@@ -143,24 +146,26 @@ impl<'a> LockHistoryBuilder<'a, '_> {
     }
 
     /// Adds the operations for a grant and for the ways in which it may have ended.
-    fn add_grant(&mut self, grant: &KnownGrant<'a>, superseded_at: Option<Moment>) {
+    fn add_grant(&mut self, grant: &ReportedGrant<'a>, superseded_at: Option<Moment>) {
         let token = self.token_numbers[&grant.token];
-        let replaces = grant.replaces.and_then(|replaced| self.token_numbers.get(&replaced).copied());
+        let replaces = grant.replaced_token.and_then(|replaced| self.token_numbers.get(&replaced).copied());
         let lease = self.lease_number(grant.lease);
         let operation = Operation::Grant { token, mode: grant.mode, lease, replaces };
-        self.add(operation, grant.begin, Some(grant.granted_by));
-        let mut earliest_end = grant.lease.map_or(grant.begin, |lease| self.leases.earliest_expiry(lease, grant.begin));
+        self.add_operation(operation, grant.earliest_grant_time, Some(grant.latest_grant_time));
+        let mut earliest_end = grant
+            .lease
+            .map_or(grant.earliest_grant_time, |lease| self.leases.earliest_expiry(lease, grant.earliest_grant_time));
         let (mut known_end, mut released) = (false, false);
         for &record in grant.token_history.into_iter().flat_map(|history| &history.release_calls) {
             match (&record.call, &record.response) {
                 (Call::Release(_) | Call::ForceRelease(_), Response::Released(true)) => {
                     // Two calls may both report success, but the grant was released only once.
                     if released {
-                        self.add_completed(record, Operation::IsNotHolder(token));
+                        self.add_completed_call(record, Operation::ObserveNonHolder(token));
                     } else {
                         let first =
                             grant.token_history.map_or(record, |history| history.earliest_possible_release(record));
-                        self.add(Operation::Release(token), first.invoked_at, record.completed_at);
+                        self.add_operation(Operation::Release(token), first.invoked_at, record.completed_at);
                     }
                     (known_end, released) = (true, true);
                 }
@@ -170,29 +175,29 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                 (_, response) => {
                     earliest_end = earliest_end.min(record.invoked_at);
                     if *response == Response::Released(false) {
-                        self.add_completed(record, Operation::IsNotHolder(token));
+                        self.add_completed_call(record, Operation::ObserveNonHolder(token));
                     }
                 }
             }
         }
-        earliest_end = earliest_end.min(grant.lease.map_or(FOREVER, |lease| self.leases.earliest_close(lease)));
+        earliest_end = earliest_end.min(grant.lease.map_or(END_OF_TIME, |lease| self.leases.earliest_close(lease)));
         if !known_end {
-            self.add(Operation::EndGrant(token), earliest_end, superseded_at.map(|at| at.max(earliest_end)));
+            self.add_operation(Operation::EndGrant(token), earliest_end, superseded_at.map(|at| at.max(earliest_end)));
         }
     }
 
     /// Adds the closes and renewals of the leases that held the lock.
-    fn leases(&mut self) {
+    fn add_lease_operations(&mut self) {
         for (lease, number) in self.lease_numbers.clone() {
             let Some(lease_facts) = self.leases.get(lease) else { continue };
             for record in &lease_facts.successful_closes {
-                self.add_completed(record, Operation::CloseLease(number));
+                self.add_completed_call(record, Operation::CloseLease(number));
             }
             for record in &lease_facts.failed_renewals {
-                self.add_completed(record, Operation::LeaseGone(number));
+                self.add_completed_call(record, Operation::LeaseGone(number));
             }
             for record in &lease_facts.single_lock_renewals {
-                self.add_completed(record, Operation::LeaseAlive(number));
+                self.add_completed_call(record, Operation::LeaseAlive(number));
             }
         }
     }
@@ -204,29 +209,30 @@ impl<'a> LockHistoryBuilder<'a, '_> {
             (Call::Get, Response::Read { holders, .. }) => {
                 let shown: BTreeSet<TokenNumber> =
                     holders.iter().map(|holder| self.token_numbers[&holder.token]).collect();
-                self.add_completed(record, Operation::Read(shown.into_iter().collect()));
+                self.add_completed_call(record, Operation::Read(shown.into_iter().collect()));
             }
             (Call::SetValue { token, .. }, Response::ValueSet { .. }) => {
                 if let Some(token) = self.token_numbers.get(token) {
-                    self.add_completed(record, Operation::IsHolder(*token));
+                    self.add_completed_call(record, Operation::ObserveHolder(*token));
                 }
             }
             (Call::AssumeHeld { token }, _) => {
                 // Skip the assumption if a call that ends the grant had already started: the holder only finds out
                 // later.
                 let token_history = self.facts.tokens.get(token);
-                let release_calls = token_history.into_iter().flat_map(|history| self.facts.ending_calls(history));
+                let release_calls =
+                    token_history.into_iter().flat_map(|history| self.facts.calls_ending_grant(history));
                 if let Some(number) = self.token_numbers.get(token)
                     && release_calls.map(|record| record.invoked_at).min().is_none_or(|first| first > record.invoked_at)
                 {
-                    self.add_completed(record, Operation::IsHolder(*number));
+                    self.add_completed_call(record, Operation::ObserveHolder(*number));
                 }
             }
             (Call::Acquire(acquire), Response::Held) if is_single_try_lock(acquire) => {
                 if blockers.overlaps(record.invoked_at, completed_at) {
                     self.history.skipped_denials += 1;
                 } else {
-                    self.add_completed(record, Operation::Denied(acquire.mode));
+                    self.add_completed_call(record, Operation::Denied(acquire.mode));
                 }
             }
             _ => {}
@@ -247,17 +253,17 @@ fn unobserved_blockers(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&R
         let until = match &record.response {
             // Until it was granted, the request was either waiting or not blocking at all. Its lock delay may
             // follow the grant.
-            Response::Granted { .. } if acquire.lock_delay_ms > 0 => FOREVER,
-            Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(FOREVER),
+            Response::Granted { .. } if acquire.lock_delay_ms > 0 => END_OF_TIME,
+            Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(END_OF_TIME),
             Response::Granted { .. } => continue,
             Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => continue,
             Response::Held | Response::Deadlock | Response::WaitEnded | Response::Failed { .. } => {
-                record.completed_at.unwrap_or(FOREVER)
+                record.completed_at.unwrap_or(END_OF_TIME)
             }
             // The lease may have expired and started the lock delay.
-            _ if acquire.lock_delay_ms > 0 => FOREVER,
-            Response::Ended { .. } => record.completed_at.unwrap_or(FOREVER),
-            _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(FOREVER),
+            _ if acquire.lock_delay_ms > 0 => END_OF_TIME,
+            Response::Ended { .. } => record.completed_at.unwrap_or(END_OF_TIME),
+            _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(END_OF_TIME),
         };
         blockers.push((record.invoked_at, until));
     }
@@ -266,10 +272,10 @@ fn unobserved_blockers(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&R
     let delayed = |record: &&&Record| {
         let replaced = record.as_grant().and_then(|(acquire, ..)| acquire.replaces);
         replaced.is_some_and(|replaced| {
-            let before = facts.tokens.get(&replaced).and_then(|history| history.acquire()?.as_grant());
+            let before = facts.tokens.get(&replaced).and_then(|history| history.first_acquire()?.as_grant());
             before.is_none_or(|(before, ..)| before.lock_delay_ms > 0 || before.replaces.is_some())
         })
     };
-    blockers.extend(records.iter().filter(delayed).map(|record| (record.invoked_at, FOREVER)));
+    blockers.extend(records.iter().filter(delayed).map(|record| (record.invoked_at, END_OF_TIME)));
     BusyIntervals::new(blockers)
 }

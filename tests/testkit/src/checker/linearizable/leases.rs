@@ -56,19 +56,19 @@ impl<'a> LeaseIndex<'a> {
 
 impl<'a> LeaseFacts<'a> {
     fn from_history(lease_history: &LeaseHistory<'a>) -> Self {
-        let LeaseHistory { extensions, closes, guaranteed_until } = lease_history;
+        let LeaseHistory { extending_calls, close_calls, guaranteed_until } = lease_history;
         let mut lease = Self { guaranteed_until: guaranteed_until.map(|(until, _)| until), ..Self::default() };
         // The acquire that created a lease specifies its number of locks. A session can hold any number.
-        let mut grants = extensions.iter().filter_map(|record| record.as_grant());
+        let mut grants = extending_calls.iter().filter_map(|record| record.as_grant());
         let is_single_lock = grants.any(|(acquire, ..)| acquire.lock_count == 1);
-        for record in extensions {
+        for record in extending_calls {
             match (&record.call, &record.response) {
                 (Call::Renew(_), Response::LeaseGone) => lease.failed_renewals.push(record),
                 (Call::Renew(_), Response::Renewed { .. }) if is_single_lock => lease.single_lock_renewals.push(record),
                 _ => {}
             }
         }
-        for record in closes {
+        for record in close_calls {
             match record.response {
                 Response::Closed(true) => lease.successful_closes.push(record),
                 Response::Failed { .. } => {}

@@ -16,7 +16,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use self::leases::LeaseIndex;
-use self::search::{Interval, SearchResult};
+use self::search::{SearchResult, TimedOperation};
 use super::facts::Facts;
 use super::report::{Invariant::Linearizable, Report};
 use crate::history::Record;
@@ -24,9 +24,9 @@ use crate::history::Record;
 /// Number of states that the search may visit per operation on a lock.
 const STATES_PER_OPERATION_MAX: usize = 64;
 /// Lower bound on the state budget for a lock.
-const STATES_MIN: usize = 100_000;
+const STATE_BUDGET_MIN: usize = 100_000;
 /// Upper bound on the state budget for a lock. Each state takes 16 bytes plus the overhead of the hash set.
-const STATES_MAX: usize = 4_000_000;
+const STATE_BUDGET_MAX: usize = 4_000_000;
 /// Percentage of locks for which the search may exhaust its budget.
 const UNDECIDED_PERCENT_MAX: usize = 1;
 
@@ -41,7 +41,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let history = history::build_lock_history(facts, &leases, &records);
         report.record_skipped(Linearizable, history.skipped_denials);
         let intervals = &history.intervals;
-        let states_max = (intervals.len() * STATES_PER_OPERATION_MAX).clamp(STATES_MIN, STATES_MAX);
+        let states_max = (intervals.len() * STATES_PER_OPERATION_MAX).clamp(STATE_BUDGET_MIN, STATE_BUDGET_MAX);
         match search::search(intervals, states_max) {
             SearchResult::Undecided => {
                 undecided.push(lock);
@@ -64,7 +64,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-fn describe_violation(lock: &str, tokens: &[u64], stuck: &Interval, holders: &[u32]) -> String {
+fn describe_violation(lock: &str, tokens: &[u64], stuck: &TimedOperation, holders: &[u32]) -> String {
     let holders: Vec<u64> = holders.iter().map(|number| tokens[*number as usize]).collect();
     format!(
         "{lock}: no order has a place for {} between {} and {}; where the search came furthest, the lock was held by tokens \

@@ -26,9 +26,9 @@ pub(super) enum Operation {
     /// The lease or session was closed.
     CloseLease(LeaseNumber),
     /// The token was observed to hold the lock.
-    IsHolder(TokenNumber),
+    ObserveHolder(TokenNumber),
     /// The token was observed to no longer hold the lock.
-    IsNotHolder(TokenNumber),
+    ObserveNonHolder(TokenNumber),
     /// A lease that covers only this lock was reported as alive.
     LeaseAlive(LeaseNumber),
     /// The lease or session was reported as gone.
@@ -51,8 +51,8 @@ impl Operation {
             Self::EndGrant(ended) => format!("the end of token {}", token(ended)),
             Self::Release(released) => format!("the release of token {}", token(released)),
             Self::CloseLease(_) => "the closing of a lease".to_owned(),
-            Self::IsHolder(holder) => format!("token {}, which was said to hold it,", token(holder)),
-            Self::IsNotHolder(holder) => format!("token {}, which was said not to hold it,", token(holder)),
+            Self::ObserveHolder(holder) => format!("token {}, which was said to hold it,", token(holder)),
+            Self::ObserveNonHolder(holder) => format!("token {}, which was said not to hold it,", token(holder)),
             Self::LeaseAlive(_) => "a renewal that found its lease alive".to_owned(),
             Self::LeaseGone(_) => "a renewal that found its lease gone".to_owned(),
             Self::Denied(mode) => format!("a refused try ({mode:?})"),
@@ -67,16 +67,16 @@ impl Operation {
             Self::Grant { mode, .. } => !matches!((mode, holder.mode), (Mode::Shared, Mode::Shared)),
             Self::Read(shown) => !shown.contains(&holder.token),
             Self::LeaseGone(lease) | Self::CloseLease(lease) => holder.lease == *lease,
-            Self::IsNotHolder(token) | Self::EndGrant(token) => holder.token == *token,
-            Self::Release(_) | Self::IsHolder(_) | Self::LeaseAlive(_) | Self::Denied(_) => false,
+            Self::ObserveNonHolder(token) | Self::EndGrant(token) => holder.token == *token,
+            Self::Release(_) | Self::ObserveHolder(_) | Self::LeaseAlive(_) | Self::Denied(_) => false,
         }
     }
 
     pub(super) fn is_read_only(&self) -> bool {
         match self {
             Self::Grant { .. } | Self::EndGrant(_) | Self::Release(_) | Self::CloseLease(_) => false,
-            Self::IsHolder(_)
-            | Self::IsNotHolder(_)
+            Self::ObserveHolder(_)
+            | Self::ObserveNonHolder(_)
             | Self::LeaseAlive(_)
             | Self::LeaseGone(_)
             | Self::Denied(_)
@@ -108,16 +108,20 @@ impl LockModel {
                 if *token != self.next_token || replaces.is_some_and(|replaced| !self.is_held_by(replaced)) {
                     return None;
                 }
-                let mut after = self.without(|holder| Some(holder.token) == *replaces);
+                let mut after = self.without_holders(|holder| Some(holder.token) == *replaces);
                 after.can_grant(*mode).then(|| {
                     after.holders.push(Holder { token: *token, mode: *mode, lease: *lease });
                     after.next_token += 1;
                     after
                 })
             }
-            Operation::EndGrant(token) => (*token < self.next_token).then(|| self.without(|held| held.token == *token)),
-            Operation::Release(token) => self.is_held_by(*token).then(|| self.without(|holder| holder.token == *token)),
-            Operation::CloseLease(lease) => Some(self.without(|holder| holder.lease == *lease)),
+            Operation::EndGrant(token) => {
+                (*token < self.next_token).then(|| self.without_holders(|held| held.token == *token))
+            }
+            Operation::Release(token) => {
+                self.is_held_by(*token).then(|| self.without_holders(|holder| holder.token == *token))
+            }
+            Operation::CloseLease(lease) => Some(self.without_holders(|holder| holder.lease == *lease)),
             observation => self.is_consistent_with(observation).then(|| self.clone()),
         }
     }
@@ -125,8 +129,8 @@ impl LockModel {
     /// Returns whether a read-only operation matches the current state. Always returns false for other operations.
     pub(super) fn is_consistent_with(&self, observation: &Operation) -> bool {
         match observation {
-            Operation::IsHolder(token) => self.is_held_by(*token),
-            Operation::IsNotHolder(token) => self.has_ended(*token),
+            Operation::ObserveHolder(token) => self.is_held_by(*token),
+            Operation::ObserveNonHolder(token) => self.has_grant_ended(*token),
             Operation::LeaseAlive(lease) => self.holders.iter().any(|holder| holder.lease == *lease),
             Operation::LeaseGone(lease) => self.holders.iter().all(|holder| holder.lease != *lease),
             Operation::Denied(mode) => !self.can_grant(*mode),
@@ -138,7 +142,7 @@ impl LockModel {
     }
 
     /// Returns whether the grant was made and has ended, so that ending it again can never have an effect.
-    pub(super) fn has_ended(&self, token: TokenNumber) -> bool {
+    pub(super) fn has_grant_ended(&self, token: TokenNumber) -> bool {
         token < self.next_token && !self.is_held_by(token)
     }
 
@@ -159,7 +163,7 @@ impl LockModel {
         self.tokens().any(|holder| holder == token)
     }
 
-    fn without(&self, is_removed: impl Fn(&Holder) -> bool) -> Self {
+    fn without_holders(&self, is_removed: impl Fn(&Holder) -> bool) -> Self {
         let holders = self.holders.iter().filter(|holder| !is_removed(holder)).copied().collect();
         Self { holders, next_token: self.next_token }
     }

@@ -7,13 +7,13 @@ use rand::{Rng, SeedableRng};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
 use super::model::{LockModel, Operation};
-use super::search::{Interval, SearchResult, search};
+use super::search::{SearchResult, TimedOperation, search};
 use crate::clock::Moment;
 
 #[derive(Clone)]
-struct Spec(LockModel);
+struct LockSpec(LockModel);
 
-impl SequentialSpec for Spec {
+impl SequentialSpec for LockSpec {
     type Op = Operation;
     type Ret = ();
 
@@ -32,14 +32,14 @@ impl SequentialSpec for Spec {
     }
 }
 
-fn is_linearizable_by_stateright(intervals: &[Interval]) -> bool {
+fn is_linearizable_by_stateright(intervals: &[TimedOperation]) -> bool {
     let mut events: Vec<(Moment, bool, usize)> = Vec::new();
     for (operation, interval) in intervals.iter().enumerate() {
         events.push((interval.begin, false, operation));
         events.extend(interval.end.map(|end| (end, true, operation)));
     }
     events.sort_unstable();
-    let mut tester = LinearizabilityTester::new(Spec(LockModel::default()));
+    let mut tester = LinearizabilityTester::new(LockSpec(LockModel::default()));
     for (_, ends, operation) in events {
         let recorded = if ends {
             tester.on_return(operation, ()).map(drop)
@@ -60,7 +60,7 @@ fn random_mode(random: &mut StdRng) -> Mode {
 }
 
 /// Generates a short, plausible history that may or may not be linearizable.
-fn random_history(random: &mut StdRng) -> Vec<Interval> {
+fn random_history(random: &mut StdRng) -> Vec<TimedOperation> {
     let grants = random.random_range(1..=3_u32);
     let mut intervals = Vec::new();
     let random_interval = |random: &mut StdRng, around: u64, open: bool| {
@@ -74,7 +74,7 @@ fn random_history(random: &mut StdRng) -> Vec<Interval> {
         let lease = replaces.unwrap_or(token);
         let grant = Operation::Grant { token, mode: random_mode(random), lease, replaces };
         let (begin, end) = random_interval(random, at, false);
-        intervals.push(Interval { operation: grant, begin, end });
+        intervals.push(TimedOperation { operation: grant, begin, end });
         let end_operation = match random.random_range(0..5) {
             0 => Operation::Release(token),
             1 => Operation::CloseLease(token),
@@ -82,13 +82,13 @@ fn random_history(random: &mut StdRng) -> Vec<Interval> {
         };
         let open = matches!(end_operation, Operation::EndGrant(_)) && random.random_bool(0.5);
         let (begin, end) = random_interval(random, at + 8, open);
-        intervals.push(Interval { operation: end_operation, begin, end });
+        intervals.push(TimedOperation { operation: end_operation, begin, end });
     }
     for _ in 0..random.random_range(0..=3) {
         let token = random.random_range(0..grants);
         let observation = match random.random_range(0..7) {
-            0 => Operation::IsHolder(token),
-            1 => Operation::IsNotHolder(token),
+            0 => Operation::ObserveHolder(token),
+            1 => Operation::ObserveNonHolder(token),
             2 => Operation::LeaseAlive(token),
             3 => Operation::LeaseGone(token),
             4 => Operation::Denied(random_mode(random)),
@@ -97,7 +97,7 @@ fn random_history(random: &mut StdRng) -> Vec<Interval> {
         };
         let around = random.random_range(5..u64::from(grants) * 10 + 20);
         let (begin, end) = random_interval(random, around, false);
-        intervals.push(Interval { operation: observation, begin, end });
+        intervals.push(TimedOperation { operation: observation, begin, end });
     }
     intervals
 }

@@ -21,7 +21,7 @@ use crate::clock::Moment;
 
 /// An operation and the interval in which it may have taken effect.
 #[derive(Debug, Clone)]
-pub(super) struct Interval {
+pub(super) struct TimedOperation {
     pub(super) operation: Operation,
     pub(super) begin: Moment,
     /// `None` if the operation may take effect at any time from `begin` on, or never.
@@ -44,34 +44,34 @@ pub(super) enum SearchResult {
 /// The start or end of an operation, in a doubly linked list ordered by time. Linearized operations are unlinked.
 #[derive(Debug, Clone, Copy)]
 struct Event {
-    operation: usize,
+    operation_index: usize,
     is_begin: bool,
     previous: usize,
     next: usize,
 }
 
 /// The sentinel of the list. Its `next` is the first event.
-const HEAD: usize = 0;
+const HEAD_INDEX: usize = 0;
 
 struct Search<'a> {
-    intervals: &'a [Interval],
+    intervals: &'a [TimedOperation],
     events: Vec<Event>,
     /// The index of each operation's end in `events`.
     end_events: Vec<usize>,
-    lock: LockModel,
+    model: LockModel,
     /// Number of operations that must still be linearized.
-    remaining: usize,
+    remaining_operations: usize,
     /// Hash of the set of linearized operations.
     linearized_hash: u128,
-    visited: HashSet<u128>,
+    visited_states: HashSet<u128>,
     frames: Vec<SearchFrame>,
 }
 
 /// A backtracking point: one linearized operation that changed the lock.
 struct SearchFrame {
-    event: usize,
+    event_index: usize,
     pass: SearchPass,
-    lock_before: LockModel,
+    model_before: LockModel,
     /// The read-only operations that were linearized right after this one.
     observations: Vec<usize>,
 }
@@ -86,25 +86,26 @@ enum SearchPass {
 }
 
 /// Searches for a linearization of the operations, visiting at most `states_max` states.
-pub(super) fn search(intervals: &[Interval], states_max: usize) -> SearchResult {
+pub(super) fn search(intervals: &[TimedOperation], states_max: usize) -> SearchResult {
     let mut search = Search::new(intervals);
     let mut furthest = (usize::MAX, 0, Vec::new());
     search.linearize_observations();
-    let (mut at, mut pass) = (search.events[HEAD].next, SearchPass::NonReleasing);
+    let (mut at, mut pass) = (search.events[HEAD_INDEX].next, SearchPass::NonReleasing);
     loop {
-        if search.remaining == 0 {
+        if search.remaining_operations == 0 {
             return SearchResult::Linearizable;
         }
         let event = search.events[at];
-        if at != HEAD && event.is_begin {
-            let operation = &search.intervals[event.operation].operation;
-            let next = if search.is_candidate(event.operation, pass) { search.lock.apply(operation) } else { None };
-            if let Some(next) = next.filter(|next| search.mark_visited(event.operation, next)) {
-                if search.visited.len() >= states_max {
+        if at != HEAD_INDEX && event.is_begin {
+            let operation = &search.intervals[event.operation_index].operation;
+            let next =
+                if search.is_candidate(event.operation_index, pass) { search.model.apply(operation) } else { None };
+            if let Some(next) = next.filter(|next| search.mark_visited(event.operation_index, next)) {
+                if search.visited_states.len() >= states_max {
                     return SearchResult::Undecided;
                 }
                 search.linearize(at, pass, next);
-                (at, pass) = (search.events[HEAD].next, SearchPass::NonReleasing);
+                (at, pass) = (search.events[HEAD_INDEX].next, SearchPass::NonReleasing);
             } else {
                 at = event.next;
             }
@@ -112,12 +113,12 @@ pub(super) fn search(intervals: &[Interval], states_max: usize) -> SearchResult 
         }
         // Reached the end of an operation that is not linearized yet, or the end of the list.
         if matches!(pass, SearchPass::NonReleasing) {
-            (at, pass) = (search.events[HEAD].next, SearchPass::Releasing { blocked_event: at });
+            (at, pass) = (search.events[HEAD_INDEX].next, SearchPass::Releasing { blocked_event: at });
             continue;
         }
         // Both passes failed, so backtrack.
-        if at != HEAD && search.remaining < furthest.0 {
-            furthest = (search.remaining, event.operation, search.lock.tokens().collect());
+        if at != HEAD_INDEX && search.remaining_operations < furthest.0 {
+            furthest = (search.remaining_operations, event.operation_index, search.model.tokens().collect());
         }
         let Some((back, previous_pass)) = search.backtrack() else {
             let (_, stuck_operation, holders) = furthest;
@@ -128,31 +129,32 @@ pub(super) fn search(intervals: &[Interval], states_max: usize) -> SearchResult 
 }
 
 impl<'a> Search<'a> {
-    fn new(intervals: &'a [Interval]) -> Self {
+    fn new(intervals: &'a [TimedOperation]) -> Self {
         // At equal times, starts sort before ends, so the operations count as concurrent.
         let mut order: Vec<(Moment, bool, usize)> = Vec::with_capacity(2 * intervals.len());
-        for (operation, interval) in intervals.iter().enumerate() {
-            order.push((interval.begin, false, operation));
+        for (operation_index, interval) in intervals.iter().enumerate() {
+            order.push((interval.begin, false, operation_index));
             let end = interval.end.unwrap_or(Moment(u64::MAX));
-            order.push((end.max(interval.begin), true, operation));
+            order.push((end.max(interval.begin), true, operation_index));
         }
         order.sort_unstable();
         let mut end_events = vec![0; intervals.len()];
-        let mut events = vec![Event { operation: usize::MAX, is_begin: false, previous: HEAD, next: HEAD }];
-        for (_, ends, operation) in order {
+        let mut events =
+            vec![Event { operation_index: usize::MAX, is_begin: false, previous: HEAD_INDEX, next: HEAD_INDEX }];
+        for (_, ends, operation_index) in order {
             let at = events.len();
             if ends {
-                end_events[operation] = at;
+                end_events[operation_index] = at;
             }
-            events.push(Event { operation, is_begin: !ends, previous: at - 1, next: at + 1 });
+            events.push(Event { operation_index, is_begin: !ends, previous: at - 1, next: at + 1 });
         }
         let last = events.len() - 1;
-        events[last].next = HEAD;
-        events[HEAD].previous = last;
-        events[HEAD].next = if last == HEAD { HEAD } else { HEAD + 1 };
-        let remaining = intervals.iter().filter(|interval| interval.end.is_some()).count();
-        let (lock, visited, frames) = (LockModel::default(), HashSet::new(), Vec::new());
-        Self { intervals, events, end_events, lock, remaining, linearized_hash: 0, visited, frames }
+        events[last].next = HEAD_INDEX;
+        events[HEAD_INDEX].previous = last;
+        events[HEAD_INDEX].next = if last == HEAD_INDEX { HEAD_INDEX } else { HEAD_INDEX + 1 };
+        let remaining_operations = intervals.iter().filter(|interval| interval.end.is_some()).count();
+        let (model, visited_states, frames) = (LockModel::default(), HashSet::new(), Vec::new());
+        Self { intervals, events, end_events, model, remaining_operations, linearized_hash: 0, visited_states, frames }
     }
 
     /// Returns whether the operation should be tried in this pass.
@@ -164,7 +166,7 @@ impl<'a> Search<'a> {
         };
         let releases_holder = match &self.intervals[operation].operation {
             // A lease may have been closed before it held anything.
-            Operation::CloseLease(_) => self.lock.holders().any(is_released),
+            Operation::CloseLease(_) => self.model.holders().any(is_released),
             Operation::EndGrant(_) | Operation::Release(_) => true,
             _ => false,
         };
@@ -172,8 +174,8 @@ impl<'a> Search<'a> {
             SearchPass::NonReleasing => !releases_holder,
             SearchPass::Releasing { .. } if !releases_holder => false,
             SearchPass::Releasing { blocked_event } => {
-                (blocked_event != HEAD && self.events[blocked_event].operation == operation)
-                    || self.lock.holders().any(|holder| is_released(holder) && self.is_blocking(holder, blocked_event))
+                (blocked_event != HEAD_INDEX && self.events[blocked_event].operation_index == operation)
+                    || self.model.holders().any(|holder| is_released(holder) && self.is_blocking(holder, blocked_event))
             }
         }
     }
@@ -181,18 +183,18 @@ impl<'a> Search<'a> {
     /// Returns whether `holder` may block the operation that ends at `blocked_event`, a read-only operation that starts
     /// before it, or the next grant.
     fn is_blocking(&self, holder: &Holder, blocked_event: usize) -> bool {
-        let is_blocked = |operation: usize| self.intervals[operation].operation.is_blocked_by(holder);
-        if blocked_event != HEAD && is_blocked(self.events[blocked_event].operation) {
+        let is_blocked = |operation_index: usize| self.intervals[operation_index].operation.is_blocked_by(holder);
+        if blocked_event != HEAD_INDEX && is_blocked(self.events[blocked_event].operation_index) {
             return true;
         }
-        let mut at = self.events[HEAD].next;
+        let mut at = self.events[HEAD_INDEX].next;
         while at != blocked_event {
-            let Event { operation, next, .. } = self.events[at];
-            let is_relevant = match self.intervals[operation].operation {
-                Operation::Grant { token, .. } => token == self.lock.next_token(),
+            let Event { operation_index, next, .. } = self.events[at];
+            let is_relevant = match self.intervals[operation_index].operation {
+                Operation::Grant { token, .. } => token == self.model.next_token(),
                 ref other => other.is_read_only(),
             };
-            if is_relevant && is_blocked(operation) {
+            if is_relevant && is_blocked(operation_index) {
                 return true;
             }
             at = next;
@@ -202,47 +204,47 @@ impl<'a> Search<'a> {
 
     /// Records the state that results from linearizing the operation. Returns whether that state is new.
     fn mark_visited(&mut self, operation: usize, next: &LockModel) -> bool {
-        let holders = next.tokens().fold(0, |sum, token| sum ^ hash_member(token.into(), 1));
-        self.visited.insert((self.linearized_hash ^ hash_member(operation as u64, 0)) ^ holders)
+        let holders = next.tokens().fold(0, |sum, token| sum ^ hash_set_element(token.into(), 1));
+        self.visited_states.insert((self.linearized_hash ^ hash_set_element(operation as u64, 0)) ^ holders)
     }
 
     /// Linearizes an operation that changes the lock, followed by all read-only operations that match the new state.
-    fn linearize(&mut self, event: usize, pass: SearchPass, next: LockModel) {
-        self.lift(event);
-        let lock_before = std::mem::replace(&mut self.lock, next);
+    fn linearize(&mut self, event_index: usize, pass: SearchPass, next: LockModel) {
+        self.unlink_operation(event_index);
+        let model_before = std::mem::replace(&mut self.model, next);
         let observations = self.linearize_observations();
-        self.frames.push(SearchFrame { event, pass, lock_before, observations });
+        self.frames.push(SearchFrame { event_index, pass, model_before, observations });
     }
 
     /// Undoes the last change and returns its event and pass, or `None` if there is nothing to undo.
     fn backtrack(&mut self) -> Option<(usize, SearchPass)> {
         let frame = self.frames.pop()?;
         for observation in frame.observations.into_iter().rev() {
-            self.unlift(observation);
+            self.relink_operation(observation);
         }
-        self.unlift(frame.event);
-        self.lock = frame.lock_before;
-        Some((frame.event, frame.pass))
+        self.relink_operation(frame.event_index);
+        self.model = frame.model_before;
+        Some((frame.event_index, frame.pass))
     }
 
     /// Linearizes every pending operation that changes nothing and matches the current state.
     fn linearize_observations(&mut self) -> Vec<usize> {
         let mut linearized = Vec::new();
-        let mut at = self.events[HEAD].next;
-        while at != HEAD && self.events[at].is_begin {
-            let Event { operation, .. } = self.events[at];
-            let is_consistent = match &self.intervals[operation].operation {
-                Operation::EndGrant(token) => self.lock.has_ended(*token),
-                observation => observation.is_read_only() && self.lock.is_consistent_with(observation),
+        let mut at = self.events[HEAD_INDEX].next;
+        while at != HEAD_INDEX && self.events[at].is_begin {
+            let Event { operation_index, .. } = self.events[at];
+            let is_consistent = match &self.intervals[operation_index].operation {
+                Operation::EndGrant(token) => self.model.has_grant_ended(*token),
+                observation => observation.is_read_only() && self.model.is_consistent_with(observation),
             };
             if is_consistent {
-                self.lift(at);
+                self.unlink_operation(at);
                 linearized.push(at);
             }
             // An unlinked event still points to its successor. Skip the successor if it is the operation's own end,
             // which was unlinked too.
             at = self.events[at].next;
-            if is_consistent && at == self.end_events[operation] {
+            if is_consistent && at == self.end_events[operation_index] {
                 at = self.events[at].next;
             }
         }
@@ -250,10 +252,10 @@ impl<'a> Search<'a> {
     }
 
     /// Unlinks both events of an operation from the list.
-    fn lift(&mut self, begin: usize) {
-        let operation = self.events[begin].operation;
-        self.linearized_hash ^= hash_member(operation as u64, 0);
-        self.remaining -= usize::from(self.intervals[operation].end.is_some());
+    fn unlink_operation(&mut self, begin: usize) {
+        let operation = self.events[begin].operation_index;
+        self.linearized_hash ^= hash_set_element(operation as u64, 0);
+        self.remaining_operations -= usize::from(self.intervals[operation].end.is_some());
         for event in [begin, self.end_events[operation]] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = next;
@@ -261,11 +263,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Relinks an operation. Calls must be made in the reverse order of [`Self::lift`].
-    fn unlift(&mut self, begin: usize) {
-        let operation = self.events[begin].operation;
-        self.linearized_hash ^= hash_member(operation as u64, 0);
-        self.remaining += usize::from(self.intervals[operation].end.is_some());
+    /// Relinks an operation. Calls must be made in the reverse order of [`Self::unlink_operation`].
+    fn relink_operation(&mut self, begin: usize) {
+        let operation = self.events[begin].operation_index;
+        self.linearized_hash ^= hash_set_element(operation as u64, 0);
+        self.remaining_operations += usize::from(self.intervals[operation].end.is_some());
         for event in [self.end_events[operation], begin] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = event;
@@ -275,7 +277,7 @@ impl<'a> Search<'a> {
 }
 
 /// Hashes one member of a set. The hash of the set is the XOR of its members' hashes.
-fn hash_member(value: u64, kind: u64) -> u128 {
+fn hash_set_element(value: u64, kind: u64) -> u128 {
     // Two rounds of SplitMix64 with different seeds.
     let scramble = |seed: u64| {
         let mut x = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);

@@ -10,37 +10,37 @@ const EXCLUSIVE: Mode = Mode::Exclusive;
 const SHARED: Mode = Mode::Shared;
 
 /// Token 1 is granted and released, and then token 2 is granted.
-fn two_successive_holders(second_completed: u64) -> Fixture {
-    Fixture::default().granted("a", 1, 0, 10).released("a", 1, 50, 60).granted("a", 2, 15, second_completed)
+fn successive_holders_fixture(second_completed: u64) -> Fixture {
+    Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 50, 60).with_grant("a", 2, 15, second_completed)
 }
 
 #[test]
 fn successive_holders_are_linearizable() {
-    two_successive_holders(55)
-        .read("a", 5, 20, 0, &[(1, EXCLUSIVE)])
-        .read("a", 54, 57, 0, &[])
+    successive_holders_fixture(55)
+        .with_read("a", 5, 20, 0, &[(1, EXCLUSIVE)])
+        .with_read("a", 54, 57, 0, &[])
         .assert_holds(Linearizable);
 }
 
 #[test]
 fn double_grant_is_detected() {
-    two_successive_holders(40)
+    successive_holders_fixture(40)
         .assert_violated(Linearizable, &["Linearizable", "default/a", "token 2", "0.040000 s", "held by tokens [1]"]);
 }
 
 #[test]
 fn stale_read_is_detected() {
-    two_successive_holders(55)
-        .read("a", 61, 70, 0, &[(1, EXCLUSIVE)])
+    successive_holders_fixture(55)
+        .with_read("a", 61, 70, 0, &[(1, EXCLUSIVE)])
         .assert_violated(Linearizable, &["read of tokens [1]", "0.061000 s"]);
-    two_successive_holders(55).read("a", 61, 70, 0, &[]).assert_violated(Linearizable, &["read of tokens []"]);
-    two_successive_holders(55).read("a", 61, 70, 0, &[(2, EXCLUSIVE)]).assert_holds(Linearizable);
+    successive_holders_fixture(55).with_read("a", 61, 70, 0, &[]).assert_violated(Linearizable, &["read of tokens []"]);
+    successive_holders_fixture(55).with_read("a", 61, 70, 0, &[(2, EXCLUSIVE)]).assert_holds(Linearizable);
 }
 
 #[test]
 fn non_monotonic_reads_are_detected() {
     let both = |first: &[(u64, Mode)], then: &[(u64, Mode)]| {
-        two_successive_holders(58).read("a", 51, 53, 0, first).read("a", 54, 56, 0, then)
+        successive_holders_fixture(58).with_read("a", 51, 53, 0, first).with_read("a", 54, 56, 0, then)
     };
     both(&[(1, EXCLUSIVE)], &[(2, EXCLUSIVE)]).assert_holds(Linearizable);
     both(&[(2, EXCLUSIVE)], &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["no order"]);
@@ -48,28 +48,29 @@ fn non_monotonic_reads_are_detected() {
 
 #[test]
 fn next_grant_is_linearizable_only_after_expiry() {
-    let next = |done| Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 20, done);
+    let next = |done| Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 20, done);
     next(1_000).assert_holds(Linearizable);
     next(999).assert_violated(Linearizable, &["grant of token 2", "0.999000 s", "held by tokens [1]"]);
 }
 
 #[test]
 fn renewal_postpones_expiry() {
-    let next = |done| Fixture::default().granted("a", 1, 0, 10).renewed("a", 1, 500, 510).granted("a", 2, 20, done);
+    let next =
+        |done| Fixture::default().with_grant("a", 1, 0, 10).with_renewal("a", 1, 500, 510).with_grant("a", 2, 20, done);
     next(1_500).assert_holds(Linearizable);
     next(1_499).assert_violated(Linearizable, &["grant of token 2"]);
 }
 
 #[test]
 fn renewal_after_next_grant_or_release_is_detected() {
-    let fixture = || Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 20, 2_000);
+    let fixture = || Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 20, 2_000);
     let renew = |fixture: Fixture, sent| {
         let renew = Renew { lease: lease_id_string(1).into(), token: Some(1), ttl_ms: 0 };
-        fixture.call("a", sent, Some(sent + 5), Call::Renew(renew), Response::Renewed { left_ms: 0 })
+        fixture.with_call("a", sent, Some(sent + 5), Call::Renew(renew), Response::Renewed { left_ms: 0 })
     };
     renew(fixture(), 1_500).assert_holds(Linearizable);
     renew(fixture(), 2_001).assert_violated(Linearizable, &["grant of token 2", "held by tokens [1]"]);
-    let released = || Fixture::default().granted("a", 1, 0, 10).released("a", 1, 20, 30);
+    let released = || Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 20, 30);
     renew(released(), 25).assert_holds(Linearizable);
     renew(released(), 31).assert_violated(Linearizable, &["lease alive", "held by tokens []"]);
 }
@@ -78,13 +79,14 @@ fn renewal_after_next_grant_or_release_is_detected() {
 fn release_without_response_may_take_effect_any_time_after_send() {
     let lost = |sent| {
         let release = Call::Release(Release { token: 1 });
-        let fixture = Fixture::default().granted("a", 1, 0, 10).call("a", sent, None, release, Response::Unknown);
-        fixture.granted("a", 2, 20, 500)
+        let fixture =
+            Fixture::default().with_grant("a", 1, 0, 10).with_call("a", sent, None, release, Response::Unknown);
+        fixture.with_grant("a", 2, 20, 500)
     };
     lost(400).assert_holds(Linearizable);
     lost(501).assert_violated(Linearizable, &["grant of token 2"]);
-    lost(400).read("a", 450, 460, 0, &[(1, EXCLUSIVE)]).assert_holds(Linearizable);
-    lost(400).read("a", 501, 502, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    lost(400).with_read("a", 450, 460, 0, &[(1, EXCLUSIVE)]).assert_holds(Linearizable);
+    lost(400).with_read("a", 501, 502, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
 }
 
 /// The leader failed while the second call was in flight, so that call reported the effect of the first (found by seed
@@ -93,35 +95,40 @@ fn release_without_response_may_take_effect_any_time_after_send() {
 fn retried_release_may_take_effect_at_first_attempt() {
     let lost = || {
         let force = Call::ForceRelease(Release { token: 1 });
-        let fixture = Fixture::default().granted("a", 1, 0, 10).call("a", 100, None, force, Response::Unknown);
-        fixture.granted("a", 2, 200, 210)
+        let fixture = Fixture::default().with_grant("a", 1, 0, 10).with_call("a", 100, None, force, Response::Unknown);
+        fixture.with_grant("a", 2, 200, 210)
     };
-    lost().force_released("a", 1, 300, 400).assert_holds(Linearizable);
-    lost().force_released("a", 1, 300, 400).force_released("a", 1, 310, 390).assert_holds(Linearizable);
-    lost().released("a", 1, 300, 400).assert_violated(Linearizable, &["grant of token 2", "held by tokens [1]"]);
-    let twice =
-        || Fixture::default().granted("a", 1, 0, 10).force_released("a", 1, 300, 400).force_released("a", 1, 20, 30);
-    twice().granted("a", 2, 40, 50).assert_holds(Linearizable);
-    twice().read("a", 35, 36, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    lost().with_force_release("a", 1, 300, 400).assert_holds(Linearizable);
+    lost().with_force_release("a", 1, 300, 400).with_force_release("a", 1, 310, 390).assert_holds(Linearizable);
+    lost().with_release("a", 1, 300, 400).assert_violated(Linearizable, &["grant of token 2", "held by tokens [1]"]);
+    let twice = || {
+        Fixture::default()
+            .with_grant("a", 1, 0, 10)
+            .with_force_release("a", 1, 300, 400)
+            .with_force_release("a", 1, 20, 30)
+    };
+    twice().with_grant("a", 2, 40, 50).assert_holds(Linearizable);
+    twice().with_read("a", 35, 36, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
 }
 
 #[test]
 fn grant_observed_only_by_read_is_checked() {
-    let read = |done| Fixture::default().read("a", 0, 10, 0, &[(1, EXCLUSIVE)]).granted("a", 2, 20, done);
+    let read = |done| Fixture::default().with_read("a", 0, 10, 0, &[(1, EXCLUSIVE)]).with_grant("a", 2, 20, done);
     // The end of this grant is unknown.
     read(30).assert_holds(Linearizable);
-    read(30).read("a", 31, 40, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    read(30).with_read("a", 31, 40, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
 }
 
 #[test]
 fn shared_holders_appear_in_one_read_and_exclude_writer() {
-    let shared = |fixture: Fixture, token| fixture.granted_with("a", token, 0, 10, |acquire| acquire.mode = SHARED);
+    let shared =
+        |fixture: Fixture, token| fixture.with_custom_grant("a", token, 0, 10, |acquire| acquire.mode = SHARED);
     let two = || shared(shared(Fixture::default(), 1), 2);
-    two().read("a", 20, 30, 0, &[(1, SHARED), (2, SHARED)]).assert_holds(Linearizable);
-    two().read("a", 20, 30, 0, &[(2, SHARED)]).assert_violated(Linearizable, &["read of tokens [2]"]);
+    two().with_read("a", 20, 30, 0, &[(1, SHARED), (2, SHARED)]).assert_holds(Linearizable);
+    two().with_read("a", 20, 30, 0, &[(2, SHARED)]).assert_violated(Linearizable, &["read of tokens [2]"]);
     two()
-        .released("a", 1, 40, 50)
-        .granted("a", 3, 45, 60)
+        .with_release("a", 1, 40, 50)
+        .with_grant("a", 3, 45, 60)
         .assert_violated(Linearizable, &["grant of token 3", "tokens [2]"]);
 }
 
@@ -129,41 +136,42 @@ fn shared_holders_appear_in_one_read_and_exclude_writer() {
 fn permits_are_summed() {
     let with_permits = |permits, token| {
         move |fixture: Fixture| {
-            fixture.granted_with("a", token, 0, 10, |acquire| acquire.mode = Mode::Permits { permits, limit: 3 })
+            fixture.with_custom_grant("a", token, 0, 10, |acquire| acquire.mode = Mode::Permits { permits, limit: 3 })
         }
     };
     let two = || with_permits(1, 2)(with_permits(2, 1)(Fixture::default()));
     two().assert_holds(Linearizable);
     with_permits(1, 3)(two()).assert_violated(Linearizable, &["Permits"]);
-    with_permits(1, 3)(two()).released("a", 1, 5, 12).assert_holds(Linearizable);
+    with_permits(1, 3)(two()).with_release("a", 1, 5, 12).assert_holds(Linearizable);
 }
 
 #[test]
 fn upgrade_replaces_shared_grant() {
-    let shared = || Fixture::default().granted_with("a", 1, 0, 10, |acquire| acquire.mode = SHARED);
-    let upgraded = |fixture: Fixture| fixture.granted_with("a", 2, 20, 30, |acquire| acquire.replaces = Some(1));
-    upgraded(shared()).read("a", 31, 40, 0, &[(2, EXCLUSIVE)]).assert_holds(Linearizable);
-    upgraded(shared()).read("a", 31, 40, 0, &[(1, SHARED)]).assert_violated(Linearizable, &["read of tokens [1]"]);
-    let released_before = shared().released("a", 1, 12, 15);
+    let shared = || Fixture::default().with_custom_grant("a", 1, 0, 10, |acquire| acquire.mode = SHARED);
+    let upgraded = |fixture: Fixture| fixture.with_custom_grant("a", 2, 20, 30, |acquire| acquire.replaces = Some(1));
+    upgraded(shared()).with_read("a", 31, 40, 0, &[(2, EXCLUSIVE)]).assert_holds(Linearizable);
+    upgraded(shared()).with_read("a", 31, 40, 0, &[(1, SHARED)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    let released_before = shared().with_release("a", 1, 12, 15);
     upgraded(released_before).assert_violated(Linearizable, &["grant of token 2 in place of 1"]);
 }
 
 #[test]
 fn denial_requires_holder_or_unobserved_blocker() {
     let with_denial = |fixture: Fixture, sent| {
-        fixture.call("a", sent, Some(sent + 5), Call::Acquire(default_acquire(9)), Response::Held)
+        fixture.with_call("a", sent, Some(sent + 5), Call::Acquire(default_acquire(9)), Response::Held)
     };
-    with_denial(two_successive_holders(55), 20).assert_holds(Linearizable);
-    let free = || two_successive_holders(55).released("a", 2, 70, 80);
+    with_denial(successive_holders_fixture(55), 20).assert_holds(Linearizable);
+    let free = || successive_holders_fixture(55).with_release("a", 2, 70, 80);
     with_denial(free(), 81).assert_violated(Linearizable, &["refused try", "held by tokens []"]);
     let wait = Acquire { wait_ms: Some(1_000), request: Some(request_id(8)), ..default_acquire(8) };
-    let fixture = free().call("a", 60, None, Call::Acquire(wait), Response::Unknown);
+    let fixture = free().with_call("a", 60, None, Call::Acquire(wait), Response::Unknown);
     with_denial(fixture, 81).assert_holds(Linearizable);
 }
 
 #[test]
 fn lock_assumed_held_after_next_grant_is_detected() {
-    let fixture = |at| Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 20, 1_200).assumed_held("a", 1, at);
+    let fixture =
+        |at| Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 20, 1_200).with_assume_held("a", 1, at);
     fixture(1_100).assert_holds(Linearizable);
     fixture(1_201).assert_violated(Linearizable, &["token 1, which was said to hold it", "1.201000 s"]);
 }
@@ -172,7 +180,7 @@ fn lock_assumed_held_after_next_grant_is_detected() {
 fn lease_lost_before_expiry_is_detected() {
     let gone = |sent| {
         let renew = Renew { lease: lease_id_string(1).into(), token: Some(1), ttl_ms: 1_000 };
-        Fixture::default().granted("a", 1, 0, 10).call(
+        Fixture::default().with_grant("a", 1, 0, 10).with_call(
             "a",
             sent,
             Some(sent + 5),
@@ -189,12 +197,12 @@ fn undecided_search_is_reported_as_violation() {
     // Many indistinguishable holders, followed by an impossible read.
     let mut fixture = Fixture::default();
     for token in 1..=40 {
-        fixture = fixture.granted_with("a", token, 0, 10, |acquire| acquire.mode = SHARED);
+        fixture = fixture.with_custom_grant("a", token, 0, 10, |acquire| acquire.mode = SHARED);
         let release = Call::Release(Release { token });
-        fixture = fixture.call("a", 20, None, release, Response::Unknown);
+        fixture = fixture.with_call("a", 20, None, release, Response::Unknown);
     }
     let odd: Vec<(u64, Mode)> = (1..=39).step_by(2).map(|token| (token, SHARED)).collect();
     let even: Vec<(u64, Mode)> = (2..=40).step_by(2).map(|token| (token, SHARED)).collect();
-    let fixture = fixture.read("a", 50, 60, 0, &odd).read("a", 70, 80, 0, &even);
+    let fixture = fixture.with_read("a", 50, 60, 0, &odd).with_read("a", 70, 80, 0, &even);
     fixture.assert_violated(Linearizable, &["too hard to decide", "default/a"]);
 }

@@ -50,7 +50,7 @@ struct HoldGuarantee {
 #[derive(Default)]
 struct TrackedHolds {
     by_id: BTreeMap<String, HoldGuarantee>,
-    events: BTreeMap<WebSocketEvent, u64>,
+    event_counts: BTreeMap<WebSocketEvent, u64>,
 }
 
 #[derive(Clone)]
@@ -64,26 +64,26 @@ impl HoldChecker {
         Self { monitor, holds: Arc::default() }
     }
 
-    pub(in crate::sim) fn events(&self) -> BTreeMap<WebSocketEvent, u64> {
-        self.holds.lock().events.clone()
+    pub(in crate::sim) fn event_counts(&self) -> BTreeMap<WebSocketEvent, u64> {
+        self.holds.lock().event_counts.clone()
     }
 
     pub(super) fn record_event(&self, event: WebSocketEvent) {
-        *self.holds.lock().events.entry(event).or_default() += 1;
+        *self.holds.lock().event_counts.entry(event).or_default() += 1;
     }
 
     pub(super) fn trace(&self, message: fmt::Arguments<'_>) {
         self.monitor.log(format_args!("websocket: {message}"));
     }
 
-    pub(super) fn record_begin(&self, id: &str, lock: &str) {
+    pub(super) fn record_started(&self, id: &str, lock: &str) {
         let (lock, now) = (lock.to_owned(), Moment::now());
         let hold = HoldGuarantee { lock, began_at: now, queued_since: now, grant: None, guaranteed_until: Moment(0) };
         self.holds.lock().by_id.insert(id.to_owned(), hold);
     }
 
     pub(super) fn record_waiting(&self, id: &str, until: Moment) {
-        self.update(id, |hold, now| {
+        self.update_hold(id, |hold, now| {
             if hold.grant.is_some() {
                 return Some("a granted hold is waiting again");
             }
@@ -96,7 +96,7 @@ impl HoldChecker {
     }
 
     pub(super) fn record_held(&self, id: &str, token: u64, until: Moment) {
-        self.update(id, |hold, now| {
+        self.update_hold(id, |hold, now| {
             // The TTL of a queue position does not carry over to the grant.
             hold.guaranteed_until = if hold.grant.is_some() { hold.guaranteed_until.max(until) } else { until };
             (hold.grant.get_or_insert((token, now)).0 != token).then_some("the token of a hold changed")
@@ -111,14 +111,14 @@ impl HoldChecker {
     }
 
     pub(super) fn record_lost(&self, id: &str, reason: &str) {
-        self.update(id, |hold, now| {
+        self.update_hold(id, |hold, now| {
             (now < hold.guaranteed_until || reason == "released").then_some("a hold was lost before the promised time")
         });
     }
 
     /// Call this before the first release request is sent.
     pub(super) fn record_releasing(&self, id: &str) {
-        self.update(id, |hold, now| {
+        self.update_hold(id, |hold, now| {
             hold.guaranteed_until = hold.guaranteed_until.min(now);
             None
         });
@@ -129,7 +129,7 @@ impl HoldChecker {
     }
 
     /// Applies `change` to a hold, and records a violation if it returns a problem.
-    fn update(&self, id: &str, change: impl FnOnce(&mut HoldGuarantee, Moment) -> Option<&'static str>) {
+    fn update_hold(&self, id: &str, change: impl FnOnce(&mut HoldGuarantee, Moment) -> Option<&'static str>) {
         let mut holds = self.holds.lock();
         let hold = holds.by_id.get_mut(id).expect("the hold has started");
         if let Some(problem) = change(hold, Moment::now()) {
@@ -159,22 +159,22 @@ fn find_conflict(first: &HoldGuarantee, second: &HoldGuarantee) -> Option<&'stat
 mod tests {
     use super::*;
 
-    fn guarantee(began_at: u64, grant: Option<(u64, u64)>, until: u64) -> HoldGuarantee {
+    fn sample_guarantee(began_at: u64, grant: Option<(u64, u64)>, until: u64) -> HoldGuarantee {
         let (began_at, grant) = (Moment(began_at), grant.map(|(token, at)| (token, Moment(at))));
         HoldGuarantee { lock: "a".to_owned(), began_at, queued_since: began_at, grant, guaranteed_until: Moment(until) }
     }
 
     #[test]
     fn each_kind_of_conflict_is_detected() {
-        let second = guarantee(20, Some((5, 30)), 90);
+        let second = sample_guarantee(20, Some((5, 30)), 90);
         for (first, problem) in [
-            (guarantee(10, Some((4, 11)), 30), None),
-            (guarantee(10, Some((4, 11)), 31), Some("two holds have the lock at once")),
-            (guarantee(10, Some((5, 11)), 12), Some("two holds have the same token")),
-            (guarantee(10, Some((6, 11)), 12), Some("a later hold has a smaller token")),
-            (guarantee(10, None, 30), None),
-            (guarantee(21, None, 99), None),
-            (guarantee(10, None, 31), Some("a hold overtook a queued one")),
+            (sample_guarantee(10, Some((4, 11)), 30), None),
+            (sample_guarantee(10, Some((4, 11)), 31), Some("two holds have the lock at once")),
+            (sample_guarantee(10, Some((5, 11)), 12), Some("two holds have the same token")),
+            (sample_guarantee(10, Some((6, 11)), 12), Some("a later hold has a smaller token")),
+            (sample_guarantee(10, None, 30), None),
+            (sample_guarantee(21, None, 99), None),
+            (sample_guarantee(10, None, 31), Some("a hold overtook a queued one")),
         ] {
             assert_eq!(find_conflict(&first, &second), problem, "{first:?}");
         }

@@ -22,9 +22,9 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
+use crate::sim::environment::INITIAL_NODES;
 use crate::sim::host::http_address;
 use crate::sim::net::SimNetwork;
-use crate::sim::world::INITIAL_NODES;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
@@ -34,9 +34,9 @@ const READ_BUFFER_BYTES: usize = 4_096;
 type Socket = WebSocketStream<BufReader<Box<dyn ByteStream>>>;
 
 struct Request {
-    call: &'static str,
+    method: &'static str,
     body: Value,
-    reply: oneshot::Sender<CallResponse>,
+    response_tx: oneshot::Sender<CallResponse>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -77,13 +77,13 @@ impl Connection {
         let mut socket = WebSocketStream::from_raw_socket(stream, Role::Client, Some(config)).await;
         socket.next().await.context("the node sent no first message")??;
         let (requests, queue) = mpsc::unbounded_channel();
-        Ok(Self { node, requests, task: tokio::spawn(multiplex(socket, queue)) })
+        Ok(Self { node, requests, task: tokio::spawn(multiplex_requests(socket, queue)) })
     }
 
     /// Returns `None` if the connection breaks first.
-    pub(super) async fn call(&self, call: &'static str, body: Value) -> Option<CallResponse> {
-        let (reply, response) = oneshot::channel();
-        self.requests.send(Request { call, body, reply }).ok()?;
+    pub(super) async fn call(&self, method: &'static str, body: Value) -> Option<CallResponse> {
+        let (response_tx, response) = oneshot::channel();
+        self.requests.send(Request { method, body, response_tx }).ok()?;
         response.await.ok()
     }
 
@@ -94,7 +94,7 @@ impl Connection {
 }
 
 /// Batches queued requests into one message and dispatches the responses, until the connection ends.
-async fn multiplex(mut socket: Socket, mut queue: mpsc::UnboundedReceiver<Request>) -> Option<()> {
+async fn multiplex_requests(mut socket: Socket, mut queue: mpsc::UnboundedReceiver<Request>) -> Option<()> {
     let (mut pending, mut batch, mut n) = (BTreeMap::new(), Vec::new(), 0_u64);
     loop {
         tokio::select! {
@@ -103,19 +103,19 @@ async fn multiplex(mut socket: Socket, mut queue: mpsc::UnboundedReceiver<Reques
                 let Message::Text(text) = message?.ok()? else { continue };
                 let message: NodeMessage = serde_json::from_str(&text).expect("a node sends valid messages");
                 for response in message.responses {
-                    let reply: oneshot::Sender<_> = pending.remove(&response.n).expect("a request gets one response");
+                    let response_tx: oneshot::Sender<_> = pending.remove(&response.n).expect("a request gets one response");
                     // The request may have timed out.
-                    let _ = reply.send(response);
+                    let _ = response_tx.send(response);
                 }
             }
             count = queue.recv_many(&mut batch, usize::MAX) => {
                 if count == 0 {
                     return None;
                 }
-                let number = |Request { call, body, reply }| {
+                let number = |Request { method, body, response_tx }| {
                     n += 1;
-                    pending.insert(n, reply);
-                    json!({ "n": n, "call": call, "body": body })
+                    pending.insert(n, response_tx);
+                    json!({ "n": n, "call": method, "body": body })
                 };
                 let requests: Value = batch.drain(..).map(number).collect();
                 socket.send(Message::text(requests.to_string())).await.ok()?;
@@ -132,11 +132,11 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(random: StdRng) -> Self {
-        Self { network: SimNetwork::local(), state: Mutex::new((random, None)) }
+        Self { network: SimNetwork::without_latency(), state: Mutex::new((random, None)) }
     }
 
     /// Returns the current connection, reconnecting first if it is the `failed` one.
-    pub(super) async fn get(&self, failed: Option<Rc<Connection>>) -> Rc<Connection> {
+    pub(super) async fn get_or_reconnect(&self, failed: Option<Rc<Connection>>) -> Rc<Connection> {
         let mut state = self.state.lock().await;
         let (random, current) = &mut *state;
         current.take_if(|current| failed.is_some_and(|failed| Rc::ptr_eq(current, &failed)));

@@ -20,7 +20,7 @@ const TTLS_MS: [u64; 3] = [400, 900, 2_400];
 /// How long to wait for a response beyond its `wait_ms`. This is enough for a commit across distant sites.
 const RESPONSE_SLACK_MS: u64 = 1_000;
 /// One in this many requests has its connection dropped while it is in flight.
-const DISCONNECT_ONE_IN: u32 = 50;
+const CALLS_PER_DISCONNECT: u32 = 50;
 
 #[derive(Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
@@ -49,7 +49,7 @@ impl<'a> HoldWorker<'a> {
     pub(super) async fn run(mut self) {
         loop {
             self.run_hold().await;
-            self.pause(0..100).await;
+            self.sleep_random(0..100).await;
         }
     }
 
@@ -60,7 +60,7 @@ impl<'a> HoldWorker<'a> {
         let mut renewals = if self.random.random_ratio(1, 5) { self.random.random_range(1..4) } else { 0 };
         let mut body = json!({ "id": id, "lock": lock, "ttl_ms": ttl_ms, "owner": "websocket" });
         let (mut wait_ms, mut failed) = (0, None);
-        self.checker.record_begin(&id, &lock);
+        self.checker.record_started(&id, &lock);
         for send in 1_u32.. {
             (body["send"], body["wait_ms"]) = (send.into(), wait_ms.into());
             let Some((sent, response)) = self.call("hold", &body, wait_ms, &mut failed).await else {
@@ -74,7 +74,7 @@ impl<'a> HoldWorker<'a> {
                     match self.random.random_range(0..40) {
                         0 => return self.checker.record_event(WebSocketEvent::Abandoned),
                         // The later the long poll is sent, the more the node must deduct from the TTL.
-                        1..10 => self.pause(0..ttl_ms / 4).await,
+                        1..10 => self.sleep_random(0..ttl_ms / 4).await,
                         _ => {}
                     }
                 }
@@ -97,7 +97,7 @@ impl<'a> HoldWorker<'a> {
         if self.random.random_ratio(1, 6) {
             return self.checker.record_event(WebSocketEvent::Abandoned);
         }
-        self.pause(0..30).await;
+        self.sleep_random(0..30).await;
         self.checker.record_releasing(&id);
         while self.call("release", &json!({ "id": id }), 0, &mut failed).await.is_none() {}
     }
@@ -110,8 +110,8 @@ impl<'a> HoldWorker<'a> {
         wait_ms: u64,
         failed: &mut Option<Rc<Connection>>,
     ) -> Option<(Moment, Value)> {
-        let connection = self.connector.get(failed.take()).await;
-        let should_disconnect = self.random.random_ratio(1, DISCONNECT_ONE_IN);
+        let connection = self.connector.get_or_reconnect(failed.take()).await;
+        let should_disconnect = self.random.random_ratio(1, CALLS_PER_DISCONNECT);
         let limit_ms = if should_disconnect { self.random.random_range(1..20) } else { wait_ms + RESPONSE_SLACK_MS };
         let sent = Moment::now();
         let response = timeout(Duration::from_millis(limit_ms), connection.call(call, body.clone())).await;
@@ -130,7 +130,7 @@ impl<'a> HoldWorker<'a> {
         None
     }
 
-    async fn pause(&mut self, ms: Range<u64>) {
+    async fn sleep_random(&mut self, ms: Range<u64>) {
         sleep(Duration::from_millis(self.random.random_range(ms))).await;
     }
 }

@@ -27,8 +27,8 @@ pub(super) struct RawGrpcClient {
 
 #[derive(Default)]
 struct RequestCounters {
-    last: u64,
-    unanswered: BTreeSet<u64>,
+    last_issued: u64,
+    in_flight: BTreeSet<u64>,
 }
 
 impl RawGrpcClient {
@@ -45,16 +45,16 @@ impl RawGrpcClient {
     /// Returns a new request id and the value for `lowest_unanswered`.
     pub(super) fn next_request_id(&self) -> (v1::RequestId, u64) {
         let mut counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner);
-        counters.last += 1;
-        let counter = counters.last;
-        counters.unanswered.insert(counter);
-        let lowest = counters.unanswered.first().copied().filter(|_| self.reports_lowest_unanswered);
+        counters.last_issued += 1;
+        let counter = counters.last_issued;
+        counters.in_flight.insert(counter);
+        let lowest = counters.in_flight.first().copied().filter(|_| self.reports_lowest_unanswered);
         (v1::RequestId { client: self.client_id, counter }, lowest.unwrap_or(0))
     }
 
     /// Marks a request as no longer awaiting a response.
     pub(super) fn finish_request(&self, request: v1::RequestId) {
-        self.counters.lock().unwrap_or_else(PoisonError::into_inner).unanswered.remove(&request.counter);
+        self.counters.lock().unwrap_or_else(PoisonError::into_inner).in_flight.remove(&request.counter);
     }
 
     /// Makes any call other than an acquire. Returns `None` if the outcome is unknown.

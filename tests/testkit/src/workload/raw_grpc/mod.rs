@@ -20,11 +20,11 @@ use leasehold_client::{CancellationToken, ClientOptions};
 use self::client::RawGrpcClient;
 pub(crate) use self::connections::ConnectionPool;
 use self::task::ClientTask;
-use super::{RAW_GRPC_CLIENT_ONE_IN, WorkloadOptions};
+use super::{RAW_GRPC_CLIENT_STRIDE, WorkloadOptions};
 use crate::history::RecordSink;
 
 /// Maximum number of tasks that share one client id.
-const TASKS_MAX: u32 = 3;
+const TASKS_PER_CLIENT_MAX: u32 = 3;
 
 /// Runs one raw gRPC client until `stop` is canceled. `client_options` provides the endpoints and the observer that
 /// records requests and responses.
@@ -36,7 +36,7 @@ pub async fn run_raw_grpc_client(
     stop: CancellationToken,
 ) {
     let instance = Arc::new(RawGrpcClient::new(client_options));
-    let tasks = (0..=number / RAW_GRPC_CLIENT_ONE_IN % TASKS_MAX)
+    let tasks = (0..=number / RAW_GRPC_CLIENT_STRIDE % TASKS_PER_CLIENT_MAX)
         .map(|task| ClientTask::new(number, task, Arc::clone(&instance), options, Arc::clone(&sink)).run(stop.clone()));
     join_all(tasks).await;
 }

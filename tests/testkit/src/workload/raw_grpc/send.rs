@@ -19,13 +19,13 @@ type LockStub = v1::lock_service_client::LockServiceClient<AuthChannel>;
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ResponseHandling {
     /// The client waits for the response.
-    Awaited,
+    Wait,
     /// The client cancels the call, or closes the whole stream, after this duration.
-    Dropped(Duration),
+    CancelAfter(Duration),
     /// The request carries this timeout, so the node is aware of it.
-    TimedOut(Duration),
+    TimeoutAfter(Duration),
     /// The client discards the response.
-    Ignored,
+    Discard,
 }
 
 /// How to perform one send.
@@ -36,7 +36,7 @@ pub(super) struct SendPlan {
     pub(super) uses_stream: bool,
     /// Whether to use a new connection that closes after this send.
     pub(super) dedicated_connection: bool,
-    pub(super) handling: ResponseHandling,
+    pub(super) response_handling: ResponseHandling,
 }
 
 impl RawGrpcClient {
@@ -53,8 +53,8 @@ impl RawGrpcClient {
         let number = self.observer.as_ref().map(|observer| observer.sent(&Operation::Acquire(request.clone())));
         // Record that the client stopped waiting, however this function exits.
         let _abandon_on_drop = self.observer.clone().zip(number).map(AbandonOnDrop);
-        let time_limit = match plan.handling {
-            ResponseHandling::TimedOut(after) => after,
+        let time_limit = match plan.response_handling {
+            ResponseHandling::TimeoutAfter(after) => after,
             _ => Duration::from_millis(request.wait_ms.unwrap_or(0)) + Duration::from_secs(3),
         };
         let call = async {
@@ -64,11 +64,11 @@ impl RawGrpcClient {
                 to_answer(client.acquire(request_with_timeout(time_limit, request)).await, Answer::Acquire)
             }
         };
-        let answer = match plan.handling {
-            ResponseHandling::Dropped(after) => timeout(after, call).await.ok()?,
+        let answer = match plan.response_handling {
+            ResponseHandling::CancelAfter(after) => timeout(after, call).await.ok()?,
             _ => timeout(time_limit, call).await.ok().flatten(),
         };
-        if matches!(plan.handling, ResponseHandling::Ignored) {
+        if matches!(plan.response_handling, ResponseHandling::Discard) {
             return None;
         }
         let Some(answer) = answer else {

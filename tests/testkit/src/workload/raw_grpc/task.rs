@@ -32,7 +32,7 @@ pub(super) struct ClientTask {
     sink: Arc<dyn RecordSink>,
     random: StdRng,
     /// In-flight sends, including those of earlier acquires that are no longer awaited.
-    sends: JoinSet<SendResult>,
+    send_tasks: JoinSet<SendResult>,
     acquire_count: u64,
 }
 
@@ -51,13 +51,13 @@ struct HeldGrants {
     request: Option<v1::RequestId>,
     attempt: u32,
     /// The other sends of the same acquire.
-    other_sends: Vec<AbortHandle>,
+    duplicate_sends: Vec<AbortHandle>,
 }
 
 impl HeldGrants {
     /// Cancels the remaining sends, as gRPC hedging or any program that races two calls does once it has a response.
-    fn abort_other_sends(&mut self) {
-        self.other_sends.drain(..).for_each(|other| other.abort());
+    fn abort_duplicate_sends(&mut self) {
+        self.duplicate_sends.drain(..).for_each(|other| other.abort());
     }
 }
 
@@ -70,7 +70,7 @@ impl ClientTask {
         sink: Arc<dyn RecordSink>,
     ) -> Self {
         let random = StdRng::seed_from_u64(options.seed ^ (u64::from(worker) << 48) ^ (u64::from(task) << 40));
-        Self { worker, client, options: options.clone(), sink, random, sends: JoinSet::new(), acquire_count: 0 }
+        Self { worker, client, options: options.clone(), sink, random, send_tasks: JoinSet::new(), acquire_count: 0 }
     }
 
     pub(super) async fn run(mut self, stop: CancellationToken) {
@@ -84,11 +84,11 @@ impl ClientTask {
                 ended = timeout(time_limit, Box::pin(self.step())) => ended.is_ok(),
             };
             if !ended && self.random.random() {
-                self.sends.abort_all();
+                self.send_tasks.abort_all();
             }
             sleep(self.random_duration(1..30)).await;
         }
-        self.sends.shutdown().await;
+        self.send_tasks.shutdown().await;
     }
 
     fn random_duration(&mut self, range: Range<u64>) -> Duration {
@@ -98,12 +98,12 @@ impl ClientTask {
     async fn step(&mut self) {
         match self.random.random_range(0..20) {
             0..2 => self.acquire_with_defaults().await,
-            2..5 => self.acquire_under_session().await,
+            2..5 => self.acquire_in_session().await,
             _ => {
-                let ttl_ms = self.random.random_range(self.options.ttl_ms.0..=self.options.ttl_ms.1);
+                let ttl_ms = self.random.random_range(self.options.ttl_range_ms.0..=self.options.ttl_range_ms.1);
                 let request = v1::AcquireRequest { ttl_ms, ..self.random_request() };
                 if let Some(held) = self.acquire(request).await {
-                    self.hold(held).await;
+                    self.hold_grants(held).await;
                 }
             }
         }
@@ -112,7 +112,7 @@ impl ClientTask {
     /// Returns a request with an id for one or two of the contended locks. Only the first half of the locks is used,
     /// because a request with an unknown outcome can explain every later denial of its locks.
     fn random_request(&mut self) -> v1::AcquireRequest {
-        let names = self.options.locks.div_ceil(2);
+        let names = self.options.lock_count.div_ceil(2);
         let first = self.random.random_range(0..names);
         let second = (first + 1) % names;
         let is_multi_lock = second != first && self.random.random_ratio(1, 8);
@@ -136,16 +136,16 @@ impl ClientTask {
         let request = v1::AcquireRequest {
             locks: vec![v1::LockRequest { name: format!("plain-{plain}"), ..Default::default() }],
             owner: if self.random.random_ratio(1, 8) { String::new() } else { "somebody".to_owned() },
-            ttl_ms: if plain == 0 { 0 } else { self.options.ttl_ms.0 },
+            ttl_ms: if plain == 0 { 0 } else { self.options.ttl_range_ms.0 },
             wait_ms: self.random.random::<bool>().then_some(500),
             ..Default::default()
         };
         if let Some(held) = self.acquire(request).await {
-            self.hold(held).await;
+            self.hold_grants(held).await;
         }
     }
 
-    async fn acquire_under_session(&mut self) {
+    async fn acquire_in_session(&mut self) {
         let session = format!("{:032x}", random::rng().random_range(SESSION_ID_MIN..=u128::MAX));
         let ttl_ms = u64::try_from(self.options.session_ttl.as_millis()).unwrap_or(u64::MAX);
         let owner = format!("worker-{}", self.worker);
@@ -154,7 +154,7 @@ impl ClientTask {
         let Some(Answer::OpenSession(opened)) = self.call(Operation::OpenSession(open)).await else { return };
         let request = v1::AcquireRequest { session: session.clone(), ..self.random_request() };
         if let Some(held) = self.acquire(request).await {
-            self.hold(HeldGrants { local_deadline: Some(sent.plus_ms(opened.ttl_ms)), ..held }).await;
+            self.hold_grants(HeldGrants { local_deadline: Some(sent.plus_ms(opened.ttl_ms)), ..held }).await;
         }
         self.call(Operation::CloseLease(v1::CloseLeaseRequest { lease: session })).await;
     }
@@ -167,7 +167,7 @@ impl ClientTask {
     /// Sends an acquire, usually resends it before the response arrives, and returns the first grant received.
     async fn acquire(&mut self, mut request: v1::AcquireRequest) -> Option<HeldGrants> {
         self.acquire_count += 1;
-        let (first_sent_at, mut other_sends, mut in_flight, mut granted) =
+        let (first_sent_at, mut duplicate_sends, mut in_flight, mut granted) =
             (Arc::<OnceLock<Moment>>::default(), Vec::new(), 0, None);
         // Without an id, each send would be a separate request.
         let sends = if request.request_id.is_some() { self.random.random_range(1..=3) } else { 1 };
@@ -189,8 +189,9 @@ impl ClientTask {
             }
             let (send, acquire_number) = (self.random_send_plan(node), self.acquire_count);
             let call = Arc::clone(&self.client).acquire(send, request.clone(), Arc::clone(&first_sent_at));
-            other_sends
-                .push(self.sends.spawn(async move { SendResult { acquire_number, response: Box::pin(call).await } }));
+            duplicate_sends.push(
+                self.send_tasks.spawn(async move { SendResult { acquire_number, response: Box::pin(call).await } }),
+            );
             in_flight += 1;
         }
         if granted.is_none() {
@@ -199,29 +200,36 @@ impl ClientTask {
         }
         request.request_id.into_iter().for_each(|id| self.client.finish_request(id));
         let Some(granted) = granted else {
-            self.abandon_acquire(&request, other_sends).await;
+            self.abandon_acquire(&request, duplicate_sends).await;
             return None;
         };
         let local_deadline = first_sent_at.get().filter(|_| !granted.confirm).map(|sent| sent.plus_ms(granted.ttl_ms));
         let (request, attempt) = (request.request_id, request.attempt.max(1));
-        Some(HeldGrants { grants: granted.grants, lease: granted.lease, local_deadline, request, attempt, other_sends })
+        Some(HeldGrants {
+            grants: granted.grants,
+            lease: granted.lease,
+            local_deadline,
+            request,
+            attempt,
+            duplicate_sends,
+        })
     }
 
     fn random_send_plan(&mut self, node: usize) -> SendPlan {
-        let handling = match self.random.random_range(0..10) {
-            0..6 => ResponseHandling::Awaited,
-            6 => ResponseHandling::Ignored,
-            7 => ResponseHandling::TimedOut(self.random_duration(5..100)),
-            _ => ResponseHandling::Dropped(self.random_duration(1..60)),
+        let response_handling = match self.random.random_range(0..10) {
+            0..6 => ResponseHandling::Wait,
+            6 => ResponseHandling::Discard,
+            7 => ResponseHandling::TimeoutAfter(self.random_duration(5..100)),
+            _ => ResponseHandling::CancelAfter(self.random_duration(1..60)),
         };
         let uses_stream = self.random.random();
-        SendPlan { node, uses_stream, dedicated_connection: self.random.random_ratio(1, 8), handling }
+        SendPlan { node, uses_stream, dedicated_connection: self.random.random_ratio(1, 8), response_handling }
     }
 
     /// Waits up to `time_limit` for the first grant of the current acquire. Returns `None` on timeout or once all of
     /// its sends have finished.
     async fn wait_for_grant(&mut self, in_flight: &mut usize, time_limit: Duration) -> Option<v1::Granted> {
-        let (acquire, sends) = (self.acquire_count, &mut self.sends);
+        let (acquire, sends) = (self.acquire_count, &mut self.send_tasks);
         let first_grant = async {
             while *in_flight > 0 {
                 let Ok(result) = sends.join_next().await? else { continue };
@@ -252,16 +260,16 @@ impl ClientTask {
 
     /// Holds the locks for a while and sometimes renews them. The other sends are aborted immediately, after a renewal,
     /// or never.
-    async fn hold(&mut self, mut held: HeldGrants) {
+    async fn hold_grants(&mut self, mut held: HeldGrants) {
         let abort_choice = self.random.random_range(0..5);
         if abort_choice < 3 {
-            held.abort_other_sends();
+            held.abort_duplicate_sends();
         }
         if held.local_deadline.is_none() || abort_choice == 3 || self.random.random_ratio(1, 4) {
             self.renew(&mut held).await;
         }
         if abort_choice == 3 {
-            held.abort_other_sends();
+            held.abort_duplicate_sends();
         }
         for _ in 0..self.random.random_range(1..4) {
             self.record_if_held(&held);

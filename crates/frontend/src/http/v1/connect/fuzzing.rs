@@ -31,14 +31,14 @@ impl Write for InputSocket<'_> {
 
 /// Decodes frames and their requests, and checks that the error responses form valid JSON. Returns whether any request
 /// was valid.
-pub(crate) fn run(data: &[u8]) -> bool {
+pub(crate) fn fuzz_messages(data: &[u8]) -> bool {
     let mut socket =
         WebSocket::from_raw_socket(InputSocket(Cursor::new(data)), Role::Server, Some(task::websocket_config()));
     let (mut responses, mut has_valid) = (ResponseBuffer::default(), false);
     while let Ok(message) = socket.read() {
         for request in message::parse_requests(&message.into_data()).unwrap_or_default() {
-            let n = request.n;
-            match request.into_operation().1.and_then(validate) {
+            let n = request.id;
+            match request.into_operation().1.and_then(validate_operation) {
                 Ok(()) => has_valid = true,
                 Err(error) => responses.push_error(n, &error),
             }
@@ -51,9 +51,9 @@ pub(crate) fn run(data: &[u8]) -> bool {
     has_valid
 }
 
-fn validate(operation: Operation) -> Result<(), HttpError> {
+fn validate_operation(operation: Operation) -> Result<(), HttpError> {
     match operation {
-        Operation::Hold(hold) => Ok(validate::hold(hold, "default", None, &Limits::default()).map(drop)?),
+        Operation::Hold(hold) => Ok(validate::hold_request(hold, "default", None, &Limits::default()).map(drop)?),
         Operation::Release(release) => Ok(validate::hold_id(&release.id).map(drop)?),
     }
 }

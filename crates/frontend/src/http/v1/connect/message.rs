@@ -18,7 +18,7 @@ const MESSAGE_TARGET_BYTES: usize = 256 * 1024;
 #[derive(Debug, Deserialize)]
 pub(super) struct Request {
     #[serde(rename = "n")]
-    pub(super) n: u64,
+    pub(super) id: u64,
     call: CallName,
     /// Parsed later, so that an invalid body fails only its own request.
     body: Option<Box<RawValue>>,
@@ -69,7 +69,7 @@ pub(super) struct ResponseBuffer {
 #[derive(Serialize)]
 struct Response<'a, T> {
     #[serde(rename = "n")]
-    n: u64,
+    id: u64,
     status: u16,
     body: &'a T,
 }
@@ -83,13 +83,13 @@ impl ResponseBuffer {
         self.batches.iter().map(Vec::len).sum()
     }
 
-    pub(super) fn push<T: Serialize>(&mut self, n: u64, status: StatusCode, body: &T) {
+    pub(super) fn push<T: Serialize>(&mut self, id: u64, status: StatusCode, body: &T) {
         match self.batches.back_mut() {
             Some(batch) if batch.len() < MESSAGE_TARGET_BYTES => batch.push(b','),
             _ => self.batches.push_back(Vec::with_capacity(1024)),
         }
         let batch = self.batches.back_mut().expect("a list was just added");
-        serde_json::to_writer(batch, &Response { n, status: status.as_u16(), body }).expect("all keys are strings");
+        serde_json::to_writer(batch, &Response { id, status: status.as_u16(), body }).expect("all keys are strings");
     }
 
     pub(super) fn push_error(&mut self, n: u64, error: &HttpError) {

@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, SinkExt, StreamExt};
-use leasehold_consensus::{Completion, Submissions};
+use leasehold_consensus::{Completion, SubmitPipeline};
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::message::{self, Operation, Request, ResponseBuffer};
 use crate::auth::ClientContext;
-use crate::calls::{CallHandler, CallTimer, CallTiming, PendingHold, end_hold_response};
+use crate::calls::{CallHandler, CallTimer, CallTiming, HoldContext, end_hold_response};
 use crate::error::CallError;
 use crate::http::v1::body::BODY_BYTES_MAX;
 use crate::http::v1::error::HttpError;
@@ -52,16 +52,16 @@ type Transport = hyper_util::rt::TokioIo<hyper::upgrade::Upgraded>;
 
 /// A request that submits a single command. Nearly all requests do, and they need no future of their own.
 struct SingleCommandRequest {
-    n: u64,
-    call: CallTimer,
+    id: u64,
+    timer: CallTimer,
     /// `None` for a release.
-    hold: Option<PendingHold>,
+    hold: Option<HoldContext>,
 }
 
 /// The result of a hold request that ran as a future.
 struct FinishedHold {
-    n: u64,
-    call: CallTimer,
+    id: u64,
+    timer: CallTimer,
     state: Result<State, CallError>,
     was_long_poll: bool,
 }
@@ -71,11 +71,11 @@ struct WebSocketTask {
     client: ClientContext,
     leader: watch::Receiver<Option<u64>>,
     /// Requests that have been read but not started.
-    queued: std::vec::IntoIter<Request>,
-    commands: Submissions<SingleCommandRequest>,
-    running: FuturesUnordered<BoxFuture<'static, FinishedHold>>,
+    queued_requests: std::vec::IntoIter<Request>,
+    submissions: SubmitPipeline<SingleCommandRequest>,
+    hold_futures: FuturesUnordered<BoxFuture<'static, FinishedHold>>,
     /// Number of futures in `running` that are long polls.
-    long_polls: usize,
+    long_poll_count: usize,
     responses: ResponseBuffer,
 }
 
@@ -83,11 +83,11 @@ struct WebSocketTask {
 pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: ClientContext, stop: &CancellationToken) {
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(websocket_config())).await;
     let mut task = WebSocketTask {
-        leader: calls.node().leader(),
-        queued: Vec::new().into_iter(),
-        commands: calls.node().submissions(),
-        running: FuturesUnordered::new(),
-        long_polls: 0,
+        leader: calls.node().watch_leader(),
+        queued_requests: Vec::new().into_iter(),
+        submissions: calls.node().new_pipeline(),
+        hold_futures: FuturesUnordered::new(),
+        long_poll_count: 0,
         responses: ResponseBuffer::default(),
         calls,
         client,
@@ -122,15 +122,15 @@ impl WebSocketTask {
             while !self.responses.is_empty() {
                 self.send_next_message(socket).await?;
             }
-            if is_stopping && self.commands.is_empty() && self.running.is_empty() {
+            if is_stopping && self.submissions.is_empty() && self.hold_futures.is_empty() {
                 return Some(close_frame(CloseCode::Away, "this node is stopping"));
             }
             tokio::select! {
                 biased;
-                () = self.commands.wait_for_completions(&mut completed), if !self.commands.is_empty() => {
+                () = self.submissions.wait_for_completions(&mut completed), if !self.submissions.is_empty() => {
                     completed.drain(..).for_each(|completed| self.finish_command(completed));
                 }
-                Some(finished) = self.running.next(), if !self.running.is_empty() => self.finish_hold(finished),
+                Some(finished) = self.hold_futures.next(), if !self.hold_futures.is_empty() => self.finish_hold(finished),
                 () = &mut stopped, if !is_stopping => is_stopping = true,
                 message = socket.next(), if !is_stopping && self.has_capacity() => {
                     if let Err(frame) = self.handle_message(message?) {
@@ -139,8 +139,8 @@ impl WebSocketTask {
                 }
             }
             // The log entry that completed a release may also have ended a long poll.
-            while !self.running.is_empty()
-                && let Some(finished) = self.running.next().now_or_never().flatten()
+            while !self.hold_futures.is_empty()
+                && let Some(finished) = self.hold_futures.next().now_or_never().flatten()
             {
                 self.finish_hold(finished);
             }
@@ -155,7 +155,7 @@ impl WebSocketTask {
         if let Some(sent) = (&mut sending).now_or_never() {
             return sent.ok();
         }
-        let (options, unread) = (self.calls.options(), &self.calls.unread_bytes);
+        let (options, unread) = (self.calls.options(), &self.calls.unread_response_bytes);
         let is_node_full = unread.fetch_add(bytes, Ordering::Relaxed) >= options.unread_bytes_max;
         let exceeds_limit = bytes > options.stream_unread_bytes_max || is_node_full && bytes > FAIR_SHARE_BYTES;
         let sent = if exceeds_limit { None } else { timeout(WRITE_TIMEOUT, sending).await.ok() };
@@ -164,7 +164,8 @@ impl WebSocketTask {
     }
 
     fn has_capacity(&self) -> bool {
-        self.commands.len() + self.running.len() - self.long_polls < self.calls.options().stream_operations_max
+        self.submissions.len() + self.hold_futures.len() - self.long_poll_count
+            < self.calls.options().stream_operations_max
     }
 
     /// Queues the requests of a message. An error ends the connection, and contains the close frame to send, if any.
@@ -190,39 +191,43 @@ impl WebSocketTask {
             let reason = format!("{expected}: error at line {}, column {}", error.line(), error.column());
             close_frame(CloseCode::Invalid, &reason)
         })?;
-        debug_assert_eq!(self.queued.len(), 0, "a message is read only after all earlier requests have started");
-        self.queued = requests.into_iter();
+        debug_assert_eq!(
+            self.queued_requests.len(),
+            0,
+            "a message is read only after all earlier requests have started"
+        );
+        self.queued_requests = requests.into_iter();
         Ok(())
     }
 
     fn start_queued(&mut self) {
-        if self.queued.len() == 0 {
+        if self.queued_requests.len() == 0 {
             return;
         }
         let time = CallTiming::start(None, self.calls.options());
         while self.has_capacity()
-            && let Some(request) = self.queued.next()
+            && let Some(request) = self.queued_requests.next()
         {
             self.client.count_if_anonymous();
-            let n = request.n;
+            let id = request.id;
             let (name, operation) = request.into_operation();
-            let call = CallTimer::with_start_time(time.started_at(), self.client.api, name);
+            let timer = CallTimer::with_start_time(time.started_at(), self.client.api, name);
             match operation {
-                Ok(Operation::Hold(message)) => self.start_hold(n, call, message, time),
+                Ok(Operation::Hold(message)) => self.start_hold(id, timer, message, time),
                 Ok(Operation::Release(message)) => match self.calls.validate_end_hold(&message, &self.client) {
                     Ok(end) => {
-                        let command = SingleCommandRequest { n, call, hold: None };
-                        self.commands.submit(command, self.client.principal, end, time.deadline());
+                        let command = SingleCommandRequest { id, timer, hold: None };
+                        self.submissions.submit(command, self.client.principal, end, time.deadline());
                     }
-                    Err(error) => self.fail(n, call, &error.into()),
+                    Err(error) => self.fail_request(id, timer, &error.into()),
                 },
-                Err(error) => self.fail(n, call, &error),
+                Err(error) => self.fail_request(id, timer, &error),
             }
         }
     }
 
-    fn start_hold(&mut self, n: u64, call: CallTimer, mut message: v1::HoldRequest, time: CallTiming) {
-        if self.long_polls > LONG_POLL_JITTER_THRESHOLD {
+    fn start_hold(&mut self, id: u64, timer: CallTimer, mut message: v1::HoldRequest, time: CallTiming) {
+        if self.long_poll_count > LONG_POLL_JITTER_THRESHOLD {
             message.wait_ms = message.wait_ms.map(|wait_ms| wait_ms - random::rng().random_range(0..=wait_ms / 2));
         }
         let validated = self.admit_long_poll(&mut message).and_then(|share| {
@@ -231,18 +236,18 @@ impl WebSocketTask {
         });
         let (share, was_long_poll, hold) = match validated {
             Ok(validated) => validated,
-            Err(error) => return self.fail(n, call, &error.into()),
+            Err(error) => return self.fail_request(id, timer, &error.into()),
         };
         if hold.is_single_command() {
             let (operation, pending) = hold.into_command();
-            let command = SingleCommandRequest { n, call, hold: Some(pending) };
-            return self.commands.submit(command, self.client.principal, operation, time.deadline());
+            let command = SingleCommandRequest { id, timer, hold: Some(pending) };
+            return self.submissions.submit(command, self.client.principal, operation, time.deadline());
         }
-        self.long_polls += usize::from(was_long_poll);
+        self.long_poll_count += usize::from(was_long_poll);
         let (calls, client) = (Arc::clone(&self.calls), self.client);
-        self.running.push(Box::pin(async move {
+        self.hold_futures.push(Box::pin(async move {
             let _share = share;
-            FinishedHold { n, call, state: calls.run_hold(hold, time, client).await, was_long_poll }
+            FinishedHold { id, timer, state: calls.run_hold(hold, time, client).await, was_long_poll }
         }));
     }
 
@@ -254,13 +259,13 @@ impl WebSocketTask {
         }
         // Allow twice the limit, because a client resends an overdue request while the original is still waiting.
         let max = self.calls.options().stream_waits_max;
-        let has_capacity = self.long_polls < max.saturating_mul(2);
+        let has_capacity = self.long_poll_count < max.saturating_mul(2);
         if message.token == 0 {
             let limit_error = CallError::LimitReached { limit: "stream_waits_max", max };
             return if has_capacity { Ok(None) } else { Err(limit_error) };
         }
         let quota_class = self.calls.quota_class(self.client.principal);
-        let share = self.calls.quotas.waits.try_acquire(quota_class).ok().filter(|_| has_capacity);
+        let share = self.calls.quotas.wait_shares.try_acquire(quota_class).ok().filter(|_| has_capacity);
         if share.is_none() {
             message.wait_ms = Some(0);
         }
@@ -268,32 +273,32 @@ impl WebSocketTask {
     }
 
     fn finish_command(&mut self, (request, submitted): Completion<SingleCommandRequest>) {
-        let SingleCommandRequest { n, call, hold } = request;
+        let SingleCommandRequest { id, timer, hold } = request;
         if let Some(hold) = hold {
             let state = self.calls.hold_state(&hold, submitted, &self.client);
-            return self.finish_hold(FinishedHold { n, call, state, was_long_poll: false });
+            return self.finish_hold(FinishedHold { id, timer, state, was_long_poll: false });
         }
         match end_hold_response(submitted) {
             Ok(ended) => {
-                call.finish_with_label("ok");
-                self.responses.push(n, StatusCode::OK, &ReleaseJson::from(ended));
+                timer.finish_with_label("ok");
+                self.responses.push(id, StatusCode::OK, &ReleaseJson::from(ended));
             }
-            Err(error) => self.fail(n, call, &error.into()),
+            Err(error) => self.fail_request(id, timer, &error.into()),
         }
     }
 
-    fn finish_hold(&mut self, FinishedHold { n, call, state, was_long_poll }: FinishedHold) {
-        self.long_polls -= usize::from(was_long_poll);
+    fn finish_hold(&mut self, FinishedHold { id, timer, state, was_long_poll }: FinishedHold) {
+        self.long_poll_count -= usize::from(was_long_poll);
         match state {
             Ok(state) => {
-                call.finish_with_label(result_label(&state));
-                self.responses.push(n, StatusCode::OK, &HoldJson::from(&state));
+                timer.finish_with_label(result_label(&state));
+                self.responses.push(id, StatusCode::OK, &HoldJson::from(&state));
             }
-            Err(error) => self.fail(n, call, &error.into()),
+            Err(error) => self.fail_request(id, timer, &error.into()),
         }
     }
 
-    fn fail(&mut self, n: u64, call: CallTimer, error: &HttpError) {
+    fn fail_request(&mut self, n: u64, call: CallTimer, error: &HttpError) {
         error.record_failure(call, &self.client);
         self.responses.push_error(n, error);
     }

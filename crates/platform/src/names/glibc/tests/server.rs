@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-const ADDRESSES: [(&str, &str); 6] = [
+const SERVER_ADDRESSES: [(&str, &str); 6] = [
     ("1", "127.0.0.1:53"),
     ("2", "127.0.0.2:53"),
     ("3", "127.0.0.3:53"),
@@ -26,14 +26,14 @@ const TYPE_CNAME: u8 = 5;
 pub(super) struct FakeDnsServers {
     rules: Vec<Vec<String>>,
     /// The server, name and type of each query that a rule with `once` has matched.
-    matched_once: Mutex<BTreeSet<String>>,
+    matched_queries: Mutex<BTreeSet<String>>,
 }
 
 impl FakeDnsServers {
     pub(super) async fn start(rules: impl Iterator<Item = &str>) -> Arc<Self> {
         let rules = rules.map(|rule| rule.split(' ').map(str::to_owned).collect()).collect();
-        let servers = Arc::new(Self { rules, matched_once: Mutex::default() });
-        for (id, address) in ADDRESSES {
+        let servers = Arc::new(Self { rules, matched_queries: Mutex::default() });
+        for (id, address) in SERVER_ADDRESSES {
             // Only some scenarios have the IPv6 addresses.
             if let (Ok(udp), Ok(tcp)) = (UdpSocket::bind(address).await, TcpListener::bind(address).await) {
                 tokio::spawn(Arc::clone(&servers).serve_udp(id, Arc::new(udp)));
@@ -49,7 +49,7 @@ impl FakeDnsServers {
     }
 
     pub(super) fn reset(&self) {
-        self.matched_once.lock().clear();
+        self.matched_queries.lock().clear();
     }
 
     async fn serve_udp(self: Arc<Self>, id: &'static str, socket: Arc<UdpSocket>) -> io::Result<()> {
@@ -85,7 +85,7 @@ impl FakeDnsServers {
         let rule = self.rules.iter().find(|rule| {
             (rule[0] == "*" || rule[0] == id)
                 && rule[1].split(',').any(matches)
-                && (rule[2] != "once" || self.matched_once.lock().insert(format!("{id} {typed}")))
+                && (rule[2] != "once" || self.matched_queries.lock().insert(format!("{id} {typed}")))
         });
         rule.map_or(vec!["nxdomain"], |rule| rule[2..].iter().map(String::as_str).collect())
     }

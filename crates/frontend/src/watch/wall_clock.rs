@@ -10,7 +10,7 @@ use leasehold_consensus::clock::Clock;
 use leasehold_state_machine::Event;
 
 /// An offset that has grown by no more than this is not recorded.
-const TOLERANCE_MS: u64 = 250;
+const OFFSET_TOLERANCE_MS: u64 = 250;
 /// Limits the offsets to 1 MiB. A lock's history reaches back only to the oldest retained offset.
 const OFFSETS_MAX: usize = 65_536;
 
@@ -18,7 +18,7 @@ const OFFSETS_MAX: usize = 65_536;
 #[derive(Debug, Clone, Copy)]
 struct ClockOffset {
     from_index: u64,
-    ms: u64,
+    offset_ms: u64,
 }
 
 #[derive(Debug)]
@@ -27,59 +27,60 @@ pub(super) struct WallClockMap {
     /// Ascending in both fields.
     offsets: VecDeque<ClockOffset>,
     /// Events after this log index can be dated.
-    after_index: u64,
+    start_after_index: u64,
     /// The time at which recording started. `None` once an offset has been evicted.
     started_unix_ms: Option<u64>,
 }
 
 impl WallClockMap {
     /// Starts recording after the given log index.
-    pub(super) fn starting_after(after_index: u64) -> Self {
-        let mut times = Self { clock: Clock::system(), offsets: VecDeque::new(), after_index, started_unix_ms: None };
+    pub(super) fn starting_after(start_after_index: u64) -> Self {
+        let mut times =
+            Self { clock: Clock::system(), offsets: VecDeque::new(), start_after_index, started_unix_ms: None };
         times.started_unix_ms = Some(times.now_unix_ms());
         times
     }
 
     pub(super) fn now_unix_ms(&self) -> u64 {
-        u64::try_from(self.clock.unix().as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.clock.unix_time().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Returns the log index after which events can be dated, and the time when it was reached, if known.
     pub(super) fn history_start(&self) -> (u64, Option<u64>) {
-        (self.after_index, self.started_unix_ms)
+        (self.start_after_index, self.started_unix_ms)
     }
 
     /// Records the current clock offset for the entry that produced `events`.
     pub(super) fn on_applied(&mut self, events: &[Event]) {
         if let Some(event) = events.first() {
-            self.record(event.revision.index, self.now_unix_ms().saturating_sub(event.at.0));
+            self.record_offset(event.revision.index, self.now_unix_ms().saturating_sub(event.time.0));
         }
     }
 
     pub(super) fn unix_ms(&self, event: &Event) -> u64 {
-        self.offset_ms(event.revision.index).saturating_add(event.at.0)
+        self.offset_ms(event.revision.index).saturating_add(event.time.0)
     }
 
-    fn record(&mut self, mut from_index: u64, ms: u64) {
+    fn record_offset(&mut self, mut from_index: u64, offset_ms: u64) {
         // Log time never runs faster than real time, so an earlier, larger offset belongs to an entry that was applied
         // late.
-        while let Some(late) = self.offsets.back().filter(|last| last.ms > ms) {
+        while let Some(late) = self.offsets.back().filter(|last| last.offset_ms > offset_ms) {
             from_index = late.from_index;
             self.offsets.pop_back();
         }
-        if self.offsets.back().is_some_and(|last| ms - last.ms <= TOLERANCE_MS) {
+        if self.offsets.back().is_some_and(|last| offset_ms - last.offset_ms <= OFFSET_TOLERANCE_MS) {
             return;
         }
         if self.offsets.len() == OFFSETS_MAX {
             self.offsets.pop_front();
-            (self.after_index, self.started_unix_ms) = (self.offsets[0].from_index - 1, None);
+            (self.start_after_index, self.started_unix_ms) = (self.offsets[0].from_index - 1, None);
         }
-        self.offsets.push_back(ClockOffset { from_index, ms });
+        self.offsets.push_back(ClockOffset { from_index, offset_ms });
     }
 
     fn offset_ms(&self, index: u64) -> u64 {
         let next = self.offsets.partition_point(|offset| offset.from_index <= index);
-        self.offsets.get(next.saturating_sub(1)).map_or(0, |offset| offset.ms)
+        self.offsets.get(next.saturating_sub(1)).map_or(0, |offset| offset.offset_ms)
     }
 }
 
@@ -89,27 +90,27 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
 
-    fn with_offsets(offsets: impl IntoIterator<Item = u64>) -> WallClockMap {
+    fn map_with_offsets(offsets: impl IntoIterator<Item = u64>) -> WallClockMap {
         let mut times = WallClockMap::starting_after(0);
-        (1..).zip(offsets).for_each(|(index, ms)| times.record(index, ms));
+        (1..).zip(offsets).for_each(|(index, ms)| times.record_offset(index, ms));
         times
     }
 
     #[test]
     fn idle_period_does_not_shift_earlier_events() {
-        let times = with_offsets([1_000, 1_000 + TOLERANCE_MS, 6 * HOUR_MS]);
+        let times = map_with_offsets([1_000, 1_000 + OFFSET_TOLERANCE_MS, 6 * HOUR_MS]);
         assert_eq!([1, 2, 3].map(|index| times.offset_ms(index)), [1_000, 1_000, 6 * HOUR_MS]);
     }
 
     #[test]
     fn late_applied_entries_are_backdated() {
-        let times = with_offsets([1_000, 90_000, 60_000, 5_000]);
+        let times = map_with_offsets([1_000, 90_000, 60_000, 5_000]);
         assert_eq!([1, 2, 3, 4].map(|index| times.offset_ms(index)), [1_000, 5_000, 5_000, 5_000]);
     }
 
     #[test]
     fn history_start_advances_when_offsets_are_evicted() {
-        let times = with_offsets((0..).step_by(1_000).take(OFFSETS_MAX + 2));
+        let times = map_with_offsets((0..).step_by(1_000).take(OFFSETS_MAX + 2));
         assert_eq!((times.offsets.len(), times.history_start()), (OFFSETS_MAX, (2, None)));
     }
 }

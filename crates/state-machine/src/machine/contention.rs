@@ -12,7 +12,7 @@ impl StateMachine {
     #[must_use]
     pub fn longest_wait_in_chunk(&self, chunk_index: usize) -> Option<u64> {
         let waiters = self.tables.waiters().iter_chunk(chunk_index)?;
-        Some(waiters.map(|(_, waiter)| waiter.since.ms_until(self.now())).max().unwrap_or_default())
+        Some(waiters.map(|(_, waiter)| waiter.queued_at.ms_until(self.now())).max().unwrap_or_default())
     }
 
     /// Returns the locks that the requests in this chunk are waiting for, limited to those whose namespace passes the
@@ -27,16 +27,20 @@ impl StateMachine {
         waiter_max: u64,
         chunk_index: usize,
     ) -> Option<Vec<ContendedLock>> {
-        let waiter_ids = after.map_or(0, |after| after.oldest_waiter)..=waiter_max;
+        let waiter_ids = after.map_or(0, |after| after.oldest_waiter_id)..=waiter_max;
         let waiters = self.tables.waiters().iter_chunk(chunk_index)?.filter(|(id, _)| waiter_ids.contains(&id.0));
         let claims = waiters.map(|(_, waiter)| &waiter.claim).filter(|claim| wanted(&claim.namespace));
         let locks = claims.flat_map(|claim| claim.locks.iter().map(|wanted| (&claim.namespace, &wanted.lock)));
         let contended = locks.filter(|(_, lock)| lock.name().starts_with(prefix)).filter_map(|(namespace, lock)| {
             let waiter = self.tables.locks().get(lock)?.oldest_waiter()?;
-            Some(ContendedLock { oldest_waiter: waiter.0, name: lock.name().to_owned(), namespace: namespace.clone() })
+            Some(ContendedLock {
+                oldest_waiter_id: waiter.0,
+                name: lock.name().to_owned(),
+                namespace: namespace.clone(),
+            })
         });
         let follows = |lock: &ContendedLock, after: &ContendedLock| {
-            (lock.oldest_waiter, &lock.name) > (after.oldest_waiter, &after.name)
+            (lock.oldest_waiter_id, &lock.name) > (after.oldest_waiter_id, &after.name)
         };
         Some(contended.filter(|lock| after.is_none_or(|after| follows(lock, after))).collect())
     }

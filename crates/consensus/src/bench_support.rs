@@ -16,10 +16,10 @@ use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
 
 /// The leader's side: the proposer's queue, and the responses to one follower.
 pub struct LeaderHarness {
-    handle: ProposerHandle,
+    proposer: ProposerHandle,
     proposals: mpsc::Receiver<Proposal>,
     pending: PendingProposals,
-    in_last_entry: Vec<Reply>,
+    last_entry_replies: Vec<Reply>,
     receivers: Vec<oneshot::Receiver<ProposalResult>>,
     result_sender: mpsc::UnboundedSender<(u64, ProposalResult)>,
     results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
@@ -35,13 +35,13 @@ impl LeaderHarness {
     /// Creates a harness with an empty queue.
     #[must_use]
     pub fn new() -> Self {
-        let (handle, proposals) = ProposerHandle::new();
+        let (proposer, proposals) = ProposerHandle::new();
         let (result_sender, results) = mpsc::unbounded_channel();
         Self {
-            handle,
+            proposer,
             proposals,
             pending: PendingProposals::default(),
-            in_last_entry: Vec::new(),
+            last_entry_replies: Vec::new(),
             receivers: Vec::new(),
             result_sender,
             results,
@@ -53,37 +53,37 @@ impl LeaderHarness {
         for command in commands {
             let (reply, receiver) = oneshot::channel();
             self.receivers.push(receiver);
-            self.handle.propose(Proposal { command: command.clone(), reply: Reply::Local(reply) });
+            self.proposer.propose(Proposal { command: command.clone(), reply: Reply::Local(reply) });
         }
     }
 
     /// Encodes the queued commands as one entry, as the proposer does.
     pub fn build_entry(&mut self, at: LogTime, leader: LeaderStamp) -> Bytes {
-        self.take_queued();
+        self.collect_proposals();
         let taken = self.pending.take_batch(true, |_| 0);
-        self.in_last_entry = taken.replies;
+        self.last_entry_replies = taken.replies;
         codec::encode_batch(at, leader, &taken.commands)
     }
 
     /// Returns the number of commands in the last entry, and drops their reply channels.
-    pub fn in_last_entry(&mut self) -> usize {
+    pub fn take_last_entry_len(&mut self) -> usize {
         self.receivers.clear();
-        std::mem::take(&mut self.in_last_entry).len()
+        std::mem::take(&mut self.last_entry_replies).len()
     }
 
     /// Decodes a forwarded message and queues its commands.
     ///
     /// # Panics
     /// If the message is malformed.
-    pub fn receive(&mut self, message: Vec<u8>) {
+    pub fn handle_request(&mut self, message: Vec<u8>) {
         let message = pb::ForwardRequest::decode(Bytes::from(message)).expect("the message was just encoded");
-        forward::propose_forwarded(message, || LEVEL_MAX, &self.handle, &self.result_sender)
+        forward::propose_forwarded(message, || LEVEL_MAX, &self.proposer, &self.result_sender)
             .expect("the commands were just encoded");
     }
 
     /// Completes the queued commands with these outcomes.
     pub fn complete(&mut self, outcomes: Vec<Outcome>) {
-        self.take_queued();
+        self.collect_proposals();
         for (proposal, outcome) in self.pending.drain().zip(outcomes) {
             proposal.reply.send(ProposalResult::Applied(outcome));
         }
@@ -98,7 +98,7 @@ impl LeaderHarness {
         messages[0].encode_to_vec()
     }
 
-    fn take_queued(&mut self) {
+    fn collect_proposals(&mut self) {
         let _ = self.proposals.recv_many(&mut self.pending.ready, COMMANDS_PER_ENTRY_MAX).now_or_never();
     }
 }

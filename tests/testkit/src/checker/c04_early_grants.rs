@@ -16,7 +16,7 @@ use crate::history::{Acquire, Call, Record};
 #[derive(Clone, Copy)]
 struct LeaseGuarantee<'a> {
     token: u64,
-    until: Moment,
+    expires_at: Moment,
     mode: Mode,
     source: &'a Record,
 }
@@ -27,11 +27,11 @@ struct ObservedGrant<'a> {
     token: u64,
     acquire: &'a Acquire,
     /// Upper bound on the time of the grant.
-    granted_by: Moment,
+    latest_grant_time: Moment,
 }
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
-    check_held_assumptions(facts, report);
+    check_stale_holders(facts, report);
     let mut guarantees: BTreeMap<&str, LockGuarantees<'_>> = BTreeMap::new();
     for (token, token_history) in &facts.tokens {
         let Some((record, grant)) = observed_grant(*token, token_history) else { continue };
@@ -46,9 +46,9 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 }
 
 fn observed_grant<'a>(token: u64, token_history: &TokenHistory<'a>) -> Option<(&'a Record, ObservedGrant<'a>)> {
-    let record = token_history.acquire()?;
+    let record = token_history.first_acquire()?;
     let (acquire, ..) = record.as_grant()?;
-    Some((record, ObservedGrant { token, acquire, granted_by: record.completed_at.unwrap_or_default() }))
+    Some((record, ObservedGrant { token, acquire, latest_grant_time: record.completed_at.unwrap_or_default() }))
 }
 
 /// Returns whether the acquire is a downgrade, which cannot conflict because its holder already had the lock
@@ -60,40 +60,42 @@ fn is_downgrade(acquire: &Acquire) -> bool {
 #[derive(Default)]
 struct LockGuarantees<'a> {
     /// The guarantee that ends last, per mode.
-    longest: BTreeMap<Mode, LeaseGuarantee<'a>>,
+    longest_by_mode: BTreeMap<Mode, LeaseGuarantee<'a>>,
     /// All guarantees in permits mode, ordered by end time.
     permit_guarantees: BTreeMap<(Moment, u64), LeaseGuarantee<'a>>,
 }
 
 impl<'a> LockGuarantees<'a> {
     fn add(&mut self, guarantee: LeaseGuarantee<'a>) {
-        let longest = self.longest.entry(guarantee.mode).or_insert(guarantee);
-        if longest.until < guarantee.until {
+        let longest = self.longest_by_mode.entry(guarantee.mode).or_insert(guarantee);
+        if longest.expires_at < guarantee.expires_at {
             *longest = guarantee;
         }
         if matches!(guarantee.mode, Mode::Permits { .. }) {
-            self.permit_guarantees.insert((guarantee.until, guarantee.token), guarantee);
+            self.permit_guarantees.insert((guarantee.expires_at, guarantee.token), guarantee);
         }
     }
 
     fn check(&self, lock: &str, next: ObservedGrant<'_>, report: &mut Report) {
-        let others = self.longest.values().filter(|guarantee| {
+        let others = self.longest_by_mode.values().filter(|guarantee| {
             // A conversion does not conflict with the grant it replaces: the new grant inherits that guarantee.
             !are_compatible(guarantee.mode, next.acquire.mode) && next.acquire.replaces != Some(guarantee.token)
         });
-        if let Some(guarantee) = others.max_by_key(|guarantee| guarantee.until) {
-            report.check(C4, next.granted_by >= guarantee.until, || describe_early_grant(lock, next, guarantee));
+        if let Some(guarantee) = others.max_by_key(|guarantee| guarantee.expires_at) {
+            report.check(C4, next.latest_grant_time >= guarantee.expires_at, || {
+                describe_early_grant(lock, next, guarantee)
+            });
         }
         let Mode::Permits { permits, limit } = next.acquire.mode else { return };
         // Any grant whose guarantee outlasts this grant's response was still held when this grant was made.
-        let held = self.permit_guarantees.range((next.granted_by, u64::MAX)..).map(|(_, guarantee)| guarantee);
+        let held = self.permit_guarantees.range((next.latest_grant_time, u64::MAX)..).map(|(_, guarantee)| guarantee);
         let taken = held.clone().map(|guarantee| permits_of(guarantee.mode)).sum::<u64>() + u64::from(permits);
         report.check(C4, taken <= limit.into(), || {
             let tokens: Vec<String> = held.map(|guarantee| guarantee.token.to_string()).collect();
             format!(
                 "{lock}: {taken} of {limit} permits are held when token {} is granted by {}: those of tokens {}",
                 next.token,
-                next.granted_by,
+                next.latest_grant_time,
                 tokens.join(", ")
             )
         });
@@ -111,9 +113,9 @@ fn describe_early_grant(lock: &str, next: ObservedGrant<'_>, guarantee: &LeaseGu
     format!(
         "{lock}: token {} was granted by {}, but token {} was promised until {} ({} sent at {})",
         next.token,
-        next.granted_by,
+        next.latest_grant_time,
         guarantee.token,
-        guarantee.until,
+        guarantee.expires_at,
         match guarantee.source.call {
             Call::Renew(_) => "renewal",
             Call::OpenSession(_) => "opening of the session",
@@ -134,25 +136,25 @@ fn guarantee_of<'a>(
     let (.., lease) = record.as_grant()?;
     let (until, source) = facts.leases.get(lease)?.guaranteed_until?;
     let ended_by_command = facts.may_have_ended_by_command(grant.token);
-    if ended_by_command && facts.ending_calls(token_history).any(|record| record.invoked_at <= until) {
+    if ended_by_command && facts.calls_ending_grant(token_history).any(|record| record.invoked_at <= until) {
         return None;
     }
     // If no command ended the grant, the lease had to expire and then the lock delay had to pass.
     let delay_ms =
         if facts.replay.is_some() && !ended_by_command { effective_lock_delay_ms(facts, grant.acquire) } else { 0 };
-    Some(LeaseGuarantee { token: grant.token, until: until.plus_ms(delay_ms), mode: grant.acquire.mode, source })
+    Some(LeaseGuarantee { token: grant.token, expires_at: until.plus_ms(delay_ms), mode: grant.acquire.mode, source })
 }
 
 /// Returns the lock delay of a grant. A conversion inherits the delay of the grant it replaced, if that is known.
 fn effective_lock_delay_ms(facts: &Facts<'_>, acquire: &Acquire) -> u64 {
     let Some(replaced) = acquire.replaces else { return acquire.lock_delay_ms };
-    let before = facts.tokens.get(&replaced).and_then(|token_history| token_history.acquire()?.as_grant());
+    let before = facts.tokens.get(&replaced).and_then(|token_history| token_history.first_acquire()?.as_grant());
     before.map_or(0, |(before, ..)| if before.replaces.is_some() { 0 } else { before.lock_delay_ms })
 }
 
 /// Checks that no client assumes it holds a lock after a later conflicting grant has completed. Force-released grants
 /// are exempt, because the holder is only notified later.
-fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
+fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
     // Iterate in descending token order, tracking the earliest completions of later grants per lock and mode.
     let mut earliest: BTreeMap<&str, BTreeMap<Mode, Vec<ObservedGrant<'_>>>> = BTreeMap::new();
     for (token, token_history) in facts.tokens.iter().rev() {
@@ -160,13 +162,14 @@ fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
         let mode = own.map_or(Mode::Exclusive, |(_, grant)| grant.acquire.mode);
         let forced_at = force_release_time(facts, *token, token_history);
         let is_before_force_release = |record: &&&Record| forced_at.is_none_or(|at| record.invoked_at < at);
-        for assumption in token_history.held_assumptions.iter().filter(is_before_force_release) {
+        for assumption in token_history.assume_held_records.iter().filter(is_before_force_release) {
             let modes = earliest.get(&*assumption.lock).into_iter().flatten();
             let conflicting = modes.filter(|(other, _)| !are_compatible(**other, mode)).flat_map(|(_, later)| later);
-            let later = conflicting
-                .filter(|later| later.acquire.replaces != Some(*token) && later.granted_by < assumption.invoked_at);
-            report.check_none(C4, later.min_by_key(|later| later.granted_by), |later| {
-                let (other, granted) = (later.token, later.granted_by);
+            let later = conflicting.filter(|later| {
+                later.acquire.replaces != Some(*token) && later.latest_grant_time < assumption.invoked_at
+            });
+            report.check_none(C4, later.min_by_key(|later| later.latest_grant_time), |later| {
+                let (other, granted) = (later.token, later.latest_grant_time);
                 format!(
                     "{}: worker {} was sure to hold it under token {token} at {}, token {other} was granted by {granted}",
                     assumption.lock, assumption.worker, assumption.invoked_at
@@ -177,7 +180,7 @@ fn check_held_assumptions(facts: &Facts<'_>, report: &mut Report) {
         // Keep the earliest two, because one of them may be a conversion of the grant being checked.
         let later = earliest.entry(&record.lock).or_default().entry(grant.acquire.mode).or_default();
         later.push(grant);
-        later.sort_by_key(|later| later.granted_by);
+        later.sort_by_key(|later| later.latest_grant_time);
         later.truncate(2);
     }
 }
@@ -222,18 +225,19 @@ mod tests {
 
     #[test]
     fn grant_after_ttl_passes() {
-        Fixture::default().granted("a", 1, 100, 120).granted_after_wait("a", 2, 200, 1_100).assert_holds(C4);
+        Fixture::default().with_grant("a", 1, 100, 120).with_grant_after_wait("a", 2, 200, 1_100).assert_holds(C4);
     }
 
     #[test]
     fn grant_after_release_passes_and_locks_are_independent() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).released("a", 1, 20, 30).granted("a", 2, 40, 50);
-        fixture.assumed_held("a", 1, 19).granted("b", 3, 45, 55).granted("b", 4, 50, 1_045).assert_holds(C4);
+        let fixture =
+            Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 20, 30).with_grant("a", 2, 40, 50);
+        fixture.with_assume_held("a", 1, 19).with_grant("b", 3, 45, 55).with_grant("b", 4, 50, 1_045).assert_holds(C4);
     }
 
     #[test]
     fn grant_before_ttl_elapses_is_detected() {
-        let fixture = Fixture::default().granted("a", 1, 100, 120).granted("a", 2, 200, 1_099);
+        let fixture = Fixture::default().with_grant("a", 1, 100, 120).with_grant("a", 2, 200, 1_099);
         fixture.assert_violated(
             C4,
             &["C4", "token 2", "1.099000 s", "token 1", "1.100000 s", "acquire sent at 0.100000 s"],
@@ -242,57 +246,78 @@ mod tests {
 
     #[test]
     fn renewal_ttl_counts_from_send_time() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).renewed("a", 1, 900, 950).granted("a", 2, 1_000, 1_800);
+        let fixture = Fixture::default()
+            .with_grant("a", 1, 0, 10)
+            .with_renewal("a", 1, 900, 950)
+            .with_grant("a", 2, 1_000, 1_800);
         fixture.assert_violated(C4, &["token 2", "token 1", "1.900000 s", "renewal sent at 0.900000 s"]);
     }
 
     #[test]
     fn intervening_grant_does_not_hide_early_grant() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 500, 1_200).released("a", 2, 0, 1_300);
-        fixture.granted("a", 3, 510, 600).assert_violated(C4, &["token 3", "token 1"]);
+        let fixture =
+            Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 500, 1_200).with_release("a", 2, 0, 1_300);
+        fixture.with_grant("a", 3, 510, 600).assert_violated(C4, &["token 3", "token 1"]);
     }
 
     #[test]
     fn shared_holders_do_not_conflict() {
-        let fixture =
-            Fixture::default().granted_with("a", 1, 0, 10, set_shared).granted_with("a", 2, 20, 30, set_shared);
-        fixture.granted("a", 3, 40, 1_020).assumed_held("a", 1, 31).assert_holds(C4);
+        let fixture = Fixture::default()
+            .with_custom_grant("a", 1, 0, 10, set_shared)
+            .with_custom_grant("a", 2, 20, 30, set_shared);
+        fixture.with_grant("a", 3, 40, 1_020).with_assume_held("a", 1, 31).assert_holds(C4);
     }
 
     #[test]
     fn exclusive_grant_during_shared_lease_is_detected() {
-        let fixture =
-            Fixture::default().granted_with("a", 1, 0, 10, set_shared).granted_with("a", 2, 20, 30, set_shared);
-        fixture.granted("a", 3, 40, 1_019).assert_violated(C4, &["token 3", "token 2 was promised until 1.020000 s"]);
+        let fixture = Fixture::default()
+            .with_custom_grant("a", 1, 0, 10, set_shared)
+            .with_custom_grant("a", 2, 20, 30, set_shared);
+        fixture
+            .with_grant("a", 3, 40, 1_019)
+            .assert_violated(C4, &["token 3", "token 2 was promised until 1.020000 s"]);
     }
 
     #[test]
     fn permits_over_limit_are_detected() {
-        let fixture =
-            Fixture::default().granted_with("a", 1, 0, 10, set_permits(2)).granted_with("a", 2, 20, 30, set_permits(1));
-        fixture.granted_with("a", 3, 40, 1_001, set_permits(2)).assert_holds(C4);
-        let fixture =
-            Fixture::default().granted_with("a", 1, 0, 10, set_permits(2)).granted_with("a", 2, 20, 30, set_permits(1));
+        let fixture = Fixture::default().with_custom_grant("a", 1, 0, 10, set_permits(2)).with_custom_grant(
+            "a",
+            2,
+            20,
+            30,
+            set_permits(1),
+        );
+        fixture.with_custom_grant("a", 3, 40, 1_001, set_permits(2)).assert_holds(C4);
+        let fixture = Fixture::default().with_custom_grant("a", 1, 0, 10, set_permits(2)).with_custom_grant(
+            "a",
+            2,
+            20,
+            30,
+            set_permits(1),
+        );
         fixture
-            .granted_with("a", 3, 40, 50, set_permits(1))
+            .with_custom_grant("a", 3, 40, 50, set_permits(1))
             .assert_violated(C4, &["4 of 3 permits", "token 3", "1, 2"]);
     }
 
     #[test]
     fn session_grant_is_guaranteed_until_session_expires() {
         let fixture = || {
-            Fixture::default().session_opened(0, 5).granted_with("a", 1, 10, 20, set_session).session_renewed(900, 950)
+            Fixture::default()
+                .with_session(0, 5)
+                .with_custom_grant("a", 1, 10, 20, set_session)
+                .with_session_renewal(900, 950)
         };
-        fixture().granted("a", 2, 1_000, 1_900).assert_holds(C4);
+        fixture().with_grant("a", 2, 1_000, 1_900).assert_holds(C4);
         let fragments = ["token 2", "token 1", "1.900000 s", "renewal sent at 0.900000 s"];
-        fixture().granted("a", 2, 1_000, 1_899).assert_violated(C4, &fragments);
+        fixture().with_grant("a", 2, 1_000, 1_899).assert_violated(C4, &fragments);
     }
 
     #[test]
     fn retried_open_session_guarantees_remaining_ttl() {
-        let fixture = || Fixture::default().session_opened(0, 5).granted_with("a", 1, 10, 20, set_session);
-        fixture().session_open_retried(600, 610, 380).granted("a", 2, 700, 1_000).assert_holds(C4);
-        let more = fixture().session_open_retried(600, 610, 900).granted("a", 2, 700, 1_000);
+        let fixture = || Fixture::default().with_session(0, 5).with_custom_grant("a", 1, 10, 20, set_session);
+        fixture().with_retried_session_open(600, 610, 380).with_grant("a", 2, 700, 1_000).assert_holds(C4);
+        let more = fixture().with_retried_session_open(600, 610, 900).with_grant("a", 2, 700, 1_000);
         more.assert_violated(C4, &["token 2", "token 1 was promised until 1.500000 s", "opening of the session"]);
     }
 
@@ -302,40 +327,47 @@ mod tests {
             acquire.replaces = Some(1);
             acquire.mode = Mode::Shared;
         };
-        let fixture = || Fixture::default().granted("a", 1, 0, 10).granted_with("a", 2, 20, 30, downgrade);
-        fixture().granted_with("a", 3, 40, 50, set_shared).assumed_held("a", 2, 60).assert_holds(C4);
-        fixture().granted("a", 3, 40, 999).assert_violated(C4, &["token 3", "token 2 was promised until 1.000000 s"]);
+        let fixture = || Fixture::default().with_grant("a", 1, 0, 10).with_custom_grant("a", 2, 20, 30, downgrade);
+        fixture().with_custom_grant("a", 3, 40, 50, set_shared).with_assume_held("a", 2, 60).assert_holds(C4);
+        fixture()
+            .with_grant("a", 3, 40, 999)
+            .assert_violated(C4, &["token 3", "token 2 was promised until 1.000000 s"]);
     }
 
     #[test]
     fn lock_assumed_held_after_next_grant_is_detected() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).granted("a", 2, 20, 1_100).assumed_held("a", 1, 1_101);
+        let fixture =
+            Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 20, 1_100).with_assume_held("a", 1, 1_101);
         fixture.assert_violated(C4, &["C4", "default/a", "token 1", "1.101000 s", "token 2", "1.100000 s"]);
     }
 
     #[test]
     fn holder_may_assume_lock_held_after_force_release() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).force_released("a", 1, 20, 30).granted("a", 2, 25, 35);
-        fixture.assumed_held("a", 1, 36).assumed_held("a", 1, 19).assert_holds(C4);
+        let fixture =
+            Fixture::default().with_grant("a", 1, 0, 10).with_force_release("a", 1, 20, 30).with_grant("a", 2, 25, 35);
+        fixture.with_assume_held("a", 1, 36).with_assume_held("a", 1, 19).assert_holds(C4);
     }
 
     #[test]
     fn conversion_may_be_force_released_under_unobserved_token() {
         let conversion = || Call::Acquire(Acquire { replaces: Some(1), ..default_acquire(2) });
-        let fixture = || Fixture::default().granted("a", 1, 0, 10).call("a", 20, None, conversion(), Response::Unknown);
-        let lost = fixture().force_released("a", 2, 30, 40).granted("a", 3, 35, 45);
-        lost.assumed_held("a", 1, 50).assumed_held("a", 1, 29).assert_holds(C4);
+        let fixture =
+            || Fixture::default().with_grant("a", 1, 0, 10).with_call("a", 20, None, conversion(), Response::Unknown);
+        let lost = fixture().with_force_release("a", 2, 30, 40).with_grant("a", 3, 35, 45);
+        lost.with_assume_held("a", 1, 50).with_assume_held("a", 1, 29).assert_holds(C4);
         // A token that another client received cannot be the result of the conversion.
-        let another = fixture().granted("a", 3, 25, 35).force_released("a", 3, 40, 45).assumed_held("a", 1, 50);
+        let another =
+            fixture().with_grant("a", 3, 25, 35).with_force_release("a", 3, 40, 45).with_assume_held("a", 1, 50);
         another.assert_violated(C4, &["sure to hold it under token 1", "token 3"]);
     }
 
     #[test]
     fn release_missing_from_log_does_not_justify_early_grant() {
-        let fixture = Fixture::default().granted("a", 1, 0, 10).released("a", 1, 20, 30).granted("a", 2, 40, 50);
-        let fixture = fixture.bootstrapped().acquire(1, "a", 1, None, granted_outcome("a", 1)).tick(1_002);
+        let fixture =
+            Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 20, 30).with_grant("a", 2, 40, 50);
+        let fixture = fixture.log_bootstrap().log_acquire(1, "a", 1, None, granted_outcome("a", 1)).log_tick(1_002);
         fixture
-            .acquire(1_002, "a", 2, None, granted_outcome("a", 2))
+            .log_acquire(1_002, "a", 2, None, granted_outcome("a", 2))
             .finish_node_log(1)
             .assert_violated(C4, &["token 2", "token 1"]);
     }
@@ -344,14 +376,15 @@ mod tests {
     fn grant_during_lock_delay_after_expiry_is_detected() {
         let delayed = acquire_op_with("a", 1, 1, None, |acquire| acquire.lock_delay_ms = 500);
         let log = |fixture: Fixture| {
-            let fixture = fixture.bootstrapped().entry(1, delayed, granted_outcome("a", 1)).tick(1_002).tick(1_503);
+            let fixture =
+                fixture.log_bootstrap().log_entry(1, delayed, granted_outcome("a", 1)).log_tick(1_002).log_tick(1_503);
             let second = granted_outcome_with("a", 2, Mode::Exclusive, LeaseId(2), 1_000);
-            fixture.acquire(1_503, "a", 2, None, second).finish_node_log(1)
+            fixture.log_acquire(1_503, "a", 2, None, second).finish_node_log(1)
         };
         let delay = |acquire: &mut Acquire| acquire.lock_delay_ms = 500;
-        let fixture = log(Fixture::default()).granted_with("a", 1, 0, 10, delay);
+        let fixture = log(Fixture::default()).with_custom_grant("a", 1, 0, 10, delay);
         fixture
-            .granted("a", 2, 1_300, 1_499)
+            .with_grant("a", 2, 1_300, 1_499)
             .assert_violated(C4, &["token 2", "token 1 was promised until 1.500000 s"]);
     }
 }

@@ -41,13 +41,13 @@ impl Drop for OpenCallGuard {
     }
 }
 
-pub(crate) fn with_gate(routes: Router, calls: &Arc<CallHandler>) -> Router {
+pub(crate) fn with_throttling(routes: Router, calls: &Arc<CallHandler>) -> Router {
     routes.layer(from_fn_with_state(Arc::clone(calls), throttle_unauthenticated))
 }
 
 /// Records the quota class of a batch of `requests` on a connection. Returns a reservation to wait for if they are
 /// throttled.
-pub(crate) fn admit(
+pub(crate) fn admit_requests(
     calls: &CallHandler,
     slot: &ConnectionSlot,
     quota_class: QuotaClass,
@@ -75,13 +75,13 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
         };
     let quota_class =
         if has_proven_secret { QuotaClass::Unrestricted } else { quota_class_of(request.headers(), &calls) };
-    let reservation = admit(&calls, slot, quota_class, 1);
+    let reservation = admit_requests(&calls, slot, quota_class, 1);
     if slot.quota_class() != QuotaClass::Unauthenticated {
         return next.run(request).await;
     }
     let (other_calls, call) = (open_calls.0.fetch_add(1, Ordering::Relaxed), OpenCallGuard(open_calls.clone()));
     if other_calls >= OPEN_CALLS_MAX + calls.node().state().anonymous_lease_count() {
-        slot.close.cancel();
+        slot.close_token.cancel();
         return StatusCode::TOO_MANY_REQUESTS.into_response();
     }
     if let Some(reservation) = reservation {

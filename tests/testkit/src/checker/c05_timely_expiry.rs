@@ -19,8 +19,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
     let mut deadlines =
         ExpiryDeadlines { facts, outages: Outages::from_faults(facts.faults), lease_ends: BTreeMap::new() };
-    for (expired, next) in replay.grants_after_expiry() {
-        let Some(acquire) = facts.tokens.get(&next.token).and_then(TokenHistory::acquire) else { continue };
+    for (expired, next) in replay.expired_and_next_grants() {
+        let Some(acquire) = facts.tokens.get(&next.token).and_then(TokenHistory::first_acquire) else { continue };
         let Some(granted) = acquire.completed_at else { continue };
         let Some(deadline) = deadlines.deadline_for(expired, next.index, granted, acquire.sent_at()) else { continue };
         report.check(C5, granted <= deadline.deadline, || {
@@ -33,7 +33,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let apply_times = EarliestApplyTimes::from_facts(facts);
     for expired in replay.grants.values() {
         let Some(end) = expired.end.filter(|end| end.reason == LossReason::Expired) else { continue };
-        let Some(applied_after) = apply_times.earliest(end.index) else { continue };
+        let Some(applied_after) = apply_times.lower_bound(end.index) else { continue };
         let deadline = deadlines.deadline_for(expired, end.index, applied_after, Moment::default());
         let Some(deadline) = deadline else { continue };
         report.check(C5, applied_after <= deadline.deadline, || {
@@ -55,7 +55,7 @@ struct ExpiryDeadlines<'a> {
 struct ExpiryDeadline {
     lease_end: Moment,
     deadline: Moment,
-    outages: Duration,
+    outage_time: Duration,
     slack_ms: u64,
 }
 
@@ -70,15 +70,15 @@ impl<'a> ExpiryDeadlines<'a> {
         requested_at: Moment,
     ) -> Option<ExpiryDeadline> {
         let facts = self.facts;
-        let first = facts.tokens.get(&expired.token)?.acquire()?;
+        let first = facts.tokens.get(&expired.token)?.first_acquire()?;
         let (.., lease) = first.as_grant()?;
         let lease_end = (*self.lease_ends.entry(lease).or_insert_with(|| latest_lease_end(facts, lease)))?;
-        let outages = self.outages.duration_between(first.invoked_at, applied_at)?;
+        let outage_time = self.outages.duration_between(first.invoked_at, applied_at)?;
         let slack_ms =
-            facts.bounds.expiry_slack_ms + facts.bounds.tick_ms * leader_changes(facts, expired.index, index);
-        let outages_ns = u64::try_from(outages.as_nanos()).unwrap_or(u64::MAX);
+            facts.bounds.expiry_slack_ms + facts.bounds.tick_ms * count_leader_changes(facts, expired.index, index);
+        let outages_ns = u64::try_from(outage_time.as_nanos()).unwrap_or(u64::MAX);
         let latest = Moment(lease_end.max(requested_at).0.saturating_add(outages_ns)).plus_ms(slack_ms);
-        Some(ExpiryDeadline { lease_end, deadline: latest, outages, slack_ms })
+        Some(ExpiryDeadline { lease_end, deadline: latest, outage_time, slack_ms })
     }
 }
 
@@ -88,7 +88,7 @@ impl ExpiryDeadline {
     }
 
     fn describe(&self) -> String {
-        format!("{} (outages {:?}, slack {} ms)", self.deadline, self.outages, self.slack_ms)
+        format!("{} (outages {:?}, slack {} ms)", self.deadline, self.outage_time, self.slack_ms)
     }
 }
 
@@ -96,7 +96,7 @@ impl ExpiryDeadline {
 fn latest_lease_end(facts: &Facts<'_>, lease: &str) -> Option<Moment> {
     let with_drift = |ttl_ms: u64| ttl_ms + (ttl_ms * 2 * facts.bounds.drift_max_ppm).div_ceil(1_000_000);
     let mut latest = None;
-    for record in &facts.leases.get(lease)?.extensions {
+    for record in &facts.leases.get(lease)?.extending_calls {
         let ttl_ms = match (&record.call, &record.response) {
             (Call::Acquire(acquire), Response::Granted { .. }) => acquire.ttl_ms,
             (Call::OpenSession(open), Response::Opened { .. }) => open.ttl_ms,
@@ -109,7 +109,7 @@ fn latest_lease_end(facts: &Facts<'_>, lease: &str) -> Option<Moment> {
     latest
 }
 
-fn leader_changes(facts: &Facts<'_>, from: u64, to: u64) -> u64 {
+fn count_leader_changes(facts: &Facts<'_>, from: u64, to: u64) -> u64 {
     let elections_by = |index: u64| Some(election_count(facts.log.as_ref()?.log.entry_at(index)?.term));
     elections_by(to).unwrap_or(0).saturating_sub(elections_by(from).unwrap_or(0))
 }
@@ -126,47 +126,50 @@ mod tests {
 
     /// Token 1 is granted at 10 ms and never renewed. The waiter is granted token 2 when the lease expires.
     fn expiry_with_waiter() -> Fixture {
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
-        fixture.acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020)).tick(1_011).finish_node_log(1)
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        fixture.log_acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020)).log_tick(1_011).finish_node_log(1)
     }
 
     #[test]
     fn grant_right_after_expiry_passes() {
         expiry_with_waiter()
-            .granted("a", 1, 5, 15)
-            .granted_after_wait("a", 2, 18, 1_050)
+            .with_grant("a", 1, 5, 15)
+            .with_grant_after_wait("a", 2, 18, 1_050)
             .assert_holds_with_valid_log(C5);
     }
 
     #[test]
     fn late_grant_after_outage_passes() {
         expiry_with_waiter()
-            .granted("a", 1, 5, 15)
-            .granted_after_wait("a", 2, 18, 8_000)
-            .fault(500, 7_500)
+            .with_grant("a", 1, 5, 15)
+            .with_grant_after_wait("a", 2, 18, 8_000)
+            .with_fault(500, 7_500)
             .assert_holds(C5);
     }
 
     #[test]
     fn grant_seconds_after_expiry_is_detected() {
-        let fixture = expiry_with_waiter().granted("a", 1, 5, 15).granted_after_wait("a", 2, 18, 8_000).fault(500, 600);
+        let fixture = expiry_with_waiter()
+            .with_grant("a", 1, 5, 15)
+            .with_grant_after_wait("a", 2, 18, 8_000)
+            .with_fault(500, 600);
         fixture.assert_violated(C5, &["C5", "default/a", "token 1", "over by 1.017000 s", "token 2", "8.000000 s"]);
     }
 
     /// Log time stalled, and the earlier waiters gave up one after another.
     #[test]
     fn late_expiry_is_detected_even_if_last_waiter_is_granted_promptly() {
-        let log = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
-        let log = log.acquire(900, "b", 2, None, granted_outcome("b", 2)).acquire(
+        let log = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let log = log.log_acquire(900, "b", 2, None, granted_outcome("b", 2)).log_acquire(
             901,
             "a",
             3,
             Some(9_000),
             queued_outcome(0, 9_901),
         );
-        let held = log.tick(1_011).finish_node_log(1).granted("a", 1, 5, 15);
-        held.granted("b", 2, 19_000, 19_005)
-            .granted_after_wait("a", 3, 19_100, 19_900)
+        let held = log.log_tick(1_011).finish_node_log(1).with_grant("a", 1, 5, 15);
+        held.with_grant("b", 2, 19_000, 19_005)
+            .with_grant_after_wait("a", 3, 19_100, 19_900)
             .assert_violated(C5, &["token 1", "19.000000 s"]);
     }
 
@@ -176,13 +179,13 @@ mod tests {
             acquire.lease = LeaseRequest::Session { session: session_id() };
         });
         let held = granted_outcome_with("a", 1, Mode::Exclusive, session_id(), 990);
-        let log = Fixture::default().bootstrapped().open_session(10).entry(20, under_session, held);
-        let log = log.acquire(30, "a", 2, Some(9_000), queued_outcome(0, 9_030)).tick(1_011).finish_node_log(1);
-        let clients = log.session_opened(5, 15).granted_with("a", 1, 16, 25, |acquire: &mut Acquire| {
+        let log = Fixture::default().log_bootstrap().log_open_session(10).log_entry(20, under_session, held);
+        let log = log.log_acquire(30, "a", 2, Some(9_000), queued_outcome(0, 9_030)).log_tick(1_011).finish_node_log(1);
+        let clients = log.with_session(5, 15).with_custom_grant("a", 1, 16, 25, |acquire: &mut Acquire| {
             acquire.session = Some(session_id().to_string().into());
             acquire.ttl_ms = 0;
         });
-        let fixture = clients.granted_after_wait("a", 2, 28, 8_000);
+        let fixture = clients.with_grant_after_wait("a", 2, 28, 8_000);
         fixture.assert_violated(C5, &["token 1", "over by 1.017000 s", "token 2", "8.000000 s"]);
     }
 }

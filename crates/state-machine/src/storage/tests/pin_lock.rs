@@ -3,8 +3,8 @@
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
-use super::super::gate::Gate;
-use super::super::{PIN_CHANGED_ROWS_MAX, PIN_MS_MAX};
+use super::super::pin_lock::PinLock;
+use super::super::{PIN_CHANGED_ROWS_MAX, PIN_WAIT_MS_MAX};
 use super::*;
 
 const SHORT_TIMEOUT: Duration = Duration::from_millis(50);
@@ -12,13 +12,13 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn write_blocks_until_all_pins_are_dropped() {
-    let (_dir, checkpoint) = checkpoint_with(&sample_rows(100, 1));
+    let (_dir, checkpoint) = checkpoint_with_rows(&sample_rows(100, 1));
     let pins = [checkpoint.pin(), checkpoint.pin()];
     let (done_tx, done_rx) = channel();
     let writer = std::thread::spawn({
         let checkpoint = checkpoint.clone();
         move || {
-            checkpoint.write(changes_from(&sample_rows(100, 2))).unwrap();
+            checkpoint.write(rows_to_changes(&sample_rows(100, 2))).unwrap();
             done_tx.send(()).unwrap();
         }
     });
@@ -26,19 +26,19 @@ fn write_blocks_until_all_pins_are_dropped() {
         assert!(checkpoint.is_pinned());
         assert!(!checkpoint.wait_until_unpinned(Duration::ZERO));
         assert_eq!(done_rx.recv_timeout(SHORT_TIMEOUT), Err(RecvTimeoutError::Timeout));
-        assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(100, 1));
+        assert_eq!(checkpoint_rows(&checkpoint).unwrap(), sample_rows(100, 1));
         drop(pin);
     }
     done_rx.recv_timeout(LONG_TIMEOUT).unwrap();
     writer.join().unwrap();
     assert!(!checkpoint.is_pinned());
     assert!(checkpoint.wait_until_unpinned(Duration::ZERO));
-    assert_eq!(rows_of(&checkpoint).unwrap(), sample_rows(100, 2));
+    assert_eq!(checkpoint_rows(&checkpoint).unwrap(), sample_rows(100, 2));
 }
 
 #[test]
 fn pin_waits_for_active_writer() {
-    let gate = Gate::default();
+    let gate = PinLock::default();
     let guard = gate.write();
     std::thread::scope(|scope| {
         let (pinned_tx, pinned_rx) = channel();
@@ -56,7 +56,7 @@ fn pin_waits_for_active_writer() {
 
 #[test]
 fn changed_row_limit_applies_only_while_pinned() {
-    let gate = Gate::default();
+    let gate = PinLock::default();
     assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
     gate.pin();
     assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX));
@@ -65,14 +65,14 @@ fn changed_row_limit_applies_only_while_pinned() {
     assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
 }
 
-/// Slow because it waits for `PIN_MS_MAX` to elapse.
+/// Slow because it waits for `PIN_WAIT_MS_MAX` to elapse.
 #[test]
 fn pin_limit_is_exceeded_when_writer_waits_too_long() {
-    let gate = Gate::default();
+    let gate = PinLock::default();
     gate.pin();
     std::thread::scope(|scope| {
         scope.spawn(|| drop(gate.write()));
-        assert!(!gate.wait_until_unpinned(Duration::from_millis(PIN_MS_MAX / 2)));
+        assert!(!gate.wait_until_unpinned(Duration::from_millis(PIN_WAIT_MS_MAX / 2)));
         assert!(!gate.is_pin_limit_exceeded(0));
         while !gate.is_pin_limit_exceeded(0) {
             assert!(!gate.wait_until_unpinned(SHORT_TIMEOUT));

@@ -37,11 +37,12 @@ const SLOW_SCENARIOS: [&str; 9] = [
 ];
 
 /// Takes about 15 s to explore 900,000 states. To see the statistics, run `cargo test -p leasehold-model-check --test
-/// worlds -- --nocapture small_scenarios`.
+/// scenarios -- --nocapture small_scenarios`.
 #[test]
 fn small_scenarios_satisfy_all_invariants() {
-    let (slow, quick): (Vec<Scenario>, _) =
-        scenarios::all(ScenarioSize::Small).into_iter().partition(|scenario| SLOW_SCENARIOS.contains(&scenario.name));
+    let (slow, quick): (Vec<Scenario>, _) = scenarios::all_scenarios(ScenarioSize::Small)
+        .into_iter()
+        .partition(|scenario| SLOW_SCENARIOS.contains(&scenario.name));
     assert_eq!(slow.len(), SLOW_SCENARIOS.len(), "a slow scenario was renamed");
     assert_scenarios_pass(quick);
 }
@@ -49,14 +50,14 @@ fn small_scenarios_satisfy_all_invariants() {
 #[test]
 #[ignore = "slow, needs several GB: cargo run --release -p leasehold-model-check --bin model-check"]
 fn large_scenarios_satisfy_all_invariants() {
-    assert_scenarios_pass(scenarios::all(ScenarioSize::Large));
+    assert_scenarios_pass(scenarios::all_scenarios(ScenarioSize::Large));
 }
 
 /// The search verifies each scenario's required coverage. This test verifies that every coverage point is required by
 /// some scenario.
 #[test]
 fn every_coverage_point_is_required_by_some_scenario() {
-    let covered = scenarios::required_coverage(&scenarios::all(ScenarioSize::Small));
+    let covered = scenarios::required_coverage(&scenarios::all_scenarios(ScenarioSize::Small));
     let missing: Vec<_> = CoveragePoint::ALL.iter().filter(|point| !covered.contains(*point)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
@@ -99,7 +100,7 @@ fn detects_abort_that_cancels_all_attempts() {
     assert_bug_detected(
         scenarios::dedicated_leases(ScenarioSize::Small),
         SeededBug::CancelsEveryAttempt,
-        &[Invariant::AbandonSparesOtherCalls],
+        &[Invariant::AbandonIsIsolated],
     );
 }
 
@@ -107,8 +108,8 @@ fn detects_abort_that_cancels_all_attempts() {
 fn detects_response_before_own_send_is_applied() {
     assert_bug_detected(
         scenarios::duplicate_sends(ScenarioSize::Small),
-        SeededBug::RespondsBeforeOwnSendIsApplied,
-        &[Invariant::AbandonSparesOtherCalls],
+        SeededBug::RespondsBeforeApply,
+        &[Invariant::AbandonIsIsolated],
     );
 }
 

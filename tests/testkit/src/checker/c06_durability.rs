@@ -27,7 +27,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             (Call::Acquire(acquire), Response::Held | Response::WaitEnded | Response::Deadlock) => {
                 granted.as_ref().zip(acquire.request).map(|(granted, request)| !granted.contains(&request))
             }
-            _ => log_confirms(facts, log, record),
+            _ => is_confirmed_by_log(facts, log, record),
         };
         let Some(found) = found.filter(|found| *found || log.is_complete) else { continue };
         report.check(C6, found, || describe_violation(log, record, completed_at));
@@ -35,7 +35,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 }
 
 /// Returns whether the log confirms the response that the client received, or `None` if there is nothing to confirm.
-fn log_confirms(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -> Option<bool> {
+fn is_confirmed_by_log(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -> Option<bool> {
     match (&record.call, &record.response) {
         (Call::Acquire(acquire), Response::Granted { token, .. }) => log_contains_grant(facts, log, acquire, *token),
         (Call::Release(release), Response::Released(true)) => Some(is_released_once(log, release.token, false)),
@@ -46,7 +46,7 @@ fn log_confirms(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -> Optio
         (Call::CloseLease(lease), Response::Closed(true)) => Some(log.closes.contains_key(&parse_lease_id(lease)?)),
         (Call::SetValue { token, .. }, Response::ValueSet { version }) => {
             let expected = Outcome::ValueSet(SetValueOutcome::Set { version: *version });
-            Some(log.value_sets.get(token).into_iter().flatten().any(|applied| *applied.outcome == expected))
+            Some(log.set_value_commands.get(token).into_iter().flatten().any(|applied| *applied.outcome == expected))
         }
         _ => None,
     }
@@ -59,7 +59,7 @@ fn granted_requests(replay: &Replay) -> BTreeSet<RequestId> {
 }
 
 fn is_released_once(log: &LogFacts<'_>, token: u64, forced: bool) -> bool {
-    log.successful_releases(token).filter(|release| release.forced == forced).count() == 1
+    log.successful_releases(token).filter(|release| release.is_forced == forced).count() == 1
 }
 
 /// Returns whether the log contains the grant, or `None` if the request cannot be looked up.
@@ -77,7 +77,8 @@ fn log_contains_grant(facts: &Facts<'_>, log: &LogFacts<'_>, acquire: &Acquire, 
 }
 
 fn describe_violation(log: &LogFacts<'_>, record: &Record, completed_at: crate::clock::Moment) -> String {
-    let (last, lock, worker) = (log.log.committed().last().map_or(0, |entry| entry.index), &record.lock, record.worker);
+    let (last, lock, worker) =
+        (log.log.committed_entries().last().map_or(0, |entry| entry.index), &record.lock, record.worker);
     format!(
         "{lock}: worker {worker} was answered {:?} to {:?} at {completed_at}; the log of node {}, which ends at index {last}, \
          does not say so once",
@@ -94,34 +95,37 @@ mod tests {
     use crate::history::{Call, Response};
 
     fn sample_log() -> Fixture {
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
-        let fixture = fixture.acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020));
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let fixture = fixture.log_acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020));
         fixture
-            .renew(25, 1)
-            .release(30, "a", 1, true)
-            .open_session(35)
-            .close_lease(40, session_id(), 0)
-            .force_release(45, "a", 2)
+            .log_renew(25, 1)
+            .log_release(30, "a", 1, true)
+            .log_open_session(35)
+            .log_close_lease(40, session_id(), 0)
+            .log_force_release(45, "a", 2)
     }
 
     fn with_session_closed(fixture: Fixture) -> Fixture {
         let call = Call::CloseLease(session_id().to_string().into());
-        fixture.call("", 39, Some(41), call, Response::Closed(true))
+        fixture.with_call("", 39, Some(41), call, Response::Closed(true))
     }
 
     #[test]
     fn responses_matching_log_pass() {
-        let fixture =
-            sample_log().finish_node_log(1).granted("a", 1, 5, 12).renewed("a", 1, 24, 26).released("a", 1, 29, 31);
-        let fixture = with_session_closed(fixture.session_opened(34, 36))
-            .granted_after_wait("a", 2, 15, 32)
-            .force_released("a", 2, 44, 46);
+        let fixture = sample_log()
+            .finish_node_log(1)
+            .with_grant("a", 1, 5, 12)
+            .with_renewal("a", 1, 24, 26)
+            .with_release("a", 1, 29, 31);
+        let fixture = with_session_closed(fixture.with_session(34, 36))
+            .with_grant_after_wait("a", 2, 15, 32)
+            .with_force_release("a", 2, 44, 46);
         fixture.assert_holds_with_valid_log(C6);
     }
 
     #[test]
     fn lost_grant_is_detected() {
-        let fixture = sample_log().finish_node_log(1).granted("a", 7, 5, 12);
+        let fixture = sample_log().finish_node_log(1).with_grant("a", 7, 5, 12);
         fixture.assert_violated(C6, &["C6", "default/a", "token: 7", "0.012000 s", "index 8"]);
     }
 
@@ -129,7 +133,7 @@ mod tests {
     fn lost_release_is_detected() {
         sample_log()
             .finish_node_log(1)
-            .released("a", 2, 40, 50)
+            .with_release("a", 2, 40, 50)
             .assert_violated(C6, &["C6", "Released(true)", "token: 2", "0.050000 s"]);
     }
 
@@ -137,7 +141,7 @@ mod tests {
     fn lost_force_release_is_detected() {
         sample_log()
             .finish_node_log(1)
-            .force_released("a", 1, 40, 50)
+            .with_force_release("a", 1, 40, 50)
             .assert_violated(C6, &["C6", "ForceRelease", "token: 1"]);
     }
 
@@ -145,47 +149,48 @@ mod tests {
     fn lost_renewal_is_detected() {
         sample_log()
             .finish_node_log(1)
-            .renewed("a", 2, 40, 50)
+            .with_renewal("a", 2, 40, 50)
             .assert_violated(C6, &["C6", "Renewed", "token: Some(2)"]);
     }
 
     #[test]
     fn one_lost_renewal_among_several_is_detected() {
         let log = Fixture::default()
-            .bootstrapped()
-            .acquire(10, "a", 1, None, granted_outcome("a", 1))
-            .renew(25, 1)
+            .log_bootstrap()
+            .log_acquire(10, "a", 1, None, granted_outcome("a", 1))
+            .log_renew(25, 1)
             .finish_node_log(1);
-        let fixture = log.granted("a", 1, 5, 12).renewed("a", 1, 24, 26).renewed("a", 1, 300, 310);
+        let fixture = log.with_grant("a", 1, 5, 12).with_renewal("a", 1, 24, 26).with_renewal("a", 1, 300, 310);
         fixture.assert_violated(C6, &["C6", "Renewed", "0.310000 s"]);
     }
 
     #[test]
     fn logged_grant_for_denied_request_is_detected() {
         let log = Fixture::default()
-            .bootstrapped()
-            .acquire(10, "a", 1, None, granted_outcome("a", 1))
-            .release(20, "a", 1, true);
+            .log_bootstrap()
+            .log_acquire(10, "a", 1, None, granted_outcome("a", 1))
+            .log_release(20, "a", 1, true);
         let log = log
-            .acquire(21, "a", 2, None, granted_outcome("a", 2))
+            .log_acquire(21, "a", 2, None, granted_outcome("a", 2))
             .finish_node_log(1)
-            .granted("a", 1, 5, 12)
-            .released("a", 1, 16, 22);
-        let fixture = log.call("a", 18, Some(40), Call::Acquire(acquire_call(2)), Response::Held);
+            .with_grant("a", 1, 5, 12)
+            .with_release("a", 1, 16, 22);
+        let fixture = log.with_call("a", 18, Some(40), Call::Acquire(acquire_call(2)), Response::Held);
         fixture.assert_violated(C6, &["C6", "Held", "0.040000 s"]);
     }
 
     #[test]
     fn lost_session_is_detected() {
-        let fixture = Fixture::default().bootstrapped().finish_node_log(1);
-        with_session_closed(fixture.session_opened(10, 20))
+        let fixture = Fixture::default().log_bootstrap().finish_node_log(1);
+        with_session_closed(fixture.with_session(10, 20))
             .assert_violated(C6, &["C6", "OpenSession", &session_id().to_string(), "0.020000 s"]);
     }
 
     #[test]
     fn lost_value_is_detected() {
         let call = Call::SetValue { token: 1, version: 0 };
-        let fixture = sample_log().finish_node_log(1).call("a", 20, Some(30), call, Response::ValueSet { version: 1 });
+        let fixture =
+            sample_log().finish_node_log(1).with_call("a", 20, Some(30), call, Response::ValueSet { version: 1 });
         fixture.assert_violated(C6, &["C6", "SetValue", "version: 1"]);
     }
 }

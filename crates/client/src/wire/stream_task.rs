@@ -21,7 +21,7 @@ use crate::wire::transport::{self, InboundStream};
 /// How often to check the liveness of a stream that has calls in flight.
 const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The node is pinged after this long without a response.
-const PING_AFTER_SILENCE: Duration = Duration::from_millis(500);
+const PING_IDLE_THRESHOLD: Duration = Duration::from_millis(500);
 /// A node that does not respond to a ping within this time is considered dead or hung.
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 
@@ -37,7 +37,7 @@ pub(crate) async fn maintain_stream(
         let (stream, operations) = Stream::new(index, options.observer.clone());
         let opened = tokio::select! {
             () = stop.cancelled() => return,
-            opened = open(&endpoints, index, &options, operations) => opened,
+            opened = open_stream(&endpoints, index, &options, operations) => opened,
         };
         match opened {
             Ok((inbound, channel)) => {
@@ -56,14 +56,14 @@ pub(crate) async fn maintain_stream(
 
 /// Opens the stream to a configured endpoint. Its host name may have moved, and its cached address may now belong to
 /// another cluster. The client therefore switches clusters only if a fresh DNS lookup confirms the address.
-async fn open(
+async fn open_stream(
     endpoints: &Endpoints,
     index: usize,
     options: &ClientOptions,
     operations: mpsc::Receiver<v1::Operation>,
 ) -> Result<(InboundStream, AuthChannel), String> {
     let address = endpoints.address(index);
-    let opened = transport::open(&options.dialer, &address, options.connect_timeout, operations).await?;
+    let opened = transport::open_stream(&options.dialer, &address, options.connect_timeout, operations).await?;
     if endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref()) {
         return Ok(opened);
     }
@@ -140,7 +140,7 @@ async fn receive_loop(
                         return format!("no response for {:?}", now.since(last_response_at));
                     }
                     Some(_) => {}
-                    None if now.since(last_response_at) >= PING_AFTER_SILENCE => {
+                    None if now.since(last_response_at) >= PING_IDLE_THRESHOLD => {
                         stream.ping(&options.namespace);
                         ping_sent_at = Some(now);
                     }

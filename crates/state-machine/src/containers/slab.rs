@@ -22,23 +22,23 @@ struct SlotChunk<T> {
     slots: Vec<Slot<T>>,
     /// Head of the free list.
     first_free: u32,
-    used: u32,
+    used_count: u32,
 }
 
 impl<T> Default for SlotChunk<T> {
     fn default() -> Self {
-        Self { slots: Vec::new(), first_free: NO_SLOT, used: 0 }
+        Self { slots: Vec::new(), first_free: NO_SLOT, used_count: 0 }
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Slots<T> {
+pub(crate) struct Slab<T> {
     chunks: Vec<SlotChunk<T>>,
     /// Used as a stack: the last chunk is filled first.
     non_full_chunks: Vec<u32>,
 }
 
-impl<T> Default for Slots<T> {
+impl<T> Default for Slab<T> {
     fn default() -> Self {
         Self { chunks: Vec::new(), non_full_chunks: Vec::new() }
     }
@@ -46,7 +46,7 @@ impl<T> Default for Slots<T> {
 
 const FREE_SLOT_MESSAGE: &str = "the slot of a live row is free";
 
-impl<T> Slots<T> {
+impl<T> Slab<T> {
     pub(crate) fn get(&self, SlotId(slot): SlotId) -> &T {
         match &self.chunks[(slot / SLOTS_PER_CHUNK) as usize].slots[(slot % SLOTS_PER_CHUNK) as usize] {
             Slot::Used(row) => row,
@@ -77,8 +77,8 @@ impl<T> Slots<T> {
             chunk_index
         });
         let chunk = &mut self.chunks[chunk_index as usize];
-        chunk.used += 1;
-        if chunk.used == SLOTS_PER_CHUNK {
+        chunk.used_count += 1;
+        if chunk.used_count == SLOTS_PER_CHUNK {
             self.non_full_chunks.pop();
         }
         let slot = chunk.first_free;
@@ -100,8 +100,8 @@ impl<T> Slots<T> {
             std::mem::replace(&mut chunk.slots[(slot % SLOTS_PER_CHUNK) as usize], Slot::Free(chunk.first_free));
         let Slot::Used(row) = entry else { unreachable!("{FREE_SLOT_MESSAGE}") };
         chunk.first_free = slot % SLOTS_PER_CHUNK;
-        let was_full = chunk.used == SLOTS_PER_CHUNK;
-        chunk.used -= 1;
+        let was_full = chunk.used_count == SLOTS_PER_CHUNK;
+        chunk.used_count -= 1;
         if was_full {
             if let Some(last) = self.non_full_chunks.last().copied() {
                 self.free_chunk_if_empty(last);
@@ -116,7 +116,7 @@ impl<T> Slots<T> {
     /// Never called for the chunk that will be filled next, which keeps its memory.
     fn free_chunk_if_empty(&mut self, chunk: u32) {
         let chunk = &mut self.chunks[chunk as usize];
-        if chunk.used == 0 {
+        if chunk.used_count == 0 {
             *chunk = SlotChunk::default();
         }
     }
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn slots_are_reused_and_empty_chunks_are_freed() {
-        let mut slots = Slots::default();
+        let mut slots = Slab::default();
         let numbers: Vec<SlotId> = (0..10 * SLOTS_PER_CHUNK).map(|row| slots.insert(row)).collect();
         assert!(numbers.iter().zip(0..).all(|(slot, row)| *slots.get(*slot) == row));
         for (row, slot) in (0..).zip(&numbers) {

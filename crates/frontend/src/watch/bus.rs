@@ -13,8 +13,8 @@ use super::entry_events::EntryEvents;
 use super::filter::WatchFilter;
 use super::index::{WatchIndex, WatchSignal};
 use super::loss_reasons::LossReasonCache;
-use super::ring::{EventChunk, EventGap, EventRing, RingBounds, last_revision_of};
-use super::wall_times::WallClockMap;
+use super::ring::{EventChunk, EventGap, EventRing, RingLimits, last_revision_of};
+use super::wall_clock::WallClockMap;
 use crate::error::{CallError, CallResult};
 use crate::options::FrontendOptions;
 
@@ -23,7 +23,7 @@ const ENTRIES_PER_READ: usize = 256;
 
 /// The recent events and the registered watches of one node.
 #[derive(Debug)]
-pub(crate) struct EventHub {
+pub(crate) struct EventBus {
     ring: Mutex<EventRing>,
     /// Wakes the task that notifies the watches.
     new_events: Notify,
@@ -32,14 +32,14 @@ pub(crate) struct EventHub {
     watch_count: AtomicUsize,
     watches_max: usize,
     /// Index of the entry up to which all watches were notified.
-    notified_through: AtomicU64,
+    notified_up_to: AtomicU64,
     /// Ends the watches. Notified repeatedly while there is no leader.
-    no_leader: Notify,
+    leader_lost: Notify,
     pub(super) loss_reason_cache: LossReasonCache,
-    pub(super) wall_times: Mutex<WallClockMap>,
+    pub(super) wall_clock_map: Mutex<WallClockMap>,
     /// Held while scanning for a lock's history, so that all such scans together use at most one core.
     pub(super) history_scan_lock: tokio::sync::Mutex<()>,
-    /// See [`EventHub::access_version`].
+    /// See [`EventBus::access_version`].
     access_version: watch::Sender<u64>,
     stop: CancellationToken,
 }
@@ -47,32 +47,32 @@ pub(crate) struct EventHub {
 /// Unregisters a watch when dropped.
 #[derive(Debug)]
 pub(crate) struct WatchRegistration {
-    pub(super) hub: Arc<EventHub>,
+    pub(super) event_bus: Arc<EventBus>,
     pub(super) filter: WatchFilter,
     key: u64,
     pub(super) signal: Arc<WatchSignal>,
 }
 
-impl EventHub {
+impl EventBus {
     pub(crate) fn new(options: &FrontendOptions) -> Arc<Self> {
-        let bounds = RingBounds { events_max: options.watch_events_max, bytes_max: options.watch_bytes_max };
+        let bounds = RingLimits { events_max: options.watch_events_max, bytes_max: options.watch_bytes_max };
         Arc::new(Self {
             ring: Mutex::new(EventRing::new(bounds)),
             new_events: Notify::new(),
             index: Mutex::default(),
             watch_count: AtomicUsize::new(0),
             watches_max: options.watches_max,
-            notified_through: AtomicU64::new(0),
-            no_leader: Notify::new(),
+            notified_up_to: AtomicU64::new(0),
+            leader_lost: Notify::new(),
             loss_reason_cache: LossReasonCache::default(),
-            wall_times: Mutex::new(WallClockMap::starting_after(0)),
+            wall_clock_map: Mutex::new(WallClockMap::starting_after(0)),
             history_scan_lock: tokio::sync::Mutex::default(),
             access_version: watch::Sender::default(),
             stop: CancellationToken::new(),
         })
     }
 
-    /// Notifies watches of matching events until the hub is closed.
+    /// Notifies watches of matching events until the event bus is closed.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut cursor = last_revision_of(0);
         loop {
@@ -94,17 +94,17 @@ impl EventHub {
                 let index = self.index.lock();
                 let entries = chunk.entries.iter().flat_map(|events| events.iter());
                 entries.filter(|event| event.revision > *cursor).for_each(|event| index.notify(event));
-                *cursor = chunk.through;
+                *cursor = chunk.end_revision;
                 chunk.has_more
             }
             Err(gap) => {
                 self.index.lock().notify_all(*cursor);
-                *cursor = gap.oldest;
+                *cursor = gap.oldest_revision;
                 true
             }
         };
         // Store this after the notifications, so that a watch that sees the value has already been notified.
-        self.notified_through.store(cursor.index, Ordering::Release);
+        self.notified_up_to.store(cursor.index, Ordering::Release);
         more
     }
 
@@ -125,14 +125,14 @@ impl EventHub {
 
     /// Ends the watches that are waiting for events, because this node has no leader. Other nodes may have one.
     pub(crate) fn notify_leader_lost(&self) {
-        self.no_leader.notify_waiters();
+        self.leader_lost.notify_waiters();
     }
 
     pub(super) async fn wait_for_leader_loss(&self) {
-        self.no_leader.notified().await;
+        self.leader_lost.notified().await;
     }
 
-    /// Resolves when the hub is closed.
+    /// Resolves when the event bus is closed.
     pub(crate) async fn closed(&self) {
         self.stop.cancelled().await;
     }
@@ -152,13 +152,13 @@ impl EventHub {
         self.watch_count.store(index.len(), Ordering::SeqCst);
         // The task did not run while there were no watches.
         self.new_events.notify_one();
-        Ok(WatchRegistration { hub: Arc::clone(self), filter, key, signal })
+        Ok(WatchRegistration { event_bus: Arc::clone(self), filter, key, signal })
     }
 
     /// Returns the revision up to which a watch without a pending notification has nothing to read. The watch must call
     /// this before it checks its signal.
-    pub(super) fn notified_through(&self) -> Revision {
-        last_revision_of(self.notified_through.load(Ordering::Acquire))
+    pub(super) fn notified_up_to(&self) -> Revision {
+        last_revision_of(self.notified_up_to.load(Ordering::Acquire))
     }
 
     /// Returns the next chunk of events after `revision`.
@@ -180,11 +180,11 @@ impl EventHub {
     }
 }
 
-impl ApplyObserver for EventHub {
+impl ApplyObserver for EventBus {
     fn on_applied(&self, events: Vec<Event>, state: &StateMachine) {
         self.update_access_version(state);
-        let index = state.applied().map_or(0, |entry| entry.index);
-        self.wall_times.lock().on_applied(&events);
+        let index = state.last_applied().map_or(0, |entry| entry.index);
+        self.wall_clock_map.lock().on_applied(&events);
         let has_watches = self.watch_count.load(Ordering::SeqCst) > 0;
         let events = EntryEvents::new(events, has_watches);
         self.ring.lock().push(index, events);
@@ -196,16 +196,16 @@ impl ApplyObserver for EventHub {
 
     fn reset(&self, state: &StateMachine) {
         self.update_access_version(state);
-        self.ring.lock().begin_after(state.applied().map_or(0, |entry| entry.index), state.newest_event());
-        *self.wall_times.lock() = WallClockMap::starting_after(state.applied().map_or(0, |entry| entry.index));
+        self.ring.lock().reset_after(state.last_applied().map_or(0, |entry| entry.index), state.newest_event());
+        *self.wall_clock_map.lock() = WallClockMap::starting_after(state.last_applied().map_or(0, |entry| entry.index));
         self.new_events.notify_one();
     }
 }
 
 impl Drop for WatchRegistration {
     fn drop(&mut self) {
-        let mut index = self.hub.index.lock();
+        let mut index = self.event_bus.index.lock();
         index.remove(&self.filter, self.key);
-        self.hub.watch_count.store(index.len(), Ordering::SeqCst);
+        self.event_bus.watch_count.store(index.len(), Ordering::SeqCst);
     }
 }

@@ -5,22 +5,22 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 #[derive(Default)]
-pub(crate) struct ClusterContact(Mutex<ContactState>);
+pub(crate) struct ClusterConnectivity(Mutex<ConnectivityState>);
 
 #[derive(Default)]
-struct ContactState {
-    is_lost: bool,
+struct ConnectivityState {
+    is_disconnected: bool,
     /// Canceled to close the currently open connections.
-    disconnect: CancellationToken,
+    disconnect_token: CancellationToken,
 }
 
-impl ClusterContact {
+impl ClusterConnectivity {
     /// Records whether the node is in contact with its cluster, and disconnects its clients if not.
     pub(crate) fn set_connected(&self, is_connected: bool) {
         let mut state = self.0.lock();
-        state.is_lost = !is_connected;
+        state.is_disconnected = !is_connected;
         if !is_connected {
-            std::mem::take(&mut state.disconnect).cancel();
+            std::mem::take(&mut state.disconnect_token).cancel();
         }
     }
 
@@ -28,6 +28,6 @@ impl ClusterContact {
     /// `None` if contact is already lost.
     pub(super) fn disconnect_token(&self) -> Option<CancellationToken> {
         let state = self.0.lock();
-        (!state.is_lost).then(|| state.disconnect.clone())
+        (!state.is_disconnected).then(|| state.disconnect_token.clone())
     }
 }

@@ -12,19 +12,19 @@ use super::leader_clock::QUORUM_SILENCE_MAX;
 /// The log time that has passed since this node last applied an entry. It never exceeds the elapsed real time, so it
 /// cannot expire a lease early. As with the leader's clock, an outage adds at most [`QUORUM_SILENCE_MAX`].
 #[derive(Debug, Default)]
-pub(crate) struct UnwrittenTime(Mutex<UnwrittenTimeState>);
+pub(crate) struct UnloggedTime(Mutex<UnloggedTimeState>);
 
 #[derive(Debug, Default)]
-struct UnwrittenTimeState {
+struct UnloggedTimeState {
     elapsed: Duration,
     /// The real time up to which `elapsed` has been counted.
     counted_until: Duration,
 }
 
-impl UnwrittenTime {
+impl UnloggedTime {
     /// Restarts the count after an entry has been applied, because its leases start at that entry's time.
     pub(crate) fn reset(&self, real_time: Duration) {
-        *self.0.lock() = UnwrittenTimeState { elapsed: Duration::ZERO, counted_until: real_time };
+        *self.0.lock() = UnloggedTimeState { elapsed: Duration::ZERO, counted_until: real_time };
     }
 
     /// Records that a leader with a quorum existed at `real_time`.
@@ -35,7 +35,7 @@ impl UnwrittenTime {
         unwritten.counted_until = unwritten.counted_until.max(real_time);
     }
 
-    pub(crate) fn get(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.0.lock().elapsed
     }
 }
@@ -50,25 +50,25 @@ mod tests {
 
     #[test]
     fn advances_on_leader_contact_and_resets_on_each_entry() {
-        let time = UnwrittenTime::default();
+        let time = UnloggedTime::default();
         time.reset(ms(10_000));
-        assert_eq!(time.get(), Duration::ZERO);
+        assert_eq!(time.elapsed(), Duration::ZERO);
         for at in [10_100, 10_200, 10_190, 10_300] {
             time.record_leader_contact(ms(at));
         }
-        assert_eq!(time.get(), ms(300));
+        assert_eq!(time.elapsed(), ms(300));
         time.reset(ms(10_350));
         time.record_leader_contact(ms(10_400));
-        assert_eq!(time.get(), ms(50));
+        assert_eq!(time.elapsed(), ms(50));
     }
 
     #[test]
     fn outage_adds_at_most_500_ms() {
-        let time = UnwrittenTime::default();
+        let time = UnloggedTime::default();
         time.reset(ms(10_000));
         time.record_leader_contact(ms(10_100));
         time.record_leader_contact(ms(40_000));
         time.record_leader_contact(ms(40_100));
-        assert_eq!(time.get(), ms(700));
+        assert_eq!(time.elapsed(), ms(700));
     }
 }

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use crate::support::{Cluster, RunOutput, report_skipped, run};
 
 /// Pairs of a description and a script, in which `$UNDER` precedes the command.
-const CASES: [(&str, &str); 21] = [
+const SHELL_CASES: [(&str, &str); 21] = [
     ("its exit code", "$UNDER sh -c 'exit 3'"),
     ("no such program", "$UNDER /no/such/program 2>/dev/null; echo $?"),
     ("a file that is no program", "$UNDER /dev/null 2>/dev/null; echo $?"),
@@ -87,7 +87,7 @@ fn command_behaves_identically_with_and_without_lock() {
     let cluster = Cluster::start();
     let wrapped = format!("./leasehold lock a --endpoints {} --", cluster.endpoints);
     let may_unshare = Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|run| run.status.success());
-    for (case, script) in CASES.into_iter().chain([("signals", SIGNAL_SCRIPT)]) {
+    for (case, script) in SHELL_CASES.into_iter().chain([("signals", SIGNAL_SCRIPT)]) {
         if script.contains("unshare") && !may_unshare {
             report_skipped(&format!("{case}: this user may not make namespaces"));
             continue;

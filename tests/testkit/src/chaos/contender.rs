@@ -19,7 +19,7 @@ const RENEWALS_PER_TTL: u32 = 6;
 
 /// Parameters of a competitor's behavior. For the "one in N" settings, 0 means never.
 #[derive(Debug, Clone)]
-pub struct CompetitorProfile {
+pub struct ContenderProfile {
     /// Number of contended locks.
     pub lock_count: u32,
     /// TTL of every lease.
@@ -37,29 +37,29 @@ pub struct CompetitorProfile {
 
 /// A worker that repeatedly acquires, holds and releases contended locks.
 #[derive(Debug)]
-pub struct Competitor<L> {
+pub struct Contender<L> {
     locker: L,
     worker: u32,
-    profile: CompetitorProfile,
+    profile: ContenderProfile,
     observer: Arc<dyn Observer>,
-    random: StdRng,
+    rng: StdRng,
     request_counter: u64,
 }
 
 /// A granted lock, with the identifiers under which it appears in the history.
-struct RecordedHold<H> {
+struct HeldLock<H> {
     handle: H,
     name: String,
     lease: String,
     token: u64,
 }
 
-impl<L: Locker> Competitor<L> {
+impl<L: Locker> Contender<L> {
     /// Creates a competitor whose random choices are determined by `seed` and `worker`.
     #[must_use]
-    pub fn new(locker: L, worker: u32, profile: CompetitorProfile, seed: u64, observer: Arc<dyn Observer>) -> Self {
-        let random = StdRng::seed_from_u64(seed ^ (u64::from(worker) << 32));
-        Self { locker, worker, profile, observer, random, request_counter: 0 }
+    pub fn new(locker: L, worker: u32, profile: ContenderProfile, seed: u64, observer: Arc<dyn Observer>) -> Self {
+        let rng = StdRng::seed_from_u64(seed ^ (u64::from(worker) << 32));
+        Self { locker, worker, profile, observer, rng, request_counter: 0 }
     }
 
     /// Runs until `stop` is cancelled. The current step is aborted, and any held lock is left to expire.
@@ -73,20 +73,20 @@ impl<L: Locker> Competitor<L> {
     }
 
     async fn step(&mut self) {
-        let name = format!("contested-{}", self.random.random_range(0..self.profile.lock_count.max(1)));
+        let name = format!("contested-{}", self.rng.random_range(0..self.profile.lock_count.max(1)));
         match self.lock(name).await {
             Some(hold) => self.hold_and_release(hold).await,
             None => sleep(RETRY_DELAY).await,
         }
     }
 
-    fn one_in(&mut self, cases: u32) -> bool {
-        cases > 0 && self.random.random_ratio(1, cases)
+    fn chance_one_in(&mut self, cases: u32) -> bool {
+        cases > 0 && self.rng.random_ratio(1, cases)
     }
 
-    async fn lock(&mut self, name: String) -> Option<RecordedHold<L::Hold>> {
-        let CompetitorProfile { ttl, wait_timeout, skip_keep_alive_one_in, .. } = self.profile;
-        let keep_alive = !self.one_in(skip_keep_alive_one_in);
+    async fn lock(&mut self, name: String) -> Option<HeldLock<L::Hold>> {
+        let ContenderProfile { ttl, wait_timeout, skip_keep_alive_one_in, .. } = self.profile;
+        let keep_alive = !self.chance_one_in(skip_keep_alive_one_in);
         self.request_counter += 1;
         let number = self.observer.sent(&Operation::Acquire(v1::AcquireRequest {
             locks: vec![v1::LockRequest { name: name.clone(), ..Default::default() }],
@@ -104,7 +104,7 @@ impl<L: Locker> Competitor<L> {
                 let grants = vec![v1::Grant { name: name.clone(), token, ..Default::default() }];
                 let granted =
                     v1::Granted { lease: lease.clone(), grants, ttl_ms: to_millis(ttl), ..Default::default() };
-                (acquire_response(AcquireResult::Granted(granted)), Some(RecordedHold { handle, name, lease, token }))
+                (acquire_response(AcquireResult::Granted(granted)), Some(HeldLock { handle, name, lease, token }))
             }
             Ok(None) => (acquire_response(AcquireResult::WaitEnded(v1::WaitEnded::default())), None),
             Err(error) => (unknown_outcome_response(&error), None),
@@ -113,30 +113,33 @@ impl<L: Locker> Competitor<L> {
         handle
     }
 
-    async fn hold_and_release(&mut self, hold: RecordedHold<L::Hold>) {
+    async fn hold_and_release(&mut self, hold: HeldLock<L::Hold>) {
         let (granted_at, ttl) = (Moment::now(), self.profile.ttl);
         // The grant may already be stale, so confirm it with a renewal.
         let Some(mut until) = self.renew(&hold, ttl).await else { return };
-        let hold_time =
-            if self.one_in(self.profile.long_hold.1) { self.profile.long_hold.0 } else { self.profile.hold_time_max };
-        let hold_time = hold_time.mul_f64(self.random.random());
+        let hold_time = if self.chance_one_in(self.profile.long_hold.1) {
+            self.profile.long_hold.0
+        } else {
+            self.profile.hold_time_max
+        };
+        let hold_time = hold_time.mul_f64(self.rng.random());
         let renew_interval = ttl / RENEWALS_PER_TTL;
         while granted_at.elapsed() + renew_interval < hold_time {
             sleep(renew_interval).await;
-            match self.renew(&hold, until.since(Moment::now())).await {
+            match self.renew(&hold, until.duration_since(Moment::now())).await {
                 Some(later) => until = until.max(later),
                 None => break,
             }
         }
         sleep(hold_time.saturating_sub(granted_at.elapsed()).min(renew_interval)).await;
-        if !self.one_in(self.profile.abandon_one_in) {
+        if !self.chance_one_in(self.profile.abandon_one_in) {
             self.unlock(hold).await;
         }
     }
 
     /// Renews the lease and returns the new local deadline. Returns `None` if the lease is lost or the renewal fails or
     /// times out.
-    async fn renew(&mut self, hold: &RecordedHold<L::Hold>, time_limit: Duration) -> Option<Moment> {
+    async fn renew(&mut self, hold: &HeldLock<L::Hold>, time_limit: Duration) -> Option<Moment> {
         let (sent, ttl_ms) = (Moment::now(), to_millis(self.profile.ttl));
         let lease = hold.lease.clone();
         let number = self.observer.sent(&Operation::Renew(v1::RenewRequest {
@@ -157,8 +160,8 @@ impl<L: Locker> Competitor<L> {
         }
     }
 
-    async fn unlock(&mut self, handle: RecordedHold<L::Hold>) {
-        let RecordedHold { handle, name, token, .. } = handle;
+    async fn unlock(&mut self, handle: HeldLock<L::Hold>) {
+        let HeldLock { handle, name, token, .. } = handle;
         let number = self.observer.sent(&Operation::Release(v1::ReleaseRequest { name, token, ..Default::default() }));
         // If the release is lost, the lease expires on its own.
         let response = match timeout(self.profile.ttl, self.locker.unlock(handle)).await {

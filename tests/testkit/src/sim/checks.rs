@@ -30,21 +30,21 @@ const TOKENS_PER_SECOND: u64 = 1 << 20;
 
 impl SimRun<'_> {
     pub(super) fn collect_history_and_logs(&mut self, root_dir: &Path) -> Result<(History, Vec<NodeLog>)> {
-        for wire_recorder in &self.world.wire_recorders {
-            wire_recorder.records().into_iter().for_each(|record| self.world.recorder.push(record));
+        for wire_recorder in &self.env.wire_recorders {
+            wire_recorder.records().into_iter().for_each(|record| self.env.recorder.push(record));
         }
-        let history = self.world.recorder.take();
+        let history = self.env.recorder.take();
         let mut text = Vec::new();
         history.write(&mut text)?;
-        let monitor = &self.world.monitor;
+        let monitor = &self.env.monitor;
         monitor.log(format_args!("{}", String::from_utf8_lossy(&text)));
         // The running nodes have their data directories locked, so each log is dumped from a copy.
-        let nodes = self.world.nodes.values().chain(self.world.removed_nodes.values());
+        let nodes = self.env.nodes.values().chain(self.env.removed_nodes.values());
         let disks: Vec<SimDisk> = nodes.map(|node| node.disk.clone()).collect();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
         let _entered = runtime.enter();
         let mut logs = Vec::new();
-        for (id, node) in &self.world.nodes {
+        for (id, node) in &self.env.nodes {
             let archive = node.disk.with_full_log(&disks);
             let archive_dir = root_dir.join(format!("archive-{id}"));
             copy_log_format_file(&data_dir(root_dir, *id), &archive_dir)?;
@@ -77,11 +77,11 @@ impl SimRun<'_> {
         }
         // Replaying a log must produce the same states that the running nodes had.
         for log in &node_logs {
-            for entry in log.committed() {
-                if let Some((hash, _)) = self.world.monitor.state_after(entry.index)
+            for entry in log.committed_entries() {
+                if let Some((hash, _)) = self.env.monitor.hash_and_time_at(entry.index)
                     && format!("{hash:032x}") != entry.hash
                 {
-                    self.world.monitor.record_violation(format!(
+                    self.env.monitor.record_violation(format!(
                         "C1: node {}'s log comes to {} after index {}, a running node had {hash:032x}",
                         log.node, entry.hash, entry.index
                     ));
@@ -94,21 +94,21 @@ impl SimRun<'_> {
             // A joining node may accept a request before it has caught up, and only sees the grant afterward.
             bounds.notification_slack_ms = JOINING_NOTIFICATION_SLACK_MS;
         }
-        let round_trip_ms = self.world.topology.round_trip_max_ms();
+        let round_trip_ms = self.env.topology.round_trip_max_ms();
         bounds.expiry_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.notification_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.tick_ms += ROUND_TRIPS_PER_LEADER_CHANGE * round_trip_ms;
         let mut report = check(&CheckerInput { history, node_logs, bounds });
         check_progress(recovery, &mut report);
         for violation in report.violations() {
-            self.world.monitor.record_violation(violation.to_string());
+            self.env.monitor.record_violation(violation.to_string());
         }
     }
 
     /// Checks that a single skewed clock does not advance fencing tokens (RULES.md, M100). This requires three clock
     /// readings, which a node may lack after a restart.
     pub(super) fn check_skewed_clock(&self) {
-        let Some(skewed) = self.world.skewed_clock else { return };
+        let Some(skewed) = self.env.skewed_clock else { return };
         let changes = self.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default();
         let causes_restart = |fault: SimFault| fault.is_crash() || fault == SimFault::FailingDisk;
         if self.injected_faults.iter().any(|injected| causes_restart(injected.fault))
@@ -116,11 +116,11 @@ impl SimRun<'_> {
         {
             return;
         }
-        let Some(node) = self.world.monitor.node(skewed.node) else { return };
-        let (tokens_s, now_s) = (node.state().highest_counter() / TOKENS_PER_SECOND, clock::unix_time().as_secs());
+        let Some(node) = self.env.monitor.node(skewed.node) else { return };
+        let (tokens_s, now_s) = (node.state().counter_upper_bound() / TOKENS_PER_SECOND, clock::unix_time().as_secs());
         if tokens_s > now_s + 1 {
             let ahead_s = tokens_s - now_s;
-            self.world.monitor.record_violation(format!("M100: tokens are {ahead_s} s ahead because of {skewed:?}"));
+            self.env.monitor.record_violation(format!("M100: tokens are {ahead_s} s ahead because of {skewed:?}"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The hub: the network namespace that the driver enters at startup.
+//! The network namespace that the driver enters at startup.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -10,8 +10,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::super::shell::run;
 use crate::cpu::proc_stat_fields;
 
-/// Set when the process is running inside its hub.
-const HUB_ENV_VAR: &str = "LEASEHOLD_CHAOS_HUB";
+/// Set when the process is running inside the driver's namespace.
+const DRIVER_NETNS_ENV_VAR: &str = "LEASEHOLD_CHAOS_HUB";
 /// Prefix of all namespace names. It is followed by the owner's pid and start time.
 const NAMESPACE_PREFIX: &str = "lhchaos";
 
@@ -21,34 +21,34 @@ pub(super) fn namespace_prefix() -> String {
     format!("{NAMESPACE_PREFIX}{pid}.{}", process_start_time(pid).unwrap_or_default())
 }
 
-fn hub_namespace() -> String {
+fn driver_netns_name() -> String {
     format!("{}-hub", namespace_prefix())
 }
 
-/// Re-executes this program inside the hub, with `environment` added. Returns `Ok` only if the process is already in
-/// the hub.
-pub fn enter_hub(environment: &[(&str, String)]) -> Result<()> {
-    if std::env::var(HUB_ENV_VAR).is_ok_and(|inside| inside == hub_namespace()) {
+/// Re-executes this program in the driver's namespace, with `environment` added. Returns `Ok` only if the process is
+/// already there.
+pub fn enter_driver_netns(environment: &[(&str, String)]) -> Result<()> {
+    if std::env::var(DRIVER_NETNS_ENV_VAR).is_ok_and(|inside| inside == driver_netns_name()) {
         return Ok(());
     }
-    run(&["ip", "netns", "add", &hub_namespace()])?;
+    run(&["ip", "netns", "add", &driver_netns_name()])?;
     let mut command = Command::new("nsenter");
-    command.arg(format!("--net=/run/netns/{}", hub_namespace()));
+    command.arg(format!("--net=/run/netns/{}", driver_netns_name()));
     command.arg(std::env::current_exe()?).args(std::env::args_os().skip(1));
-    command.envs(environment.iter().map(|(name, value)| (name, value))).env(HUB_ENV_VAR, hub_namespace());
+    command.envs(environment.iter().map(|(name, value)| (name, value))).env(DRIVER_NETNS_ENV_VAR, driver_netns_name());
     let error = command.exec();
-    remove_hub();
+    remove_driver_netns();
     Err(error).context("nsenter does not start")
 }
 
-/// Removes the hub's name. The namespace itself is destroyed when the process exits.
-pub(super) fn remove_hub() {
+/// Removes the name of the driver's namespace. The namespace itself is destroyed when the process exits.
+pub(super) fn remove_driver_netns() {
     // If this fails, the next run cleans up.
-    let _ = run(&["ip", "netns", "del", &hub_namespace()]);
+    let _ = run(&["ip", "netns", "del", &driver_netns_name()]);
 }
 
 /// Removes the processes, namespaces and mounts left behind by killed runs.
-pub fn remove_leftovers() -> Result<()> {
+pub fn remove_stale_namespaces() -> Result<()> {
     let names = run(&["ip", "netns", "list"])?;
     for name in names.lines().filter_map(|line| line.split_whitespace().next()) {
         if !parse_owner(name).is_some_and(NamespaceOwner::has_exited) {
@@ -109,14 +109,14 @@ mod tests {
     fn namespace_name_identifies_owner_process() {
         assert_eq!(parse_owner("lhchaos123.456-n1"), Some(NamespaceOwner { pid: 123, start_time: 456 }));
         assert_eq!(parse_owner("somebody-else"), None);
-        let process = parse_owner(&hub_namespace()).unwrap();
+        let process = parse_owner(&driver_netns_name()).unwrap();
         assert!(process.pid == std::process::id() && !process.has_exited());
         assert!(NamespaceOwner { start_time: process.start_time + 1, ..process }.has_exited(), "the pid was reused");
     }
 
     #[test]
     fn process_counts_as_alive_during_exec() {
-        // The child calls exec repeatedly, as a run does when it enters the hub.
+        // The child calls exec repeatedly, as a run does when it enters its namespace.
         let script = "n=$1; test $n = 0 || exec sh -c \"$0\" \"$0\" $((n - 1))";
         let mut child = Command::new("sh").args(["-c", script, script, "300"]).spawn().unwrap();
         let process = NamespaceOwner { pid: child.id(), start_time: process_start_time(child.id()).unwrap() };

@@ -56,7 +56,7 @@ fn sort_key(revision: Revision) -> (u64, u32) {
 
 /// A watch that resumes automatically.
 #[derive(Debug)]
-pub(crate) struct WatchFeed {
+pub(crate) struct ResumableWatch {
     connection: Arc<Connection>,
     namespace: String,
     target: Option<Target>,
@@ -64,7 +64,7 @@ pub(crate) struct WatchFeed {
     resume_after: Option<Revision>,
     /// The last revision before a gap whose end is not known yet.
     gap_start: Option<Revision>,
-    started: bool,
+    has_started: bool,
     subscription: Option<Subscription>,
     awaiting_first_response: bool,
     last_failed_endpoint: Option<usize>,
@@ -75,10 +75,10 @@ pub(crate) struct WatchFeed {
     compacted_since: Moment,
     backoff: Backoff,
     retry_at: Option<Moment>,
-    buffered: VecDeque<WatchItem>,
+    buffer: VecDeque<WatchItem>,
 }
 
-impl WatchFeed {
+impl ResumableWatch {
     pub(crate) fn new(
         connection: Arc<Connection>,
         namespace: String,
@@ -92,14 +92,14 @@ impl WatchFeed {
             target,
             resume_after,
             gap_start: None,
-            started: false,
+            has_started: false,
             subscription: None,
             awaiting_first_response: true,
             last_failed_endpoint: None,
             compacted_endpoints: BTreeSet::new(),
             backoff: Backoff::new(),
             retry_at: None,
-            buffered: VecDeque::new(),
+            buffer: VecDeque::new(),
         }
     }
 
@@ -107,29 +107,29 @@ impl WatchFeed {
     /// cancel safe.
     pub(crate) async fn next(&mut self) -> Result<WatchItem, Error> {
         loop {
-            if let Some(item) = self.buffered.pop_front() {
+            if let Some(item) = self.buffer.pop_front() {
                 return Ok(item);
             }
-            let stop = self.connection.stop.clone();
+            let stop = self.connection.stop_token.clone();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Err(Error::Closed),
-                step = self.step() => step?,
+                step = self.fill_buffer() => step?,
             }
         }
     }
 
-    pub(crate) fn drain_buffered(&mut self) -> impl Iterator<Item = WatchItem> {
-        self.buffered.drain(..)
+    pub(crate) fn drain_buffer(&mut self) -> impl Iterator<Item = WatchItem> {
+        self.buffer.drain(..)
     }
 
     /// Returns whether more events with this revision are buffered. A change that affects several locks produces one
     /// event per lock.
     pub(crate) fn has_more_events_at(&self, revision: Revision) -> bool {
-        matches!(self.buffered.front(), Some(WatchItem::Event(event)) if event.revision == Some(revision))
+        matches!(self.buffer.front(), Some(WatchItem::Event(event)) if event.revision == Some(revision))
     }
 
-    async fn step(&mut self) -> Result<(), Error> {
+    async fn fill_buffer(&mut self) -> Result<(), Error> {
         let Some(subscription) = &mut self.subscription else {
             self.subscribe().await;
             return Ok(());
@@ -175,25 +175,25 @@ impl WatchFeed {
             self.last_failed_endpoint = None;
             let from = from.or(self.resume_after).unwrap_or_default();
             if let Some(after) = self.gap_start.take() {
-                self.buffered.push_back(WatchItem::Gap { after, from });
-            } else if !self.started {
-                self.buffered.push_back(WatchItem::Started { from });
+                self.buffer.push_back(WatchItem::Gap { after, from });
+            } else if !self.has_started {
+                self.buffer.push_back(WatchItem::Started { from });
             }
-            self.started = true;
+            self.has_started = true;
             self.resume_after.get_or_insert(from);
         }
         for event in events {
             let Some(revision) = event.revision else { continue };
-            self.advance(revision);
-            self.buffered.push_back(WatchItem::Event(event));
+            self.advance_revision(revision);
+            self.buffer.push_back(WatchItem::Event(event));
         }
         if let Some(revision) = progress {
-            self.advance(revision);
-            self.buffered.push_back(WatchItem::Progress(revision));
+            self.advance_revision(revision);
+            self.buffer.push_back(WatchItem::Progress(revision));
         }
     }
 
-    fn advance(&mut self, to: Revision) {
+    fn advance_revision(&mut self, to: Revision) {
         if self.resume_after.is_none_or(|after| sort_key(after) < sort_key(to)) {
             self.resume_after = Some(to);
             self.compacted_endpoints.clear();
@@ -213,7 +213,7 @@ impl WatchFeed {
         }
         // A running watch that was cut off, perhaps because its reader was slow, can resume. For a new watch, the error
         // is returned to the caller.
-        let can_resume = self.started && code == Code::ResourceExhausted;
+        let can_resume = self.has_started && code == Code::ResourceExhausted;
         match RetryDecision::from(error) {
             RetryDecision::Fail(rejection) if !can_resume => Err(AttemptTracker::new(false).rejection_error(rejection)),
             RetryDecision::Fail(_) => {
@@ -287,7 +287,7 @@ mod tests {
                     Arc::new(Endpoints::new(&addresses, 0, 0))
                 });
                 (0..9).for_each(|_| connection.endpoints.record_failure(0, WRONG_PORT_MESSAGE.to_owned()));
-                let mut feed = WatchFeed::new(connection, "default".to_owned(), None, None);
+                let mut feed = ResumableWatch::new(connection, "default".to_owned(), None, None);
                 done.send(poll!(pin!(feed.next())).is_pending()).unwrap();
             });
         });

@@ -19,7 +19,7 @@ use crate::runtime::{Spawner, sleep, with_timeout};
 use crate::wire::backoff::Backoff;
 use crate::wire::endpoints::{Endpoints, LiveStream};
 use crate::wire::stream::Stream;
-use crate::wire::{link, transport};
+use crate::wire::{stream_task, transport};
 
 /// How long the first connection to a name may take before its other addresses are tried.
 const FIRST_CONNECT_DELAY: Duration = Duration::from_millis(250);
@@ -34,39 +34,39 @@ pub(crate) fn is_host_name(address: &str) -> bool {
 }
 
 #[derive(Clone)]
-pub(crate) struct PinnedConnector {
+pub(crate) struct PinnedIpConnector {
     endpoints: Arc<Endpoints>,
     options: ClientOptions,
     spawner: Spawner,
-    stop: CancellationToken,
+    stop_token: CancellationToken,
 }
 
-impl PinnedConnector {
+impl PinnedIpConnector {
     pub(crate) fn new(
         endpoints: Arc<Endpoints>,
         options: ClientOptions,
         spawner: Spawner,
-        stop: CancellationToken,
+        stop_token: CancellationToken,
     ) -> Self {
-        Self { endpoints, options, spawner, stop }
+        Self { endpoints, options, spawner, stop_token }
     }
 
     /// Connects to all addresses whenever no configured endpoint is available, until the client stops.
     pub(crate) async fn connect_on_failure(self) {
         let connecting = async {
-            with_timeout(FIRST_CONNECT_DELAY, self.endpoints.wait_until(Endpoints::all_listed_tried)).await;
+            with_timeout(FIRST_CONNECT_DELAY, self.endpoints.wait_until(Endpoints::has_tried_all_configured)).await;
             let mut backoff = Backoff::new();
             loop {
-                if self.endpoints.has_available_configured() {
+                if self.endpoints.is_any_configured_up() {
                     backoff.reset();
-                    self.endpoints.wait_until(|endpoints| !endpoints.has_available_configured()).await;
+                    self.endpoints.wait_until(|endpoints| !endpoints.is_any_configured_up()).await;
                 }
                 // No lookup is needed here, because reconnecting by name already refreshes the addresses.
                 self.connect();
                 sleep(backoff.next_delay()).await;
             }
         };
-        let _stopped = self.stop.run_until_cancelled(connecting).await;
+        let _stopped = self.stop_token.run_until_cancelled(connecting).await;
     }
 
     /// Resolves the names again, and connects to all their addresses.
@@ -78,16 +78,17 @@ impl PinnedConnector {
 
     /// For each name with several addresses, connects to those that have no connection yet.
     fn connect(&self) {
-        let known = self.options.dialer.hosts().known();
+        let known = self.options.dialer.hosts().export();
         for address in &self.options.endpoints {
             let ips = known.get(&host_of(address).to_ascii_lowercase()).filter(|ips| ips.len() > 1);
             for ip in ips.into_iter().flatten() {
                 if let Some(dialer) = self.options.dialer.with_resolver(Arc::new(FixedResolver(*ip)))
-                    && let Some(index) = self.endpoints.pin(address, *ip)
+                    && let Some(index) = self.endpoints.pin_ip(address, *ip)
                 {
                     let connector = self.clone();
                     self.spawner.spawn(async move {
-                        let _stopped = connector.stop.run_until_cancelled(connector.serve(index, dialer)).await;
+                        let _stopped =
+                            connector.stop_token.run_until_cancelled(connector.run_stream(index, dialer)).await;
                         connector.endpoints.free_slot(index);
                     });
                 }
@@ -96,11 +97,13 @@ impl PinnedConnector {
     }
 
     /// Makes a stream available in slot `index` until it fails or is no longer used.
-    async fn serve(&self, index: usize, dialer: Dialer) {
-        let Self { endpoints, options, stop, .. } = self;
+    async fn run_stream(&self, index: usize, dialer: Dialer) {
+        let Self { endpoints, options, stop_token, .. } = self;
         let address = endpoints.address(index);
         let (stream, operations) = Stream::new(index, options.observer.clone());
-        let (inbound, channel) = match transport::open(&dialer, &address, options.connect_timeout, operations).await {
+        let (inbound, channel) = match transport::open_stream(&dialer, &address, options.connect_timeout, operations)
+            .await
+        {
             Ok(opened) if endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref()) => opened,
             Ok(_) => return tracing::debug!(address, "an IP address of the name belongs to another cluster"),
             Err(problem) => return tracing::debug!(address, problem, "cannot connect to an IP address of the name"),
@@ -110,7 +113,7 @@ impl PinnedConnector {
         stream.ping(&options.namespace);
         let live = LiveStream { stream: stream.clone(), channel: Some(channel) };
         tokio::select! {
-            () = link::run_stream(endpoints, live, inbound, options, stop) => {}
+            () = stream_task::run_stream(endpoints, live, inbound, options, stop_token) => {}
             () = self.close_when_idle(&stream) => {}
         }
     }

@@ -6,9 +6,9 @@ use crate::{LeaseId, LogTime};
 
 impl Tables {
     /// Returns the first item that is due at `now`, reindexing any renewed items ahead of it.
-    pub(crate) fn first_due(&mut self, now: LogTime) -> Option<ExpiryItem> {
+    pub(crate) fn first_due_item(&mut self, now: LogTime) -> Option<ExpiryItem> {
         while self.deadlines.earliest().is_some_and(|earliest| earliest < now) {
-            if !self.reindex_first() {
+            if !self.reindex_first_item() {
                 return self.deadlines.first().map(|(_, item)| item);
             }
         }
@@ -16,7 +16,7 @@ impl Tables {
     }
 
     /// Moves the first item to its current deadline if it was renewed. Returns whether it moved.
-    fn reindex_first(&mut self) -> bool {
+    fn reindex_first_item(&mut self) -> bool {
         let Some((old_deadline, item)) = self.deadlines.first() else { return false };
         let (deadline, indexed_deadline) = match item {
             ExpiryItem::Lease(high, low) => {
@@ -24,11 +24,11 @@ impl Tables {
                 let lease = self.leases.get_mut(&id).expect("a lease with a deadline exists");
                 (lease.deadline, &mut lease.indexed_deadline)
             }
-            ExpiryItem::Instance(client) => {
+            ExpiryItem::ClientInstance(client) => {
                 let instance = self.instances.get_mut(&client).expect("an instance with a deadline exists");
-                (instance.until, &mut instance.indexed_deadline)
+                (instance.retain_until, &mut instance.indexed_deadline)
             }
-            ExpiryItem::Waiter(_) | ExpiryItem::Request(_) | ExpiryItem::Delay(_) => return false,
+            ExpiryItem::Waiter(_) | ExpiryItem::Request(_) | ExpiryItem::LockDelay(_) => return false,
         };
         *indexed_deadline = deadline;
         self.deadlines.reschedule(Some(old_deadline), Some(deadline), item);

@@ -9,9 +9,9 @@ use crate::dump::DumpEntry;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut first: BTreeMap<u64, (u64, &DumpEntry)> = BTreeMap::new();
-    for log in facts.nodes {
+    for log in facts.node_logs {
         let mut last = None;
-        for entry in log.committed() {
+        for entry in log.committed_entries() {
             report.check(C1, last.is_none_or(|last| entry.index == last + 1), || {
                 format!("node {}: index {} follows index {:?}", log.node, entry.index, last)
             });
@@ -26,7 +26,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         for mismatch in &replay.mismatches {
             report.check(C1, false, || mismatch.clone());
         }
-        for _ in 0..replay.matched_outcomes {
+        for _ in 0..replay.match_count {
             report.check(C1, true, String::new);
         }
     }
@@ -63,11 +63,11 @@ mod tests {
 
     fn with_sample_log(fixture: Fixture) -> Fixture {
         fixture
-            .bootstrapped()
-            .acquire(10, "a", 1, None, granted_outcome("a", 1))
-            .acquire(20, "a", 2, Some(5_000), queued_outcome(0, 5_020))
-            .release(30, "a", 1, true)
-            .release(40, "a", 2, true)
+            .log_bootstrap()
+            .log_acquire(10, "a", 1, None, granted_outcome("a", 1))
+            .log_acquire(20, "a", 2, Some(5_000), queued_outcome(0, 5_020))
+            .log_release(30, "a", 1, true)
+            .log_release(40, "a", 2, true)
     }
 
     #[test]
@@ -79,8 +79,8 @@ mod tests {
     fn divergent_outcome_is_detected() {
         let fixture = with_sample_log(Fixture::default())
             .finish_node_log(1)
-            .bootstrapped()
-            .acquire(10, "a", 1, None, granted_outcome("a", 9))
+            .log_bootstrap()
+            .log_acquire(10, "a", 1, None, granted_outcome("a", 9))
             .finish_node_log(2);
         fixture.assert_violated(C1, &["C1", "index 2", "nodes 1 and 2", "outcomes", "FencingToken(9)"]);
     }
@@ -88,26 +88,26 @@ mod tests {
     #[test]
     fn divergent_entry_kind_is_detected() {
         let fixture =
-            with_sample_log(Fixture::default()).finish_node_log(1).bootstrapped().raw_entry(blank_entry(2, 10));
+            with_sample_log(Fixture::default()).finish_node_log(1).log_bootstrap().log_raw_entry(blank_entry(2, 10));
         fixture.finish_node_log(2).assert_violated(C1, &["index 2", "stamp"]);
     }
 
     #[test]
     fn divergent_state_hash_is_detected() {
         let mut other = normal_entry(2, 10);
-        let fixture = Fixture::default().bootstrapped().raw_entry(other.clone()).finish_node_log(1);
+        let fixture = Fixture::default().log_bootstrap().log_raw_entry(other.clone()).finish_node_log(1);
         other.hash = "ff".into();
         fixture
-            .bootstrapped()
-            .raw_entry(other)
+            .log_bootstrap()
+            .log_raw_entry(other)
             .finish_node_log(2)
             .assert_violated(C1, &["index 2", "state hash", "ff"]);
     }
 
     #[test]
     fn model_detects_two_holders_of_one_lock() {
-        let fixture = Fixture::default().bootstrapped().acquire(10, "a", 1, None, granted_outcome("a", 1));
-        let fixture = fixture.acquire(20, "a", 2, None, granted_outcome("a", 2)).finish_node_log(1);
+        let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let fixture = fixture.log_acquire(20, "a", 2, None, granted_outcome("a", 2)).finish_node_log(1);
         fixture.assert_violated(C1, &["index 3", "came to Granted", "by the model it comes to Held"]);
     }
 
@@ -116,8 +116,8 @@ mod tests {
         let mut wrong = normal_entry(2, 10);
         wrong.now = 11;
         Fixture::default()
-            .bootstrapped()
-            .raw_entry(wrong)
+            .log_bootstrap()
+            .log_raw_entry(wrong)
             .finish_node_log(1)
             .assert_violated(C1, &["index 2", "log time is 11", "model 10"]);
     }
@@ -125,8 +125,8 @@ mod tests {
     #[test]
     fn gap_in_log_is_detected() {
         Fixture::default()
-            .raw_entry(blank_entry(4, 0))
-            .raw_entry(blank_entry(6, 0))
+            .log_raw_entry(blank_entry(4, 0))
+            .log_raw_entry(blank_entry(6, 0))
             .finish_node_log(3)
             .assert_violated(C1, &["node 3", "index 6", "4"]);
     }

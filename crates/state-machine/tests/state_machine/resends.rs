@@ -24,12 +24,16 @@ fn apply_abandon(log: &mut TestLog, at: u64, request: RequestId, attempt: u32) -
 fn abandon_keeps_grant_of_resent_request() {
     for second in [1, 2] {
         let mut log = TestLog::bootstrapped();
-        let first = try_lock(id(1, 1), "a", 10_000);
+        let first = try_lock(req_id(1, 1), "a", 10_000);
         let granted = log.expect_granted(0, first.clone());
         assert_eq!(log.expect_granted(1, with_attempt(first, second)).grants, granted.grants);
         log.restore_from_rows(Bounds::default());
         for dropped in [1, 2] {
-            assert_eq!(apply_abandon(&mut log, 2, id(1, 1), dropped), CancelOutcome::Superseded, "attempt {second}");
+            assert_eq!(
+                apply_abandon(&mut log, 2, req_id(1, 1), dropped),
+                CancelOutcome::Superseded,
+                "attempt {second}"
+            );
         }
         assert_eq!(log.holder_token("a"), Some(granted.grants[0].token));
     }
@@ -38,54 +42,54 @@ fn abandon_keeps_grant_of_resent_request() {
 #[test]
 fn abandoning_only_send_ends_grant_or_wait() {
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(1, 1), "a", 10_000));
-    log.expect_queued(1, lock_with_wait(id(2, 1), "a", 10_000, 10_000));
-    log.expect_queued(1, lock_with_wait(id(3, 1), "a", 10_000, 10_000));
-    assert_eq!(apply_abandon(&mut log, 2, id(2, 1), 1), CancelOutcome::LeftQueue);
-    assert_eq!(apply_abandon(&mut log, 3, id(1, 1), 1), CancelOutcome::UndidGrant);
-    assert_eq!(log.last_grants()[0].0, id(3, 1), "the next waiter has it");
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 10_000));
+    log.expect_queued(1, lock_with_wait(req_id(2, 1), "a", 10_000, 10_000));
+    log.expect_queued(1, lock_with_wait(req_id(3, 1), "a", 10_000, 10_000));
+    assert_eq!(apply_abandon(&mut log, 2, req_id(2, 1), 1), CancelOutcome::LeftQueue);
+    assert_eq!(apply_abandon(&mut log, 3, req_id(1, 1), 1), CancelOutcome::GrantReleased);
+    assert_eq!(log.last_grants()[0].0, req_id(3, 1), "the next waiter has it");
     // Duplicates still in flight acquire nothing. The next attempt is treated as a new request.
-    let late = log.apply(4, try_lock(id(1, 1), "b", 10_000));
-    assert_eq!(late, Outcome::Refused(Rejection::BodyMismatch));
-    let late = log.apply(4, try_lock(id(1, 1), "a", 10_000));
+    let late = log.apply(4, try_lock(req_id(1, 1), "b", 10_000));
+    assert_eq!(late, Outcome::Rejected(Rejection::BodyMismatch));
+    let late = log.apply(4, try_lock(req_id(1, 1), "a", 10_000));
     assert!(matches!(late, Outcome::Ended(EndedOutcome { reason: LossReason::Cancelled, .. })), "{late:?}");
-    assert!(matches!(log.apply(5, with_attempt(try_lock(id(1, 1), "a", 10_000), 2)), Outcome::Held(_)));
+    assert!(matches!(log.apply(5, with_attempt(try_lock(req_id(1, 1), "a", 10_000), 2)), Outcome::Held(_)));
 }
 
 /// Two calls with the same attempt wait on different nodes, and both will report the grant.
 #[test]
 fn abandon_keeps_wait_shared_by_two_calls() {
     let mut log = TestLog::bootstrapped();
-    let held = log.expect_granted(0, try_lock(id(9, 1), "a", 10_000));
-    let wait_request = lock_with_wait(id(1, 1), "a", 10_000, 10_000);
+    let held = log.expect_granted(0, try_lock(req_id(9, 1), "a", 10_000));
+    let wait_request = lock_with_wait(req_id(1, 1), "a", 10_000, 10_000);
     log.expect_queued(1, wait_request.clone());
     log.expect_queued(1, wait_request.clone());
-    assert_eq!(apply_abandon(&mut log, 2, id(1, 1), 1), CancelOutcome::Superseded);
+    assert_eq!(apply_abandon(&mut log, 2, req_id(1, 1), 1), CancelOutcome::Superseded);
     log.restore_from_rows(Bounds::default());
     log.release(3, "a", held.grants[0].token);
-    assert_eq!(log.last_grants()[0].0, id(1, 1));
-    assert_eq!(apply_abandon(&mut log, 4, id(1, 1), 1), CancelOutcome::Superseded);
+    assert_eq!(log.last_grants()[0].0, req_id(1, 1));
+    assert_eq!(apply_abandon(&mut log, 4, req_id(1, 1), 1), CancelOutcome::Superseded);
     log.restore_from_rows(Bounds::default());
     assert!(log.holder_token("a").is_some());
 
     // A later attempt takes over the wait. The earlier calls end, so it is the only call again.
     let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(id(9, 1), "a", 10_000));
+    log.expect_granted(0, try_lock(req_id(9, 1), "a", 10_000));
     log.expect_queued(1, wait_request.clone());
     log.expect_queued(1, wait_request.clone());
     log.expect_queued(1, with_attempt(wait_request, 2));
-    assert_eq!(apply_abandon(&mut log, 2, id(1, 1), 1), CancelOutcome::Superseded);
-    assert_eq!(apply_abandon(&mut log, 2, id(1, 1), 2), CancelOutcome::LeftQueue);
+    assert_eq!(apply_abandon(&mut log, 2, req_id(1, 1), 1), CancelOutcome::Superseded);
+    assert_eq!(apply_abandon(&mut log, 2, req_id(1, 1), 2), CancelOutcome::LeftQueue);
 }
 
 #[test]
 fn abandon_keeps_renewed_grant_and_ignores_unknown_request() {
     let mut log = TestLog::bootstrapped();
-    let granted = log.expect_granted(0, try_lock(id(1, 1), "a", 10_000));
+    let granted = log.expect_granted(0, try_lock(req_id(1, 1), "a", 10_000));
     log.renew(1, granted.lease, None);
-    assert!(matches!(apply_abandon(&mut log, 2, id(1, 1), 1), CancelOutcome::Kept { .. }));
-    assert_eq!(apply_abandon(&mut log, 2, id(1, 2), 1), CancelOutcome::NotFound);
-    log.expect_granted(3, try_lock(id(1, 2), "b", 10_000));
+    assert!(matches!(apply_abandon(&mut log, 2, req_id(1, 1), 1), CancelOutcome::Kept { .. }));
+    assert_eq!(apply_abandon(&mut log, 2, req_id(1, 2), 1), CancelOutcome::NotFound);
+    log.expect_granted(3, try_lock(req_id(1, 2), "b", 10_000));
 }
 
 /// Older builds neither support this command nor record resends, and all nodes must have the same state.
@@ -93,7 +97,7 @@ fn abandon_keeps_renewed_grant_and_ignores_unknown_request() {
 fn resends_are_not_tracked_below_required_format_level() {
     let hash = |level: u32, sends: usize| {
         let mut log = TestLog::bootstrapped_at_level(level);
-        log.apply_entry(1, vec![try_lock(id(1, 1), "a", 10_000); sends]);
+        log.apply_entry(1, vec![try_lock(req_id(1, 1), "a", 10_000); sends]);
         (log.machine.state_hash(), log)
     };
     let below = LEVEL_RESEND_TRACKING - 1;
@@ -101,9 +105,9 @@ fn resends_are_not_tracked_below_required_format_level() {
     assert_ne!(hash(LEVEL_RESEND_TRACKING, 1).0, hash(LEVEL_RESEND_TRACKING, 2).0);
     let mut log = hash(below, 1).1;
     assert_eq!(
-        log.expect_rejected(2, abandon_operation(id(1, 1), 1)),
-        Rejection::Level { needed: LEVEL_RESEND_TRACKING, level: below }
+        log.expect_rejected(2, abandon_operation(req_id(1, 1), 1)),
+        Rejection::FormatLevel { required: LEVEL_RESEND_TRACKING, current: below }
     );
     log.apply(3, Operation::SetLevel(SetLevel { level: LEVEL_RESEND_TRACKING }));
-    assert_eq!(apply_abandon(&mut log, 4, id(1, 1), 1), CancelOutcome::UndidGrant);
+    assert_eq!(apply_abandon(&mut log, 4, req_id(1, 1), 1), CancelOutcome::GrantReleased);
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use leasehold_client::{CancellationToken, ClientOptions};
 use leasehold_consensus::{LEVEL_MAX, Node, Tuning};
-use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_HOLD_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_RESEND_TRACKING};
+use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_HOLD_SEND_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_RESEND_TRACKING};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
@@ -31,13 +31,13 @@ use crate::workload::{WireRecorder, WorkloadOptions};
 
 /// Number of nodes that bootstrap the cluster.
 pub(super) const INITIAL_NODES: u64 = 3;
-const TICK: Duration = Duration::from_millis(1);
+const STEP_DURATION: Duration = Duration::from_millis(1);
 /// Large enough that no stream fills up, because turmoil applies no backpressure.
 const TCP_CAPACITY: usize = 1 << 20;
 /// Upper bound (exclusive) on the message latency without faults, in ms.
 const LATENCY_MS_MAX: u64 = 12;
 /// Range of the number of contended locks. With few locks clients mostly wait, and with many they mostly hold.
-const LOCK_COUNT: RangeInclusive<u32> = 3..=10;
+const LOCK_COUNT_RANGE: RangeInclusive<u32> = 3..=10;
 
 /// The simulation's state for one node.
 pub(super) struct SimNode {
@@ -55,7 +55,7 @@ pub(super) struct SimClient {
 }
 
 /// The simulation and all of its hosts.
-pub(super) struct World<'a> {
+pub(super) struct SimEnv<'a> {
     pub(super) sim: Sim<'a>,
     pub(super) monitor: Monitor,
     pub(super) recorder: Recorder,
@@ -70,7 +70,7 @@ pub(super) struct World<'a> {
     pub(super) wire_recorders: Vec<Arc<WireRecorder>>,
     pub(super) stop: CancellationToken,
     /// Manages client access. `None` if the run does not use access tokens.
-    pub(super) admin: Option<AccessAdmin>,
+    pub(super) access_admin: Option<AccessAdmin>,
     /// `None` if the run has no WebSocket clients.
     pub(super) websocket_checker: Option<HoldChecker>,
     all_nodes_at_max_level: bool,
@@ -83,7 +83,7 @@ pub(super) struct World<'a> {
     tuning: Tuning,
 }
 
-impl World<'_> {
+impl SimEnv<'_> {
     /// Creates three nodes and their clients, with parameters derived from the seed.
     pub(super) fn new(options: &SimOptions, root_dir: &Path, random: &mut StdRng) -> Self {
         let latency = Duration::from_millis(random.random_range(1..LATENCY_MS_MAX));
@@ -91,14 +91,14 @@ impl World<'_> {
         builder
             .rng_seed(options.seed)
             .epoch(SystemTime::UNIX_EPOCH)
-            .tick_duration(TICK)
+            .tick_duration(STEP_DURATION)
             .simulation_duration(Duration::from_secs(3_600))
             .tcp_capacity(TCP_CAPACITY)
             .max_message_latency(latency)
             .enable_random_order();
         let mut topology = Topology::from_seed(options.seed, options.round_trip_ms);
         topology.preferred_leader = topology.preferred_leader.filter(|_| !options.fixed_members);
-        let mut world = World {
+        let mut env = SimEnv {
             sim: builder.build(),
             monitor: Monitor::default(),
             recorder: Recorder::new(),
@@ -109,7 +109,7 @@ impl World<'_> {
             clients: BTreeMap::new(),
             wire_recorders: Vec::new(),
             stop: CancellationToken::new(),
-            admin: None,
+            access_admin: None,
             websocket_checker: None,
             all_nodes_at_max_level: true,
             link_faults: LinkFaults::default(),
@@ -123,54 +123,54 @@ impl World<'_> {
         // In some seeds one node simulates an older build. The cluster runs at the lowest format level among its nodes.
         let cluster_level =
             if random.random_ratio(1, 4) { random.random_range(LEVEL_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
-        let cluster_level = options.level.unwrap_or(if options.websocket { LEVEL_MAX } else { cluster_level });
-        world.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
-        world.monitor.log(format_args!("latency {latency:?} level {cluster_level} {:?}", world.tuning));
-        world.monitor.log(format_args!("{:?} {:?}", world.topology, world.skewed_clock));
+        let cluster_level = options.format_level.unwrap_or(if options.websocket { LEVEL_MAX } else { cluster_level });
+        env.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
+        env.monitor.log(format_args!("latency {latency:?} level {cluster_level} {:?}", env.tuning));
+        env.monitor.log(format_args!("{:?} {:?}", env.topology, env.skewed_clock));
         for id in 1..=INITIAL_NODES {
             let level_max = if id == INITIAL_NODES { cluster_level } else { LEVEL_MAX };
-            world.add_node(id, level_max, random);
+            env.add_node(id, level_max, random);
         }
         // Use a separate generator, so that the seeds without access tokens are unaffected.
         let mut access_random = StdRng::seed_from_u64(options.seed.reverse_bits());
         if access_random.random() && cluster_level >= LEVEL_ACCESS && !options.websocket {
-            let (monitor, stop) = (world.monitor.clone(), world.stop.clone());
+            let (monitor, stop) = (env.monitor.clone(), env.stop.clone());
             let admin = AccessAdmin::new(access_random, options.clients, root_dir, monitor, stop);
-            admin.add_hosts(&mut world.sim);
-            world.admin = Some(admin);
+            admin.add_hosts(&mut env.sim);
+            env.access_admin = Some(admin);
         }
         // The hold client has no access token, and lower format levels do not provide all guarantees of `Hold`.
-        if world.admin.is_none()
-            && options.level.map_or(cluster_level >= LEVEL_HOLD_ORDER, |level| level >= LEVEL_HOLDS)
+        if env.access_admin.is_none()
+            && options.format_level.map_or(cluster_level >= LEVEL_HOLD_SEND_ORDER, |level| level >= LEVEL_HOLDS)
         {
-            world.add_hold_client(StdRng::seed_from_u64(!options.seed));
+            env.add_hold_client(StdRng::seed_from_u64(!options.seed));
         }
         // WebSocket clients have no access tokens either. Odd seeds omit them, because they slow down the run.
-        if world.admin.is_none()
-            && cluster_level >= LEVEL_HOLD_ORDER
+        if env.access_admin.is_none()
+            && cluster_level >= LEVEL_HOLD_SEND_ORDER
             && (options.websocket || options.seed.is_multiple_of(2))
         {
-            let checker = HoldChecker::new(world.monitor.clone());
+            let checker = HoldChecker::new(env.monitor.clone());
             let random = StdRng::seed_from_u64(options.seed.swap_bytes());
-            websocket::add_hosts(&mut world.sim, random, &checker, &world.stop);
-            world.websocket_checker = Some(checker);
+            websocket::add_hosts(&mut env.sim, random, &checker, &env.stop);
+            env.websocket_checker = Some(checker);
         }
         let mut workload = WorkloadOptions::new(options.seed);
-        workload.locks = random.random_range(LOCK_COUNT);
+        workload.lock_count = random.random_range(LOCK_COUNT_RANGE);
         workload.sends_duplicates = cluster_level >= LEVEL_RESEND_TRACKING;
         for number in 0..options.clients {
-            world.add_client(number, &workload, random);
+            env.add_client(number, &workload, random);
         }
-        world
+        env
     }
 
-    fn add_node(&mut self, id: u64, level_max: u32, random: &mut StdRng) {
+    fn add_node(&mut self, id: u64, format_level_max: u32, random: &mut StdRng) {
         let longest = Duration::from_micros(random.random_range(300..8_000));
         let sync_latency = (Duration::from_micros(200), longest);
         let disk = SimDisk::new(DiskOptions { sync_latency, drops_syncs: self.options.lying_disks }, random.random());
         let host = NodeHost {
             id,
-            highest_node: id.max(INITIAL_NODES),
+            highest_peer_id: id.max(INITIAL_NODES),
             root_dir: self.root_dir.clone(),
             disk: disk.clone(),
             clock: HostClock {
@@ -179,7 +179,7 @@ impl World<'_> {
                 ..random_clock(self.options.clock_ppm, random)
             },
             tuning: self.tuning.clone(),
-            level_max,
+            format_level_max,
             topology: self.topology.clone(),
             monitor: self.monitor.clone(),
         };
@@ -219,7 +219,7 @@ impl World<'_> {
     /// Wipes the data of a stopped node.
     pub(super) fn wipe_node(&mut self, id: u64) {
         let wiped = self.nodes[&id].disk.wipe();
-        let (current_dir, wiped_dir) = (data_dir(&self.root_dir, id), self.wiped_dir(id));
+        let (current_dir, wiped_dir) = (data_dir(&self.root_dir, id), self.wiped_data_dir(id));
         // A node that was never started has no data directory.
         let _missing = std::fs::remove_dir_all(&wiped_dir);
         let _missing = std::fs::rename(current_dir, &wiped_dir);
@@ -229,7 +229,7 @@ impl World<'_> {
         }
     }
 
-    fn wiped_dir(&self, id: u64) -> PathBuf {
+    fn wiped_data_dir(&self, id: u64) -> PathBuf {
         self.root_dir.join(format!("lost-{id}"))
     }
 
@@ -251,7 +251,7 @@ impl World<'_> {
     /// Returns whether the rollback scenario can run. Its guarantees require that no access tokens are used, wall
     /// clocks are correct, and no node runs an older build.
     pub(super) fn can_roll_back(&self) -> bool {
-        self.options.includes_rollback() && self.admin.is_none() && self.all_nodes_at_max_level
+        self.options.includes_rollback() && self.access_admin.is_none() && self.all_nodes_at_max_level
     }
 
     /// Returns the options for an additional client.
@@ -269,7 +269,7 @@ impl World<'_> {
         let Some(wiped) = self.wiped_disks.remove(&id) else { return };
         self.wiped_disks.insert(id, self.nodes[&id].disk.replace_contents(wiped));
         let (current_dir, wiped_dir, temp_dir) =
-            (data_dir(&self.root_dir, id), self.wiped_dir(id), self.root_dir.join("between"));
+            (data_dir(&self.root_dir, id), self.wiped_data_dir(id), self.root_dir.join("between"));
         let swapped = [(&current_dir, &temp_dir), (&wiped_dir, &current_dir), (&temp_dir, &wiped_dir)]
             .into_iter()
             .try_for_each(|(from, to)| std::fs::rename(from, to));
@@ -299,7 +299,7 @@ impl World<'_> {
     fn add_client(&mut self, number: u32, workload: &WorkloadOptions, random: &mut StdRng) {
         let host = ClientHost {
             number,
-            token_file: self.admin.as_ref().and_then(|admin| admin.token_file(number)),
+            token_file: self.access_admin.as_ref().and_then(|admin| admin.token_file(number)),
             clock: random_clock(self.options.clock_ppm, random),
             workload: workload.clone(),
             recorder: self.recorder.clone(),
@@ -371,7 +371,7 @@ impl World<'_> {
     }
 
     pub(super) fn set_link_faults(&mut self, desired: BTreeMap<HostPair, LinkFault>) {
-        self.link_faults.set(&self.sim, desired);
+        self.link_faults.apply(&self.sim, desired);
     }
 
     /// Returns the number of grants that clients have received so far.
@@ -402,10 +402,10 @@ fn copy_dir(from: &Path, to: &Path) -> Result<()> {
 }
 
 fn final_node_state(node: &Node) -> FinalNodeState {
-    let leader = *node.leader().borrow();
+    let leader = *node.watch_leader().borrow();
     let state = node.state();
-    let applied = state.applied().map_or(0, |entry| entry.index);
-    FinalNodeState { leader, applied, hash: Some(format!("{:032x}", state.peek_state_hash())) }
+    let applied_index = state.last_applied().map_or(0, |entry| entry.index);
+    FinalNodeState { leader, applied_index, state_hash: Some(format!("{:032x}", state.peek_state_hash())) }
 }
 
 fn random_clock(ppm: u32, random: &mut StdRng) -> HostClock {

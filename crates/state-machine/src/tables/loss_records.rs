@@ -6,14 +6,14 @@
 use std::collections::VecDeque;
 
 use super::keys::{LockKey, SequenceNumber};
-use super::restore_error::{RestoreError, inconsistent};
+use super::restore_error::{RestoreError, inconsistency_error};
 use super::rows::LossRecord;
 use crate::FencingToken;
-use crate::containers::slots::SlotId;
+use crate::containers::slab::SlotId;
 use crate::containers::table::Table;
 
 #[derive(Debug, Default)]
-pub(crate) struct Losses {
+pub(crate) struct LossRecords {
     by_sequence: Table<SequenceNumber, (LockKey, LossRecord)>,
     by_lock: Table<LockKey, SlotId>,
     by_token: Table<FencingToken, SlotId>,
@@ -22,7 +22,7 @@ pub(crate) struct Losses {
     oldest_sequence: VecDeque<SequenceNumber>,
 }
 
-impl Losses {
+impl LossRecords {
     pub(crate) fn len(&self) -> usize {
         self.by_sequence.len()
     }
@@ -57,7 +57,7 @@ impl Losses {
         self.by_sequence.get_mut(&sequence)
     }
 
-    pub(super) fn sequences(&self) -> impl Iterator<Item = SequenceNumber> + '_ {
+    pub(super) fn sequence_numbers(&self) -> impl Iterator<Item = SequenceNumber> + '_ {
         self.by_sequence.keys().copied()
     }
 
@@ -84,7 +84,7 @@ impl Losses {
         let (lock, loss) = row;
         let is_duplicate = self.by_lock.contains_key(&lock) || self.by_token.contains_key(&loss.token);
         if is_duplicate || loss.sequence != sequence.0 {
-            return Err(inconsistent(format!("loss record {} is duplicated or misnumbered", sequence.0)));
+            return Err(inconsistency_error(format!("loss record {} is duplicated or misnumbered", sequence.0)));
         }
         let before = self.insert(lock, loss);
         debug_assert!(before.is_none());
@@ -102,11 +102,17 @@ mod tests {
     /// large.
     #[test]
     fn oldest_loss_is_found_despite_sequence_gaps() {
-        let mut losses = Losses::default();
+        let mut losses = LossRecords::default();
         for (sequence, name) in [(1, "a"), (1 << 40, "a"), (1 << 41, "b"), (1 << 42, "c")] {
             let (token, reason) = (FencingToken(sequence), LossReason::Released);
-            let loss =
-                LossRecord { sequence, token, reason, at: LogTime(0), note: None, dirty_state: DirtyState::default() };
+            let loss = LossRecord {
+                sequence,
+                token,
+                reason,
+                lost_at: LogTime(0),
+                note: None,
+                dirty_state: DirtyState::default(),
+            };
             drop(losses.insert(LockKey::new("n", name), loss));
         }
         for sequence in [1 << 40, 1 << 41, 1 << 42] {
