@@ -23,14 +23,6 @@ impl ForceReleaseJson {
 /// The result of closing a session.
 #[derive(Debug, Serialize)]
 pub struct CloseSessionJson {
-    closed: bool,
-    grants_ended: u32,
-}
-
-impl CloseSessionJson {
-    /// `closed` is false if the session was not open.
-    #[must_use]
-    pub fn new(closed: bool, grants_ended: u32) -> Self {
-        Self { closed, grants_ended }
-    }
+    pub closed: bool,
+    pub grants_ended: u32,
 }

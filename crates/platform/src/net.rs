@@ -296,7 +296,7 @@ pub trait Dial: Send + Sync + 'static {
         "none"
     }
     /// Returns the names of the secrets that the node trusted when the dialer was created. See
-    /// [`crate::tls::NodeTls::secrets`].
+    /// [`crate::tls::NodeTls::secret_names`].
     fn secrets(&self) -> &[String] {
         &[]
     }
@@ -429,7 +429,7 @@ impl Dialer {
     }
 
     /// Returns the names of the secrets that the node trusted when the dialer was created. See
-    /// [`crate::tls::NodeTls::secrets`].
+    /// [`crate::tls::NodeTls::secret_names`].
     #[must_use]
     pub fn secrets(&self) -> &[String] {
         self.transport.secrets()

@@ -74,7 +74,7 @@ impl Transaction {
         &self.keys
     }
 
-    /// Evaluates the transaction against the given key states. `checked` lists the keys whose owners the client has
+    /// Evaluates the transaction against the given key states. `checked_keys` lists the keys whose owners the client has
     /// compared itself and that have not changed since.
     ///
     /// # Panics

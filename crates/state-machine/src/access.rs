@@ -179,7 +179,7 @@ impl AccessEntry {
     }
 }
 
-/// See [`crate::Operation::ChangeAccess`]. Requires [`Principal::Secret`].
+/// See [`crate::Operation::ChangeAccess`]. Requires [`Principal::ClusterSecret`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeAccess {
     /// Registers a principal. Rejected if a different principal already has this name.

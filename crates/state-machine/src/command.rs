@@ -20,7 +20,7 @@ use crate::{
 pub struct Batch {
     /// The log time according to the leader's clock.
     pub time: LogTime,
-    /// The leader that set `at`. If the entry is written under a different leader, it does not advance log time.
+    /// The leader that set `time`. If the entry is written under a different leader, it does not advance log time.
     pub stamped_by: LeaderStamp,
     /// The commands, in apply order. An entry without commands only advances log time.
     pub commands: Vec<Command>,
@@ -74,10 +74,10 @@ pub enum Operation {
     /// Renews leases, but applies an exact renewal only if the lease has not been renewed in the meantime.
     #[serde(rename = "RenewSeen")]
     ConditionalRenew(ConditionalRenew),
-    /// Bootstraps a cluster that replaces a lost one. As with [`Self::Found`], only the first bootstrap takes effect.
+    /// Bootstraps a cluster that replaces a lost one. As with [`Self::Bootstrap`], only the first bootstrap takes effect.
     #[serde(rename = "Refound")]
     Restore(RestoreCluster),
-    /// Ends the grace period started by [`Self::Refound`].
+    /// Ends the grace period started by [`Self::Restore`].
     #[serde(rename = "Open")]
     EndGracePeriod,
     /// Changes the access control configuration.
@@ -127,7 +127,7 @@ impl Operation {
     }
 }
 
-/// See [`Operation::Found`].
+/// See [`Operation::Bootstrap`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapCluster {
     pub cluster: ClusterId,
@@ -140,7 +140,7 @@ pub struct BootstrapCluster {
     pub level: u32,
 }
 
-/// See [`Operation::Refound`]. The restore is a single command so that a leader crash cannot leave it half applied.
+/// See [`Operation::Restore`]. The restore is a single command so that a leader crash cannot leave it half applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreCluster {
     /// The parameters shared with a regular bootstrap.
@@ -196,7 +196,7 @@ pub struct Acquire {
     pub lease: LeaseRequest,
     /// Whether and how long to wait. Not part of the body hash.
     pub wait: Wait,
-    /// A task or thread of the session, used for deadlock detection. Not allowed with [`LeaseRequest::Own`]. A
+    /// A task or thread of the session, used for deadlock detection. Not allowed with [`LeaseRequest::Dedicated`]. A
     /// conversion keeps the actor of its grant, so it must name that actor or none. An actor is assumed to wait for one
     /// thing at a time, so a request blocked by any of the actor's requests is blocked by the actor.
     pub actor: Option<String>,
@@ -267,7 +267,7 @@ pub enum LeaseRequest {
         /// The token of the grant to convert.
         token: FencingToken,
     },
-    /// Like [`Self::Own`], but the lease ends as soon as any of its locks ends. See [`Hold`]. An actor name identifies
+    /// Like [`Self::Dedicated`], but the lease ends as soon as any of its locks ends. See [`Hold`]. An actor name identifies
     /// the same actor across all holds.
     Hold {
         /// Time to live, in ms of log time.
@@ -345,7 +345,7 @@ pub struct Renew {
 pub struct RenewLease {
     pub lease: LeaseId,
     /// The new TTL, counted from now, or `None` to keep the current TTL. The deadline never moves earlier unless
-    /// `exact` is set.
+    /// `exact_for_token` is set.
     pub ttl_ms: Option<u64>,
     /// If set, the deadline becomes exactly `ttl_ms` from now, even if that is earlier, like Redis's PEXPIRE. Requires
     /// `ttl_ms`. The grant with this token must be attached to the lease; otherwise the lease is reported as gone.
@@ -353,9 +353,9 @@ pub struct RenewLease {
     pub exact_for_token: Option<FencingToken>,
 }
 
-/// See [`Operation::RenewSeen`]. An exact renewal can shorten a lease, so a delayed copy must have no effect: it could
+/// See [`Operation::ConditionalRenew`]. An exact renewal can shorten a lease, so a delayed copy must have no effect: it could
 /// undo an extension that the holder has been granted since. The outcome of such a copy is
-/// [`crate::RenewOutcome::Untouched`].
+/// [`crate::RenewOutcome::Skipped`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionalRenew {
     pub renew: Renew,
@@ -462,7 +462,7 @@ pub struct EndHold {
     pub request: RequestId,
 }
 
-/// See [`Operation::ShortenQuiet`].
+/// See [`Operation::ShortenGracePeriod`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShortenGracePeriod {
     /// The new end of the grace period (inclusive). Ignored unless it is earlier than the current end.

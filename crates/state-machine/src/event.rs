@@ -72,7 +72,7 @@ pub enum EventKind {
         /// The reason given for a force-release; empty otherwise.
         note: String,
     },
-    /// A grant was converted, and `token` supersedes `replaced`.
+    /// A grant was converted, and `token` supersedes `old_token`.
     Converted {
         name: String,
         #[serde(rename = "replaced")]

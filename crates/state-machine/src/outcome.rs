@@ -206,7 +206,7 @@ pub const DEADLOCK_CYCLE_LEN_MAX: usize = 64;
 /// The maximum number of cycle steps recorded and returned for a resent acquire.
 pub const DEADLOCK_RECORDED_STEPS_MAX: usize = 2;
 
-/// See [`Outcome::Opened`].
+/// See [`Outcome::SessionOpened`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSessionOutcome {
     /// The session's remaining TTL as of this entry, in ms of log time.
@@ -289,7 +289,7 @@ pub enum RenewOutcome {
     Denied,
 }
 
-/// See [`Outcome::Closed`].
+/// See [`Outcome::LeaseClosed`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseLeaseOutcome {
     /// False if the lease did not exist.

@@ -8,7 +8,7 @@ use stateright::{Checker, HasDiscoveries, Model, Path, Property};
 use super::action::{self, Action};
 use super::coverage::CoveragePoint;
 use super::invariant::{Invariant, Violation};
-use super::run::RunContext;
+use super::run::Context;
 use super::scenario::Scenario;
 use super::state::State;
 use super::trace;
@@ -32,8 +32,8 @@ pub struct Report {
     pub missing_coverage: Vec<CoveragePoint>,
 }
 
-/// Adapts a scenario to stateright. The `RunContext` is shared so that the report can read its coverage afterward.
-struct ScenarioModel(Arc<RunContext>);
+/// Adapts a scenario to stateright. The `Context` is shared so that the report can read its coverage afterward.
+struct ScenarioModel(Arc<Context>);
 
 const SAFETY_PROPERTY: &str = "no rule is broken";
 
@@ -70,7 +70,7 @@ impl Model for ScenarioModel {
 #[expect(clippy::disallowed_methods, reason = "the elapsed time is only reported")]
 pub fn check(scenario: Scenario, threads: usize) -> Report {
     let started = Instant::now();
-    let run = Arc::new(RunContext::new(scenario));
+    let run = Arc::new(Context::new(scenario));
     let model = ScenarioModel(Arc::clone(&run));
     let checker = model.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let violation = checker.discoveries().into_iter().next().map(|(_, path)| counterexample(&run, path));
@@ -86,7 +86,7 @@ pub fn check(scenario: Scenario, threads: usize) -> Report {
     }
 }
 
-fn counterexample(run: &RunContext, path: Path<State, Action>) -> (Violation, String) {
+fn counterexample(run: &Context, path: Path<State, Action>) -> (Violation, String) {
     let last = path.last_state().clone();
     let violation = last.violation.clone().unwrap_or_else(|| Violation {
         invariant: Invariant::EverythingEventuallyExpires,

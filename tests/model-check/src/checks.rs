@@ -11,7 +11,7 @@ use super::events::request_of_token;
 use super::invariant::Invariant;
 use super::message::{RequestKey, request_key, session_id};
 use super::modes::{is_at_least_as_strong, is_compatible};
-use super::run::RunContext;
+use super::run::Context;
 use super::scenario::{LOCK_NAMES, Scenario};
 use super::state::State;
 use super::view::{LockState, MachineView, RequestStatus, Waiter};
@@ -122,7 +122,7 @@ fn has_waiting_call(state: &State, key: RequestKey, attempt: u32) -> bool {
 }
 
 /// Checks the state machine's invariants after an entry. `old_view` is the view before the entry.
-pub(super) fn check_machine_invariants(run: &RunContext, state: &mut State, old_view: &MachineView, events: &[Event]) {
+pub(super) fn check_machine_invariants(run: &Context, state: &mut State, old_view: &MachineView, events: &[Event]) {
     let scenario = &run.scenario;
     let machine_state = Arc::clone(&state.machine_state);
     let view = &machine_state.view;

@@ -50,7 +50,7 @@ pub(super) struct Task {
 pub(super) enum AcquirePhase {
     /// Not sent yet.
     Ready,
-    /// Awaiting a response on `last` or on an earlier call that is still open.
+    /// Awaiting a response on `last_call` or on an earlier call that is still open.
     InFlight { last_call: Call, earlier_calls: Vec<Call> },
     /// Awaiting the response to a cancel.
     Cancelling { attempt: u8 },

@@ -8,7 +8,7 @@ use super::events::{plan_indexes_of, request_of_token};
 use super::invariant::Invariant;
 use super::message::{MessageKind, RequestKey, session_id};
 use super::modes::is_compatible;
-use super::run::RunContext;
+use super::run::Context;
 use super::scenario::{LOCK_NAMES, Scenario};
 use super::state::State;
 use super::view::MachineView;
@@ -62,12 +62,7 @@ fn is_reachable(edges: &[WaitEdge], from: TaskId, to: TaskId) -> bool {
 
 /// Verifies a newly reported deadlock against the previous state: the request must close a cycle, and the reported
 /// cycle must exist.
-pub(super) fn check_reported_deadlock(
-    run: &RunContext,
-    state: &mut State,
-    delivery: Delivery<'_>,
-    deadlock: &Deadlock,
-) {
+pub(super) fn check_reported_deadlock(run: &Context, state: &mut State, delivery: Delivery<'_>, deadlock: &Deadlock) {
     let Delivery { message, time_steps, before } = delivery;
     let MessageKind::Acquire { client, task, acquire_index, converted_token, .. } = message.kind else { return };
     let scenario = &run.scenario;

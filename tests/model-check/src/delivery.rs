@@ -6,7 +6,7 @@ use super::coverage::CoveragePoint;
 use super::invariant::Invariant;
 use super::machine_state::MachineState;
 use super::message::{Message, MessageKind};
-use super::run::RunContext;
+use super::run::Context;
 use super::state::State;
 use super::{checks, events, outcomes};
 
@@ -20,7 +20,7 @@ pub(super) struct Delivery<'a> {
 }
 
 /// Applies an entry that advances time by `time_steps` and optionally carries a message.
-pub(super) fn apply_entry(run: &RunContext, state: &mut State, message: Option<&Message>, time_steps: u8) {
+pub(super) fn apply_entry(run: &Context, state: &mut State, message: Option<&Message>, time_steps: u8) {
     let before = Arc::clone(&state.machine_state);
     let applied = before.next_state(run, message, time_steps);
     let (machine_state, effects) = match &*applied {

@@ -6,14 +6,14 @@ use super::client::{AcquirePhase, CallId, Response, Task};
 use super::coverage::CoveragePoint;
 use super::invariant::Invariant;
 use super::message::{MessageKind, RequestKey, request_key, session_id};
-use super::run::RunContext;
+use super::run::Context;
 use super::scenario::{AcquirePlan, LOCK_NAMES, LeasePlan, LockIndex, SHARED, Scenario};
 use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::view::{MachineView, RequestStatus};
 
 /// Handles the events of one entry in order.
-pub(super) fn handle_events(run: &RunContext, state: &mut State, before: &MachineView, events: &[Event]) {
+pub(super) fn handle_events(run: &Context, state: &mut State, before: &MachineView, events: &[Event]) {
     let scenario = &run.scenario;
     let mut granted_waiter_count = 0;
     for event in events {
@@ -82,13 +82,7 @@ pub(super) fn handle_events(run: &RunContext, state: &mut State, before: &Machin
 /// A waiting call learns of its grant from the log. If the request may have been sent more than once, the node responds
 /// only after its own send has been applied, because until then another node could still undo the grant. A try-lock
 /// receives only the outcome of its own send.
-fn respond_to_waiting_calls(
-    run: &RunContext,
-    state: &mut State,
-    key: RequestKey,
-    attempt: u32,
-    granted: &GrantOutcome,
-) {
+fn respond_to_waiting_calls(run: &Context, state: &mut State, key: RequestKey, attempt: u32, granted: &GrantOutcome) {
     let scenario = &run.scenario;
     let Some(plan) = plan_of(scenario, state, key).filter(|plan| plan.wait_steps > 0) else { return };
     let response = grant_response(scenario, state, key, granted);
@@ -127,7 +121,7 @@ fn record_cancelled_grants(state: &mut State) {
     }
 }
 
-fn record_crashed_client_expiry(run: &RunContext, state: &State, before: &MachineView, events: &[Event]) {
+fn record_crashed_client_expiry(run: &Context, state: &State, before: &MachineView, events: &[Event]) {
     let expired = events.iter().filter_map(|event| match &event.kind {
         EventKind::GrantEnded { token, reason: LossReason::Expired, .. } => request_of_token(before, token.0),
         _ => None,
@@ -163,7 +157,7 @@ fn lock_index(name: &str) -> LockIndex {
 }
 
 fn check_and_record_grant(
-    run: &RunContext,
+    run: &Context,
     state: &mut State,
     key: RequestKey,
     attempt: u32,
@@ -207,7 +201,7 @@ fn check_and_record_grant(
 }
 
 fn record_lost_grant(
-    run: &RunContext,
+    run: &Context,
     state: &mut State,
     before: &MachineView,
     name: &str,

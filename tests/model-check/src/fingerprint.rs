@@ -97,13 +97,13 @@ mod tests {
     use super::super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A};
     use super::super::view::MachineView;
     use super::*;
-    use crate::run::RunContext;
+    use crate::run::Context;
 
     /// One client holds the lock in a session, and another is denied.
-    fn sample_run() -> RunContext {
+    fn sample_run() -> Context {
         let holder = ClientPlan::with_session(3, vec![AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE)], 0)]);
         let denied = ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(&[(LOCK_A, EXCLUSIVE)], 1, 0)]);
-        RunContext::new(Scenario::new("essence", 5, vec![holder, denied]))
+        Context::new(Scenario::new("essence", 5, vec![holder, denied]))
     }
 
     fn acquire(client: u8) -> Message {
@@ -121,7 +121,7 @@ mod tests {
     }
 
     /// Returns the state machine after applying each message at its step.
-    fn replay_messages(run: &RunContext, messages: &[(u8, Message)]) -> StateMachine {
+    fn replay_messages(run: &Context, messages: &[(u8, Message)]) -> StateMachine {
         let mut machine = initial_state(run).to_machine(&run.scenario);
         for (step, message) in messages {
             let command = message.to_command(&run.scenario, &MachineView::default());
@@ -130,7 +130,7 @@ mod tests {
         machine
     }
 
-    fn apply_operation(run: &RunContext, machine: &mut StateMachine, step: u8, operation: Operation) {
+    fn apply_operation(run: &Context, machine: &mut StateMachine, step: u8, operation: Operation) {
         let command = Command { principal: None, not_after: None, operation };
         apply(machine, log_time(&run.scenario, step), vec![command]);
     }

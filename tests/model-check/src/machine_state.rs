@@ -16,7 +16,7 @@ use leasehold_state_machine::{
 use super::fingerprint::{Hasher128, fingerprint};
 use super::liveness;
 use super::message::{self, Message};
-use super::run::{RunContext, lock_ignoring_poison};
+use super::run::{Context, lock_ignoring_poison};
 use super::scenario::Scenario;
 use super::seeded::SeededBug;
 use super::view::{MachineView, read_view};
@@ -69,7 +69,7 @@ impl Hash for MachineState {
     }
 }
 
-pub(super) fn initial_state(run: &RunContext) -> Arc<MachineState> {
+pub(super) fn initial_state(run: &Context) -> Arc<MachineState> {
     run.intern(MachineState::from_machine(&run.scenario, bootstrapped_machine(&run.scenario), 0, (0, 0)))
 }
 
@@ -112,7 +112,7 @@ impl MachineState {
     }
 
     /// Returns the cached result of an entry that advances time by `steps` and optionally carries a message.
-    pub(super) fn next_state(&self, run: &RunContext, message: Option<&Message>, steps: u8) -> Arc<ApplyResult> {
+    pub(super) fn next_state(&self, run: &Context, message: Option<&Message>, steps: u8) -> Arc<ApplyResult> {
         let key = (message.cloned(), steps);
         if let Some(cached) = lock_ignoring_poison(&self.transitions).get(&key) {
             return Arc::clone(cached);

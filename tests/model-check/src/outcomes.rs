@@ -9,14 +9,14 @@ use super::delivery::Delivery;
 use super::events::{grant_response, plan_of, respond_to_calls};
 use super::invariant::Invariant::ValidCommandsAreAccepted;
 use super::message::{Message, MessageKind, RequestKey, last_sent_call, session_id};
-use super::run::RunContext;
+use super::run::Context;
 use super::scenario::{AcquirePlan, Scenario};
 use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::transition::task_mut;
 
 /// Handles the outcome of a delivered message.
-pub(super) fn handle_outcome(run: &RunContext, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
+pub(super) fn handle_outcome(run: &Context, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
     let message = delivery.message;
     match (&message.kind, outcome) {
         (_, Outcome::Rejected(rejection)) => handle_rejection(run, state, message, rejection),
@@ -57,7 +57,7 @@ pub(super) fn handle_outcome(run: &RunContext, state: &mut State, delivery: Deli
     }
 }
 
-fn handle_rejection(run: &RunContext, state: &mut State, message: &Message, rejection: &Rejection) {
+fn handle_rejection(run: &Context, state: &mut State, message: &Message, rejection: &Rejection) {
     let is_client_error = matches!(
         rejection,
         Rejection::Invalid { .. }
@@ -81,13 +81,13 @@ fn handle_rejection(run: &RunContext, state: &mut State, message: &Message, reje
             }
         }
         _ if matches!(rejection, Rejection::DeadlineExceeded { .. }) => {
-            run.coverage.record(CoveragePoint::AttemptPastDeadline)
+            run.coverage.record(CoveragePoint::AttemptPastDeadline);
         }
         _ => state.record_violation(ValidCommandsAreAccepted, format!("{:?} is refused: {rejection}", message.kind)),
     }
 }
 
-fn handle_acquire_rejection(run: &RunContext, state: &mut State, key: RequestKey, call: CallId, rejection: &Rejection) {
+fn handle_acquire_rejection(run: &Context, state: &mut State, key: RequestKey, call: CallId, rejection: &Rejection) {
     let attempt = u32::from(call.attempt);
     let current = is_current_attempt(state, key, attempt);
     match rejection {
@@ -148,7 +148,7 @@ fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestK
     }
 }
 
-fn handle_acquire_outcome(run: &RunContext, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
+fn handle_acquire_outcome(run: &Context, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
     let MessageKind::Acquire { client, counter, call, .. } = delivery.message.kind else { return };
     let key = (client, counter);
     let attempt = u32::from(call.attempt);
@@ -188,13 +188,7 @@ fn handle_acquire_outcome(run: &RunContext, state: &mut State, delivery: Deliver
 }
 
 /// Records the effect of a cancel sent by a client or a node.
-fn record_cancel_outcome(
-    run: &RunContext,
-    state: &mut State,
-    key: RequestKey,
-    attempt: u32,
-    cancelled: &CancelOutcome,
-) {
+fn record_cancel_outcome(run: &Context, state: &mut State, key: RequestKey, attempt: u32, cancelled: &CancelOutcome) {
     run.coverage.record(match cancelled {
         CancelOutcome::LeftQueue => CoveragePoint::CancelDequeuedWaiter,
         CancelOutcome::GrantReleased => CoveragePoint::CancelReleasedGrant,
@@ -212,7 +206,7 @@ fn record_cancel_outcome(
 }
 
 /// Delivers the response to a client's cancel.
-fn handle_cancel_response(run: &RunContext, state: &mut State, message: &Message, cancelled: &CancelOutcome) {
+fn handle_cancel_response(run: &Context, state: &mut State, message: &Message, cancelled: &CancelOutcome) {
     let MessageKind::Cancel { client, task, counter, attempt } = message.kind else { return };
     let task_state = &state.client(client).tasks[usize::from(task)];
     let is_awaited = task_state.request_counter == counter && task_state.phase == AcquirePhase::Cancelling { attempt };
@@ -236,14 +230,7 @@ fn handle_cancel_response(run: &RunContext, state: &mut State, message: &Message
     task_mut(state, client, task).phase = AcquirePhase::Finished { attempt: u8::MAX, was_granted: false };
 }
 
-fn handle_renew_response(
-    run: &RunContext,
-    state: &mut State,
-    client: u8,
-    lease: u128,
-    sent: u8,
-    renewed: &RenewOutcome,
-) {
+fn handle_renew_response(run: &Context, state: &mut State, client: u8, lease: u128, sent: u8, renewed: &RenewOutcome) {
     let session = session_id(client).0;
     if let RenewOutcome::Alive { left_ms, .. } = renewed
         && lease == session

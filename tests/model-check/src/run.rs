@@ -10,7 +10,7 @@ use super::scenario::Scenario;
 const SHARD_COUNT: usize = 64;
 
 #[derive(Debug)]
-pub(super) struct RunContext {
+pub(super) struct Context {
     pub(super) scenario: Scenario,
     pub(super) coverage: Coverage,
     /// Weak references to the machine states in use, keyed by exact hash.
@@ -23,7 +23,7 @@ struct CacheShard {
     purge_threshold: usize,
 }
 
-impl RunContext {
+impl Context {
     pub(super) fn new(scenario: Scenario) -> Self {
         Self { scenario, coverage: Coverage::default(), state_cache: std::array::from_fn(|_| Mutex::default()) }
     }

@@ -7,7 +7,7 @@ use super::client::{AcquirePhase, CallId, Client, SessionState, Task};
 use super::invariant::{Invariant, Violation};
 use super::machine_state::{self, MachineState};
 use super::message::{Message, MessageKind, RequestKey};
-use super::run::RunContext;
+use super::run::Context;
 use super::scenario::{LOCK_NAMES, Scenario};
 
 /// The state machine, the clients and the network.
@@ -56,7 +56,7 @@ pub(super) struct RequestHistory {
 }
 
 impl State {
-    pub(super) fn initial(run: &RunContext) -> Self {
+    pub(super) fn initial(run: &Context) -> Self {
         let scenario = &run.scenario;
         let task = Task { acquire_index: 0, request_counter: 0, phase: AcquirePhase::Ready, held_grants: Vec::new() };
         let clients = scenario.clients.iter().map(|plan| Client {

@@ -3,12 +3,12 @@
 use std::fmt::Write;
 
 use super::action::Action;
-use super::run::RunContext;
+use super::run::Context;
 use super::state::State;
 use super::transition::apply_action;
 
 /// Formats each action, with the outcomes and events of the entries that were applied.
-pub(super) fn format_trace(run: &RunContext, actions: &[Action]) -> String {
+pub(super) fn format_trace(run: &Context, actions: &[Action]) -> String {
     let mut state = State::initial(run);
     let mut text = String::new();
     for (number, action) in (1..).zip(actions) {

@@ -7,13 +7,13 @@ use super::checks;
 use super::client::{AcquirePhase, Call, CallId, Response, SessionState, Task};
 use super::delivery;
 use super::message::{Message, MessageKind, last_sent_call, session_id};
-use super::run::RunContext;
+use super::run::Context;
 use super::scenario::{AcquirePlan, LeasePlan, SHARED, Scenario};
 use super::seeded::SeededBug;
 use super::state::State;
 
 /// Returns the state after `action`, or `None` if nothing changed.
-pub(super) fn apply_action(run: &RunContext, before: &State, action: &Action) -> Option<State> {
+pub(super) fn apply_action(run: &Context, before: &State, action: &Action) -> Option<State> {
     let scenario = &run.scenario;
     let mut state = before.clone();
     match action {

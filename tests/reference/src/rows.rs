@@ -12,7 +12,7 @@ use crate::access::ClientIdentity;
 /// Namespace and name.
 pub(crate) type LockKey = (String, String);
 
-/// Blocks a lock through log time `until`.
+/// Blocks a lock through log time `ends_at`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LockDelay {
     pub(crate) ends_at: u64,

@@ -27,7 +27,7 @@ struct AppliedGap {
 }
 
 impl StateAheadOfLog {
-    /// Creates a tracker for a state that includes entries up to `state_applied`. `committed` is reported to openraft
+    /// Creates a tracker for a state that includes entries up to `actual_applied`. `committed` is reported to openraft
     /// as the last applied entry, and `membership` must be the membership at that entry.
     pub(crate) fn new(actual_applied: EntryId, committed: LogId, membership: StoredMembership) -> Self {
         Self(Mutex::new(Some(AppliedGap { actual_applied, reported_applied: (Some(committed), membership) })))

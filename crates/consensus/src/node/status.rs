@@ -101,7 +101,7 @@ impl NodeState {
 }
 
 /// Returns how many more voters can fail before the healthy ones are no longer a majority. A voter that has not applied
-/// `required_index` is lagging and counts as failed. Returns `None` if no majority is reachable.
+/// `catch_up_index` is lagging and counts as failed. Returns `None` if no majority is reachable.
 pub(crate) fn failures_tolerated(members: &[NodeState], catch_up_index: u64) -> Option<u32> {
     let count = |predicate: &dyn Fn(&NodeState) -> bool| {
         members.iter().filter(|member| member.is_voter && predicate(member)).count()
@@ -190,11 +190,8 @@ pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
     (!unreachable.is_empty() && 2 * unreachable.len() >= nodes.len()).then(|| {
         let up = nodes.len() - unreachable.len();
         let verb = if up == 1 { "is reachable" } else { "are reachable" };
-        format!(
-            "no majority: {up} of {} nodes {verb} (unreachable: {})",
-            nodes.len(),
-            format_node_numbers(&unreachable)
-        )
+        let unreachable = format_node_numbers(&unreachable);
+        format!("no majority: {up} of {} nodes {verb} (unreachable: {unreachable})", nodes.len())
     })
 }
 

@@ -104,7 +104,7 @@ impl Node {
     }
 }
 
-/// Reverses [`RaftInstance::encode`]. Only denials need this, so other commands do not pay for keeping the operation.
+/// Reverses [`RaftInstance::encode_command`]. Only denials need this, so other commands do not pay for keeping the operation.
 fn decode_command(command: &Bytes) -> (Option<Principal>, Operation) {
     let command = codec::decode_command(command).expect("this node encoded the command");
     (command.principal.as_deref().and_then(Principal::from_text), command.operation)
@@ -112,11 +112,8 @@ fn decode_command(command: &Bytes) -> (Option<Principal>, Operation) {
 
 impl RaftInstance {
     fn denial_error(&self, principal: Option<Principal>, operation: &Operation, reason: DenialReason) -> SubmitError {
-        SubmitError::Denied(Box::new(self.published.state.read().operation_denial(
-            principal.as_ref(),
-            reason,
-            operation,
-        )))
+        let denial = self.published.state.read().operation_denial(principal.as_ref(), reason, operation);
+        SubmitError::Denied(Box::new(denial))
     }
 
     /// Determines the next step after `result`, for a caller that waits until `deadline`. `maybe_applied` is true if an

@@ -102,7 +102,7 @@ struct BackupFile {
     access: Vec<SavedPrincipal>,
 }
 
-/// An entry of [`Backup::access`].
+/// An entry of [`Backup::principals`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedPrincipal {
@@ -116,7 +116,7 @@ struct SavedPrincipal {
     is_from_config: bool,
 }
 
-/// An entry of [`Backup::replaced`].
+/// An entry of [`Backup::replaced_clusters`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SavedReplacedCluster {

@@ -235,7 +235,7 @@ impl AddressBook {
         self.try_find_peer(id, member, transport).await.ok()
     }
 
-    /// Like `find`, but returns the reason if the peer is unreachable.
+    /// Like `find_peer`, but returns the reason if the peer is unreachable.
     async fn try_find_peer(&self, id: RaftId, member: &Member, transport: &Transport) -> Result<String, String> {
         let candidates = self.candidate_addresses(id, member);
         let probes = join_all(candidates.iter().map(|address| transport.verify_member_at(address, id, member))).await;

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::super::generated_ids::RequestIdGenerator;
 use super::*;
 
-/// A fake node that forwards each operation to `sent`, and fails `failures` times before it succeeds. A tick stands in
+/// A fake node that forwards each operation to `operations`, and fails `failures_left` times before it succeeds. A tick stands in
 /// for an acquire, and completes once `outcome` is set.
 #[derive(Clone)]
 struct FlakyNode {

@@ -18,7 +18,7 @@ pub(super) struct Page<M> {
 }
 
 impl<M: Message> Page<M> {
-    /// Creates a page that holds at most `size` items.
+    /// Creates a page that holds at most `items_max` items.
     pub(super) fn new(items_max: usize) -> Self {
         Self { items: Vec::new(), items_max, bytes: 0, has_more: None }
     }

@@ -35,7 +35,7 @@ pub(crate) struct RegisteredCall<K: Ord, T> {
 }
 
 impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
-    /// Creates a registry that holds at most `max` calls.
+    /// Creates a registry that holds at most `capacity` calls.
     pub(crate) fn new(capacity: usize) -> Arc<Self> {
         Arc::new(Self {
             table: Mutex::new(RegistryTable { calls: BTreeMap::new(), capacity, last_id: 0, is_closed: false }),

@@ -246,7 +246,7 @@ impl RedisClient {
         })
     }
 
-    /// Waits for the next subscription message. See [`Subscriptions::next`].
+    /// Waits for the next subscription message. See [`Subscriptions::next_message`].
     pub(super) async fn next_message(&mut self) -> Result<Reply, CallError> {
         self.subscriptions.next_message().await
     }

@@ -9,7 +9,7 @@
 //! 3. `execute` reads the keys, evaluates the command and submits one log command through [`crate::calls`]. Its module
 //!    documentation describes where commands and scripts are authorized.
 //!
-//! `sentinel` directs clients to an available node, and `cluster_contact` disconnects clients from a node that has lost
+//! `sentinel` directs clients to an available node, and `connectivity` disconnects clients from a node that has lost
 //! contact with its cluster.
 //!
 //! [`leasehold_redis`] defines the semantics of commands and scripts, so there is no lock logic here:

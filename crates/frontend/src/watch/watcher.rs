@@ -33,7 +33,7 @@ pub(crate) struct Watcher {
 }
 
 impl Watcher {
-    /// Registers a watch, which is notified of events from now on. Call [`Watcher::begin_after`] before using it.
+    /// Registers a watch, which is notified of events from now on. Call [`Watcher::resume_after`] before using it.
     pub(crate) fn register(bus: &Arc<EventBus>, filter: WatchFilter, progress_interval: Duration) -> CallResult<Self> {
         let registration = bus.register(filter)?;
         let next_progress_at = deadline_after(progress_interval);

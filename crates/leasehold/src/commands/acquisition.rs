@@ -12,7 +12,7 @@ use super::lock_format::{busy_lock_text, grant_json, lock_mode_text};
 use super::wait_reporter::WaitReporter;
 use super::{print_result, to_millis};
 
-/// The JSON output. All fields except `cycle_more` are always present.
+/// The JSON output. All fields except `omitted_steps` are always present.
 #[derive(Debug, Default, Serialize)]
 struct AcquisitionJson<'a> {
     acquired: bool,

@@ -141,7 +141,8 @@ pub(super) async fn close(args: SessionArgs) -> Result<Exit, Failure> {
     if !response.closed {
         print_notice(&format!("leasehold: session {id} was not open"));
     }
-    print_result(output.output, &CloseSessionJson::new(response.closed, response.grants_ended), || {
+    let json = CloseSessionJson { closed: response.closed, grants_ended: response.grants_ended };
+    print_result(output.output, &json, || {
         let row = [id.to_string(), response.closed.to_string(), response.grants_ended.to_string()];
         output::print_table(["SESSION", "CLOSED", "GRANTS ENDED"], [row]);
     })?;

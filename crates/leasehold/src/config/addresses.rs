@@ -58,7 +58,7 @@ pub(super) fn connectable_address(listen: &str) -> String {
     }
 }
 
-/// Returns the address to advertise for a listener bound to `bound`. A wildcard host is replaced by the host of
+/// Returns the address to advertise for a listener bound to `bound_address`. A wildcard host is replaced by the host of
 /// `peer_address`.
 pub(crate) fn client_address(bound_address: SocketAddr, peer_address: &str) -> String {
     match peer_address.rsplit_once(':') {

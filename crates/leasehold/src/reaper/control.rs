@@ -213,7 +213,7 @@ impl ReaperPipes {
     }
 }
 
-/// Opens the pipes named by [`ReaperPipes::locations`]. Also returns the serialized connection settings.
+/// Opens the pipes named by [`ReaperPipes::pipe_args`]. Also returns the serialized connection settings.
 pub(crate) fn open_pipes(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
     let [instructions, reports, connection] = match locations {
         [instructions, reports, connection] => {

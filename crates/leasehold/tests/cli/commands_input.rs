@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::support::{Cluster, run};
 
-/// Asserts exit code 64, an empty stdout, and an error message that contains all of `words`.
+/// Asserts exit code 64, an empty stdout, and an error message that contains all of `fragments`.
 fn assert_usage_error(cluster: &Cluster, arguments: &[&str], fragments: &[&str]) {
     let run = run(cluster.command([]).args(arguments));
     assert_eq!(run.code, 64, "{arguments:?}: {run:?}");

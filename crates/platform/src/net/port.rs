@@ -113,7 +113,7 @@ impl TlsPort {
         self.handshake_with(tcp, |tcp| tcp).await
     }
 
-    /// Like `open`, but wraps the TCP stream with `transport`.
+    /// Like `handshake`, but wraps the TCP stream with `transport`.
     pub async fn handshake_with<S>(
         self,
         mut tcp: TcpStream,

@@ -99,7 +99,7 @@ impl NodeTls {
         Self::new(CertificateSource::Static, KeyMaterial::Secrets(secrets.to_vec()), names)
     }
 
-    /// Like `of_secrets`, but reads the secrets from a file, which is reloaded when it changes.
+    /// Like `from_secrets`, but reads the secrets from a file, which is reloaded when it changes.
     pub fn from_secret_file(path: &Path, names: Vec<String>) -> Result<Self, String> {
         let secrets = read_secrets(path)?;
         Self::new(CertificateSource::SecretFile(path.to_owned()), KeyMaterial::Secrets(secrets), names)

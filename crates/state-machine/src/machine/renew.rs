@@ -45,7 +45,7 @@ impl StateMachine {
         Ok(Outcome::Renewed(validated.into_iter().map(outcome).collect()))
     }
 
-    /// Like `renew`, but an exact renewal has no effect if the lease's renewal count no longer matches `seen`.
+    /// Like `renew`, but an exact renewal has no effect if the lease's renewal count no longer matches `renewal_counts`.
     pub(super) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Result<Outcome, Rejection> {
         let ConditionalRenew { renew, renewal_counts } = command;
         if renewal_counts.len() != renew.leases.len() {

@@ -18,7 +18,7 @@ use crate::ClusterId;
 #[derive(Debug)]
 pub struct SnapshotReceiver {
     cluster: Option<ClusterId>,
-    // Declared before `temporary` so that the file is closed before it is removed.
+    // Declared before `temp_file` so that the file is closed before it is removed.
     file: BufWriter<File>,
     temp_file: TemporaryFile,
     received_bytes: u64,

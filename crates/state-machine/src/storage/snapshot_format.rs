@@ -86,7 +86,7 @@ pub(super) struct SnapshotWriter {
     row_count: u64,
     last_key: Vec<u8>,
     bytes_written: u64,
-    /// Value of `bytes` at the last check for free disk space.
+    /// Value of `bytes_written` at the last check for free disk space.
     bytes_at_space_check: u64,
     unsynced_bytes: usize,
 }

@@ -69,7 +69,7 @@ impl Tables {
             instance.dirty_state = self.tracker.record_update(instance.dirty_state, key, || tail::encode(instance));
             let before = instance.low_water_mark;
             instance.low_water_mark = before.max(low_water_mark);
-            // `until` only increases, so the deadline index is updated lazily when the old deadline is reached.
+            // `retain_until` only increases, so the deadline index is updated lazily when the old deadline is reached.
             instance.retain_until = retain_until;
             return before;
         }

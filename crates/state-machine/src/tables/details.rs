@@ -45,7 +45,7 @@ impl GrantDetails {
     }
 }
 
-/// [`Details`] that need no allocation when all fields have default values. The grants of one request share them
+/// [`GrantDetails`] that need no allocation when all fields have default values. The grants of one request share them
 /// copy-on-write, because a request can have 64 locks and 5 KB of details.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CowDetails(Option<Arc<GrantDetails>>);

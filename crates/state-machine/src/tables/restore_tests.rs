@@ -16,7 +16,7 @@ struct Fixture {
     sessions: [LeaseId; 2],
     /// One shared grant per session, both on the same lock.
     shared_tokens: [FencingToken; 2],
-    /// The first waits for `held` with its own lease, and the second under the second session. The third is an upgrade
+    /// The first waits for `exclusive_token` with its own lease, and the second under the second session. The third is an upgrade
     /// of `shared[0]`.
     waiters: [WaiterId; 3],
 }

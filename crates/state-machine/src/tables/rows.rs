@@ -181,7 +181,7 @@ pub(crate) struct Claim {
     /// Distinct locks, at least one.
     pub(crate) locks: Box<[RequestedLock]>,
     pub(crate) lease: LeaseRequest,
-    /// Empty for a conversion, as is everything in `extras` except the actor. The converted grant keeps its existing
+    /// Empty for a conversion, as is everything in `details` except the actor. The converted grant keeps its existing
     /// values.
     pub(crate) owner: Arc<str>,
     pub(crate) details: CowDetails,

@@ -470,7 +470,7 @@ fn restored_cluster_keeps_principals() {
         level: 3,
     };
     let restore = RestoreCluster {
-        bootstrap: bootstrap,
+        bootstrap,
         limit_overrides: BTreeMap::new(),
         grace_period_ms: 0,
         replaced_clusters: Vec::new(),

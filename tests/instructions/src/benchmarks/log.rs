@@ -87,7 +87,7 @@ pub(crate) fn acquire_contended_lock(client_id: u64, round: u64) -> Operation {
     acquire_op(client_id, round, "bench/wanted".to_owned(), lease, Wait::For { wait_ms: 30_000 })
 }
 
-/// Builds a release of the lock acquired by [`lock`].
+/// Builds a release of the lock acquired by [`try_lock_op`].
 pub(crate) fn unlock_op(client_id: u64, token: FencingToken) -> Operation {
     release_op(lock_name(client_id), token)
 }

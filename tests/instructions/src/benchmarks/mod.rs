@@ -28,7 +28,7 @@ pub(crate) struct Benchmark {
     pub(crate) name: &'static str,
     /// The unit of work that counts as one operation.
     pub(crate) unit: &'static str,
-    /// Runs the benchmark and returns the number of operations performed inside [`counted`].
+    /// Runs the benchmark and returns the number of operations performed inside [`measure`].
     pub(crate) run: fn() -> u64,
 }
 

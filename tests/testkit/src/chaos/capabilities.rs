@@ -73,7 +73,7 @@ impl Capabilities {
         ChaosFault::all().filter_map(|fault| Some((fault, missing(fault)?.requirement()))).collect()
     }
 
-    /// Prints the faults that are skipped. Fails if [`REQUIRED_ENV_VAR`] is `1`, unless all of them require a
+    /// Prints the faults that are skipped. Fails if [`STRICT_ENV_VAR`] is `1`, unless all of them require a
     /// target-specific capability.
     pub fn report_unsupported(&self) -> Result<()> {
         let unsupported = self.unsupported_faults();

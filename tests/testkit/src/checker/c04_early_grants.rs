@@ -12,7 +12,7 @@ use super::report::{Invariant::C4, Report};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record};
 
-/// A guarantee that no conflicting grant is made before `until`.
+/// A guarantee that no conflicting grant is made before `expires_at`.
 #[derive(Clone, Copy)]
 struct LeaseGuarantee<'a> {
     token: u64,

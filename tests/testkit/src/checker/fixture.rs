@@ -74,7 +74,7 @@ impl Fixture {
         self.with_custom_grant(lock, token, sent, completed, |_| {})
     }
 
-    /// Like `granted`, but lets `customize` modify the acquire.
+    /// Like `with_grant`, but lets `customize` modify the acquire.
     pub(super) fn with_custom_grant(
         self,
         lock: &str,

@@ -35,7 +35,7 @@ pub fn check_disk_support() -> Result<(), String> {
 }
 
 /// Reports `test` as skipped and returns `true` if disks are unavailable. Returns an error instead if
-/// [`REQUIRED_ENV_VAR`] is `1`.
+/// [`DISKS_REQUIRED_ENV_VAR`] is `1`.
 pub fn skip_without_disks(test: &str) -> Result<bool> {
     let Err(reason) = check_disk_support() else { return Ok(false) };
     if std::env::var(DISKS_REQUIRED_ENV_VAR).is_ok_and(|required| required == "1") {

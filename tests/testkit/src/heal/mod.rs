@@ -47,7 +47,7 @@ impl HealReport {
     }
 }
 
-/// Acquires `locks` locks, then kills, wipes and restarts a follower while `clients` clients generate load.
+/// Acquires `lock_count` locks, then kills, wipes and restarts a follower while `clients` clients generate load.
 pub async fn measure_heal_time<L: Locker>(
     cluster: &mut TargetCluster,
     lock_count: usize,

@@ -50,7 +50,7 @@ impl Integrity {
 
     /// Checks entries of the leader's log, in log order, against those that this node has applied.
     pub(crate) fn check_entries(&self, leader: LeaderId, ids: impl IntoIterator<Item = EntryId>) -> Result<(), Status> {
-        // Read the state itself, because `published.applied` lags behind it while a snapshot is being installed.
+        // Read the state itself, because `published.applied_index` lags behind it while a snapshot is being installed.
         let applied = self.published.state.read().last_applied();
         let conflict = applied.and_then(|applied| {
             let mut ids = ids.into_iter().take_while(|id| id.index <= applied.index);

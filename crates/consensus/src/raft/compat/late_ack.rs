@@ -31,7 +31,7 @@ pub(crate) struct AckFences(parking_lot::Mutex<BTreeMap<RaftId, AckFence>>);
 #[derive(Clone, Default)]
 pub(crate) struct AckFence(Arc<Mutex<u64>>);
 
-/// Filters the acknowledgements of one append stream. `conflicts` is the fence's count from before the stream's first
+/// Filters the acknowledgements of one append stream. `conflict_count` is the fence's count from before the stream's first
 /// request.
 pub(crate) struct AckFilter {
     fence: AckFence,

@@ -142,13 +142,8 @@ pub(super) struct LogContents {
 }
 
 impl LogContents {
-    pub(super) fn new(cached_entries: usize) -> Self {
-        let entries = EntryIndex {
-            entries: VecDeque::new(),
-            evicted_count: 0,
-            cached_bytes: 0,
-            cached_entries_max: cached_entries,
-        };
+    pub(super) fn new(cached_entries_max: usize) -> Self {
+        let entries = EntryIndex { entries: VecDeque::new(), evicted_count: 0, cached_bytes: 0, cached_entries_max };
         Self { state: WalState::default(), entries, segments: VecDeque::new(), offset: 0, checksum: 0 }
     }
 

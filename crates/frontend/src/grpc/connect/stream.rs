@@ -61,7 +61,7 @@ pub(super) struct StreamTask {
     submissions: SubmitPipeline<SingleCommandOperation>,
     completions: Vec<Completion<SingleCommandOperation>>,
     operation_futures: FuturesUnordered<OperationFuture>,
-    /// Number of futures in `running` that are acquires that may wait.
+    /// Number of futures in `operation_futures` that are acquires that may wait.
     wait_count: usize,
     responses: ResponseQueue,
     watches: StreamWatches,

@@ -29,7 +29,7 @@ impl RequestHandler<'_> {
         let namespace = self.session_namespace(validate::session_id("session", &lease)?).await?;
         self.authorize_operator(&namespace).await?;
         let closed = self.calls.close_lease(v1::CloseLeaseRequest { lease }, self.timing, self.client.identity).await?;
-        Ok(LabeledResponse::ok(&CloseSessionJson::new(closed.closed, closed.grants_ended)))
+        Ok(LabeledResponse::ok(&CloseSessionJson { closed: closed.closed, grants_ended: closed.grants_ended }))
     }
 
     /// Rejects a client that may not force-release locks or close sessions. Over HTTP this always requires credentials,

@@ -80,7 +80,7 @@ async fn stream_without_events_does_not_time_out() {
     let server =
         Server::start_with(FrontendOptions { idle_timeout, progress_interval, ..FrontendOptions::default() }).await;
     let mut events = EventStream::open(&server, json!({"name": "a"})).await;
-    // An idle connection would be closed after twice `idle_max`.
+    // An idle connection would be closed after twice `idle_timeout`.
     for _ in 0..20 {
         assert_eq!(events.next().await["type"], "progress");
     }

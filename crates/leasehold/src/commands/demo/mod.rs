@@ -72,7 +72,7 @@ async fn start_cluster(count: u64, secure_demo: Option<&SecureDemo>) -> Result<L
     Ok(nodes)
 }
 
-/// Runs all steps, then keeps the cluster running for the user unless `exit` is set.
+/// Runs all steps, then keeps the cluster running for the user unless `exit_when_done` is set.
 async fn run_scenario(
     nodes: &mut LocalCluster,
     exit_when_done: bool,

@@ -175,7 +175,9 @@ impl Interpreter<'_> {
                     out.extend_from_slice(digits.as_bytes());
                 }
                 _ => {
-                    return Err(self.unsupported_error(line, "'string.format' with specifiers other than %s, %d and %%"));
+                    return Err(
+                        self.unsupported_error(line, "'string.format' with specifiers other than %s, %d and %%")
+                    );
                 }
             }
             next += 1;

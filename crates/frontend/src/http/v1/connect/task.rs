@@ -74,7 +74,7 @@ struct WebSocketTask {
     queued_requests: std::vec::IntoIter<Request>,
     submissions: SubmitPipeline<SingleCommandRequest>,
     hold_futures: FuturesUnordered<BoxFuture<'static, FinishedHold>>,
-    /// Number of futures in `running` that are long polls.
+    /// Number of futures in `hold_futures` that are long polls.
     long_poll_count: usize,
     responses: ResponseBuffer,
 }
