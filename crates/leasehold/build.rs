@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::{fs, io};
 
-/// The sources of a node. This crate is rebuilt after a change to any of them, so the build id costs no extra rebuild.
+/// The source paths that are hashed into the build id. A change to any of them rebuilds this crate anyway, so the build
+/// id causes no extra rebuilds.
 const SOURCE_PATHS: [&str; 9] = [
     "../../Cargo.lock",
     "../consensus/src",

@@ -12,8 +12,8 @@ use serde_json::Value;
 /// The gRPC and HTTP addresses used in the documentation.
 const DEFAULT_ADDRESSES: [&str; 2] = ["127.0.0.1:7400", "127.0.0.1:7402"];
 
-/// Hold this while `leasehold dev` starts, and while `leasehold demo` runs. Both prefer the default ports, and the demo
-/// frees them between killing a node and restarting it.
+/// Locks the default ports against other tests. Hold the guard while `leasehold dev` starts, and while `leasehold demo`
+/// runs. Both prefer the default ports, and the demo frees them between killing a node and restarting it.
 pub fn lock_default_ports() -> MutexGuard<'static, ()> {
     static DEFAULT_PORTS_LOCK: Mutex<()> = Mutex::new(());
     DEFAULT_PORTS_LOCK.lock().unwrap_or_else(PoisonError::into_inner)

@@ -55,7 +55,7 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     if !load_args.start {
         return run_until_signaled(&stop, run_workload(workload, load_args, connections, None, &stop)).await;
     }
-    // The given secret may belong to another cluster, so the local nodes use a temporary one.
+    // A secret passed by the user may belong to another cluster, so the local nodes use a temporary one.
     let secret = load_args.client.connection.has_secret().then(TemporarySecret::new).transpose()?;
     let flags: Vec<&str> = secret.iter().flat_map(|secret| ["--secret-file", secret.path()]).collect();
     let dialer = secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);

@@ -13,7 +13,8 @@ use super::load::connection::Target;
 
 pub(super) const CLIENTS_MAX: usize = 100_000;
 pub(super) const CONNECTIONS_MAX: usize = 1_024;
-/// A node processes at most this many operations per stream concurrently. Additional clients would only queue.
+/// Maximum number of clients per connection. A node processes at most this many operations per stream concurrently, so
+/// additional clients would only queue.
 const CLIENTS_PER_CONNECTION_MAX: usize = 4_096;
 const SESSIONS_MAX: usize = 1_000_000;
 const PRELOAD_LOCKS_MAX: usize = 2_000_000;
@@ -26,7 +27,7 @@ const WARM_UP_MAX: Duration = Duration::from_secs(60 * 60);
 /// Minimum duration of a run.
 const DURATION_MIN: Duration = Duration::from_millis(100);
 
-// `C` holds the flags of `compare`. It is a parameter because that module imports this one.
+// `C` is always `CompareArgs`. It is a type parameter to avoid an import cycle: the `compare` module imports this one.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand<C: Args> {
     /// Each client acquires and releases its own lock
@@ -206,8 +207,7 @@ pub(super) fn validate_args(workload: &Workload, load: &LoadArgs, connections: u
     problem.map_or(Ok(()), |problem| Err(Failure::usage(problem)))
 }
 
-/// Returns an error if a stream would have more clients than the number of operations that a node processes
-/// concurrently per stream.
+/// Returns an error if a connection would have more than `CLIENTS_PER_CONNECTION_MAX` clients.
 pub(super) fn validate_clients_per_connection(clients: usize, connections: usize) -> Result<(), Failure> {
     if clients.div_ceil(connections.max(1)) <= CLIENTS_PER_CONNECTION_MAX {
         return Ok(());

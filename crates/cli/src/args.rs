@@ -49,8 +49,8 @@ pub struct ConnectionArgs {
     )]
     pub discover: bool,
     /// File with the cluster secret; enables TLS
-    // The node has a flag with the same name but a different value type, so this one needs its own clap id. The
-    // environment variable may contain the secret itself, so its value is hidden in the help output.
+    // `leasehold serve` has a flag with the same name but a different value type, so this one needs its own clap id.
+    // The environment variable may contain the secret itself, so its value is hidden in the help output.
     #[arg(
         id = "trusted_secret",
         long = "secret-file",
@@ -114,7 +114,8 @@ impl fmt::Debug for FileContents {
     }
 }
 
-/// Reads the file named by a flag. Clap's built-in parsers print a rejected value, which may be a secret.
+/// A clap parser that reads the file named by a flag. Clap's built-in parsers are not used because they print a
+/// rejected value, which may be a secret.
 #[derive(Clone)]
 struct FileValueParser(fn(&Path) -> Result<String, String>);
 

@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use tokio::sync::{SetOnce, oneshot};
 
-/// Set once this process has been blocked for a while and has printed the reason.
+/// Set once this process has been blocked for a while and has printed a notice that explains the wait.
 static WAIT_NOTICE_PRINTED: SetOnce<()> = SetOnce::const_new();
 
 /// Returns once stdout is a pipe (or similar) whose read end has been closed.

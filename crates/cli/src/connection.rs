@@ -37,7 +37,7 @@ pub(crate) enum TlsSettings {
     /// PEM-encoded CA certificates.
     #[serde(rename = "Authority")]
     CaCertificate(String),
-    /// The certificate, its key and the CA, in this order.
+    /// The paths and PEM contents of the client certificate, its key and the CA certificate, in this order.
     Certificate {
         paths: [OsString; 3],
         pem: [Vec<u8>; 3],

@@ -17,7 +17,8 @@ use crate::exit::Failure;
 /// Environment variables that the nodes inherit: the log filter, and failpoints in builds that support them.
 const INHERITED_ENV_VARS: [&str; 2] = ["LEASEHOLD_LOG", "LEASEHOLD_FAILPOINTS"];
 
-/// Returns the environment variables that configure the operator's real nodes. The local cluster must not inherit them.
+/// Returns the names of the `LEASEHOLD_*` environment variables that the local nodes must not inherit, because they
+/// configure the user's real nodes.
 fn env_vars_to_remove() -> impl Iterator<Item = OsString> {
     let names = std::env::vars_os().map(|(name, _)| name);
     names.filter(|name| {
@@ -222,7 +223,7 @@ impl LocalCluster {
     pub async fn kill_all(&mut self) {
         for node in &mut self.nodes {
             if let Some(mut process) = node.process.take() {
-                // Fails if the process has already exited.
+                // `kill` fails if the process has already exited, which is harmless.
                 let _ = process.kill().await;
             }
         }

@@ -141,8 +141,8 @@ impl StreamingTable {
     }
 }
 
-/// Escapes control characters and confusable characters. Names, owners, metadata and values are supplied by other
-/// users.
+/// Escapes control characters and confusable characters. Needed because names, owners, metadata and values are supplied
+/// by other users.
 pub fn sanitize(text: &str) -> String {
     settings::escape_confusables(text).into_owned()
 }

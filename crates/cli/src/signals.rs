@@ -21,12 +21,12 @@ const TERMINATION_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP
 /// Signals that shut down a node. HUP is excluded: it is sent when a terminal closes, and conventionally makes a server
 /// reload its configuration.
 const NODE_TERMINATION_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
-/// Signals that other programs assign a meaning to. A node only logs them, because their default action would terminate
-/// it.
+/// Signals that a node logs and otherwise ignores. Other programs assign a meaning to them, and their default action
+/// would terminate the node.
 const NODE_LOG_ONLY_SIGNALS: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
-/// Job control signals, and all others that a program may handle, for example to reload, reopen its log or shut down
-/// gracefully. Signals that arrive together are forwarded in the order of this list, because a command must be stopped
-/// before it is continued.
+/// Signals that are forwarded to a command that runs under a lock: job control signals, and all others that a program
+/// may handle, for example to reload, reopen its log or shut down gracefully. Signals that arrive together are
+/// forwarded in the order of this list, so that `TSTP` precedes `CONT`.
 ///
 /// Unnamed signals, and those that report a fault or resource limit of this process itself, are not forwarded.
 const FORWARDED_SIGNALS: [Signal; 12] = [
@@ -130,7 +130,7 @@ pub async fn run_with_pid1_signals(subcommand: impl Future<Output = Result<Exit,
 pub fn terminate_with_signal(signal: Signal) -> Exit {
     // PID 1 in a container cannot kill itself with a signal.
     if !getpid().is_init() {
-        // This is a requested shutdown, so a core dump would be useless and could overwrite the command's own.
+        // This is a requested shutdown, so a core dump would be useless and could overwrite that of the child command.
         let _best_effort = set_dumpable_behavior(DumpableBehavior::NotDumpable);
         let _ended = signal_hook::low_level::emulate_default_handler(signal.as_raw());
     }

@@ -23,7 +23,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Short, so that the lease expires quickly.
+/// The session TTL. Short, so that the paused holder's lock expires quickly.
 const TTL: Duration = Duration::from_secs(2);
 /// Longer than any step takes on a busy machine.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ async fn run_with_and_without_fencing() -> Result<()> {
 async fn run_scenario(storage: Storage) -> Result<u64> {
     println!("Storage {} fencing:", if storage.checks_tokens { "with" } else { "without" });
     let client = connect("the other process").await?;
-    // No earlier run can still hold a lock with this name.
+    // Use a unique name, so that no earlier run can still hold the lock.
     let lock = format!("example/storage-{}-{}", std::process::id(), storage.address);
 
     let mut holder = HolderProcess::start(&storage.address, &lock)?;

@@ -34,7 +34,7 @@ pub enum Error {
         reason: String,
         /// The human-readable reason.
         message: String,
-        /// Whether the request hit a limit that frees up as other requests finish.
+        /// Whether the request exceeded a limit on capacity. If so, it may succeed after other requests finish.
         over_limit: bool,
     },
     /// No node could accept the request in time. It had no effect.
@@ -125,11 +125,11 @@ impl Error {
 /// A cycle of requests that wait for each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deadlock {
-    /// Each request waits for its lock, which the next request holds or is queued for ahead of it. The last request
-    /// waits for the first, which is the one that was rejected.
+    /// The requests in the cycle, starting with the one that was rejected. Each is blocked by the next, which either
+    /// holds the requested lock or is ahead in its queue. The last is blocked by the first.
     pub cycle: Vec<v1::DeadlockStep>,
-    /// The number of requests omitted from `cycle`. When the cluster repeats its response for a retry, `cycle` contains
-    /// only the first two.
+    /// The number of requests omitted from `cycle`. In the response to a retried request, `cycle` contains only the
+    /// first two requests.
     pub more: u32,
 }
 

@@ -28,7 +28,7 @@ pub type Target = (&'static str, fn(&[u8]) -> bool, fn() -> Vec<Vec<u8>>);
 /// The fuzz targets of this crate.
 pub const TARGETS: &[Target] = &[("answers", fuzz_responses, response_seeds)];
 
-/// A call that takes longer than this is waiting for a response that the input does not contain.
+/// Timeout for one client call. A call that takes longer is waiting for a response that the input does not contain.
 const CALL_TIMEOUT: Duration = Duration::from_millis(if cfg!(fuzzing) { 2 } else { 500 });
 const SESSION_ID: &str = "00112233445566778899aabbccddeeff";
 /// A response with this id is delivered to the open watch. All others go to the most recently sent operation.

@@ -54,7 +54,7 @@ impl From<SessionId> for LeaseId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(u128);
 
-/// Lower ids are reserved for leases that the cluster creates.
+/// The lowest valid session id. Lower ids are reserved for leases that the cluster creates.
 const SESSION_ID_MIN: u128 = 1 << 64;
 
 impl SessionId {

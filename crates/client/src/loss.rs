@@ -14,8 +14,8 @@ pub enum Loss {
     Ended {
         /// Why it ended, if known.
         reason: Option<LossReason>,
-        /// The reason given for a force-release. Empty for other losses, and for a lock with its own lease, which is
-        /// not watched.
+        /// The reason given for a force-release. Empty for other losses, and for a single lock with its own lease,
+        /// because the client does not watch it.
         note: String,
     },
     /// The cluster reported that the session has ended, and all its grants with it.

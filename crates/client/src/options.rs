@@ -98,8 +98,8 @@ impl ClientOptions {
         }
         let path = |name| match settings::read_env_var(name) {
             Ok(path) => path.map(|path| path.text.into()),
-            // Use the raw value, which may be a real file name. If not, opening it fails with an error that reveals no
-            // secret.
+            // The value was rejected as a setting, but may still be a real file name, so use it unchanged. If there is
+            // no such file, the error from opening it reveals no secret.
             Err(_) => std::env::var_os(name),
         };
         if let Some(token) = path(TOKEN_VARIABLE) {

@@ -66,7 +66,7 @@ pub struct Acquired {
 }
 
 impl Acquired {
-    /// `grants` must not be empty.
+    /// Creates the result from `grants`, which must not be empty.
     pub(crate) fn new(grants: Vec<GrantInfo>, lease: LeaseId, ttl: Duration, deadline: Moment) -> Self {
         let GrantInfo { name, token, .. } = grants[0].clone();
         Self { name, token, lease, ttl, deadline, grants, force_release_count: 0 }

@@ -67,7 +67,7 @@ pub(crate) fn sample_entries() -> Vec<Entry> {
     payloads.into_iter().zip(1..).map(|(payload, index)| Entry { log_id: log_id(index), payload }).collect()
 }
 
-/// Decodes a membership in the encoding used by log entries, the header row and snapshots.
+/// Decodes a membership in the encoding used by log entries, checkpoints and snapshots.
 fn fuzz_membership(data: &[u8]) -> bool {
     let id = leasehold_state_machine::EntryId::default();
     let Ok(stored) = crate::types::stored_membership(Some((id, data))) else { return false };

@@ -52,8 +52,8 @@ pub struct NodeOptions {
 pub struct RestoreOptions {
     /// A backup of the lost cluster.
     pub backup: Option<Backup>,
-    /// How long no locks are granted, because holders in the lost cluster may still be using theirs. Defaults to the
-    /// longest time that a lease of the lost cluster can last.
+    /// The time after the restore during which no locks are granted, because holders in the lost cluster may still be
+    /// using theirs. Defaults to the longest time that a lease of the lost cluster can last.
     pub grace_period: Option<Duration>,
 }
 
@@ -71,14 +71,15 @@ pub struct Tuning {
     pub snapshot_entries: u64,
     /// Number of entries that stay in the log although a snapshot covers them, for followers that lag slightly.
     pub keep_entries: u64,
-    /// Approximate limit on the size of the log, in bytes, while the state is small. Above it, the node writes a
-    /// snapshot and purges the log regardless of the number of entries. A node that was offline may have to apply this
-    /// much.
+    /// Approximate limit on the size of the log, in bytes. For a large state, the limit grows with the state's size.
+    /// Above the limit, the node writes a snapshot and purges the log regardless of the number of entries. A node that
+    /// was offline may have to replay this many bytes.
     pub replay_bytes: u64,
-    /// Like `replay_bytes`, but applies regardless of the size of the state, so that the log does not fill the disk.
+    /// Limit on the size of the log, in bytes, so that the log does not fill the disk. Unlike `replay_bytes`, it does
+    /// not grow with the state.
     pub log_bytes_max: u64,
-    /// Interval between checkpoints. If a checkpoint takes more than a twentieth of this, the interval grows, up to 5
-    /// s.
+    /// Interval between checkpoints. If a checkpoint takes more than a twentieth of the interval, the interval grows,
+    /// up to 5 seconds.
     pub checkpoint_interval: Duration,
     /// Bound on the drift between a client's clock and a leader's, in parts per million.
     pub drift_max_ppm: u32,
@@ -93,8 +94,9 @@ impl Default for Tuning {
             // Heartbeats are most of the work in an idle cluster, but a longer interval would need longer election
             // timeouts.
             heartbeat: Duration::from_millis(100),
-            // These determine how long a frozen leader goes undetected. A leader whose process has exited is replaced
-            // sooner (`leader::failover`). With these values, an hour under full load causes no spurious election.
+            // The election timeouts determine how long a frozen leader goes undetected. A leader whose process has
+            // exited is replaced sooner (`leader::failover`). With these values, an hour under full load causes no
+            // spurious election.
             election_min: Duration::from_millis(200),
             election_max: Duration::from_millis(400),
             snapshot_entries: 50_000,

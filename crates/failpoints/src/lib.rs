@@ -18,8 +18,8 @@ pub use points::{Failpoint, Kind, POINTS, index_of};
 /// Declares a failpoint. The form determines which faults it supports:
 ///
 /// - `failpoint!("log::append::before")?;` may return an [`std::io::Error`].
-/// - `if failpoint!("log::sync::before", step)? { … }` may return an error or skip the step.
-/// - `if failpoint!("log::flush::before", skip) { … }` may skip the step.
+/// - `if failpoint!("log::sync::before", step)? { … }` may return an error, or `false` to skip the step.
+/// - `if failpoint!("log::flush::before", skip) { … }` may return `false` to skip the step.
 /// - `failpoint!("grant::answer::before", pass);` does neither.
 ///
 /// Every form can also abort, delay or pause. Names are checked against [`POINTS`] at compile time.

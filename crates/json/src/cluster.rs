@@ -20,7 +20,7 @@ pub struct StatusJson<'a> {
     legacy_unavailable_reason: Option<&'a str>,
     /// The number of additional node failures that the cluster can tolerate. `None` if the cluster is unavailable.
     failures_tolerated: Option<u32>,
-    /// During a secret rotation, whether all nodes have the same secret file, so that the next round can begin.
+    /// During a secret rotation, whether all nodes have the same secret file, so that the next step can begin.
     #[serde(rename = "secret_round")]
     secret_rotation: Option<SecretRotation>,
     nodes: Vec<NodeJson<'a>>,
@@ -56,8 +56,9 @@ struct NodeJson<'a> {
     /// The TLS mode of the node's ports: `none`, `optional` or `required`. `None` if the node is unreachable or does
     /// not report it.
     encryption: Option<&'a str>,
-    /// The public names of the secrets that the node trusts. The first is the one in use. `own` stands for a
-    /// certificate from a custom CA. `None` if the node has no TLS or does not report them.
+    /// The public identifiers of the cluster secrets that the node trusts. The first is the one in use. The identifier
+    /// `own` means that the node has a certificate from a custom CA. `None` if the node has no TLS or does not report
+    /// its secrets.
     secrets: Option<&'a [String]>,
     /// The round-trip time to each member that the node can reach.
     round_trips: Vec<RoundTripJson>,
@@ -115,7 +116,7 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
     }
 }
 
-/// The progress of one round of a secret rotation, in which every node gets a new secret file.
+/// The progress of one step of a secret rotation. In each step, every node gets a new secret file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SecretRotation {

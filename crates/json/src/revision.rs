@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use leasehold_proto::v1::Revision;
 
-/// A revision, formatted as `INDEX.ORDINAL`. An index alone covers the whole log entry.
+/// A revision, formatted as `INDEX.ORDINAL`: a log index and the position of an event within that entry. `INDEX` alone
+/// stands for the end of the entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RevisionText(pub Revision);
 

@@ -17,8 +17,8 @@ use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUF
 
 use crate::cli::{Cli, CliCommand};
 
-/// Variables that accept arbitrary text. Since no value is invalid, a warning is printed if surrounding quotes or
-/// whitespace are stripped.
+/// Variables that hold names. Any text is a valid name, so surrounding quotes or whitespace might be intentional, and
+/// stripping them produces a warning.
 const NAME_VARIABLES: [&str; 2] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE"];
 /// Variables that hold comma-separated lists.
 const LIST_VARIABLES: [&str; 4] =
@@ -145,8 +145,8 @@ fn collect_variables(command: &Command, known: &mut BTreeSet<String>) {
 }
 
 /// Removes empty `--namespace` flags, which scripts produce from an unset variable, so that the namespace falls back to
-/// the environment or the default. `limits` and `access` change a namespace's settings, so they keep an empty flag and
-/// reject it.
+/// the environment or the default. The exceptions are `limits` and `access`: they change a namespace's settings, so the
+/// empty flag is left in place to be rejected.
 fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
     if line.get(1).is_some_and(|subcommand| subcommand == "limits" || subcommand == "access") {
         return line;
@@ -179,8 +179,8 @@ fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, Co
     let mut matches = match command.try_get_matches_from_mut(&line) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() => return Err(CommandLineError::Clap(error)),
-        // Parse again with the unmodified command, so that the help shows variables as variables rather than as
-        // defaults.
+        // Parse again without the defaults taken from the environment, so that the help does not show the variables'
+        // values as defaults.
         Err(help) => {
             return Err(CommandLineError::Clap(Cli::command().try_get_matches_from(line).err().unwrap_or(help)));
         }

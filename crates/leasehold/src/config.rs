@@ -50,7 +50,7 @@ pub(crate) const REDIS_LISTEN_DEV_DEFAULT: &str = "127.0.0.1:7403";
 /// The settings of a node and its frontend.
 #[derive(Debug)]
 pub(crate) struct Settings {
-    /// If no address to advertise is configured, `client_address` is empty and is later derived from the bound
+    /// If no address to advertise is configured, `node.client_address` is empty and is later derived from the bound
     /// listener.
     pub(crate) node: NodeOptions,
     pub(crate) frontend: FrontendOptions,
@@ -78,7 +78,7 @@ impl Settings {
             let location = match sources.variable_name(&error.field) {
                 Some(variable) => format!("from environment variable {variable}"),
                 None if sources.is_set_by_flag(&error.field) => return error,
-                // Some errors name a setting without its table.
+                // Some errors name a `[tuning]` setting without the `tuning.` prefix, so try that too.
                 None => match diagnostics::line_of_setting(&text, &error.field)
                     .or_else(|| diagnostics::line_of_setting(&text, &format!("tuning.{}", error.field)))
                 {
@@ -231,7 +231,8 @@ fn restore_options(
     let backup = match restore.map(|path| (path, read(path))) {
         None => None,
         Some((_, Ok(backup))) => Some(backup),
-        // A service restarts the node with the same command line, and the backup file may have been deleted by then.
+        // The service manager restarts the node with the same command line, and the backup file may have been deleted
+        // by then.
         Some((path, Err(problem))) if belongs_to_cluster(data_dir) => {
             let consequence = "The data directory already belongs to a cluster, so nothing is restored";
             warnings.push(format!("restore: {}: {problem}. {consequence}", display_path(path)));

@@ -101,7 +101,7 @@ fn invalid_value_error_names_field() {
     assert!(message.starts_with("tuning.heartbeat:"), "{message}");
 }
 
-/// Otherwise the nodes would wait for each other forever.
+/// Without this check, the nodes would listen on loopback by default and wait for each other forever.
 #[test]
 fn non_loopback_peer_address_requires_peer_listen() {
     let line = |own_host: &str| format!("--node-id 1 --data-dir /d --peers 1={own_host}:7401,2=10.0.0.2:7401");
@@ -383,7 +383,8 @@ fn password_file_yields_literal_and_cleaned_password() {
     }
 }
 
-/// Otherwise a client that sends the password without quotes would get the namespace of the first entry.
+/// If the unquoted form were accepted too, it would match both entries, and a client that sends it would always get the
+/// first entry's namespace.
 #[test]
 fn passwords_differing_only_in_quotes_stay_literal_across_namespaces() {
     let passwords = |second: &str| {

@@ -58,7 +58,8 @@ pub(crate) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     let http = bind_with_fallback("http-listen", HTTP_LISTEN_DEFAULT, args.port.map(|port| port + 2)).await?;
     let address = |listener: &TcpListener| listener.local_addr().map_err(|error| Failure::internal(error.to_string()));
     let addresses = [address(&client)?, address(&peer)?, address(&http)?, address(&redis)?];
-    // clap merges the flag with its variable, but only the flag exposes the password in `ps`.
+    // Inspect the raw arguments: clap merges the flag with its environment variable, but only the flag exposes the
+    // password in `ps`.
     let has_password_flag = std::env::args_os().any(|word| word.to_string_lossy().starts_with("--console-password"));
     let settings = Settings::for_dev(args.config.as_deref(), temp_dir.path(), addresses, args.console_password);
     let mut settings = settings.map_err(|error| Failure::usage(error.to_string()))?;

@@ -53,13 +53,15 @@ pub fn main() -> ExitCode {
 /// The minimum number of worker threads. Failpoints need two, because a failpoint that pauses a task blocks its thread.
 const WORKERS_MIN: usize = if cfg!(feature = "failpoints") { 2 } else { 1 };
 
-/// tokio's own variable. It is parsed here because tokio panics if the value is not a number.
+/// tokio's variable for the number of worker threads. It is parsed here because tokio panics if the value is not a
+/// number.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 
 /// Builds a runtime with one worker thread per two cores.
 ///
-/// Each log entry involves a few dozen tasks that wake each other, and waking a task on another thread costs more than
-/// running it. The log and the checkpoint have their own writer threads. This was measured only on two cores.
+/// Processing a log entry involves a few dozen tasks that wake each other, and waking a task on another thread costs
+/// more than running it, so fewer workers are faster. The log and checkpoints are written by separate threads. The
+/// ratio was measured only on a two-core machine.
 fn build_runtime() -> Result<Runtime, Failure> {
     let workers = match settings::read_env_var(WORKERS_VARIABLE) {
         Ok(None) => {

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// In a node, one thread frees many small objects that another thread allocated. With the C library's allocator, that
-/// takes a fifth of the node's CPU time.
+/// Use mimalloc because, in a node, one thread frees many small objects that another thread allocated. With the C
+/// library's allocator, that takes a fifth of the node's CPU time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

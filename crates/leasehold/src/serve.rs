@@ -28,7 +28,7 @@ pub(crate) use crate::config::ServeArgs;
 
 /// The log filter used if `LEASEHOLD_LOG` is not set.
 const LOG_FILTER_DEFAULT: &str = "info,openraft=error";
-/// Each client connection needs a file descriptor, so a node with a lower limit logs a warning at startup.
+/// The open file limit below which the node logs a warning at startup. Each client connection needs a file descriptor.
 const OPEN_FILES_RECOMMENDED_MIN: u64 = 4_096;
 /// How long to wait for the node to stop before exiting anyway.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -282,7 +282,8 @@ fn spawn_shutdown_handler(
     });
 }
 
-/// Tools send these signals to all servers, to rotate logs or reload settings, so they must not stop the node.
+/// Spawns a task that logs `signals` and otherwise ignores them. Tools send these signals to all servers to rotate logs
+/// or reload settings, so they must not stop the node.
 fn log_and_ignore_signals(mut signals: Signals) {
     runtime::spawn(async move {
         loop {

@@ -10,9 +10,9 @@ use leasehold_consensus::{Node, Readiness};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// Holds the address of systemd's socket: a path, or an abstract name prefixed with `@`.
+/// The environment variable with the address of systemd's socket: a path, or an abstract name prefixed with `@`.
 pub(crate) const NOTIFY_SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
-/// Set if systemd's watchdog is enabled for this service.
+/// The environment variable that systemd sets if its watchdog is enabled for this service.
 const WATCHDOG_VARIABLE: &str = "WATCHDOG_USEC";
 /// How often the node's readiness is polled. The watchdog timeout must be several times longer.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);

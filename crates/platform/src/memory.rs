@@ -26,8 +26,8 @@ fn parse_size_field(text: &str, name: &str) -> Option<u64> {
     Some(kib << 10)
 }
 
-/// Returns the memory limit files of the process's cgroup and all its ancestors. Inside a container, only the root one
-/// exists.
+/// Returns the memory limit files of the process's cgroup and all its ancestors. Inside a container, only the root
+/// cgroup's file exists.
 fn cgroup_limit_files(groups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for line in groups.lines() {

@@ -148,8 +148,8 @@ impl Listener {
         }
     }
 
-    /// Returns the stream of connections that tonic serves. A connection that sends nothing within `first_byte_timeout`
-    /// is closed, because the client may be gone.
+    /// Converts the listener into a stream of connections for tonic to serve. A connection that sends nothing within
+    /// `first_byte_timeout` is closed, because the client may be gone.
     pub fn incoming(self, first_byte_timeout: Duration) -> impl Stream<Item = io::Result<Connection>> + Send {
         stream::unfold(self, move |mut listener| async move {
             let accepted = listener.accept().await.map(|(connection, _)| {
@@ -168,7 +168,7 @@ impl Listener {
 pub struct Connection {
     stream: Box<dyn ByteStream>,
     addresses: TcpConnectInfo,
-    /// `None` once the first byte has arrived.
+    /// The timer that closes a connection that sends nothing. `None` once the first byte has arrived.
     first_byte_timer: Option<Pin<Box<Sleep>>>,
     tls_status: TlsStatus,
 }
@@ -295,8 +295,8 @@ pub trait Dial: Send + Sync + 'static {
     fn encryption(&self) -> &'static str {
         "none"
     }
-    /// Returns the names of the secrets that the node trusted when the dialer was created. See
-    /// [`crate::tls::NodeTls::secret_names`].
+    /// Returns the names (public identifiers) of the cluster secrets that the node trusted when the dialer was created.
+    /// See [`crate::tls::NodeTls::secret_names`].
     fn secrets(&self) -> &[String] {
         &[]
     }
@@ -428,8 +428,8 @@ impl Dialer {
         self.transport.encryption()
     }
 
-    /// Returns the names of the secrets that the node trusted when the dialer was created. See
-    /// [`crate::tls::NodeTls::secret_names`].
+    /// Returns the names (public identifiers) of the cluster secrets that the node trusted when the dialer was created.
+    /// See [`crate::tls::NodeTls::secret_names`].
     #[must_use]
     pub fn secrets(&self) -> &[String] {
         self.transport.secrets()
@@ -441,8 +441,8 @@ impl Dialer {
         self.transport.present_secrets()
     }
 
-    /// Resolves the host of `address` and waits for the result. Otherwise, connections may use cached addresses that
-    /// now belong to another host.
+    /// Resolves the host of `address` and waits for the result. Without this call, connections may use cached addresses
+    /// that now belong to another host.
     pub async fn look_up(&self, address: &str) -> io::Result<()> {
         self.transport.look_up(address.to_owned()).await
     }

@@ -20,8 +20,8 @@ pub use self::path::{InvalidPath, check_path};
 /// Opening and closing quotes, including the typographic ones that word processors insert.
 const QUOTE_PAIRS: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
 
-/// The name suffix of a companion variable. If the companion has the same value, the value is used verbatim. `leasehold
-/// lock` sets it for its child process when cleaning would change a value.
+/// The suffix of a companion environment variable. If `NAME_VERBATIM` has the same value as `NAME`, that value is used
+/// without cleaning. `leasehold lock` sets the companion for its child process when cleaning would change a value.
 pub const VERBATIM_SUFFIX: &str = "_VERBATIM";
 
 /// Text with its surrounding quotes and whitespace removed.
@@ -160,8 +160,8 @@ pub fn clean_list(text: &str) -> Result<String, InvalidText> {
     Ok(list.join(","))
 }
 
-/// Trims quotes, including unmatched ones, and whitespace from an address. They may have surrounded the address or the
-/// list that it was split from, and are never part of the address.
+/// Trims quotes, including unmatched ones, and whitespace from an address. An unmatched quote remains when a quoted
+/// list is split into its addresses.
 #[must_use]
 pub fn trim_quotes_and_whitespace(text: &str) -> &str {
     text.trim_matches(|c| is_trimmable(c) || QUOTE_PAIRS.iter().any(|(open, close)| c == *open || c == *close))

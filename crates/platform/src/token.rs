@@ -15,7 +15,7 @@ use crate::settings::{self, CredentialKind};
 
 const PREFIX: &str = CredentialKind::Token.prefix();
 const RANDOM_BYTES: usize = 32;
-/// The number of characters after the prefix.
+/// The length of a token after the prefix: `RANDOM_BYTES` in unpadded Base64.
 const ENCODED_CHARS: usize = 43;
 
 /// An access token. The cluster stores only its hash, and it never appears in errors or logs.
@@ -108,7 +108,7 @@ impl TokenSource {
         Ok(Self::following(path, AccessToken::parse(&settings::read_text(path)?)?))
     }
 
-    /// Like [`Self::of_file`], with the token that was already read from the file.
+    /// Like [`Self::of_file`], but takes the token that the caller has already read from the file.
     #[must_use]
     pub fn following(path: &Path, token: AccessToken) -> Self {
         // Use an absolute path, because the working directory may change. A pipe can be read only once, so only regular

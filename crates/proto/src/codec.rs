@@ -9,7 +9,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstEncoder;
 
 /// Like `tonic_prost::ProstCodec`, but decodes each message from a contiguous slice. Decoding directly from tonic's
-/// buffer reads each number separately, which accounts for a third of the work.
+/// buffer makes a separate buffer call for each integer, and those calls account for a third of the decoding work.
 #[derive(Debug, Clone)]
 pub struct SliceCodec<T, U>(PhantomData<(T, U)>);
 

@@ -22,14 +22,15 @@ pub enum Effect {
         keys: Vec<usize>,
         /// The new TTL, at least 1. [`Effect::INFINITE_TTL_MS`] removes the TTL, which a policy must allow.
         ttl_ms: u64,
-        /// Keys whose TTL may be shortened without an owner check, which a policy must allow.
+        /// The subset of `keys` whose TTL may be shortened although the client did not check the owner. A policy must
+        /// allow this.
         unchecked_keys: Vec<usize>,
     },
     /// Atomically releases keys that are [`crate::Entry::Held`].
     Release {
         /// Distinct and non-empty.
         keys: Vec<usize>,
-        /// Keys that are released without an owner check, which a policy must allow.
+        /// The subset of `keys` that is released although the client did not check the owner. A policy must allow this.
         unchecked_keys: Vec<usize>,
     },
 }
@@ -47,9 +48,9 @@ pub struct Evaluation {
     pub effect: Effect,
     /// The indices of the keys that the result depends on, in ascending order.
     ///
-    /// If they are all keys of the effect and `depends_on_ttl` is false, applying the effect validates everything that
-    /// the evaluation relied on: free locks by granting them, and held locks by checking that their fencing tokens are
-    /// current.
+    /// If the effect covers all of these keys and `depends_on_ttl` is false, applying the effect also validates the
+    /// evaluation. An acquire succeeds only if the locks are still free, and an extend or release only if their fencing
+    /// tokens are still current.
     pub observed_keys: Vec<usize>,
     /// Whether the result depends on the remaining TTL of any key.
     pub depends_on_ttl: bool,
@@ -73,7 +74,8 @@ impl Evaluation {
 
 /// The rejection of a command or script, which therefore had no effect.
 ///
-/// A rejection may depend on the entries, so the caller must reread them behind a read barrier before replying.
+/// A rejection may be based on stale key states, so the caller must reread the keys after a read barrier before
+/// replying.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CommandRejection {

@@ -1,11 +1,11 @@
 //! The keys of one command, script or transaction, with their pending changes.
 //!
 //! Plain commands and scripts use the same keyspace. Each operation sees the changes of earlier ones, and at the end
-//! all changes are either combined into one effect or rejected. An effect includes only keys that were observed and
-//! whose state allows it.
+//! all changes are either combined into one effect or rejected. A key is included in the effect only if its state was
+//! read and allows the change.
 //!
 //! The keyspace also records which keys the result depends on, and which owners were compared with a client-supplied
-//! value. The policies for unchecked releases rely on this.
+//! value. The policies that restrict releasing a lock without an owner check rely on this.
 
 mod combine;
 mod reads;

@@ -7,7 +7,7 @@ use crate::{
     text::{to_printable, to_printable_lowercase},
 };
 
-/// The maximum TTL. The expiry time of a longer one would overflow 64 bits.
+/// The maximum TTL. Adding a longer one to the current Unix time could overflow an `i64`.
 const TTL_MS_MAX: i64 = i64::MAX - (1 << 42);
 
 const MS_PER_SECOND: i64 = 1000;

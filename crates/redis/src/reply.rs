@@ -52,7 +52,8 @@ impl Reply {
 
     /// Appends the encoded reply to `out`.
     ///
-    /// The library that decodes requests also has an encoder, but that one is fallible and emits maps in hash order.
+    /// The `redis_protocol` crate, which decodes requests, also has an encoder. It is not used because it is fallible
+    /// and emits maps in hash order.
     pub fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
         match self {
             Self::Nil if protocol == Protocol::Resp2 => out.put_slice(b"$-1\r\n"),
@@ -95,8 +96,8 @@ fn write_header(type_byte: u8, number: impl std::fmt::Display, out: &mut BytesMu
     out.put_slice(b"\r\n");
 }
 
-/// Writes `text` as one line, replacing line breaks with spaces. Otherwise, one client could inject forged replies into
-/// another's connection.
+/// Writes `text` as one line, replacing line breaks with spaces. Otherwise, client-supplied text that contains a line
+/// break could inject forged replies into another client's connection.
 fn write_line(type_byte: u8, text: &str, out: &mut BytesMut) {
     out.put_u8(type_byte);
     out.extend(text.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));

@@ -51,9 +51,9 @@ impl ProtocolError {
 enum ScanProgress {
     #[default]
     NotStarted,
-    /// This many bytes of an inline command, with no line break yet.
+    /// This many bytes of an inline command have been scanned without finding a line break.
     Inline(usize),
-    /// The array header and the words before `offset`.
+    /// An array has been scanned up to byte `offset`, and `args_left` words remain.
     Array { args_left: usize, offset: usize },
 }
 
@@ -76,8 +76,8 @@ impl Decoder {
     pub const ARG_BYTES_MAX: usize = 512 * 1024;
     /// The maximum length of an inline command.
     pub const INLINE_BYTES_MAX: usize = 64 * 1024;
-    /// The maximum number of words in a request before authentication. This is enough for Lettuce, which subscribes to
-    /// 13 Sentinel channels.
+    /// The maximum number of words in a request before authentication. This is enough for the Lettuce client, which
+    /// subscribes to 13 Sentinel channels in one command.
     pub const PRE_AUTH_ARGS_MAX: usize = 16;
     /// The maximum length of a word before authentication, as in Redis.
     pub const PRE_AUTH_ARG_BYTES_MAX: usize = 16 * 1024;
@@ -235,7 +235,7 @@ impl Decoder {
 
 /// Parses an integer in Redis's canonical form, with no plus sign or leading zeros.
 pub(crate) fn parse_canonical_integer(text: &[u8]) -> Option<i64> {
-    /// A sign and the 19 digits of an `i64`.
+    /// The maximum length of an `i64` in decimal: a sign and 19 digits.
     const DIGITS_MAX: usize = 20;
     if text.len() > DIGITS_MAX {
         return None;

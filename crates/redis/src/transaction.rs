@@ -74,8 +74,8 @@ impl Transaction {
         &self.keys
     }
 
-    /// Evaluates the transaction against the given key states. `checked_keys` lists the keys whose owners the client has
-    /// compared itself and that have not changed since.
+    /// Evaluates the transaction against the given key states. `checked_keys` lists the keys that count as
+    /// owner-checked: the client read them before the transaction, and they have not changed since.
     ///
     /// # Panics
     /// If the number of entries differs from the number of keys.

@@ -20,7 +20,8 @@ impl TokenHash {
         Self(Sha256::digest(token).into())
     }
 
-    /// Returns the suffix of the name under which a node registers a password with this hash.
+    /// Returns the suffix, such as `#1a2b`, that a node appends to the principal name when it registers a config-file
+    /// password with this hash.
     #[must_use]
     pub fn password_name_suffix(&self) -> String {
         format!("#{:02x}{:02x}", self.0[0], self.0[1])
@@ -151,7 +152,7 @@ pub struct AccessEntry {
     /// The namespaces in which the role applies: exact names, or prefixes followed by `*`. A lone `*` matches every
     /// namespace and also covers the cluster-wide limits.
     pub namespaces: Vec<String>,
-    /// The hashes of the principal's access tokens, newest first. Holds two during a rotation, and is empty for a
+    /// The hashes of the principal's access tokens, newest first. There are two during a rotation, and none for a
     /// revoked config-file password.
     pub tokens: Vec<TokenHash>,
     /// Whether the entry is for a password from a config file.

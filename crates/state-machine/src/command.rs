@@ -20,7 +20,8 @@ use crate::{
 pub struct Batch {
     /// The log time according to the leader's clock.
     pub time: LogTime,
-    /// The leader that set `time`. If the entry is written under a different leader, it does not advance log time.
+    /// The leader that set `time`. If a different leader appends the entry, `time` is ignored and log time does not
+    /// advance.
     pub stamped_by: LeaderStamp,
     /// The commands, in apply order. An entry without commands only advances log time.
     pub commands: Vec<Command>,
@@ -71,7 +72,8 @@ pub enum Operation {
     AbandonAcquire(AbandonAcquire),
     /// Changes individual limits of one namespace or of the cluster.
     ChangeLimits(ChangeLimits),
-    /// Renews leases, but applies an exact renewal only if the lease has not been renewed in the meantime.
+    /// Like [`Self::Renew`], but an exact renewal, which may shorten the lease, applies only if the lease has not been
+    /// renewed since the node read it.
     #[serde(rename = "RenewSeen")]
     ConditionalRenew(ConditionalRenew),
     /// Bootstraps a cluster that replaces a lost one. As with [`Self::Bootstrap`], only the first bootstrap takes effect.
@@ -82,7 +84,8 @@ pub enum Operation {
     EndGracePeriod,
     /// Changes the access control configuration.
     ChangeAccess(ChangeAccess),
-    /// Acquires the locks of a hold, or renews them if they are already held.
+    /// Acquires the locks of a hold, or renews their lease if they are already held. A hold is an acquire that the
+    /// client keeps alive by repeating the same request.
     Hold(Hold),
     /// Releases the locks of a hold, or cancels its wait.
     EndHold(EndHold),
@@ -131,8 +134,8 @@ impl Operation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapCluster {
     pub cluster: ClusterId,
-    /// The first fencing token and the first lease number: 2^20 times the Unix time in seconds, including the
-    /// fractional part.
+    /// The initial value of the fencing token and lease id counters: the Unix time in seconds, including the fractional
+    /// part, multiplied by 2^20.
     pub counter_start: u64,
     /// The default limits of every namespace.
     pub limits: Limits,
@@ -153,7 +156,7 @@ pub struct RestoreCluster {
     /// be using their locks.
     #[serde(rename = "quiet_ms")]
     pub grace_period_ms: u64,
-    /// The known lost clusters.
+    /// The lost clusters that this cluster replaces, as far as they are known.
     #[serde(rename = "replaced")]
     pub replaced_clusters: Vec<ReplacedCluster>,
     /// The registered principals.
@@ -175,11 +178,13 @@ pub struct ReplacedCluster {
 /// See [`Operation::Acquire`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquire {
-    /// Identifies the request across all its sends.
+    /// Identifies the request across all retries.
     pub request: RequestId,
-    /// The sequence number of this send. Not part of the body hash.
+    /// The attempt number, which distinguishes retries of the request. Excluded from the body hash, which detects reuse
+    /// of an id for a different request.
     pub attempt: Attempt,
-    /// The lowest counter for which the client instance has no response yet. Lower ids are rejected from now on.
+    /// The lowest request counter for which the client instance is still awaiting a response. From now on, requests of
+    /// that instance with a lower counter are rejected.
     pub lowest_unanswered: u64,
     #[serde(deserialize_with = "text::deserialize_string")]
     pub namespace: String,
@@ -194,11 +199,14 @@ pub struct Acquire {
     pub metadata: String,
     /// The lease that the grants will be attached to.
     pub lease: LeaseRequest,
-    /// Whether and how long to wait. Not part of the body hash.
+    /// Whether and how long to wait. May differ between attempts, so it is not part of the body hash.
     pub wait: Wait,
-    /// A task or thread of the session, used for deadlock detection. Not allowed with [`LeaseRequest::Dedicated`]. A
-    /// conversion keeps the actor of its grant, so it must name that actor or none. An actor is assumed to wait for one
-    /// thing at a time, so a request blocked by any of the actor's requests is blocked by the actor.
+    /// The name of the task or thread within the session that makes the request, used for deadlock detection. Not
+    /// allowed with [`LeaseRequest::Dedicated`]. A conversion keeps the actor of its grant, so it must name that actor
+    /// or none.
+    ///
+    /// An actor is assumed to wait for one thing at a time. Being blocked by any of its requests therefore counts as
+    /// being blocked by the actor.
     pub actor: Option<String>,
     /// The time for which each lock stays unavailable after its grant expires or is force-released, in ms of log time.
     /// Must be 0 for a conversion, which keeps the grant's lock delay.
@@ -294,15 +302,17 @@ pub struct CancelAcquire {
     /// The attempt to cancel, along with all earlier ones. The cancel has no effect once a later attempt has been
     /// applied.
     pub attempt: Attempt,
-    /// Whether to keep a grant whose own lease has been renewed. In that case the holder learned of the grant by other
-    /// means than the response to this request, and relies on it.
+    /// Whether to keep a grant whose dedicated lease has been renewed. A renewal shows that the holder has learned of
+    /// the grant through another response and relies on it.
     pub unless_renewed: bool,
 }
 
-/// See [`Operation::AbandonAcquire`]. If the client chose the request id, a node submits this after receiving the
-/// outcome of the acquire that it proposed. The client may also have sent the request through other nodes and received
-/// a response from one of them. The wait or grant is therefore ended only if no other send of the request was applied
-/// and the grant was not renewed; otherwise it is left to expire.
+/// See [`Operation::AbandonAcquire`]. A node submits this when a call with a client-chosen request id was aborted, once
+/// the acquire that it proposed has been applied.
+///
+/// The client may also have sent the request through another node and received the response there. The wait or grant is
+/// therefore ended only if no other copy of the request was applied and the grant was not renewed. Otherwise it is left
+/// to expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbandonAcquire {
     pub request: RequestId,
@@ -353,14 +363,14 @@ pub struct RenewLease {
     pub exact_for_token: Option<FencingToken>,
 }
 
-/// See [`Operation::ConditionalRenew`]. An exact renewal can shorten a lease, so a delayed copy must have no effect: it could
-/// undo an extension that the holder has been granted since. The outcome of such a copy is
+/// See [`Operation::ConditionalRenew`]. An exact renewal (see `RenewLease::exact_for_token`) can shorten a lease. A
+/// delayed copy of it could undo a later extension, so such a copy has no effect and its outcome is
 /// [`crate::RenewOutcome::Skipped`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionalRenew {
     pub renew: Renew,
-    /// For each lease, the value that [`crate::StateMachine::renewal_count`] returned. Ignored for renewals that are
-    /// not exact.
+    /// For each lease, its [`crate::StateMachine::renewal_count`] when the command was built. An exact renewal is
+    /// skipped if the count has changed since. Ignored for other renewals.
     #[serde(rename = "seen")]
     pub renewal_counts: Vec<u32>,
 }
@@ -384,7 +394,7 @@ pub struct SetLimits {
 pub struct ChangeLimits {
     /// `None` changes the cluster-wide limits, which namespaces inherit unless they override them.
     pub namespace: Option<String>,
-    /// At least one change, and no more than there are limits.
+    /// The changes to apply. There must be at least one, and at most as many as `Limit` has variants.
     pub changes: Vec<LimitChange>,
 }
 
@@ -448,9 +458,11 @@ pub struct ForceRelease {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
     /// The underlying acquire, with [`LeaseRequest::Hold`]. Nodes derive the request id from the client's secret hold
-    /// id. The attempt is the `send` field of the client's request, where 0 counts as the newest.
+    /// id. The attempt number is the `send` field of the client's request; 0 means that the request counts as the
+    /// latest attempt.
     pub acquire: Acquire,
-    /// A token that the client has already received. If set, the locks are never acquired again.
+    /// The fencing token, if the client has already received one for this hold. If set, the command can only renew the
+    /// locks, never acquire them again.
     pub token: Option<FencingToken>,
 }
 
@@ -469,8 +481,9 @@ pub struct ShortenGracePeriod {
     pub until: LogTime,
 }
 
-/// See [`Operation::RaiseCounters`]. After a rollback of the data directories, the numbers issued since are unknown, so
-/// the counters follow the wall clock.
+/// See [`Operation::RaiseCounters`]. If the data directories are rolled back, the cluster loses track of the tokens and
+/// lease ids that it issued most recently. Raising the counters to a value derived from the wall clock prevents their
+/// reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseCounters {
     /// The lower bound for the next token and the next lease number. Capped at [`crate::RAISED_COUNTER_MAX`].

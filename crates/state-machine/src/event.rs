@@ -30,7 +30,7 @@ pub enum EventKind {
         request: RequestId,
         /// The attempt that was granted, which is the last one applied.
         attempt: Attempt,
-        /// The grant. `confirm` indicates whether it ended a wait.
+        /// The grant. Its `confirm` field indicates whether the request was granted from the queue.
         #[serde(rename = "granted")]
         grant: GrantOutcome,
         owner: Arc<str>,
@@ -87,8 +87,8 @@ pub enum EventKind {
     ValueSet { name: String, token: FencingToken, lease: LeaseId, version: u64, value: Bytes },
     /// A session was opened.
     SessionOpened { lease: LeaseId, owner: Arc<str> },
-    /// A session ended. Emitted after the events for its grants and waits. An acquire's own lease has no such event,
-    /// because the events for its grants already signal its end.
+    /// A session ended. Emitted after the events for its grants and waits. A dedicated lease, which an acquire creates
+    /// for itself, has no such event, because the events for its grants already signal its end.
     SessionEnded { lease: LeaseId, owner: Arc<str>, reason: LossReason },
 }
 

@@ -132,11 +132,11 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// The sequence number of a send of one request id, starting at 1.
+/// The attempt number of a request, starting at 1. Distinguishes retries that share a request id.
 pub type Attempt = u32;
 
-/// Identifies a Raft leader, the only node that may write entries in its term. Log ids and timestamps include the node
-/// as well as the term.
+/// Identifies a Raft leader by its term and Raft id. Recorded in log ids, and in each batch to show which leader set
+/// its timestamp.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaderStamp {
     pub term: u64,

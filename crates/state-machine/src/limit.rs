@@ -107,9 +107,11 @@ impl Limit {
         }
     }
 
-    /// Returns the allowed values. Length limits can never exceed their defaults, so a release can name any lock
-    /// regardless of the limits in effect when it was acquired. The ranges of the minimum and maximum TTL overlap only
-    /// at their endpoints, so no change can make the two inconsistent.
+    /// Returns the allowed values.
+    ///
+    /// Length limits can never exceed their defaults, so a release can name any lock regardless of the limits in effect
+    /// when it was acquired. The highest allowed minimum TTL equals the lowest allowed maximum TTL, so the minimum can
+    /// never exceed the maximum.
     #[must_use]
     pub fn range(self) -> LimitRange {
         let (min, min_reason, max, max_reason) = match self {

@@ -26,7 +26,7 @@ pub struct Limits {
     pub wait_ms_max: u64,
     /// Active leases in the namespace.
     pub leases_max: u64,
-    /// Locks held or queued for under one lease. A pending upgrade does not count twice.
+    /// Locks that one lease holds or waits for. A pending upgrade does not count twice.
     pub locks_per_lease_max: u32,
     /// Locks that one acquire may name.
     pub locks_per_acquire_max: u32,

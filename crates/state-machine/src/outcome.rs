@@ -10,7 +10,7 @@ use crate::{DenialReason, FencingToken, LeaseId, Limit, LogTime, Mode};
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Result of `Found` and `Refound`: the cluster is bootstrapped.
+    /// Result of `Bootstrap` and `Restore`: the cluster is bootstrapped.
     #[serde(rename = "Founded")]
     Bootstrapped,
     /// Result of `Acquire`: the client holds the locks. Resends also return this for as long as the locks are held.
@@ -30,7 +30,7 @@ pub enum Outcome {
     /// Result of `CloseLease`.
     #[serde(rename = "Closed")]
     LeaseClosed(CloseLeaseOutcome),
-    /// Result of commands that return no data, such as `Tick`, `SetLimits`, `SetLevel` and `Open`.
+    /// Result of commands that return no data, such as `Tick`, `SetLimits`, `SetLevel` and `EndGracePeriod`.
     Done,
     /// The command was rejected. It changed nothing, except possibly the record of its request id.
     #[serde(rename = "Refused")]
@@ -244,8 +244,8 @@ pub enum CancelOutcome {
     /// The grant was kept, either because it is a conversion of a lock that was already held or because its lease was
     /// renewed. The lock can be released or converted with `token`.
     Kept { token: FencingToken, mode: Mode },
-    /// Nothing was changed because a later attempt had already been applied or, for an abandoned call, any other send
-    /// of the request.
+    /// Nothing was changed, because a later attempt had already been applied. For `AbandonAcquire`, any other send of
+    /// the request has the same effect.
     Superseded,
     /// The request was neither queued nor holding locks. The attempt is recorded and has no effect if it arrives later.
     NotFound,
@@ -281,8 +281,8 @@ pub enum RenewOutcome {
     },
     /// The new TTL is outside the limits. The lease is unchanged.
     TtlOutOfRange { min_ms: u64, max_ms: u64 },
-    /// The lease is unchanged, either because another lease in an all-or-nothing renewal could not be renewed, or
-    /// because this exact renewal is stale.
+    /// The lease is unchanged. Either another lease in an all-or-nothing renewal could not be renewed, or the renewal
+    /// count in a `ConditionalRenew` no longer matches.
     #[serde(rename = "Untouched")]
     Skipped,
     /// The lease is unchanged because it belongs to another principal or the client may not use its namespace.
@@ -396,8 +396,8 @@ pub enum Rejection {
         #[serde(rename = "level")]
         current: u32,
     },
-    /// The cluster was restored and has not opened yet. For an acquire, this is final for the attempt and all earlier
-    /// ones.
+    /// The cluster was restored and is still in its grace period, during which it grants no locks. For an acquire, this
+    /// is final for the attempt and all earlier ones.
     #[error("the cluster was restored, and {}", describe_grace_period(*left_ms))]
     #[serde(rename = "Quiet")]
     GracePeriod {

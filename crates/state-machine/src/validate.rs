@@ -94,8 +94,8 @@ pub fn check_request_id(id: RequestId) -> Result<(), Rejection> {
     if id.counter == 0 { Err(invalid_field("request_id.counter", "must be at least 1")) } else { Ok(()) }
 }
 
-/// Validates the wait time. The same bound applies under a session, because a request that waits for one lock blocks
-/// other requests on its remaining locks (M11).
+/// Validates the wait time. The maximum also applies to requests in a session, because a multi-lock request that is
+/// waiting for one lock blocks the requests queued behind it on its other locks (M11).
 pub(crate) fn check_wait(wait: Wait, limits: &Limits) -> Result<(), Rejection> {
     match wait {
         Wait::For { wait_ms } if !(1..=limits.wait_ms_max).contains(&wait_ms) => {

@@ -26,7 +26,7 @@ pub struct LockView {
 }
 
 /// Subtracts `ms` from a remaining lock delay. An active delay never drops below 1 ms, because it blocks the lock until
-/// an entry ends it.
+/// an applied log entry ends it.
 fn delay_left_after(left_ms: u64, ms: u64) -> u64 {
     left_ms.saturating_sub(ms).max(left_ms.min(1))
 }
@@ -56,7 +56,7 @@ pub struct ContendedLock {
     pub oldest_waiter_id: u64,
     /// The lock name. Breaks ties, since one request can wait for several locks.
     pub name: String,
-    /// Never affects the order, because all locks of a request share a namespace.
+    /// The lock's namespace. It never affects the order, because all locks of a request share a namespace.
     pub namespace: Arc<str>,
 }
 
@@ -222,7 +222,8 @@ impl TokenView {
     }
 }
 
-/// The status of a request id, for calls that may have missed their event because a snapshot was installed.
+/// The status of a request id. A waiting call reads it after a snapshot is installed, because the call may have missed
+/// the event that reports its outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestView {
     /// The request was never applied, was rejected, or is no longer recorded.

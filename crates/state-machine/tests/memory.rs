@@ -10,15 +10,16 @@ use log::{TestLog, new_acquire, req_id};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// Hash tables grow by doubling. This count gives the same load factor as a million locks, which is below one half.
+/// Gives the hash tables the same load factor as a million locks would, which is below one half. The load factor
+/// matters because the tables grow by doubling.
 const LOCK_COUNT: u64 = 125_000;
 /// Locks acquired before the measurement, so that it excludes fixed overhead.
 const WARMUP_LOCK_COUNT: u64 = 1_000;
 const CLIENT_COUNT: u64 = 64;
 const LOCKS_PER_ENTRY: u64 = 256;
 const BYTES_PER_LOCK_MAX: i64 = 400;
-/// Nodes spread holds over 65,536 client numbers and retain 1.8 million holds at 30,000 per second. Both are scaled
-/// down by 32 here.
+/// Number of client ids that the holds are spread over. A real node uses 65,536, and retains 1.8 million holds at a
+/// rate of 30,000 per second. This constant and `HOLD_COUNT` are those figures divided by 32.
 const HOLD_CLIENT_COUNT: u64 = 2_048;
 const HOLD_COUNT: u64 = 56_250;
 const HOLDS_PER_ENTRY: u64 = 100;

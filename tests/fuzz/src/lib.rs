@@ -1,7 +1,7 @@
 //! Code shared by the fuzz targets, and the targets for public APIs. Targets for private decoders live in the `fuzzing`
 //! module of their crate.
 
-// Included under the same name that the workspace's tests use.
+// Compiles the testkit's dump parser into this crate, under the module name that it has in the testkit.
 #[path = "../../testkit/src/dump.rs"]
 #[allow(dead_code)]
 mod dump;

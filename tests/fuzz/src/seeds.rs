@@ -1,5 +1,5 @@
-//! Writes each target's seeds to `$SEEDS/TARGET`. The seeds are real data in this build's encoding. The program is
-//! linked like a fuzz target because everything in this workspace is compiled for the fuzzer.
+//! Writes each target's seeds to `$SEEDS/TARGET`. The seeds are real data in this build's encoding. This program does
+//! no fuzzing, but it is linked like a fuzz target because everything in this workspace is compiled for the fuzzer.
 
 #![no_main]
 

@@ -22,8 +22,8 @@ use leasehold_instructions::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Maximum spread between repeated counts of one benchmark. They differ only through address-dependent behavior in the
-/// allocator.
+/// Maximum difference between repeated counts of one benchmark, in percent. The counts vary only because the
+/// allocator's behavior depends on memory addresses.
 const SPREAD_PERCENT_MAX: f64 = 0.1;
 
 /// Counts instructions per operation and compares them with the baselines.
@@ -61,8 +61,9 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a benchmark on its own thread. The main thread's stack address depends on the program path and the environment,
-/// and the cost of copying memory depends on alignment (0.7% of `decode/batch`).
+/// Runs a benchmark on its own thread, so that the count is reproducible. The main thread's stack address depends on
+/// the program path and the environment, and the cost of copying memory depends on alignment. That changes the count of
+/// `decode/batch` by 0.7%.
 fn run_benchmark(benchmark: &'static Benchmark) -> anyhow::Result<bool> {
     let operations = std::thread::spawn(benchmark.run).join();
     println!("operations {}", operations.map_err(|_| anyhow!("benchmark {} panicked", benchmark.name))?);

@@ -144,7 +144,7 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
     }
 }
 
-/// Adds a duplicate of the current attempt, as a proxy would send, and the next attempt.
+/// Adds the two ways to resend: a duplicate of the current attempt, as a proxy would send, and the next attempt.
 fn push_resend_actions(state: &State, client: u8, task: u8, counter: u8, plan: &AcquirePlan, out: &mut Vec<Action>) {
     let CallId { attempt, duplicate_index } = last_sent_call(&state.sent_messages, (client, counter));
     if duplicate_index + 1 < plan.sends_per_attempt {

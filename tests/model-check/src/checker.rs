@@ -54,8 +54,8 @@ impl Model for ScenarioModel {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        // stateright's `eventually` only checks paths that terminate and merges paths that meet, so liveness is checked
-        // as an `always` property.
+        // Liveness is checked as an `always` property, because stateright's `eventually` only checks paths that
+        // terminate, and merges paths that reach the same state.
         vec![
             Property::always(SAFETY_PROPERTY, |_, state: &State| state.violation.is_none()),
             Property::always(Invariant::EverythingEventuallyExpires.name(), |search: &Self, state: &State| {

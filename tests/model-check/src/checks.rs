@@ -86,8 +86,8 @@ fn was_force_released(state: &State, assumed: &AssumedGrant) -> bool {
     is_request_force_released || state.ghost.force_released_tokens.contains(&assumed.token)
 }
 
-/// Checks a cancel that a node sent on its own. It must not end a grant that a client holds or that an in-flight
-/// response reports, nor a wait that another call shares.
+/// Checks a cancel that a node sent on its own initiative for an aborted call. The cancel must not end a grant that a
+/// client holds or that an in-flight response reports. Nor may it end a wait that another call shares.
 pub(super) fn check_abandon_isolation(state: &mut State, events: &[Event]) {
     let knows_token = |task: &Task, token: u64| {
         let reports_token = |response: &Response| matches!(response, Response::Granted { grants, .. } if grants.iter().any(|grant| grant.2 == token));
@@ -161,6 +161,7 @@ fn are_holders_compatible(lock: &LockState) -> bool {
 }
 
 /// Returns a waiting request that is not blocked by a lock delay, a holder or an earlier waiter in any of its queues.
+/// `delays` indicates for each lock whether a lock delay is active.
 fn find_unblocked_waiter(view: &MachineView, delays: &[bool]) -> Option<RequestKey> {
     view.locks.iter().flat_map(|lock| &lock.waiters).map(|waiter| waiter.request).find(|request| {
         view.locks.iter().zip(delays).all(|(lock, delayed)| {
@@ -179,7 +180,7 @@ fn is_grantable_to(lock: &LockState, waiter: &Waiter, ahead: &[Waiter]) -> bool 
 #[derive(Default)]
 struct QueueChanges {
     granted_requests: Vec<RequestKey>,
-    /// Waits that ended without a grant. If such a request waits again, it joins the back of the queue.
+    /// Requests whose waits ended without a grant. If such a request waits again, it joins the back of the queue.
     dequeued_requests: Vec<RequestKey>,
     /// Tokens issued by conversions.
     converted_tokens: Vec<u64>,

@@ -6,13 +6,13 @@ use leasehold_state_machine::Mode;
 
 use super::scenario::LockIndex;
 
-/// A client. All times are in steps.
+/// The state of one client. All times are counted in the model's discrete time steps.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Client {
     /// A crashed client neither sends nor receives anything.
     pub(super) crashed: bool,
     pub(super) session: SessionState,
-    /// In plan order.
+    /// The client's tasks, in the order in which the scenario lists them.
     pub(super) tasks: Vec<Task>,
     pub(super) renewals_sent: u8,
     pub(super) has_force_released: bool,
@@ -79,7 +79,7 @@ pub(super) struct CallId {
 pub(super) enum Response {
     /// The grants, their local deadline, and the lease's force-release count.
     Granted { lease: u128, grants: Vec<(LockIndex, Mode, u64)>, local_deadline: Option<u8>, forced_releases: u64 },
-    /// `grant_lost` means that the grant being converted has ended too.
+    /// The acquire failed. For a conversion, `grant_lost` means that the grant being converted has ended too.
     NotGranted { grant_lost: bool },
 }
 
@@ -91,7 +91,8 @@ pub(super) struct HeldGrant {
     /// The mode in which the client may use the lock.
     pub(super) mode: Mode,
     pub(super) token: u64,
-    /// The last step at which the client relies on a dedicated lease, or `None` if it does not rely on one.
+    /// The last step at which the client may rely on the grant's dedicated lease. `None` if the grant belongs to a
+    /// session, or if the client cannot currently rely on the lease.
     pub(super) local_deadline: Option<u8>,
     /// Index of the acquire that obtained this grant.
     pub(super) acquire_index: u8,
@@ -160,9 +161,9 @@ impl Client {
         }
     }
 
-    /// Handles a reported force-release count. If the count has increased, drops the lease's grants that are not in
-    /// `live_tokens`. Returns whether the count differs from the known one, in which case the client must recheck its
-    /// grants.
+    /// Handles a force-release count reported for `lease`. If the count has increased, drops the lease's grants that
+    /// are not in `live_tokens`. Returns whether the count differs from the one that the client had recorded, in which
+    /// case the client must recheck its grants.
     pub(super) fn reconcile_force_releases(&mut self, lease: u128, forced_releases: u64, live_tokens: &[u64]) -> bool {
         let known = self.force_release_counts.get(&lease).copied().unwrap_or(0);
         if forced_releases > known {
@@ -238,8 +239,8 @@ impl Task {
         }
     }
 
-    /// Applies the conversion of the task's grant on `lock`, unless its lease is already known to have ended. A `grant`
-    /// of `None` means that the converted grant has already ended.
+    /// Updates the task's grant on `lock` with the result of a conversion. Does nothing if the task has already dropped
+    /// that grant because its lease ended. If `grant` is `None`, the converted grant has already ended and is removed.
     pub(super) fn apply_conversion(
         &mut self,
         lease: u128,

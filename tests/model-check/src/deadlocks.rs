@@ -15,7 +15,7 @@ use super::view::MachineView;
 
 /// A client index and a task index.
 type TaskId = (u8, u8);
-/// The waiting task, the task it waits for, and the lock.
+/// An edge of the wait-for graph: the waiting task, the task that it waits for, and the lock's index.
 type WaitEdge = (TaskId, TaskId, usize);
 
 /// Returns the edges of the wait-for graph.

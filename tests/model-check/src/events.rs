@@ -79,9 +79,9 @@ pub(super) fn handle_events(run: &Context, state: &mut State, before: &MachineVi
     record_crashed_client_expiry(run, state, before, events);
 }
 
-/// A waiting call learns of its grant from the log. If the request may have been sent more than once, the node responds
-/// only after its own send has been applied, because until then another node could still undo the grant. A try-lock
-/// receives only the outcome of its own send.
+/// Responds to the calls that wait for this grant, which their nodes see in the log. If the request may have been sent
+/// more than once, a node responds only after the command that it proposed has been applied, because until then another
+/// node could still undo the grant. A try-lock receives only the outcome of its own command.
 fn respond_to_waiting_calls(run: &Context, state: &mut State, key: RequestKey, attempt: u32, granted: &GrantOutcome) {
     let scenario = &run.scenario;
     let Some(plan) = plan_of(scenario, state, key).filter(|plan| plan.wait_steps > 0) else { return };
@@ -232,7 +232,8 @@ pub(super) fn grant_response(scenario: &Scenario, state: &State, key: RequestKey
     let phase = state.client(key.0).tasks.iter().find(|task| task.request_counter == key.1).map(|task| &task.phase);
     let is_session_lease = granted.lease == session_id(key.0);
     let local_deadline = match phase {
-        // This is also safe for an earlier call, because `left_ms` is measured from the current log time.
+        // Measuring from the last call is safe even if the response is for an earlier one, because `left_ms` counts
+        // from the current log time.
         Some(AcquirePhase::InFlight { last_call, .. }) if !granted.confirm && !is_session_lease => {
             state.last_valid_step(scenario, last_call.sent_at, granted.left_ms)
         }

@@ -68,8 +68,8 @@ fn cap_renewal_count(row: &[u8]) -> Vec<u8> {
     codec::encode(&lease)
 }
 
-/// Returns the row with all irrelevant log times set to zero. A u64 of this magnitude is encoded as a marker byte
-/// followed by four little-endian bytes.
+/// Zeroes the log times in the row that are in the past or after the end of the scenario. They are found by their
+/// encoding: a u64 of this magnitude is a marker byte followed by four little-endian bytes.
 fn zero_irrelevant_times(scenario: &Scenario, row: &[u8], step: u8) -> Vec<u8> {
     const U32_VARINT_MARKER: u8 = 252;
     const DAY_MS: u64 = 24 * 60 * 60 * 1000;

@@ -14,7 +14,7 @@ pub enum Invariant {
     AssumedGrantsAreHeld,
     /// No two clients rely on conflicting grants.
     AssumedGrantsAreCompatible,
-    /// A node never cancels, on its own, a grant that was reported to the client or a wait that another call shares.
+    /// Abandoning a call never cancels a grant that was reported to the client, or a wait that another call shares.
     AbandonIsIsolated,
     /// Every token is greater than all earlier ones.
     TokensIncrease,
@@ -24,7 +24,8 @@ pub enum Invariant {
     QueueOrderIsPreserved,
     /// No waiter is granted after its wait or its session has expired.
     ExpiredWaitersAreNotGranted,
-    /// Holders and waiters have live leases, no overdue item remains, and no ended session is reopened.
+    /// Holders and waiters have live leases, everything past its deadline has expired, and no ended session is
+    /// reopened.
     NothingOutlivesItsLease,
     /// An attempt that was reported as unsuccessful never holds or waits for a lock later.
     RejectionIsFinal,

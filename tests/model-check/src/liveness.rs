@@ -32,8 +32,8 @@ pub(super) fn find_violation(scenario: &Scenario, machine_state: &MachineState) 
     (!remaining.is_idle() || !remaining.requests.is_empty()).then(|| format!("left for ever: {remaining:?}"))
 }
 
-/// Returns an upper bound on how long locks can stay held or contended without messages: each request in turn holds its
-/// lock for its TTL and lock delay, or waits until its deadline.
+/// Returns an upper bound on how long locks can stay held or have waiters once messages stop. In the worst case, each
+/// request in turn holds its lock for its TTL and lock delay, or waits until its deadline.
 fn drain_time_bound_ms(scenario: &Scenario) -> u64 {
     let sessions = scenario.clients.iter().filter_map(|client| client.session).map(|session| session.ttl_steps);
     let durations = scenario.acquire_plans().map(|plan| match plan.lease {

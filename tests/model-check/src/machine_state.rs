@@ -22,7 +22,7 @@ use super::seeded::SeededBug;
 use super::view::{MachineView, read_view};
 
 pub(super) const NAMESPACE: &str = "model";
-/// Log time at step 0. It is large enough for encoded times to be recognizable in the bytes of a row.
+/// Log time at step 0. The value is distinctive, so that `fingerprint` can find log times in the bytes of a row.
 pub(super) const EPOCH_MS: u64 = 0x5a5b_0000;
 const ID_COUNTER_START: u64 = 1_000;
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
@@ -39,8 +39,9 @@ pub(super) struct MachineState {
     time_step: u8,
     /// The most recently issued token and lease ID.
     last_issued_ids: (u64, u128),
-    /// Hash of the rows, the step, and the last issued IDs. The header is excluded because it contains the index of the
-    /// last entry. Its other counters are unobservable, apart from being greater than the values in all rows.
+    /// Hash of the rows, the step, and the last issued IDs. The header row is excluded because it contains the index of
+    /// the last entry. The other counters in the header only need to exceed all IDs in use; their exact values do not
+    /// matter.
     pub(super) exact_hash: u128,
     /// Hash of only the parts that affect future behavior.
     fingerprint: u128,

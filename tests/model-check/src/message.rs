@@ -118,7 +118,8 @@ impl Message {
         Command { principal: None, not_after: self.call_deadline(scenario), operation }
     }
 
-    /// Calls expire within the retention period of request records. Cancels have no deadline.
+    /// Returns the command's `not_after`, which is one retention period of request records after the send. Returns
+    /// `None` for cancels, and if no record can expire within the scenario.
     fn call_deadline(&self, scenario: &Scenario) -> Option<LogTime> {
         let is_cancel = matches!(self.kind, MessageKind::Cancel { .. } | MessageKind::Abandon { .. });
         let has_no_deadline = is_cancel || scenario.seeded_bug == Some(SeededBug::OmitsCallDeadline);

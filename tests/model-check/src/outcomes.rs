@@ -131,8 +131,8 @@ fn record_applied_attempt(state: &mut State, key: RequestKey, attempt: u32) {
     }
 }
 
-/// Records that the call's node would abandon the request if the call were aborted. Below [`LEVEL_RESEND_TRACKING`],
-/// nodes never abandon a grant, because another call may have reported it.
+/// Marks the call as one that its node must abandon if the call is aborted. Below [`LEVEL_RESEND_TRACKING`], nodes
+/// never abandon a grant, because another call may have reported it to the client.
 fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestKey, call: CallId, outcome: &Outcome) {
     let is_abandonable = match outcome {
         Outcome::Queued(_) => true,

@@ -29,16 +29,16 @@ pub struct Scenario {
     pub steps_max: u8,
     /// Milliseconds of log time per step.
     pub step_ms: u64,
-    /// Whether an entry with a command may also advance time by a step. Unless the expiry budget is exhausted, that is
-    /// equivalent to a preceding tick.
+    /// Whether an entry with a command may also advance time by a step. This matters only if the limit on expiries per
+    /// entry is reached; otherwise a preceding tick has the same effect.
     pub commands_advance_time: bool,
     /// Capacity bounds of the state machine.
     pub bounds: Bounds,
-    /// The format level of the nodes and the state machine. Defaults to one below [`LEVEL_RESEND_TRACKING`], which only
-    /// adds resend tracking but produces up to four times as many states.
+    /// The format level of the nodes and the state machine. Defaults to the level before [`LEVEL_RESEND_TRACKING`],
+    /// because resend tracking produces up to four times as many states and is the only difference between the two.
     pub format_level: u32,
     pub limits: Limits,
-    /// Whether clients send their lowest unanswered counter.
+    /// Whether clients send `lowest_unanswered`, their lowest request counter that has no response yet.
     pub sends_low_water_mark: bool,
     /// A bug injected outside the state machine, which the checks must detect.
     pub seeded_bug: Option<SeededBug>,
@@ -118,7 +118,7 @@ impl Scenario {
         u64::from(self.steps_max) * self.step_ms >= REQUEST_RETENTION_MS
     }
 
-    /// Returns whether entries can defer overdue items to later entries.
+    /// Returns whether the limit on expiries per entry is lowered, so that some may be deferred to later entries.
     #[must_use]
     pub fn defers_expiries(&self) -> bool {
         self.bounds.expiries_per_entry_max < Bounds::default().expiries_per_entry_max
@@ -176,7 +176,7 @@ pub struct TaskPlan {
 pub struct AcquirePlan {
     pub locks: Vec<(LockIndex, Mode)>,
     pub lease: LeasePlan,
-    /// 0 means a try-lock.
+    /// The wait timeout, in steps. 0 means a try-lock.
     pub wait_steps: u8,
     pub attempts_max: u8,
     /// The lock delay, in steps. See [`leasehold_state_machine::Acquire::lock_delay_ms`].

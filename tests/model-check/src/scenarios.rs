@@ -327,7 +327,8 @@ pub fn upgrade_cycles(size: ScenarioSize) -> Scenario {
     Scenario::new("upgrade cycles", size.pick(1, 2), clients).require_coverage(&points)
 }
 
-/// Two tasks in one session and one in another. The tasks can wait for each other both with and without a deadlock.
+/// One session has two tasks, and another has one. Some of the waits between the tasks form a deadlock, and others do
+/// not.
 #[must_use]
 pub fn actors_in_one_session(size: ScenarioSize) -> Scenario {
     let outer_acquire = |lock| in_session(lock, EXCLUSIVE, 2).allow_release();
@@ -389,7 +390,7 @@ pub fn deferred_expiry(size: ScenarioSize) -> Scenario {
         .require_coverage(&points)
 }
 
-/// Clients send low-water marks, so tombstones are removed early.
+/// Clients send low-water marks, so the records of ended requests are removed early.
 #[must_use]
 pub fn low_water_marks(size: ScenarioSize) -> Scenario {
     let acquires = |wait, attempts| {

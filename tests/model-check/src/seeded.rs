@@ -10,7 +10,8 @@ pub enum SeededBug {
     SkipsGrantConfirmation,
     /// When a call is aborted, its node cancels the whole request instead of one attempt.
     CancelsEveryAttempt,
-    /// A node responds to a wait based on another node's send, before its own has been applied.
+    /// A node reports a grant to a waiting call before its own command has been applied, because it saw the grant
+    /// result from another node's copy of the request.
     RespondsBeforeApply,
     /// A release ends the current holder's grant regardless of the token.
     ReleasesByName,

@@ -16,7 +16,7 @@ pub(super) struct State {
     pub(super) machine_state: Arc<MachineState>,
     /// Current log time, in steps.
     pub(super) now: u8,
-    /// In plan order.
+    /// One client for each entry of `Scenario::clients`, in the same order.
     pub(super) clients: Vec<Arc<Client>>,
     /// All messages ever sent.
     pub(super) sent_messages: Arc<BTreeSet<Message>>,
@@ -31,11 +31,11 @@ pub(super) struct State {
 pub(super) struct GhostState {
     pub(super) requests: BTreeMap<RequestKey, RequestHistory>,
     pub(super) force_released_tokens: BTreeSet<u64>,
-    /// The last step of each lock's lock delay.
+    /// The step at which each lock's lock delay ends, inclusive.
     pub(super) lock_delay_deadlines: [Option<u8>; LOCK_NAMES.len()],
     /// Clients whose sessions have ended.
     pub(super) ended_sessions: BTreeSet<u8>,
-    /// The last step of each open session, by client.
+    /// The deadline of each open session, in steps, by client index.
     pub(super) session_deadlines: BTreeMap<u8, u8>,
     pub(super) highest_token: u64,
 }
@@ -46,12 +46,13 @@ pub(super) struct RequestHistory {
     pub(super) applied_attempt: u32,
     /// The highest attempt that was reported as unsuccessful.
     pub(super) rejected_attempt: u32,
-    /// The last step of the request's wait.
+    /// The deadline of the request's wait, in steps.
     pub(super) wait_deadline: Option<u8>,
     pub(super) granted_attempt: Option<u32>,
     /// Whether a cancel undid the last grant.
     pub(super) is_grant_cancelled: bool,
-    /// Calls whose nodes have seen a wait or grant that they must abandon if the call is aborted.
+    /// Calls whose nodes have seen the request queued or granted. If such a call is aborted, its node must abandon the
+    /// wait or grant.
     pub(super) abandonable_calls: BTreeSet<CallId>,
 }
 

@@ -22,8 +22,8 @@ fn assert_scenarios_pass(scenario_list: Vec<Scenario>) {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-/// These scenarios take longer than all others combined: a minute on two cores. They run with the long-running tests
-/// instead (docs/development.md).
+/// Scenarios that this test skips, because they take longer than all others combined: a minute on two cores. They run
+/// with the long-running tests instead (docs/development.md).
 const SLOW_SCENARIOS: [&str; 9] = [
     "permits",
     "several locks",

@@ -210,7 +210,7 @@ impl Model {
         Err(DenialReason::MissingRole { needed, namespace: namespace.to_owned(), name: entry.name.clone() })
     }
 
-    /// Checks that the current client may modify something that `acquired_by` owns.
+    /// Checks that the sender of the current command may modify something that `acquired_by` owns.
     fn check_owner(&self, acquired_by: ClientIdentity, namespace: &str, is_renew_or_release: bool) -> Authorization {
         if self.sender == acquired_by && (is_renew_or_release || self.sender != ClientIdentity::Anonymous) {
             return Ok(());
@@ -236,13 +236,13 @@ impl Model {
         self.check_role(self.sender, Role::Use, &entry.namespaces[0])
     }
 
-    /// Returns whether the current client may renew this lease.
+    /// Returns whether the sender of the current command may renew this lease.
     pub(crate) fn may_renew(&self, lease: LeaseId) -> bool {
         self.check_required_permission(&Permission::RenewOrRelease(lease)).is_ok()
     }
 
-    /// Returns the owner to record for what the current command acquires. No owner is recorded while access control is
-    /// unused.
+    /// Returns the identity to record as the owner of what the current command acquires. This is always `Anonymous`
+    /// while access control is unused.
     pub(crate) fn owner_identity(&self) -> ClientIdentity {
         let is_access_enabled = self.access.token_required || !self.access.principals.is_empty();
         match self.sender {
@@ -251,7 +251,8 @@ impl Model {
         }
     }
 
-    /// Returns the current principal's ID, which is part of a request's identity.
+    /// Returns the ID of the principal that sent the current command. It is part of the `RequestBody` that identifies a
+    /// resend.
     pub(crate) fn principal_id(&self) -> Option<u64> {
         if let ClientIdentity::Principal(principal_id) = self.sender { Some(principal_id) } else { None }
     }
@@ -362,7 +363,8 @@ impl Model {
         full.then(|| limit_reached("access_bytes_max", ACCESS_BYTES_MAX as u64))
     }
 
-    /// A known password can only gain namespaces, and a revoked one stays revoked.
+    /// Registers a configured password as a principal. If the principal already exists, it can only gain namespaces,
+    /// and if it was revoked it stays revoked.
     fn register_password(&mut self, name: &str, token: TokenHash, namespaces: &[String]) -> Option<Outcome> {
         let token_owner = self.access.find_by_token(token).map(|principal| principal.entry.name.clone());
         let existing_name =

@@ -318,8 +318,8 @@ impl Model {
         Outcome::Held(self.denial_outcome(acquire))
     }
 
-    /// Describes the first lock that blocks the request. For a duplicate there may be none, so this falls back to the
-    /// first lock.
+    /// Builds the `Held` outcome for the first lock that blocks the request. By the time a denied try-lock is resent,
+    /// all its locks may be free. The first requested lock is reported then.
     fn denial_outcome(&self, acquire: &Acquire) -> HeldOutcome {
         let claim = self.claim_from_request(acquire);
         let keys: Vec<LockKey> = claim.lock_keys().collect();

@@ -59,7 +59,8 @@ impl Model {
         Outcome::Cancelled(cancelled)
     }
 
-    /// Handles an aborted call. Another send of the same request may already have received a response.
+    /// Ends the wait or grant of an aborted call. Does nothing if the request was resent, because the client may have
+    /// received a response to the other send.
     pub(crate) fn abandon(&mut self, abandon: AbandonAcquire) -> Outcome {
         let AbandonAcquire { request, attempt } = abandon;
         self.expire_request_if_due(request);
@@ -72,8 +73,8 @@ impl Model {
         }
     }
 
-    /// A granted conversion is kept because the lock was already held. With `unless_renewed`, so is a grant whose lease
-    /// was renewed.
+    /// Returns `Kept` if a cancel must not release the grant. A granted conversion is kept because the lock was already
+    /// held. With `unless_renewed`, a grant is also kept if its dedicated lease was renewed.
     fn outcome_if_grant_kept(&self, id: RequestId, first_token: u64, unless_renewed: bool) -> Option<CancelOutcome> {
         let token = if self.tables.grants.get(&first_token).is_some_and(|grant| grant.is_converted) {
             first_token

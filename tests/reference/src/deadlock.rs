@@ -17,7 +17,7 @@ type ActorRef = (LeaseId, String);
 
 const HOLD_ACTOR_SCOPE: LeaseId = LeaseId(0);
 
-/// A request waiting for an actor at one lock.
+/// An edge of the wait-for graph: a request waits for `target`, which holds or is queued for the same lock.
 struct WaitEdge {
     step: DeadlockStep,
     target: ActorRef,
@@ -27,8 +27,8 @@ struct WaitEdge {
 type WaitGraph = BTreeMap<ActorRef, Vec<WaitEdge>>;
 
 impl Model {
-    /// Returns the cycle that a request would close by waiting. Prefers the observed cycle if it is valid, and
-    /// otherwise returns a shortest one.
+    /// Returns the cycle that a request would close by waiting. Returns the cycle that the real state machine reported
+    /// if that is valid, and otherwise a shortest one.
     pub(crate) fn find_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
         let start = self.actor_ref_of(claim)?;
         let graph = self.build_wait_graph(claim);
@@ -70,7 +70,7 @@ impl Model {
                     .filter_map(|(_, grant)| Some((grant.mode, (self.actor_scope(grant.lease), grant.actor.clone()?))));
                 let ahead = queue.iter().take(position).filter(|claim| claim.lease().is_none_or(is_alive));
                 let ahead = ahead.filter_map(|claim| Some((claim.mode_for(&key.1), self.actor_ref_of(claim)?)));
-                // With holds, the same actor's earlier waits are assumed to have been abandoned.
+                // If the new request is a hold, its actor is assumed to have abandoned its earlier waits.
                 let is_own_earlier_wait =
                     |target: &ActorRef| waiting.request == new.request && from.0 == HOLD_ACTOR_SCOPE && *target == from;
                 let ahead = ahead.filter(|(_, target)| !is_own_earlier_wait(target));
@@ -95,7 +95,8 @@ impl Model {
         Some((scope, claim.actor.clone()?))
     }
 
-    /// All holds share one scope, so an actor keeps its identity across them.
+    /// Returns the scope in which actor names are unique: normally the lease. All holds share one scope, so an actor
+    /// keeps its identity across them.
     fn actor_scope(&self, lease: LeaseId) -> LeaseId {
         if self.tables.leases[&lease].is_hold { HOLD_ACTOR_SCOPE } else { lease }
     }

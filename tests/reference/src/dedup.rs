@@ -22,8 +22,8 @@ impl Model {
         RequestBody { acquire: normalized, principal_id: self.principal_id() }
     }
 
-    /// Returns whether the record belongs to a different request. Holds recorded below [`LEVEL_HOLD_SEND_ORDER`] have
-    /// unsorted locks.
+    /// Returns whether the record belongs to a different request with the same ID. The locks are also compared
+    /// unsorted, because holds were recorded that way below [`LEVEL_HOLD_SEND_ORDER`].
     pub(crate) fn is_body_mismatch(&self, record: &RequestRecord, acquire: &Acquire) -> bool {
         let body = self.request_body(acquire);
         let unsorted =

@@ -6,7 +6,7 @@ use leasehold_state_machine::{LeaseId, LossReason};
 
 use crate::rows::LockKey;
 
-/// The most recent loss of each lock.
+/// The most recently lost grant of each lock.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LostGrants {
     by_lock: BTreeMap<LockKey, (u64, LostGrant)>,

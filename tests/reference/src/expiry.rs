@@ -48,7 +48,7 @@ impl Model {
         (lease.grants.len() + waits.count()).max(1)
     }
 
-    /// Charges for work that an entry does beyond its commands and regular expiries.
+    /// Deducts `count` from the entry's budget for extra work, such as expiries that a command triggers.
     pub(crate) fn consume_side_effect_budget(&mut self, count: usize) {
         self.side_effect_budget = self.side_effect_budget.saturating_sub(count);
     }
@@ -98,7 +98,8 @@ impl Model {
         }
     }
 
-    /// Checks the lease first, because its expiry also ends the wait.
+    /// Expires a waiter if it or its lease is overdue. The lease is checked first, because its expiry also ends the
+    /// wait.
     pub(crate) fn expire_waiter_if_due(&mut self, waiter_id: u64) {
         if let Some(lease) = self.tables.waiters.get(&waiter_id).and_then(|waiter| waiter.claim.lease()) {
             self.expire_lease_if_due(lease);

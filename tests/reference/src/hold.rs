@@ -53,8 +53,8 @@ impl Model {
         self.acquire(&Acquire { attempt, ..acquire.clone() })
     }
 
-    /// Handles a repeated request for a hold that has not been granted. A request with a lower `send` than the recorded
-    /// one cannot change the outcome.
+    /// Handles a repeated request for a hold that has not been granted. `attempt` carries the client's send number. A
+    /// request with a lower number than the recorded one is stale and cannot change the outcome.
     fn handle_resent_hold(&mut self, acquire: &Acquire, ttl_ms: u64, record: &RequestRecord) -> Outcome {
         if acquire.attempt == Attempt::MAX {
             return invalid_field("send");
@@ -140,7 +140,8 @@ impl Model {
         Outcome::Released(vec![ReleaseOutcome { released: is_released && was_requested, reason, still_held: false }])
     }
 
-    /// Records the end with the maximum attempt number, so that no later attempt can supersede it.
+    /// Records that a hold has ended. The record gets the maximum attempt number, so that no later attempt can
+    /// supersede it.
     fn record_hold_end(&mut self, id: RequestId, body: Option<RequestBody>, outcome: EndedOutcome) {
         if self.low_water_mark_above(id).is_none() {
             let mut retention_deadline = self.retention_deadline();

@@ -59,7 +59,7 @@ pub struct Model {
     next_lease: u64,
     limits: Limits,
     limit_overrides: BTreeMap<String, settings::LimitOverrides>,
-    /// End of the grace period, inclusive. Stays set until the cluster is opened.
+    /// The log time at which the grace period ends, inclusive. Stays set until `EndGracePeriod` is applied.
     grace_period_end: Option<u64>,
     tables: Tables,
     access: access::AccessTable,
@@ -67,7 +67,8 @@ pub struct Model {
     sender: access::ClientIdentity,
     /// The log time at which each released token was released.
     release_times: BTreeMap<u64, u64>,
-    /// Remaining side effect budget of the entry being applied.
+    /// How much extra work the current entry may still do, such as granting waiters and expiring what its commands
+    /// access.
     side_effect_budget: usize,
     /// Events of the entry being applied.
     events: Vec<Event>,

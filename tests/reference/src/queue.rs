@@ -37,7 +37,8 @@ pub fn are_compatible(a: Mode, b: Mode) -> bool {
 }
 
 impl Model {
-    /// Returns whether one lock admits a request at its queue position. `None` means the back of the queue.
+    /// Returns whether a request is compatible with one lock's holders and the waiters ahead of it, and no lock delay
+    /// is in effect. If `queued_waiter_id` is `None`, all waiters are ahead.
     pub(crate) fn is_grantable_on_lock(&self, claim: &Claim, key: &LockKey, queued_waiter_id: Option<u64>) -> bool {
         if self.tables.lock_delays.contains_key(key) {
             return false;
@@ -51,7 +52,7 @@ impl Model {
         is_compatible(holders.map(|(_, grant)| grant.mode).chain(ahead), claim.mode_for(&key.1))
     }
 
-    /// Returns whether all of a request's locks admit it. A downgrade is always grantable.
+    /// Returns whether a request can be granted on all its locks. A downgrade is always grantable.
     pub(crate) fn is_grantable(&self, claim: &Claim, queued_waiter_id: Option<u64>) -> bool {
         let downgrade = claim.converted_token().is_some() && claim.locks[0].mode == Mode::Shared;
         downgrade || claim.lock_keys().all(|key| self.is_grantable_on_lock(claim, &key, queued_waiter_id))
@@ -63,7 +64,8 @@ impl Model {
         for key in freed_locks {
             for (waiter_id, waiter) in self.tables.queue(key) {
                 if !self.is_grantable_on_lock(&waiter.claim, key, Some(waiter_id)) {
-                    // A blocked waiter counts as a holder, so it blocks all waiters behind it.
+                    // Later waiters must be compatible with this one and with whatever blocks it, so they are blocked
+                    // too.
                     break;
                 }
                 if self.is_grantable(&waiter.claim, Some(waiter_id)) {
@@ -99,7 +101,8 @@ impl Model {
                 let waiter = self.tables.remove_waiter(waiter_id).expect("the waiter exists");
                 self.consume_side_effect_budget(waiter.claim.locks.len());
                 self.grant_claim(&waiter.claim, Some(waiter.deadline), waiter.acquired_by);
-                // A granted waiter already counted as a holder, so granting it frees nothing.
+                // The other waiters already had to be compatible with this one, so removing it from the queue unblocks
+                // none of them.
                 self.tables.freed_locks.clear();
             }
         }

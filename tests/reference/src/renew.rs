@@ -9,7 +9,8 @@ use leasehold_state_machine::{
 use crate::{Model, invalid_field};
 
 impl Model {
-    /// An exact renewal is stale if its lease has been renewed since the sender read the renewal count.
+    /// Like `renew`, but skips stale exact renewals. An exact renewal (`exact_for_token`) can shorten a lease, and is
+    /// stale if the lease has been renewed since the sender read its renewal count.
     pub(crate) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Outcome {
         let ConditionalRenew { renew, renewal_counts } = command;
         if renewal_counts.len() != renew.leases.len() {

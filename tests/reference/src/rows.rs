@@ -12,7 +12,7 @@ use crate::access::ClientIdentity;
 /// Namespace and name.
 pub(crate) type LockKey = (String, String);
 
-/// Blocks a lock through log time `ends_at`.
+/// A lock delay. The lock cannot be granted until after log time `ends_at`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LockDelay {
     pub(crate) ends_at: u64,
@@ -128,7 +128,7 @@ impl Claim {
         self.locks.iter().map(|lock| (self.namespace.clone(), lock.name.clone()))
     }
 
-    /// Returns the lease if it exists before the grant.
+    /// Returns the existing lease that the grants will use, or `None` if granting creates a new one.
     pub(crate) fn lease(&self) -> Option<LeaseId> {
         match self.lease_target {
             LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. } => None,
@@ -158,7 +158,7 @@ pub(crate) struct RequestRecord {
     pub(crate) attempt: Attempt,
     /// Whether a duplicate was applied: of the same attempt while waiting, or of any attempt after the grant.
     pub(crate) was_resent: bool,
-    /// `None` if a cancel was applied first.
+    /// `None` if the record was created by a cancel that arrived before the acquire.
     pub(crate) body: Option<RequestBody>,
     pub(crate) state: RequestState,
 }

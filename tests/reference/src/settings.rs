@@ -73,7 +73,8 @@ impl Model {
         Outcome::Done
     }
 
-    /// Raises the counters to `to`, which is capped so that 2^43 more numbers fit below 2^53.
+    /// Raises the next token and the next lease ID to at least `to`. `to` is capped so that 2^43 more values fit below
+    /// 2^53.
     pub(crate) fn raise_counters(&mut self, to: u64) -> Outcome {
         let to = to.min(0x1f_f800_0000_0000);
         self.next_token = self.next_token.max(to);

@@ -31,7 +31,7 @@ pub(crate) struct Tables {
     pub(crate) freed_locks: BTreeSet<LockKey>,
     /// Number of leases per namespace, including waiters that will create one.
     lease_counts: BTreeMap<String, u64>,
-    /// Number of held or requested locks that may cause a lock delay.
+    /// Number of grants and queued lock requests that have a lock delay configured.
     potential_lock_delays: usize,
     deadlines: BTreeSet<(u64, ExpiryItem)>,
     last_waiter_id: u64,

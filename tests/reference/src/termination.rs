@@ -34,8 +34,8 @@ impl Model {
         self.tables.ended_leases.record(id, reason, max);
     }
 
-    /// Returns whether the release of this lease is still on record. Leases are grouped by number in blocks of 1,024,
-    /// and a block is retained until `end_records_max` newer leases have been created.
+    /// Returns whether the release of this lease is still on record. Releases are recorded in blocks of 1,024
+    /// consecutive lease IDs. A block is retained until `end_records_max` newer leases have been created.
     pub(crate) fn is_release_retained(&self, id: LeaseId) -> bool {
         let Ok(lease_number) = u64::try_from(id.0) else { return false };
         let group_end = (lease_number / 1_024 + 1) * 1_024;

@@ -31,7 +31,8 @@ impl Model {
         last.or_else(|| self.was_recently_released(token).then_some(LossReason::Released))
     }
 
-    /// A release is retained for the rest of its 61 s period of log time, and for the next period.
+    /// Returns whether the token's release is still on record. Log time is divided into 61 s buckets, and releases are
+    /// kept for the current and the previous bucket.
     fn was_recently_released(&self, token: u64) -> bool {
         self.release_times
             .get(&token)
@@ -130,7 +131,8 @@ impl Model {
     }
 }
 
-/// Does not apply the configurable name limit, because a grant stays valid after that limit is lowered.
+/// Validates the name of an existing lock. The configurable length limit does not apply, because a grant stays valid
+/// after that limit is lowered.
 fn validate_lock_name(namespace: &str, name: &str) -> InvalidFields {
     let mut invalid_fields = InvalidFields::default();
     invalid_fields.add_if(is_invalid_text(namespace, NAMESPACE_BYTES_MAX), "namespace");

@@ -26,7 +26,7 @@ impl InvalidFields {
 }
 
 impl Model {
-    /// Rejects a command that has invalid fields. Reports the same field as the observed outcome if that field is
+    /// Rejects a command that has invalid fields. Reports the same field as the real state machine if that field is
     /// invalid, and otherwise the first.
     pub(crate) fn reject_invalid_fields(&self, fields: &InvalidFields) -> Option<Outcome> {
         let observed = match &self.observed_outcome {

@@ -40,7 +40,8 @@ impl Model {
         earliest.into_iter().chain(grace_period_end).min().map(LogTime)
     }
 
-    /// Returns the minimum time until the cluster can be opened, or `None` if it is open.
+    /// Returns the time left in the grace period, or `None` if there is none. Stays at 0 until `EndGracePeriod` is
+    /// applied.
     #[must_use]
     pub fn grace_period_left_ms(&self) -> Option<u64> {
         self.grace_period_end.map(|until| (until + 1).saturating_sub(self.now))

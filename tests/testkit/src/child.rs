@@ -20,7 +20,7 @@ pub(crate) fn cargo_command() -> std::process::Command {
             cargo.env_remove(name);
         }
     }
-    // .ci/timed sets this for the test harness, and other build scripts track it.
+    // .ci/timed sets this variable for the test harness. Some build scripts track it, so it would also cause rebuilds.
     cargo.env_remove("RUSTC_BOOTSTRAP");
     cargo
 }

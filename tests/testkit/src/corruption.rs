@@ -17,7 +17,7 @@ const TORN_BYTES_MAX: usize = 200;
 pub enum DataFile {
     /// The newest file of the Raft log.
     Log,
-    /// The log's commit marker, which records what was acknowledged.
+    /// The commit marker file, which records how much of the Raft log was acknowledged.
     CommitMarker,
     /// The largest file of the checkpoint (sled).
     Checkpoint,
@@ -115,7 +115,8 @@ fn largest_file(dir: &Path) -> Option<PathBuf> {
     list_files(dir).into_iter().max_by_key(|file| file_len(file))
 }
 
-/// Log file names sort in write order, but the newest file may still be empty.
+/// Returns the newest log file that has content. File names sort in write order, but the newest file may still be
+/// empty.
 fn last_non_empty_file(dir: &Path) -> Option<PathBuf> {
     list_files(dir).into_iter().rfind(|file| file_len(file) > 0)
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 pub(crate) struct CpuTicks {
     /// Sum of idle and busy time.
     pub(crate) total: u64,
-    /// Includes time stolen by the hypervisor.
+    /// Non-idle time, including time stolen by the hypervisor.
     pub(crate) busy: u64,
 }
 

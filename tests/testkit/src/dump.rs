@@ -29,10 +29,10 @@ pub struct DumpEntry {
     /// Id of the leader that appended the entry.
     pub leader: u64,
     pub kind: DumpEntryKind,
-    /// The log time with which the entry was stamped.
+    /// The timestamp that a leader assigned to the entry, in log time.
     #[serde(default)]
     pub at: Option<u64>,
-    /// The leader that stamped the entry.
+    /// The leader that assigned the timestamp `at`.
     #[serde(default)]
     pub stamped: Option<LeaderStamp>,
     /// Whether the entry is known to be committed. Other entries have no outcome yet.
@@ -73,7 +73,8 @@ impl DumpEntry {
         EntryId { leader: LeaderStamp { term: self.term, node: self.leader }, index: self.index }
     }
 
-    /// Returns whether the entry was stamped by the leader that appended it. Only such stamps advance log time.
+    /// Returns whether the entry was timestamped by the same leader that appended it. Only such timestamps advance log
+    /// time.
     #[must_use]
     pub fn is_stamped_by_its_leader(&self) -> bool {
         self.kind == DumpEntryKind::Normal && self.stamped == Some(self.id().leader)
@@ -121,8 +122,8 @@ impl NodeLog {
         self.entries.get(position)
     }
 
-    /// Marks entries as committed in every log that contains the latest entry committed on any node. A killed node may
-    /// not have recorded the commit.
+    /// Finds the latest entry that any node has committed. In every log that contains it, marks it and all earlier
+    /// entries as committed, because a killed node may not have recorded the commit.
     pub fn propagate_commits(logs: &mut [Self]) {
         let last = logs.iter().filter_map(|log| log.committed_entries().last()).max_by_key(|entry| entry.index);
         let Some((index, term)) = last.map(|entry| (entry.index, entry.term)) else { return };
@@ -152,8 +153,8 @@ mod tests {
 
     use super::*;
 
-    /// A handwritten sample. People and tools read this format, so the test fails if a change to the state machine's
-    /// types alters it.
+    /// A sample entry, written as a literal. People and tools read this format, so the test fails if a change to the
+    /// state machine's types alters it.
     const GOLDEN_ENTRY: &str = r#"{"index":7,"term":2,"leader":3,"kind":"normal","at":50,"stamped":{"term":2,"node":3},"committed":true,
 "commands":[
  {"principal":null,"not_after":99,"operation":{"Acquire":{"request":{"client":18446744073709551615,"counter":1},"attempt":2,

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The variable that enables failpoints at startup, in the form `NAME=ACTION;NAME=ACTION`.
+/// The environment variable that enables failpoints at startup, in the form `NAME=ACTION;NAME=ACTION`.
 pub const FAILPOINTS_ENV_VAR: &str = "LEASEHOLD_FAILPOINTS";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;

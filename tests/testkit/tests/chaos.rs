@@ -109,7 +109,7 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     for invariant in [Invariant::C1, Invariant::C3, Invariant::C4, Invariant::C6] {
         ensure!(report.checked_count(invariant) > 0, "{invariant} was never checked");
     }
-    // Both processes shared the guarded resources, so no update may be lost.
+    // Both processes wrote to the same resources. With fencing, no update may be lost.
     let resources = resource::replay_log(&resource::log_path(dir.path()))?;
     let accepted: usize = resources.values().map(|pair| pair.fenced.accepted_writes()).sum();
     let lost: usize = resources.values().map(|pair| pair.fenced.lost_updates()).sum();
@@ -138,7 +138,8 @@ async fn competing_clients_record_non_overlapping_holds() -> Result<()> {
     Ok(())
 }
 
-/// A false positive would make a run count disk faults that had no effect.
+/// If the `Failpoints` capability were detected wrongly, a chaos run would count injected disk faults that had no
+/// effect.
 #[test]
 fn default_binary_lacks_failpoints_capability() -> Result<()> {
     let capabilities = LeaseholdTarget::new(leasehold_binary()?).capabilities();

@@ -1,11 +1,12 @@
-//! Checks that the seeded bugs still apply. `--bin seeded-bugs` checks whether they are caught.
+//! Checks that the patches of the seeded bugs still apply to the sources. The `seeded-bugs` binary checks whether the
+//! bugs are caught.
 
 use std::collections::BTreeSet;
 
 use leasehold_testkit::seeded::{load_patches, workspace_root};
 use leasehold_testkit::sim::SimFault;
 
-/// Fewer patches would leave some rules uncovered.
+/// Minimum number of seeded bugs. Fewer would leave some rules uncovered.
 const PATCHES_MIN: usize = 25;
 #[test]
 fn every_seeded_bug_applies_to_current_sources() {
@@ -61,7 +62,8 @@ fn every_checked_sim_fault_reveals_a_seeded_bug() {
     let patches = load_patches().unwrap();
     let covered: BTreeSet<SimFault> =
         patches.iter().flat_map(|patch| &patch.reproducers).map(|reproducer| reproducer.fault).collect();
-    // Disk pauses exist to show that leadership stays stable. A test in `sim.rs` verifies that, not the checker.
+    // `DiskPause` is exempt: it tests that leadership stays stable, which a test in `sim.rs` verifies rather than the
+    // checker.
     let checked = SimFault::ALL.into_iter().filter(|fault| *fault != SimFault::DiskPause);
     let missing: Vec<SimFault> = checked.filter(|fault| !covered.contains(fault)).collect();
     assert!(missing.is_empty(), "no seeded bug covers {missing:?}");

@@ -14,7 +14,7 @@ fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
     Ok((output, serde_json::from_str(&text)?))
 }
 
-/// Returns the problems of all failed seeds as one string.
+/// Returns the violations of all failed seeds as one string.
 fn violations_text(summary: &Value) -> String {
     summary["broken"].to_string()
 }
@@ -73,7 +73,8 @@ fn high_latency_cluster_keeps_its_leader() {
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
-/// In both seeds, a node sends a command twice and the duplicate is rejected: a release in 746, a revocation in 801.
+/// With each of these seeds, a node sends a command twice and the duplicate is rejected. The command is a release with
+/// seed 746 and a revocation with seed 801.
 #[test]
 fn rejected_resend_does_not_hide_effect_of_first_send() {
     for seed in ["746", "801"] {
@@ -82,8 +83,8 @@ fn rejected_resend_does_not_hide_effect_of_first_send() {
     }
 }
 
-/// Format level 3 applies holds like the older builds that had these bugs. This seed uses no access tokens, so it
-/// includes the hold client.
+/// At format level 3, holds are applied as in older builds, which had the bugs listed below. The simulation includes
+/// the hold client only if it uses no access tokens, which is the case for this seed.
 #[test]
 fn hold_violations_at_format_level_3_are_detected() {
     let base_args = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];

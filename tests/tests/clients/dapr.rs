@@ -29,8 +29,8 @@ const LOCK_NAMES: [&str; 2] = ["contended-a", "contended-b"];
 const WORKER_COUNT: usize = 6;
 /// Number of holds required before the leader is killed, while it is down, and after it restarts.
 const HOLDS_PER_PHASE: usize = 40;
-/// Number of attempts to get an entry committed late by a leader that has just lost its followers. The entry may be
-/// discarded if the leader steps down.
+/// Maximum number of attempts to make an acquire commit after its client has abandoned it. An attempt can fail because
+/// the leader, whose followers are paused, may step down and its entry be discarded.
 const LATE_COMMIT_ATTEMPTS: usize = 10;
 
 fn cluster_options() -> ClusterOptions {
@@ -45,7 +45,7 @@ fn start_program(name: &str, python: &Launcher, script: &str, cluster: &Cluster)
     start_with_sidecars(&nodes, name, python, script, cluster)
 }
 
-/// Starts a program that uses `nodes` as its sidecars. Each element holds a gRPC and an HTTP address.
+/// Starts a program that uses `nodes` as its sidecars. Each element has the form `GRPC_ADDRESS/HTTP_ADDRESS`.
 fn start_with_sidecars(
     nodes: &[String],
     name: &str,
@@ -202,7 +202,7 @@ fn read_files(dir: &Path) -> Vec<Vec<u8>> {
     files.filter_map(|file| fs::read(file.path()).ok()).collect()
 }
 
-/// What happens on the client while its acquire is uncommitted in the log of a leader without followers.
+/// How the client abandons its acquire while the entry is in the leader's log but cannot commit.
 #[derive(Debug, Clone, Copy)]
 enum ClientBehavior {
     Disconnects,

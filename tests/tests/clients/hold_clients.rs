@@ -19,7 +19,8 @@ const LOCK_NAMES: &str = "contended-a,contended-b,contended-c";
 const WORKER_COUNT: &str = "4";
 /// Number of holds required from each program before, during and after each fault.
 const HOLDS_PER_PHASE: usize = 60;
-/// Number of holds required while a node is unresponsive. A holder that queries that node has to wait for a timeout.
+/// Number of holds required while a node is unresponsive. It is lower because a holder that queries that node has to
+/// wait for a timeout.
 const HOLDS_PER_SLOW_PHASE: usize = 15;
 /// Number of times that all connections are dropped.
 const DISCONNECT_COUNT: usize = 4;
@@ -96,7 +97,7 @@ async fn wait_until_all_use_websocket(cluster: &Cluster, programs: &mut [Program
         let before = (holds("websocket").await?, holds("http").await?);
         wait_for_holds(programs, HOLDS_PER_PHASE, "all nodes").await?;
         let (websocket, plain) = (holds("websocket").await? - before.0, holds("http").await? - before.1);
-        // A single program using plain requests would send about `HOLDS_PER_PHASE` of them.
+        // If even one program used plain HTTP requests, `plain` would be about `HOLDS_PER_PHASE`.
         if websocket > 0 && plain < HOLDS_PER_PHASE / 2 {
             return Ok(());
         }

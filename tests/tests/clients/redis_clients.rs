@@ -24,7 +24,8 @@ const WORKER_COUNT: usize = 4;
 const SENTINEL_MASTER: &str = "mymaster";
 /// Number of holds required from each program before the leader is killed, while it is down, and after it restarts.
 const HOLDS_PER_PHASE: usize = 25;
-/// A lower count for phases that only check that the programs have found a node.
+/// Number of holds required per phase of the Sentinel test. It is lower because those phases only check that the
+/// programs have found a node.
 const HOLDS_PER_SENTINEL_PHASE: usize = 6;
 
 /// A lock library and the commands that run its test programs.
@@ -54,7 +55,7 @@ impl LockLibrary {
         }
     }
 
-    /// Returns the arguments that run the tests of policy-gated features.
+    /// Returns the arguments that run the tests of features that must be enabled by a `[redis]` policy setting.
     fn policy_suite_args(&self) -> Vec<String> {
         let mut arguments = self.behavior_suite_args.clone();
         arguments.retain(|argument| argument != "behaviours");
@@ -222,7 +223,7 @@ async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     Ok(())
 }
 
-/// A password maps each library to the password's namespace. Clients without a password are rejected.
+/// With every library, the password selects the namespace. Clients without a password are rejected.
 ///
 /// Takes longer than 5 s: it starts every library, in four languages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -269,7 +270,8 @@ async fn libraries_fail_over_through_sentinel() -> Result<()> {
     let master = ("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER);
     let mut programs: Vec<_> = installed_libraries()?.into_iter().map(|library| (library, vec![master])).collect();
     programs.extend(LockLibrary::java()?.map(|library| (library, vec![master, ("LEASEHOLD_JEDIS", "1")])));
-    // Each program has a single client, which does not report the node that it is connected to.
+    // Expect holds from only one node: each program has a single client, which does not report the node that it is
+    // connected to.
     run_contention_test(programs, 1, kill_master_and_restart_all).await
 }
 

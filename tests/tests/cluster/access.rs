@@ -42,8 +42,8 @@ fn access_grant(token: &str) -> Change {
     })
 }
 
-/// A follower is paused while a token is revoked, and receives a request with that token before it has applied the
-/// revocation.
+/// A follower is paused while an access token is revoked. It then receives a request with that token before it has
+/// applied the revocation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

@@ -307,7 +307,7 @@ async fn shutdown_releases_locks_and_crash_lets_them_expire() -> Result<()> {
     Ok(())
 }
 
-/// There are more waiters than one log entry may grant. The rest must be granted by later entries.
+/// There are more waiters than a single log entry may grant the lock to. Later entries must grant it to the rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_shared_waiters_are_all_granted() -> Result<()> {
     const CLIENT_COUNT: usize = 5;

@@ -69,7 +69,7 @@ async fn client_without_discovery_uses_only_configured_endpoints() -> Result<()>
     let without_discovery = Client::connect(single_endpoint_options(&cluster, 1).without_discovery()).await?;
     let other = Client::connect(single_endpoint_options(&cluster, 1)).await?;
     let (lost, kept) = (without_discovery.lock("a").acquire().await?, other.lock("b").acquire().await?);
-    // Once the other client has discovered the nodes, this one has had time to do so too.
+    // Once `other` has discovered the nodes, `without_discovery` has had enough time to do the same.
     wait_for_known_endpoints(&other, 3).await?;
     ensure!(without_discovery.known_endpoints().len() == 1, "{:?}", without_discovery.known_endpoints());
     cluster.node_mut(1).kill()?;

@@ -13,17 +13,19 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 
-/// Much shorter than the dead leader's lease (12 s) plus an election timeout.
+/// Time allowed for a failover. Much shorter than the dead leader's lease (12 s) plus an election timeout.
 const FAST_FAILOVER_TIMEOUT: Duration = Duration::from_secs(6);
-/// Failover should be fast in every round, because followers campaign in turn and so avoid split votes.
+/// Number of leader kills. Failover should be fast each time, because followers campaign in turn and so avoid split
+/// votes.
 const ROUNDS: u32 = 6;
-/// On a busy machine, a campaign can overrun its turn and collide with the next one. The election timeout then resolves
-/// the split vote.
+/// Number of slow failovers tolerated. On a busy machine, one follower's campaign can still be running when the next
+/// follower starts its own. The election timeout then resolves the split vote.
 const SPLIT_VOTES_MAX: u32 = 1;
 /// Number of concurrent holders per follower.
 const HOLDERS_PER_FOLLOWER: usize = 32;
 
-/// The followers' connections to the leader are refused, so they wait for neither its lease nor an election timeout.
+/// The followers detect the leader's death from refused connections, so they wait for neither its lease nor an election
+/// timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leader_is_replaced_before_its_lease_expires() -> Result<()> {
     let tuning = vec!["election-min = \"10s\"".to_owned(), "election-max = \"12s\"".to_owned()];
@@ -74,8 +76,8 @@ async fn hold_and_release(mut locks: LockServiceClient<Channel>, name: String, s
     Ok(())
 }
 
-/// The leader dies after applying some releases but before responding. The followers retry them on the next leader,
-/// where the lock's most recent loss belongs to a different holder.
+/// The leader dies after applying some releases but before responding, and the followers retry them on the next leader.
+/// By then other holders have released the same shared lock, but each retry must still report success.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shared_lock_release_reports_success_across_leader_kill() -> Result<()> {
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;

@@ -13,8 +13,8 @@ use leasehold_tests::{TestRun, acquire_cluster_permit, test_seed};
 
 /// Longer than the longest TTL in the workload.
 const PAUSE_DURATION: Duration = Duration::from_millis(2_500);
-/// Bounds on the number of grants in a fault-free run. The rarest outcome, a deadlock, occurs about once per 180
-/// grants.
+/// Range for the number of grants in a fault-free run. The run must be long enough to include the rarest outcome, a
+/// deadlock, which occurs about once per 180 grants.
 const FAULT_FREE_GRANTS: Range<u64> = 200..3_000;
 
 /// Takes longer than 5 s: the workload runs across several leader kills.
@@ -122,8 +122,8 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
     for id in run.cluster.ids() {
         run.cluster.node_mut(id).start()?;
     }
-    // The TTLs start running again here. Read the locks first, because under load the nodes may need longer than the
-    // TTL to reach the same index.
+    // The TTLs start counting down again now. Read the locks before waiting for all nodes to catch up, because under
+    // load that can take longer than the TTL.
     run.cluster.wait_for_leader().await?;
     let locks = futures_util::future::try_join_all(held.iter().map(|grant| client.get(&grant.name))).await?;
     run.cluster.wait_until_all_applied().await?;

@@ -14,7 +14,8 @@ use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
 const STORE_NAME: &str = "lockstore";
-/// A follower that responds from stale state would beat the leader's next message in nearly every round.
+/// Number of repetitions. In nearly every round, the request reaches the follower before the leader's next message,
+/// which would expose a response from stale state.
 const ROUNDS: usize = 30;
 
 async fn leader_and_follower(cluster: &Cluster) -> Result<(u64, u64)> {
@@ -100,7 +101,7 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
         cluster.node_mut(follower).pause()?;
         via_follower.send(&encode_resp_command(command)).await?;
         drop(via_follower);
-        // Retry until the first hold has expired.
+        // Retry until the first grant has expired.
         let reacquire = async {
             while via_leader.call(&["SET", "k", "me", "NX", "PX", "60000"]).await? != b"+OK\r\n" {}
             anyhow::Ok(())
@@ -123,8 +124,8 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
     Ok(())
 }
 
-/// Returns `Some` once the node has closed all earlier connections to its HTTP port. The node may notice a disconnect
-/// before it starts on that connection's request.
+/// Returns `Some` once this is the only connection to the node's HTTP port. Connections are counted, not requests,
+/// because the node may notice a disconnect before it starts on that connection's request.
 async fn poll_connections_closed(http: &str) -> Option<()> {
     let mut stream = TcpStream::connect(http).await.ok()?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").await.ok()?;
@@ -133,7 +134,7 @@ async fn poll_connections_closed(http: &str) -> Option<()> {
     metrics.lines().any(|line| line == r#"leasehold_connections{door="http",api="http"} 1"#).then_some(())
 }
 
-/// Like the Redis test above, but through the Dapr API.
+/// Like `abandoned_redis_unlock_does_not_release_next_grant`, but through the Dapr API.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

@@ -23,7 +23,8 @@ impl Resolve for FixedResolver {
     }
 }
 
-/// Puts a proxy in front of each node, all on the same port.
+/// Puts a proxy in front of each node, on the same port of different IP addresses. Returns the proxies, and client
+/// options with one host name that resolves to all of them.
 async fn proxy_behind_one_hostname(cluster: &Cluster) -> Result<(Vec<Proxy>, ClientOptions)> {
     let (port, mut proxies) = (free_port()?, Vec::new());
     for (ip, target) in PROXY_IPS.into_iter().zip(cluster.endpoints()) {

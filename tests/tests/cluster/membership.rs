@@ -31,7 +31,7 @@ async fn wipe_and_rejoin(run: &mut TestRun, id: u64) -> Result<()> {
 /// Takes longer than 5 s: every node loses its data in turn, starting with the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_nodes_rejoin_under_load() -> Result<()> {
-    // Keep few enough entries that a rejoining node needs a snapshot.
+    // Retain so few log entries that a rejoining node needs a snapshot.
     let tuning = vec!["snapshot-entries = 300".into(), "keep-entries = 50".into()];
     let options = ClusterOptions { tuning, ..ClusterOptions::default() };
     let mut run = TestRun::start_with("membership", "wiped_nodes_rejoin_under_load", options).await?;
@@ -40,7 +40,8 @@ async fn wiped_nodes_rejoin_under_load() -> Result<()> {
     for id in [leader, others[0], others[1], leader] {
         wipe_and_rejoin(&mut run, id).await?;
     }
-    // C6 is not required: a snapshot may cover every acknowledged entry, leaving nothing to check in the logs.
+    // C6 is not required here: it looks for acknowledged entries in the logs, and a snapshot may have replaced all of
+    // them.
     run.finish(&[C1, C2, C3, C4, C7, C11]).await
 }
 

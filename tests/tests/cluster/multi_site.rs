@@ -75,8 +75,8 @@ async fn default_tls_cluster_bootstraps_and_fails_over_at_max_round_trip() -> Re
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_returns_to_preferred_node_except_after_manual_transfer() -> Result<()> {
-    // Use long election timeouts, because a spurious election on a busy machine would end the suspension of leader
-    // priorities.
+    // Use long election timeouts. A manual transfer suspends leader priorities, and a spurious election on a busy
+    // machine would end that suspension early.
     let tuning = vec!["election-min = \"2s\"".to_owned(), "election-max = \"3s\"".to_owned()];
     let mut cluster = Cluster::new_unstarted(&ClusterOptions { tuning, ..ClusterOptions::default() })?;
     cluster.node_mut(3).set_extra_args(&["--leader-priority", "10"]);
@@ -88,8 +88,8 @@ async fn leadership_returns_to_preferred_node_except_after_manual_transfer() -> 
     let is_suspended = |status: &StatusResponse| status.advice.contains("`leasehold cluster transfer-leader 3`");
     wait_for_status(&cluster, 1, "priorities are suspended", is_suspended).await?;
 
-    // With node 3 down, the stopping leader can only transfer to node 1. That transfer does not suspend leader
-    // priorities.
+    // With node 3 down, node 2 can only transfer leadership to node 1 when it stops. Unlike a manual transfer, this
+    // does not suspend leader priorities.
     cluster.node_mut(3).kill()?;
     let client = Client::connect(ClientOptions::new([cluster.node(2).client_address()])).await?;
     client.lock("newer-entry").acquire().await?.release().await?;

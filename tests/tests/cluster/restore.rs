@@ -87,7 +87,8 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     ensure!(readiness.starts_with("HTTP/1.1 503"), "{readiness}");
     let status = new.status(1).await.context("no status")?;
     ensure!(status.trouble.contains("the cluster was restored"), "{status:?}");
-    // Use only a running node, because the CLI reports the last error that it encountered.
+    // Pass only a running node as the endpoint. The CLI reports the last error that it encountered, which could
+    // otherwise be a connection error from node 3.
     let rejected = run_cli(&new, &["acquire", "orders", "--try", "--endpoints", &new.node(1).client_address()])?;
     let message = String::from_utf8_lossy(&rejected.stderr).into_owned();
     ensure!(rejected.status.code() == Some(EXIT_UNAVAILABLE) && message.contains("have joined: 3"), "{rejected:?}");

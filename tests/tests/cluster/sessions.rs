@@ -17,7 +17,7 @@ use tonic::transport::Endpoint;
 
 /// Number of clients that the waiters are spread across.
 const WAITING_CLIENTS: usize = 20;
-/// Long enough for ten thousand handovers on a small, busy machine.
+/// Long enough to pass the lock through ten thousand waiters on a small, busy machine.
 const ALL_GRANTS_TIMEOUT: Duration = Duration::from_secs(300);
 
 async fn connect_with_session_ttl(endpoints: Vec<String>, ttl: Duration) -> Result<Client> {
@@ -68,8 +68,8 @@ async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
     Ok(())
 }
 
-/// An acquire without a request id cannot be retried. If its wait survived, the lock would be granted to a session
-/// whose client never learns of the grant and never releases it.
+/// An acquire without a request id cannot be retried. If its wait outlived the node, the lock would be granted to a
+/// session whose client never learns of the grant and never releases it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wait_without_request_id_is_canceled_when_its_node_dies() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -166,7 +166,7 @@ async fn partitioned_client_detects_loss_before_locks_are_regranted() -> Result<
     Ok(())
 }
 
-/// Takes longer than 5 s: it runs two thousand sequential handovers.
+/// Takes longer than 5 s: two thousand waiters acquire the lock one after another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_thousand_waiters_are_granted_in_fifo_order() -> Result<()> {
     check_fifo_grants(2_000).await

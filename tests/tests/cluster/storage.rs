@@ -45,8 +45,8 @@ async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<(
     run.finish(&[C1, C2, C4, C6, C7, C11]).await
 }
 
-/// If a run ends right at a snapshot, the logs have no entries for the checker. That normally happens in one run in a
-/// hundred; these settings make it two in three.
+/// If a run ends right after a snapshot, the logs contain no entries for the checker to replay. That normally happens
+/// in one run in a hundred; with these settings it happens in two runs out of three.
 ///
 /// Takes longer than 5 s: the workload must write enough for a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,5 @@
-//! Checks that ARCHITECTURE.md mentions every crate, and that the directories it mentions exist. `citations` checks the
-//! files that it mentions.
+//! Checks that ARCHITECTURE.md mentions every crate, and that the directories it mentions exist. The files it mentions
+//! are checked in `citations.rs`.
 
 use anyhow::Result;
 

@@ -8,12 +8,13 @@ use crate::ensure_no_problems;
 use crate::page::{comment_lines, identifiers};
 use crate::repository::{CHECKOUT, Repository};
 
-/// Prefixes of private paths and private document names.
+/// Prefixes of paths and document names that exist only on a developer's machine and must not be cited.
 const PRIVATE_PREFIXES: [&str; 4] = ["/home/", "/root/", "/work/", "DESIGN"];
 
 /// A name with one of these extensions is assumed to be a file in this repository.
 const REPO_ONLY_EXTENSIONS: [&str; 2] = ["md", "rs"];
-/// Extensions that users' own files also have. These imply a repository file only if the path includes a directory.
+/// Extensions that may also appear in examples of a user's own files. A name with one of them counts as a repository
+/// file only if it includes a directory.
 const AMBIGUOUS_EXTENSIONS: [&str; 5] = ["patch", "proto", "py", "sh", "toml"];
 
 /// Returns the ids of the rules in RULES.md and the invariants in docs/correctness.md.

@@ -13,8 +13,8 @@ const EXPLANATIONS_PATH: &str = "crates/frontend/src/error/reasons.txt";
 const GRPC_STATUS_PATH: &str = "crates/frontend/src/error/status.rs";
 /// The source file that maps HTTP-only errors to status codes.
 const HTTP_STATUS_PATH: &str = "crates/frontend/src/http/v1/error.rs";
-/// Middleware passes these reasons to `forbidden_response` in [`HTTP_STATUS_PATH`], which uses the same status for all
-/// of them.
+/// Error reasons that middleware passes to `forbidden_response` in [`HTTP_STATUS_PATH`]. That function responds with
+/// 403 for all of them.
 const HTTP_403_REASONS: [&str; 2] = ["FOREIGN_PAGE", "ONLY_TLS"];
 
 /// Extracts the error reasons from `source`. Each is paired with the status code on its own line, or else with the next

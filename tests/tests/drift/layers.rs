@@ -1,4 +1,5 @@
-//! The top-level modules of `consensus` and `frontend` are layers: each imports only from earlier rows of its table.
+//! Checks the layering of the top-level modules of `consensus` and `frontend`: a module may import only from earlier
+//! rows of its crate's table below.
 
 use anyhow::Result;
 

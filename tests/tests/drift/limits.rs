@@ -15,8 +15,8 @@ const OPTIONS_PATH: &str = "crates/frontend/src/options/mod.rs";
 const QUOTAS_PATH: &str = "crates/frontend/src/calls/quotas.rs";
 const CALL_LIMITS_PATH: &str = "crates/frontend/src/accept/call_limits.rs";
 
-/// Limits whose name in errors matches neither a field of [`FrontendOptions`] nor a constant. Each entry gives that
-/// name, and the file and constant that define the value.
+/// Limits whose name in errors matches neither a field of [`FrontendOptions`] nor a constant. Each entry is (name in
+/// errors, source file, constant that defines the value).
 const ALIASED_LIMITS: &[(&str, &str, &str)] = &[
     ("cluster_leases_max", LIMITS_PATH, "LEASES_MAX"),
     ("connection_streams_max", CALL_LIMITS_PATH, "STREAMS_MAX"),
@@ -24,8 +24,7 @@ const ALIASED_LIMITS: &[(&str, &str, &str)] = &[
     ("expensive_scripts_max", "crates/frontend/src/redis/server.rs", "EXPENSIVE_SCRIPTS_PER_SECOND"),
 ];
 
-/// Limits that are not named in errors. Each entry gives a description, and the file and constant that define the
-/// value.
+/// Limits that are not named in errors. Each entry is (description, source file, constant that defines the value).
 const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
     ("Duration of a call", LIMITS_PATH, "CALL_MS_MAX"),
     ("Length of a namespace name", LIMITS_PATH, "NAMESPACE_BYTES_MAX"),

@@ -23,7 +23,7 @@ pub(crate) const CASES: &[(&str, u64, u64)] = &[
     ("identity::create::after", 2, 0),
     ("log::create::before", 1, 0),
     ("log::create::after", 2, 0),
-    // The log directory and the file that identifies it.
+    // The second hit of each occurs while the node creates the log directory and the file that identifies it.
     ("folder::sync::before", 1, 1),
     ("record::create::before", 2, 1),
     ("record::rename::before", 1, 1),
@@ -104,8 +104,8 @@ async fn survives_faults_in_new_cluster_even_cases() -> Result<()> {
     run_alternate_cases(1).await
 }
 
-/// Failpoints hit while restoring a cluster, each with the number of hits to skip. The membership entry and the new
-/// leader's entry are applied first.
+/// Failpoints hit while restoring a cluster, each with the number of hits to skip. The `apply` cases skip two entries
+/// that precede the restore: the membership entry and the new leader's first entry.
 const RESTORE_CASES: [(&str, u64); 6] = [
     ("formation::initialize::before", 0),
     ("formation::initialize::after", 0),

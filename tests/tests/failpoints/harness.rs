@@ -14,9 +14,9 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The number of clusters that a small machine can run concurrently.
+/// Maximum number of concurrent clusters, chosen to suit a small machine.
 const CONCURRENT_CLUSTERS: usize = 2;
-/// A node has survived an injected error once it has applied this many more entries.
+/// Number of further entries that a node must apply to count as having survived an injected error.
 const ENTRIES_AFTER_ERROR: u64 = 20;
 /// Exit code of a node that hit a fatal error.
 pub(crate) const EXIT_INTERNAL: i32 = 70;
@@ -58,7 +58,7 @@ pub(crate) fn is_full_sweep() -> bool {
     std::env::var("LEASEHOLD_SWEEP").is_ok_and(|sweep| sweep == "full")
 }
 
-/// Returns whether `point` supports injecting an error.
+/// Returns whether an error can be injected at `point`.
 pub(crate) fn can_return_error(point: &str) -> bool {
     POINTS.iter().any(|known| known.name == point && matches!(known.kind, Kind::Fallible | Kind::FallibleSkippable))
 }

@@ -72,7 +72,7 @@ impl Harness {
         Ok(())
     }
 
-    /// Kills a follower whose snapshot contains entries that were never written to its log.
+    /// Kills a follower whose snapshot covers entries that were never written to its log. Returns its node number.
     async fn kill_with_snapshot_ahead_of_log(&mut self) -> Result<u64> {
         let victim = self.random_follower().await?;
         let failpoints = self.failpoints(victim);

@@ -5,7 +5,7 @@ use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
 
 use super::harness::{FailpointEffect, Harness, frequent_snapshot_options, report_failpoint};
 
-/// Number of log entries retained before a snapshot. Small enough that a wiped node needs a snapshot.
+/// Number of entries kept in the log although a snapshot covers them. Small enough that a wiped node needs a snapshot.
 const KEEP_ENTRIES: u64 = 50;
 
 /// Failpoints on the joining node.

@@ -6,10 +6,10 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 
 use super::harness::{Harness, choose_effects, frequent_snapshot_options, report_failpoint};
 
-/// Number of log entries retained before a snapshot.
+/// Number of entries kept in the log although a snapshot covers them.
 const KEEP_ENTRIES: u64 = 5;
-/// A node that lags by this many entries needs entries that the next purge removes. The value exceeds the snapshot
-/// interval plus the retained entries.
+/// A lag, in log entries, at which the next purge removes entries that the follower still needs. It exceeds the
+/// snapshot interval plus `KEEP_ENTRIES`.
 const LAG_ENTRIES: u64 = 80;
 
 pub(crate) const RECEIVE_CASES: [&str; 16] = [

@@ -96,7 +96,7 @@ fn helm_chart_is_valid_and_renders_committed_manifest() -> Result<()> {
     Ok(())
 }
 
-/// Kubernetes and Docker look up the image by this tag.
+/// Kubernetes and Docker look up the image by its tag, so every deployment file must name the current version.
 #[test]
 fn image_tags_match_crate_version() -> Result<()> {
     let image = concat!("leasehold:", env!("CARGO_PKG_VERSION"));
@@ -112,7 +112,8 @@ fn image_tags_match_crate_version() -> Result<()> {
     Ok(())
 }
 
-/// Three concurrent builds of the same image need three times the memory and can fail.
+/// If each of the three services built the image, the concurrent builds would need three times the memory and could
+/// fail.
 #[test]
 fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
     let text = fs::read_to_string(repo_root().join("deploy/container/compose.yaml"))?;

@@ -10,7 +10,7 @@ use leasehold_testkit::clients::tools;
 use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_tests::{lock_default_ports, transcript::IdMap};
 
-/// The ports used in the documentation, with the labels under which `leasehold dev` prints its own.
+/// The ports used in the documentation, each with the label under which `leasehold dev` prints the actual port.
 const DOCUMENTED_PORTS: [(&str, &str); 3] = [("7400", "gRPC"), ("7402", "HTTP"), ("7403", "Redis")];
 
 /// The hosts used in the documentation. All of them map to the single dev node.

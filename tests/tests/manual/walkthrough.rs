@@ -17,7 +17,7 @@ use leasehold_tests::acquire_cluster_permit;
 use leasehold_tests::transcript::{Block, IdMap, Terminal, parse_blocks};
 use tempfile::TempDir;
 
-/// Time allowed for retrying an `sh again` block.
+/// Time allowed for retrying a code block marked `sh again`, which is rerun until its output matches.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 /// A shorter retry timeout for updating a page, whose expected output may still be wrong.
 const RETRY_TIMEOUT_WHEN_UPDATING: Duration = Duration::from_secs(3);

@@ -23,7 +23,7 @@ use crate::options::{self, CLIENTS_MAX, CONNECTIONS_MAX, parse_seconds, parse_wa
 mod ratios;
 mod report;
 
-/// Duration of one trial of a connection count.
+/// Duration of a trial: a short run that measures the throughput with one of the `--connections` values.
 const TRIAL_DURATION: Duration = Duration::from_secs(1);
 const TRIAL_WARM_UP: Duration = Duration::from_millis(500);
 /// Number of trials per connection count. The trials are spread over time because machine speed fluctuates.

@@ -1,4 +1,5 @@
-//! Client state for the other systems. These clients run the same closed loop as the Leasehold clients.
+//! Protocol-independent client state, used by all drivers except those for Leasehold's native gRPC API. A client runs
+//! the same closed loop as in `load`: it sends its next request when the previous one completes.
 
 use std::sync::Arc;
 
@@ -57,7 +58,7 @@ pub(crate) struct ClientState {
     job_state: Arc<JobState>,
     pub(crate) lock_name: String,
     contended_lock_index: Option<usize>,
-    /// When the current request was first sent.
+    /// When the current request was first sent. Retries do not reset it.
     sent_at: Moment,
 }
 

@@ -1,5 +1,5 @@
-//! Measures the upper bound imposed by the disk: three writers each append to and sync their own file. The logs of
-//! three nodes put the same load on the disk when they serve a single client.
+//! Measures the highest throughput that the disk allows: three writers each append to and sync their own file. The logs
+//! of three nodes put the same load on the disk when they serve a single client.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -96,7 +96,8 @@ struct KeyRequest {
     key: Vec<u8>,
 }
 
-/// An `EQUAL` comparison on etcd's `CREATE` target: the key's create revision, which is 0 if the key does not exist.
+/// A transaction condition. Used only to check that a key's create revision is 0, which means that the key does not
+/// exist.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Compare {
     #[prost(int32, tag = "1")]
@@ -313,7 +314,8 @@ mod tests {
 
     use super::*;
 
-    /// etcd's own client sends the same bytes. Revision 0 is encoded even though it is the default value.
+    /// The expected bytes are those that etcd's own client sends. Revision 0 is encoded even though it is the default
+    /// value.
     #[test]
     fn compare_encodes_zero_create_revision_explicitly() {
         let operand = Some(CompareOperand::CreateRevision(0));

@@ -73,8 +73,8 @@ impl HttpApi {
     }
 }
 
-/// Returns an id that is unique within the benchmark. Relies on the lock names of a connection ending in distinct
-/// numbers.
+/// Returns the id of hold `number` on `lock`. The id is unique within the benchmark, provided that the lock names on a
+/// connection end in distinct numbers.
 fn hold_id(id_prefix: u64, lock: &str, number: u64) -> String {
     let client_index: u64 = lock.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
     format!("{id_prefix:016x}{client_index:08x}{number:08x}")

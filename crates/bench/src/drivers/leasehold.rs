@@ -17,7 +17,7 @@ use crate::load::{self, RunPlan, connection, local_cluster};
 
 pub(crate) struct Leasehold {
     cluster: LocalCluster,
-    /// `None` if TLS is disabled.
+    /// The cluster secret, or `None` if TLS is disabled.
     secret: Option<TemporarySecret>,
 }
 

@@ -1,4 +1,5 @@
-//! Driver for the no-op gRPC server (`noop_server.rs`), which gives the upper bound for any service that uses unary calls.
+//! Driver for the no-op gRPC server (`noop_server.rs`). Its throughput is an upper bound for any service that uses
+//! unary calls.
 
 use std::path::Path;
 

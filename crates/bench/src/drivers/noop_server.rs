@@ -1,5 +1,6 @@
 //! A gRPC server that responds to acquires and releases immediately, with no log, state or validation. It isolates the
-//! cost of unary calls with these messages, which is an upper bound on the throughput of any real service.
+//! cost of the unary calls themselves, so its throughput is an upper bound for any real service that uses the same
+//! messages.
 
 use std::net::SocketAddr;
 use std::pin::Pin;

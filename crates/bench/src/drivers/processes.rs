@@ -35,7 +35,7 @@ impl ChildProcesses {
         let log_path = dir.join(format!("{name}.log"));
         let file = File::create(&log_path).map_err(to_failure)?;
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(to_failure)?).stderr(file);
-        // Environment variables for these systems are meant for the operator's own instances.
+        // Do not pass on variables such as `ETCD_*`: they are meant for the user's own instances of these systems.
         let should_remove =
             |name: &OsString| ENV_PREFIXES_TO_REMOVE.iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
         std::env::vars_os().map(|(name, _)| name).filter(should_remove).for_each(|name| {
@@ -84,7 +84,7 @@ impl ChildProcesses {
     /// Kills all processes and waits for them to exit.
     pub(crate) async fn kill_all(&mut self) {
         for mut process in self.0.drain(..) {
-            // Fails if the process has already exited.
+            // `kill` fails if the process has already exited, which is harmless.
             let _ = process.child.kill().await;
         }
     }

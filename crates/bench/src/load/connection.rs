@@ -14,7 +14,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::schedule::with_timeout;
 
-/// Large enough for the response to a renewal of many sessions.
+/// Maximum size of a response message. Large enough for the response to a renewal of many sessions.
 const DECODE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of operations per message. The client library uses the same limit.
 const MESSAGE_OPERATIONS_MAX: usize = 256;

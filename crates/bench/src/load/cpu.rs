@@ -6,7 +6,8 @@ use leasehold_client::clock::Moment;
 
 use super::schedule::{Schedule, sleep_until};
 
-/// The unit in which Linux reports CPU time on every architecture that Leasehold supports.
+/// Clock ticks per second (`USER_HZ`), the unit in which Linux reports CPU time. The value is the same on every
+/// architecture that Leasehold supports.
 const TICKS_PER_SECOND: u64 = 100;
 /// Interval between checks for an early stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

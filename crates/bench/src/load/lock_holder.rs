@@ -1,4 +1,4 @@
-//! The client that holds the locks that the other clients try-lock.
+//! A client that holds a set of locks for the whole run, so that the other clients' try-locks on them are denied.
 
 use std::sync::Arc;
 

@@ -39,11 +39,12 @@ use stats::Stats;
 use virtual_client::{ACQUIRE_WAIT_MS, Phase, VirtualClient};
 use worker::{ContendedLock, RunState, Worker, WorkerMode};
 
-/// Timeout for the prepare and cleanup phases, excluding the time allowed for extra locks.
+/// Timeout for the prepare and cleanup phases. It is extended by `preload_timeout` if locks are preloaded.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Assumed rate at which extra locks are acquired or released. Used to extend the phase timeout.
+/// Assumed rate at which preloaded locks (`--held`) are acquired or released. Used to extend the phase timeout.
 const PRELOAD_LOCKS_PER_SECOND: usize = 1_000;
-/// Time allowed for in-flight operations to finish at the end of a run, in addition to the longest wait.
+/// Time allowed for in-flight operations to finish at the end of a run, in addition to the longest time that an acquire
+/// may wait.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Added to the run's duration to get a session TTL that needs no renewal.
 const SESSION_TTL_MARGIN: Duration = Duration::from_secs(300);
@@ -89,9 +90,9 @@ impl Workload {
 pub(crate) struct RunPlan {
     pub(crate) workload: Workload,
     pub(crate) clients: usize,
-    /// Number of extra locks held throughout the run.
+    /// Number of locks that are acquired before the run and held throughout it (`--held`).
     pub(crate) preload_locks: usize,
-    /// When the extra locks expire, measured from the start of the run.
+    /// Time from the start of the run until the preloaded locks expire.
     pub(crate) preload_ttl: Option<Duration>,
     pub(crate) connections: usize,
     pub(crate) addresses: Vec<String>,
@@ -141,7 +142,7 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
     Ok(RunResult { stats, leader_cpu_percent })
 }
 
-/// Returns the time allowed for acquiring or releasing the extra locks.
+/// Returns the time allowed for acquiring or releasing the preloaded locks.
 fn preload_timeout(plan: &RunPlan) -> Duration {
     Duration::from_secs((plan.preload_locks / PRELOAD_LOCKS_PER_SECOND) as u64)
 }

@@ -46,11 +46,11 @@ struct Panel {
 enum Scale {
     /// Linear, from zero to this value.
     Linear(f64),
-    /// Logarithmic, between these two powers of ten.
+    /// Logarithmic. The fields are the base-10 exponents of the lowest and highest value.
     Log10(i32, i32),
 }
 
-/// Lower latencies are clamped to this value.
+/// Lowest latency that is plotted. Smaller values are clamped to it.
 const LATENCY_MS_MIN: f64 = 0.01;
 
 fn max_coordinate(series: &[Series], value: fn(&(f64, f64)) -> f64) -> f64 {

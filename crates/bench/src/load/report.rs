@@ -47,7 +47,7 @@ struct ReportJson<'a> {
     transport: &'a str,
     callers: usize,
     connections: usize,
-    /// Number of extra locks held during the run.
+    /// Number of locks preloaded with `--held`.
     held: usize,
     endpoints: &'a [String],
     seconds: f64,

@@ -9,7 +9,7 @@ use leasehold_client::clock::Moment;
 
 /// Width of the time buckets in which completed work is counted.
 pub(crate) const BUCKET_WIDTH: Duration = Duration::from_millis(100);
-/// Higher latencies are clamped to this value.
+/// Highest latency that is recorded, in microseconds. Larger values are clamped to it.
 const LATENCY_US_MAX: u64 = 600_000_000;
 /// Precision of the latency histograms.
 const SIGNIFICANT_DIGITS: u8 = 3;

@@ -15,7 +15,7 @@ use super::stats::Stats;
 
 /// Delay before retrying after a failure.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// Maximum wait per attempt. This is the default limit of a namespace.
+/// Maximum time that one acquire attempt waits in the queue. Equals the default limit of a namespace.
 pub(crate) const ACQUIRE_WAIT_MS: u64 = 30_000;
 /// The owner name that other clients see on the benchmark's locks.
 pub(crate) const OWNER: &str = "leasehold bench";
@@ -62,8 +62,7 @@ pub(crate) trait VirtualClient: Send {
     fn step(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step;
 }
 
-/// Generates request ids for one client. Each virtual client acts as a separate client instance with one request in
-/// flight, so its lowest unanswered counter is always that of the current request.
+/// Generates request ids for one virtual client. Each virtual client has its own client id.
 #[derive(Debug)]
 pub(crate) struct RequestIdGenerator {
     client_id: u64,
@@ -86,7 +85,8 @@ impl RequestIdGenerator {
     pub(crate) fn next_attempt(&mut self, acquire: AcquireRequest) -> Operation {
         self.attempt += 1;
         let request_id = Some(RequestId { client: self.client_id, counter: self.counter });
-        // The client libraries set this too. Otherwise, nodes would retain every request for a minute.
+        // Only one request is in flight, so all requests with lower counters have completed. Without this field, nodes
+        // would retain every request for a minute. The client libraries set it too.
         let lowest_unanswered = self.counter;
         Operation::Acquire(AcquireRequest { request_id, attempt: self.attempt, lowest_unanswered, ..acquire })
     }

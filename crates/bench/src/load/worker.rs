@@ -46,9 +46,9 @@ pub(crate) struct RunState {
     pub(crate) contended_locks: Vec<ContendedLock>,
     /// Locks that stay held throughout the run.
     pub(crate) held_locks: Vec<String>,
-    /// The reference point for shared timestamps.
+    /// The instant from which `ContendedLock` measures its timestamps.
     pub(crate) time_origin: Moment,
-    /// Number of clients that are still opening sessions or acquiring extra locks.
+    /// Number of clients that are still opening sessions or preloading locks.
     pub(crate) clients_preparing: AtomicUsize,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct RunState {
 #[derive(Debug)]
 pub(crate) struct ContendedLock {
     pub(crate) name: String,
-    /// When the last release was sent, in nanoseconds since the origin, or 0 if there has been none.
+    /// When the last release was sent, in nanoseconds since `RunState::time_origin`, or 0 if there has been none.
     last_release_ns: AtomicU64,
 }
 

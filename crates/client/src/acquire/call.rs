@@ -20,10 +20,12 @@ use crate::wire::stream::{Stream, StreamError};
 
 /// The longest that one attempt waits in the queue (the cluster's `wait_max`; RULES.md, M14).
 const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(30);
-/// A longer wait sends its next attempt after this interval, while the request still has its queue position (M15).
+/// The interval at which a long wait is refreshed by sending a new attempt. Shorter than `ATTEMPT_WAIT_MAX`, so that
+/// the request keeps its queue position (M15).
 const WAIT_REFRESH_INTERVAL: Duration = Duration::from_secs(20);
-/// The minimum time that the cluster gets to return a first result, because the caller's wait limit applies only to
-/// queueing. Covers a commit between distant sites, or failover from a hung node.
+/// The minimum time to wait for the first response. It applies even if the caller's timeout is shorter, because that
+/// timeout limits only the time spent in the queue. Covers a commit between distant sites, or failover from a hung
+/// node.
 const FIRST_RESULT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long past the caller's deadline to wait for the node to report the timeout. After that, the client cancels the
 /// request.
@@ -31,18 +33,18 @@ const WAIT_TIMEOUT_SLACK: Duration = Duration::from_millis(100);
 /// How long to wait for the response to a cancellation before reporting an unknown outcome. A commit between distant
 /// sites takes up to a second, and the cancellation may need two attempts.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
-/// An attempt that was in flight for this long before its stream broke resets the retry state, because the node must
-/// have been responding to pings.
+/// How long an attempt must have been in flight for a broken stream to reset the retry state. If the stream lasted this
+/// long, the node must have been responding to pings.
 const RETRY_RESET_AFTER_DISCONNECT: Duration = Duration::from_secs(3);
-/// Like `RETRY_RESET_AFTER_DISCONNECT`, but for an attempt that failed as unavailable. Longer than a node without a
-/// leader holds a request.
+/// Like `RETRY_RESET_AFTER_DISCONNECT`, but for an attempt that failed with `Unavailable`. Exceeds the time for which a
+/// leaderless node delays a request before failing it.
 const RETRY_RESET_AFTER_UNAVAILABLE: Duration = Duration::from_secs(10);
 /// Reasons of an `Unavailable` error that guarantee that the request never reached the log. With any other reason the
 /// request may still be queued: a node that shuts down or loses its leader fails its pending waits without dequeuing
 /// them.
 const NOT_PROPOSED_REASONS: [&str; 5] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_READY", "NOT_FOUNDED"];
 
-/// The outcome of one request id.
+/// The outcome of all attempts sent under one request id.
 pub(crate) enum RequestOutcome {
     Granted(Granted),
     /// A response other than a grant.
@@ -63,7 +65,7 @@ pub(crate) struct AcquireCall<'a> {
     /// Whether any attempt has been sent, under any request id.
     has_sent_attempt: bool,
     retry_state: RetryState,
-    /// The start of the current run of failed attempts. A wait survives an outage of up to `call_timeout`.
+    /// When the current series of failed attempts began. A wait survives an outage of up to `call_timeout`.
     outage_started_at: Moment,
 }
 
@@ -117,8 +119,8 @@ impl<'a> AcquireCall<'a> {
             let operation = request.next_attempt(self.spec, wait_ms);
             self.has_sent_attempt = true;
             let timeout = self.attempt_timeout(sent, resend_timeout);
-            // Pass the timeout to the node, so that it fails the attempt before the client retries elsewhere and the
-            // outcome stays known.
+            // Pass the timeout to the node, so that the node fails the attempt before the client retries elsewhere. The
+            // client then receives a definite error instead of being left with an unknown outcome.
             let timeout_ms = match self.wait {
                 Wait::Try => ceil_millis(timeout),
                 _ => ceil_millis(self.outage_deadline().since(sent)),
@@ -201,7 +203,8 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Updates the start of the outage after a failed attempt.
+    /// Updates `outage_started_at` after a failed attempt. If the attempt was in flight for at least `reset_threshold`,
+    /// also resets the retry state.
     fn record_failure(&mut self, sent: Moment, reset_threshold: Duration) {
         let now = self.inner.clock.now();
         if self.wait == Wait::Try {
@@ -256,7 +259,8 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Cancels the request after the caller's deadline has passed. A conversion that was already granted is kept.
+    /// Cancels the request after the caller's deadline has passed. If the request is a conversion (an upgrade or
+    /// downgrade) that was already granted, the new grant is kept and returned.
     pub(crate) async fn cancel_after_timeout(&self, request: AcquireHandle) -> Result<AcquireOutcome, Error> {
         let sent = request.first_sent_at();
         let unconfirmed = |error| follow_up_error("could not confirm that the wait was cancelled", &error);
@@ -290,8 +294,9 @@ impl<'a> AcquireCall<'a> {
         let mut ttl = Duration::from_millis(granted.ttl_ms);
         let sent = request.first_sent_at().unwrap_or_else(|| inner.clock.now());
         let mut deadline = sent.after(inner.options.minus_drift(ttl));
-        // For a grant that ended a wait, no deadline can be derived from the send time. A grant whose response was slow
-        // may have too little TTL left.
+        // The local deadline is measured from the first attempt, so a slow response may leave too little of the TTL.
+        // For a grant that was made after queueing, the send time gives no usable deadline at all, and the node sets
+        // `confirm`. In both cases, renew the lease first.
         let needs_renewal = match self.spec.lease {
             LeaseSpec::OwnLease { ttl_ms } => inner.time_until(deadline) < Duration::from_millis(ttl_ms) / 2,
             LeaseSpec::Session(_) | LeaseSpec::Convert(_) => false,

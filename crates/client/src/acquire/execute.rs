@@ -12,8 +12,8 @@ use crate::lease::in_flight_releases::any_holder_has_token;
 use crate::lease::inner::ClientInner;
 use crate::runtime::with_timeout;
 
-/// How long to wait for dropped guards to be released and dropped requests to be cancelled. A deadlock or held result
-/// that they may have caused is returned only after this wait.
+/// Maximum wait for this client's background releases and cancellations before retrying an acquire whose `Deadlock` or
+/// `Held` outcome they may resolve.
 const CLEANUP_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the deadline of a wait that starts now, if it has one.
@@ -24,8 +24,8 @@ pub(crate) fn deadline_for_wait(inner: &ClientInner, wait: Wait) -> Option<Momen
     }
 }
 
-/// Waits for this client's pending background releases of the locks in `spec`. This is not queueing, so it is limited
-/// by `call_timeout` rather than by the caller's wait.
+/// Waits for this client's pending background releases of the locks in `spec`. The wait is limited by `call_timeout`,
+/// because the caller's timeout applies only to time spent in a lock's queue.
 async fn wait_for_background_releases(inner: &ClientInner, spec: &AcquireSpec) -> Result<(), Error> {
     let Some(released) = inner.background_releases.completion_future(&spec.locks) else { return Ok(()) };
     let timeout = inner.options.call_timeout;
@@ -37,8 +37,9 @@ async fn wait_for_background_releases(inner: &ClientInner, spec: &AcquireSpec) -
     })
 }
 
-/// Acquires `spec`, retrying under a new request id if a grant ends before it can be used. `cancel_tx` reports the
-/// outcome of a conversion whose future is dropped.
+/// Acquires `spec`, retrying under a new request id if a grant ends before it can be used. If the request is a
+/// conversion (an upgrade or downgrade) and the future is dropped, the outcome of its cancellation is sent to
+/// `cancel_tx`.
 pub(crate) async fn execute_acquire(
     inner: &Arc<ClientInner>,
     spec: &AcquireSpec,
@@ -81,7 +82,8 @@ pub(crate) async fn execute_acquire(
                     return Ok(AcquireOutcome::TimedOut);
                 }
             }
-            // The holder is one of this client's dropped guards, and this request overtook its release.
+            // The holder is a guard that this client has dropped, and this request reached the cluster before the
+            // guard's release did.
             AcquireOutcome::Held(held) if any_holder_has_token(&held.holders, &releasing) => {
                 retried = true;
                 with_timeout(CLEANUP_WAIT_MAX, inner.in_flight_releases.wait_until_released(&held.holders)).await;

@@ -40,7 +40,7 @@ pub(crate) enum LeaseSpec {
         ttl_ms: u64,
     },
     Session(SessionId),
-    /// The lease of the grant being converted.
+    /// The request upgrades or downgrades the grant with this token, and keeps that grant's lease.
     Convert(Token),
 }
 
@@ -69,7 +69,7 @@ impl AcquireSpec {
 /// How long to wait for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wait {
-    /// Do not wait: "held" is a normal result.
+    /// Do not wait. If the lock is held, that is reported as a normal result, not as an error.
     Try,
     /// Wait in the lock's queue for at most this long.
     For(Duration),
@@ -83,7 +83,8 @@ pub(crate) enum AcquireOutcome {
     Held(HeldInfo),
     TimedOut,
     Deadlock(Deadlock),
-    /// Either the grant to be converted or its replacement has ended. Returned to the caller only for a conversion.
+    /// The grant ended before it could be used. For a conversion, this may be the old grant or the new one. Only
+    /// conversions return this outcome to the caller; other acquires are retried.
     GrantEnded(v1::LossReason),
 }
 
@@ -96,8 +97,8 @@ pub(crate) enum CancelOutcome {
     AlreadyConverted(Token),
 }
 
-/// The state of a conversion whose future was dropped. The lock stays held in every case, but its token depends on the
-/// outcome.
+/// Progress of the background cancellation of a conversion (an upgrade or downgrade) whose future was dropped. The lock
+/// stays held in every case, but its token depends on the outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CancelState {
     /// No cancellation is in flight.
@@ -109,7 +110,8 @@ pub(crate) enum CancelState {
 /// Publishes the state of a dropped conversion. The cancellation is retried as long as there is a receiver.
 pub(crate) type CancelStateSender = Arc<watch::Sender<CancelState>>;
 
-/// An allocated request id. Dropping it before it is completed cancels the request, including any grant.
+/// A handle to one acquire request, which owns its request id. Dropping the handle without calling `complete` cancels
+/// the request and releases any grant.
 #[derive(Debug)]
 pub(crate) struct AcquireHandle {
     inner: Arc<ClientInner>,
@@ -221,8 +223,8 @@ impl Drop for AcquireHandle {
                 }
             };
             with_timeout(CLEANUP_TOTAL_TIMEOUT, retry_loop).await;
-            // Once the low-water mark has moved past this id, the cluster rejects any of its attempts that are still in
-            // flight.
+            // This lets `lowest_unanswered` advance past this request. The cluster then rejects any attempts of the
+            // request that are still in flight.
             inner.request_ids.mark_completed(counter);
         });
     }

@@ -13,7 +13,8 @@ use crate::options::ClientOptions;
 const PAGE_SIZE: u32 = 1_000;
 
 /// Returns the principals that have a token or a configured password, ordered by name, and the activity of anonymous
-/// clients. Endpoints are tried in turn until one responds, and that node reports only its own anonymous calls.
+/// clients. Endpoints are tried in turn until one responds. The anonymous activity covers only the calls made to that
+/// node.
 pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error> {
     let mut all = ListAccessResponse::default();
     loop {

@@ -21,7 +21,7 @@ use crate::wire::transport::{self, RpcResult};
 
 /// How long to wait for a response that reports a leader, after one node has responded without one.
 const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// A backup of 10,000 namespaces that each override every limit is about 5 MB.
+/// Maximum size of a backup response. A backup of 10,000 namespaces that each override every limit is about 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
 type ClusterClient = ClusterServiceClient<AuthChannel>;
@@ -95,8 +95,8 @@ pub async fn limits(options: &ClientOptions, namespace: Option<&str>) -> Result<
     call_cluster_service(options, CallKind::Read, call).await
 }
 
-/// Changes limits of a namespace, or those shared by all namespaces. Other limits are unchanged. Requires format level
-/// 3.
+/// Changes the limits of a namespace or, without a namespace, the limits shared by all namespaces. Limits that are not
+/// in `changes` keep their values. Requires format level 3.
 pub async fn set_limits(
     options: &ClientOptions,
     namespace: Option<&str>,

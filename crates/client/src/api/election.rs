@@ -15,7 +15,8 @@ use crate::ids::{LeaseId, Token};
 use crate::loss::Loss;
 use crate::types::{Released, ValueSet};
 
-/// The maximum number of attempts to replace a value that another process with the same token is changing concurrently.
+/// The maximum number of attempts that `proclaim` makes. An attempt fails if another process with the same token has
+/// changed the value concurrently.
 const PROCLAIM_ATTEMPTS_MAX: u32 = 8;
 
 /// An election; see [`Client::election`]. Candidates queue for the lock of the same name, so they become leader in

@@ -132,8 +132,8 @@ impl<M> Guard<M> {
     /// Releases the lock without waiting for the response. The release is retried until the cluster confirms it or the
     /// lease ends.
     ///
-    /// Unlike after dropping the guard, this client's next acquire of the lock is sent only after that. It fails with
-    /// [`Error::Unavailable`] if the release is still pending after `call_timeout`.
+    /// Unlike dropping the guard, this makes the client's next acquire of the lock wait for the release to finish. That
+    /// acquire fails with [`Error::Unavailable`] if the release is still pending after `call_timeout`.
     ///
     /// Before the runtime ends, flush pending releases with [`Client::shutdown`](crate::Client::shutdown) or
     /// [`Client::settle`](crate::Client::settle).

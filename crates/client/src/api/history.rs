@@ -7,8 +7,9 @@ use super::cluster::{CallKind, call_with_failover};
 use crate::error::Error;
 use crate::options::ClientOptions;
 
-/// Returns the current and recent holders of the lock `name`: at most `limit` entries, up to 1,000. The first endpoint
-/// that responds builds them from the events that it keeps in memory. Older nodes do not support this call.
+/// Returns the current and recent holders of the lock `name`. Returns at most `limit` entries, and never more than
+/// 1,000. The first node that responds builds the history from the events that it keeps in memory. Older nodes do not
+/// support this call.
 pub async fn history(options: &ClientOptions, name: &str, limit: u32) -> Result<HistoryResponse, Error> {
     let request = HistoryRequest { namespace: options.namespace.clone(), name: name.to_owned(), limit };
     let call = |channel| async { LockServiceClient::new(channel).history(request.clone()).await };

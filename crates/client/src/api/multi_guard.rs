@@ -74,8 +74,9 @@ impl MultiGuard {
         self.core.grants.lost_locks(&self.core.inner.clock)
     }
 
-    /// Waits until any lock is lost, and returns the reason; [`MultiGuard::lost_locks`] lists which. For locks with
-    /// their own lease, a release by another client (by token) is detected within a third of the TTL.
+    /// Waits until any lock is lost, and returns the reason. [`MultiGuard::lost_locks`] lists the lost locks. If the
+    /// locks have their own lease and another client releases one of them by its token, the loss is detected within a
+    /// third of the TTL.
     pub async fn lost(&self) -> Loss {
         self.core.grants.wait_until_lost().await
     }

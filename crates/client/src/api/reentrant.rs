@@ -123,7 +123,7 @@ fn try_reenter(slot: &Weak<SharedGuard>) -> Option<ReentrantGuard> {
     guard.is_held().then_some(guard)
 }
 
-/// One of a holder's guards on a reentrant lock. The documentation of [`Guard`] applies to all of them.
+/// A guard for one acquisition of a reentrant lock. The holder may have several at a time. Dereferences to [`Guard`].
 #[must_use = "dropping the holder's last guard releases the lock"]
 pub struct ReentrantGuard {
     shared_guard: Arc<SharedGuard>,

@@ -31,8 +31,8 @@ pub(crate) struct GuardCore {
 
 #[derive(Debug, Clone)]
 enum LeaseHandle {
-    /// The lease's key in the renewer, and the token that stops `monitor_grants`, which runs only if the lease has
-    /// several locks.
+    /// A lease created by this acquire: its key in the renewer, and the token that stops `monitor_grants`. That task
+    /// runs only if the lease has several locks.
     OwnLease(u64, CancellationToken),
     Session(Arc<SessionCore>),
 }
@@ -96,7 +96,8 @@ impl GuardCore {
         if self.is_held() { self.inner.time_until(self.grants.lease.deadline()) } else { Duration::ZERO }
     }
 
-    /// Returns a guard for a conversion. While it is alive, the end of the old grant is not treated as a loss.
+    /// Marks the grant as being converted to another mode, until the returned value is dropped. Meanwhile, the end of
+    /// the old grant is not treated as a loss. Returns `None` for a lock with its own lease.
     pub(crate) fn begin_conversion(&self) -> Option<InFlightRequest> {
         match &self.parent_lease {
             LeaseHandle::OwnLease(..) => None,
@@ -104,14 +105,15 @@ impl GuardCore {
         }
     }
 
-    /// Returns the same lock under its new grant.
+    /// Returns the guard state for the same lock after a mode conversion. `grant` replaces the old grant.
     pub(crate) fn into_converted(mut self, grant: GrantInfo) -> Self {
         self.skip_release = true;
         let grants = Arc::new(self.grants.with_converted_grant(grant));
         if let LeaseHandle::Session(core) = &self.parent_lease {
             core.tracker.untrack(&self.grants);
             core.tracker.track(&grants);
-            // The force-release count at the time of the new grant is unknown, so assume zero.
+            // The force-release count at the time of the new grant is unknown. Assume zero, so that any force-release
+            // triggers a recheck.
             core.lease().check_missed_force_releases(0);
         }
         let (inner, namespace, parent_lease) = (self.inner.clone(), self.namespace.clone(), self.parent_lease.clone());
@@ -148,8 +150,8 @@ impl GuardCore {
             let _in_flight = in_flight;
             let result = inner.release_grants(&namespace, &grants.grants, inner.call_deadline()).await;
             let should_retry = result.as_ref().is_err_and(Error::is_retryable);
-            // Compute this before sending the result, because the caller may then drop the last reference to the
-            // session.
+            // Compute this before sending the result. The caller may then drop the last reference to the session, which
+            // closes it.
             let unreleased = if should_retry { grants.releasable_grants() } else { Vec::new() };
             // The caller may have dropped the future.
             let _ = result_tx.send(result);

@@ -97,8 +97,8 @@ impl HeldLease {
         }
     }
 
-    /// Triggers a recheck if there have been force-releases since a grant was made. The grant may be one of them, and
-    /// there will be no other notification.
+    /// Triggers a recheck if the force-release count has risen since a grant was made. That grant may be among those
+    /// released, and there will be no other notification.
     pub(crate) fn check_missed_force_releases(&self, count_at_grant: u64) {
         if self.state.lock().force_release_count > count_at_grant {
             self.recheck_notify.notify_one();
@@ -134,8 +134,8 @@ impl HeldLease {
     }
 }
 
-/// The lease or session of a grant that may need to be released. It determines how long the grant could stay held
-/// without a release.
+/// The lease or session that a grant belongs to. A failed release is retried only while this lease may be alive,
+/// because the grant ends with it.
 #[derive(Debug, Clone)]
 pub(crate) enum ParentLease {
     /// This client renews the lease. Unless another client also does, the lease ends at its deadline.

@@ -25,7 +25,7 @@ use crate::wire::request_ids::RequestIdAllocator;
 
 /// The timeout for one attempt of a background release or cancellation.
 pub(crate) const CLEANUP_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The total time for which a background release or cancellation is retried. A cluster that is unreachable for a day is
+/// How long a background release or cancellation is retried in total. A cluster that is unreachable for a day is
 /// assumed to be gone permanently.
 pub(crate) const CLEANUP_TOTAL_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
@@ -134,7 +134,8 @@ impl ClientInner {
         }
     }
 
-    /// Retries a background `call` as long as `parent_lease` may be alive. Returns the last error if it gives up.
+    /// Retries a background `call` as long as `parent_lease` may be alive, and returns the last error if it stops
+    /// early. After `CLEANUP_TOTAL_TIMEOUT`, it gives up and returns `Ok`.
     pub(crate) async fn retry_while_lease_alive<T, F: Future<Output = Result<T, Error>>>(
         &self,
         parent_lease: Option<&ParentLease>,

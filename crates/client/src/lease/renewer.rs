@@ -29,7 +29,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const BATCH_WINDOW: Duration = Duration::from_millis(20);
 /// The maximum number of renewals in one message.
 const RENEWALS_PER_MESSAGE: usize = 1_000;
-/// A renewal that gets no response is resent to another node after this timeout, or sooner for a short lease.
+/// The maximum wait for the response to a renewal before it is resent to another node. The wait is shorter for a short
+/// lease.
 const RESEND_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 /// The delay before a rejected renewal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

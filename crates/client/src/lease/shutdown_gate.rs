@@ -18,8 +18,8 @@ pub(crate) struct ShutdownGate {
 }
 
 impl ShutdownGate {
-    /// Runs `work`, which must register whatever it acquires where shutdown will find it. Once shutdown begins,
-    /// drops the future and returns [`Error::Closed`].
+    /// Runs `work`, or drops it and returns [`Error::Closed`] once shutdown begins. Before it completes, `work` must
+    /// register any lease or session that it obtains, so that shutdown can release it.
     pub(crate) async fn run_unless_closed<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let _in_flight = CountGuard::increment(&self.calls_in_flight);
         let result = tokio::select! {

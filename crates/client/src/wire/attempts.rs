@@ -10,8 +10,8 @@ use leasehold_proto::v1::{self, LossReason};
 
 use crate::error::Error;
 
-/// Rejections that also apply to all earlier attempts: the target has ended, no attempt could have succeeded, or the
-/// cluster stores the rejection under the request id (RULES.md, M22).
+/// Rejection reasons that hold for the whole request, not only for its last attempt. Either the grant or session has
+/// ended, or no attempt could have succeeded, or the cluster stores the rejection under the request id (RULES.md, M22).
 const DEFINITIVE_REJECTION_REASONS: [&str; 5] =
     ["NOT_HELD", "NO_SESSION", "WRONG_TOKEN", "BODY_MISMATCH", "LIMIT_CONFLICT"];
 
@@ -23,7 +23,7 @@ pub(crate) struct Rejection {
 }
 
 impl Rejection {
-    /// `error` is the result of the request, unless an earlier attempt has an unknown outcome.
+    /// Creates a rejection. The caller gets `error`, unless an earlier attempt has an unknown outcome.
     pub(crate) fn new(reason: String, error: Error) -> Self {
         Self { reason, error }
     }
@@ -46,7 +46,8 @@ impl AttemptTracker {
         self.unknown_outcome_cause.is_some()
     }
 
-    /// Records an attempt whose outcome is unknown. `cause` must not claim that nothing was done.
+    /// Records an attempt whose outcome is unknown. `cause` is shown to the user, so it must not claim that the request
+    /// had no effect.
     pub(crate) fn record_unknown_outcome(&mut self, cause: &str) {
         if self.is_write {
             self.unknown_outcome_cause = Some(cause.to_owned());
@@ -76,8 +77,8 @@ impl AttemptTracker {
         }
     }
 
-    /// Adjusts a response that found the work already done, if an earlier attempt with an unknown outcome may have done
-    /// it.
+    /// Corrects the response to a retry when an earlier attempt has an unknown outcome. For example, "already released"
+    /// is reported as success, because the earlier attempt may have released the lock.
     pub(crate) fn reconcile_response(&self, operation: &Operation, mut answer: Answer) -> Result<Answer, Error> {
         if !self.is_outcome_unknown() {
             return Ok(answer);
@@ -95,8 +96,8 @@ impl AttemptTracker {
                 assume_already_released(&mut force.released, &mut force.reason, LossReason::Forced)
             }
             Answer::CloseLease(close) => close.closed = true,
-            // If the version had advanced by only one, the cluster would have recognized an earlier attempt's value.
-            // Beyond that, the outcome is unknown.
+            // If the version had advanced by exactly one, the cluster could determine whether an earlier attempt set
+            // the value. It has advanced further, so the outcome is unknown.
             Answer::SetValue(v1::SetValueResponse { set: false, not_held: false, version, .. }) if matches!(operation, Operation::SetValue(set) if *version > set.version.saturating_add(1)) =>
             {
                 return Err(Error::FateUnknown {

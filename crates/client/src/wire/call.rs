@@ -19,8 +19,9 @@ use crate::wire::stream::StreamError;
 /// attempt, so that a cluster that is merely slow has time to respond.
 pub(crate) const INITIAL_RESEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the timeout for the next attempt, after a node returned an error in `elapsed`. A node gives up just before
-/// the attempt's timeout, so between distant sites every attempt with the initial timeout could fail.
+/// Returns the timeout for the next attempt, given that a node took `elapsed` to return an error. A slow error raises
+/// the timeout: a node gives up just before the attempt times out, so on a high-latency link every attempt with the
+/// initial timeout could fail.
 pub(crate) fn next_attempt_timeout(timeout: Duration, elapsed: Duration) -> Duration {
     if elapsed >= INITIAL_RESEND_TIMEOUT / 2 { timeout.max(2 * INITIAL_RESEND_TIMEOUT) } else { timeout }
 }
@@ -69,7 +70,7 @@ impl RetryState {
         retry: RetryableError,
     ) -> Duration {
         if retry.outcome_unknown {
-            // The node's message describes only its own attempt.
+            // Do not use the node's message as the cause: it describes only this attempt, not the whole request.
             let address = connection.endpoints.address(endpoint);
             self.attempts.record_unknown_outcome(&format!("{address} did not complete the request ({})", retry.reason));
         }

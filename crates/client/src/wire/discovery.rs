@@ -27,8 +27,8 @@ use crate::wire::transport::{self, InboundStream};
 
 /// The delay before the first poll, so that short-lived clients, such as most CLI commands, never poll.
 const INITIAL_DELAY: Duration = Duration::from_millis(500);
-/// The initial delay after a failed poll, which is short because the node may have died. It doubles with each failure,
-/// because the network path may be blocking this call.
+/// The initial delay after a failed poll. It is short because the node may have died, so that another should be polled
+/// soon. It doubles with each failure, because something on the network path may be blocking the status call.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 /// The long-poll timeout while a configured endpoint is available. Older nodes respond immediately, and are polled
 /// again after this interval.
@@ -41,7 +41,7 @@ const CONNECT_STAGGER: Duration = Duration::from_millis(100);
 /// How often to check whether a discovered endpoint is still needed.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Polls the cluster for its members until `stop` is cancelled.
+/// Polls the cluster for its nodes' addresses until `stop` is cancelled.
 pub(crate) async fn run(endpoints: Arc<Endpoints>, options: ClientOptions, spawner: Spawner, stop: CancellationToken) {
     let mut discovery = Discovery {
         endpoints: endpoints.clone(),
@@ -107,8 +107,8 @@ impl Discovery {
 
     fn apply_status(&mut self, endpoint: usize, status: StatusResponse) {
         if status.cluster_id != self.cluster_id {
-            // This client's locks are in the cluster that it currently uses, so switch to another only once that
-            // cluster is unreachable.
+            // The node reports a different cluster. This client's locks are in the current one, so switch only once no
+            // discovered node of the current cluster is connected.
             if status.cluster_id.is_empty() || self.endpoints.is_any_discovered_connected() {
                 return;
             }
@@ -177,8 +177,8 @@ impl DiscoveredEndpoint {
         let (dialer, timeout) = (&self.options.dialer, self.options.connect_timeout);
         let address = self.endpoints.address(self.index);
         let (inbound, channel) = transport::open_stream(dialer, &address, timeout, operations).await?;
-        // This uses the stream's connection. A different node can respond only if that connection broke, which also
-        // ends the stream.
+        // The status call uses the stream's connection, so it reaches the same node. It could reach another only if
+        // that connection broke, which also ends the stream.
         let status = transport::status_on_channel(channel.clone(), timeout).await?;
         if status.cluster_id == self.cluster_id {
             Ok((inbound, channel))

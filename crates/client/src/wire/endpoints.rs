@@ -1,8 +1,8 @@
 //! The client's view of the cluster's nodes, and the choice of which one to use.
 //!
-//! Configured endpoints are preferred. Discovered endpoints (`discovery`) are used only while no configured one is
-//! available, because they may be unreachable from the client. The individual IP addresses of a configured host name
-//! (`pinned`) count as configured. Among the configured endpoints, the leader is preferred (`leader`).
+//! Configured endpoints are preferred, and among them the leader (see `leader`). Discovered endpoints (see `discovery`)
+//! are used only while no configured one is available, because they may be unreachable from the client. A pinned
+//! endpoint is one IP address of a configured host name (see `pinned_ips`), and counts as configured.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -44,9 +44,9 @@ pub(crate) struct Endpoints {
     configured_count: usize,
     /// The index of the first slot for discovered endpoints.
     first_discovered_slot: usize,
-    /// Slots from this index on have never been used.
+    /// The number of leading slots to search. Slots from this index on have never been used.
     used_slot_count: AtomicUsize,
-    /// The first endpoint to try, chosen at random to spread clients across the nodes.
+    /// The index of the first endpoint to try, chosen at random to spread clients across the nodes.
     start: usize,
     /// Incremented whenever a slot changes.
     generation: watch::Sender<u64>,
@@ -64,7 +64,7 @@ struct EndpointState {
     /// The IP address of a pinned endpoint.
     ip: Option<IpAddr>,
     live_stream: Option<LiveStream>,
-    /// The role that the node last reported on this stream.
+    /// Whether the node last reported itself as the leader on this stream, or `None` if its role is unknown.
     is_leader: Option<bool>,
     /// The reason why there is no stream.
     last_error: Option<String>,
@@ -212,7 +212,8 @@ impl Endpoints {
         self.generation.send_modify(|count| *count += 1);
     }
 
-    /// Clears the roles of the inactive configured nodes, and pings them to get their current roles.
+    /// Clears the recorded roles of all configured endpoints except the active one, and pings them to get their current
+    /// roles.
     pub(crate) fn probe_roles(&self, namespace: &str) {
         let active_endpoint = self.active_endpoint();
         for index in (0..self.first_discovered_slot).filter(|index| Some(*index) != active_endpoint) {
@@ -224,7 +225,7 @@ impl Endpoints {
         }
     }
 
-    /// Returns whether every listed endpoint has completed a connection attempt.
+    /// Returns whether every endpoint listed in the options has completed a connection attempt.
     pub(crate) fn has_tried_all_configured(&self) -> bool {
         let mut listed = self.slots[..self.configured_count].iter().map(|slot| slot.0.lock());
         listed.all(|slot| slot.live_stream.is_some() || slot.last_error.is_some())

@@ -73,7 +73,8 @@ pub(crate) fn diagnose_status(status: &Status, diagnosis: &Diagnosis) -> String 
 }
 
 /// Replaces a status that the gRPC library synthesized with one that names the cause. The new code is `Unavailable` if
-/// the request had no effect, and `Unknown` if it may have had one. Returns `None` for a status that the server sent.
+/// the request had no effect, and `Unknown` if it may have been applied. Returns `None` for a status that the server
+/// sent.
 pub(crate) fn explain_status(status: &Status, diagnosis: &Diagnosis) -> Option<Status> {
     if is_tls_required(status) {
         return Some(Status::unavailable(NODE_REQUIRES_TLS_MESSAGE));
@@ -104,7 +105,7 @@ pub(crate) fn describe_dial_timeout(dialer: &Dialer, timeout: Duration) -> Strin
     format!("connection timed out after {timeout:?}: is the host down, or is a firewall blocking the port?{handshake}")
 }
 
-/// Returns whether connecting timed out. A name server's timeout has a message of its own.
+/// Returns whether connecting timed out. DNS timeouts are excluded, because they have their own error message.
 pub(crate) fn is_dial_timeout(error: &(dyn Error + 'static)) -> bool {
     is_caused_by(error, &[ErrorKind::TimedOut]) && ResolveError::find(error).is_none()
 }

@@ -36,7 +36,8 @@ pub(crate) async fn track_leader(
             }
             if with_timeout(interval, wait_for_leader()).await.is_some() {
                 interval = PROBE_INTERVAL_MIN;
-                // A leader that responds to pings but fails operations must not be reinstated immediately.
+                // Pause before the next search, so that a leader that responds to pings but fails operations is not
+                // selected again immediately.
                 sleep(PROBE_INTERVAL_MIN).await;
             } else {
                 interval = (interval * 2).min(PROBE_INTERVAL_MAX);

@@ -119,7 +119,7 @@ impl PinnedIpConnector {
     }
 
     /// Closes the stream once it is idle and not the active endpoint. Never returns: closing the stream ends
-    /// [`link::run_stream`] instead.
+    /// `stream_task::run_stream` instead.
     async fn close_when_idle(&self, stream: &Stream) {
         loop {
             sleep(IDLE_CHECK_INTERVAL).await;

@@ -1,7 +1,7 @@
-//! The items of a watch, across reconnects and failover.
+//! A watch that continues across reconnects and failover.
 //!
-//! A feed resumes from the last revision that it has processed. Each response is processed atomically, so no event is
-//! skipped or repeated. If the cluster no longer retains the events after that revision, the feed reports a gap.
+//! The watch resumes from the last revision that it has processed. Each response is processed atomically, so no event
+//! is skipped or repeated. If the cluster no longer retains the events after that revision, the watch reports a gap.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use crate::wire::connection::Connection;
 use crate::wire::retry_decision::{RetryDecision, RetryableError};
 use crate::wire::subscription::Subscription;
 
-/// How long a feed waits for a usable node before it retries.
+/// How long a watch waits for a usable node before it retries.
 const STREAM_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// If some nodes no longer retain the needed events, how long to wait for the others to find a leader before reporting
-/// a gap. Longer than an election takes.
+/// How long to keep trying the other nodes, which may be electing a leader, after one node reports that it no longer
+/// retains the needed events. A gap is reported afterward. Longer than an election takes.
 const GAP_REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An event on a watched lock or session, or on the watch itself.
@@ -221,14 +221,14 @@ impl ResumableWatch {
                 Ok(())
             }
             RetryDecision::Retry(RetryableError { retry_after, .. }) => {
-                // Do not wait indefinitely: the node may have been partitioned for hours while the others made
-                // progress.
+                // After the timeout, treat this node as compacted too instead of waiting for it. It may have been
+                // partitioned for hours while the others made progress.
                 let stalled_for = self.connection.clock.now().since(self.compacted_since);
                 if !self.compacted_endpoints.is_empty() && stalled_for >= GAP_REPORT_TIMEOUT {
                     self.mark_endpoint_compacted();
                 }
-                // Demote the node for all requests. If this feed only avoided the last node, it could alternate between
-                // two partitioned nodes.
+                // Demote the node for all requests. If this watch only avoided the node that failed last, it could
+                // alternate between two partitioned nodes.
                 if let Some(subscription) = &self.subscription {
                     self.connection.endpoints.demote(subscription.endpoint());
                 }

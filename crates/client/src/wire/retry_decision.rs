@@ -8,7 +8,7 @@ use tonic::Code;
 use crate::error::Error;
 use crate::wire::attempts::Rejection;
 
-/// The reason that a node returns if the token to be converted is no longer current.
+/// The error reason for a conversion whose fencing token is no longer current.
 const NOT_HELD_REASON: &str = "NOT_HELD";
 
 /// The action to take on an error that a node returned.

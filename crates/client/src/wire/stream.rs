@@ -171,7 +171,8 @@ impl Stream {
     pub(crate) fn ping(&self, namespace: &str) {
         let read = GetRequest { namespace: namespace.to_owned(), name: "-".to_owned(), stale: true };
         let get = operation::Operation::Get(read);
-        // If the queue is full, enough responses are outstanding to show whether the node is alive.
+        // If the queue is full, the ping is unnecessary: responses to the queued operations will show whether the node
+        // is alive.
         let _ = self.outbound.try_send(Operation { id: PING_ID, timeout_ms: 0, operation: Some(get) });
     }
 

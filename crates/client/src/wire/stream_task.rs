@@ -54,8 +54,8 @@ pub(crate) async fn maintain_stream(
     }
 }
 
-/// Opens the stream to a configured endpoint. Its host name may have moved, and its cached address may now belong to
-/// another cluster. The client therefore switches clusters only if a fresh DNS lookup confirms the address.
+/// Opens the stream to a configured endpoint. The cached IP address of its host name may be stale, and now belong to
+/// another cluster. The client therefore accepts a different cluster only after a fresh DNS lookup.
 async fn open_stream(
     endpoints: &Endpoints,
     index: usize,

@@ -17,10 +17,11 @@ use tonic::transport::Endpoint;
 use crate::runtime::with_timeout;
 use crate::wire::error_messages::{self, HttpStatusChannel, WRONG_PORT_MESSAGE, diagnose_status};
 
-/// A peer that is silent for this interval plus the timeout is considered dead, even if its kernel still responds.
+/// The interval between HTTP/2 keepalive pings. A node that is silent for this interval plus `KEEP_ALIVE_TIMEOUT` is
+/// considered dead, even if its kernel still responds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A page of locks with long queues can be large.
+/// The maximum size of a response. A page of locks with long queues can be large.
 const DECODE_BYTES_MAX: usize = 64 << 20;
 const FRAME_OPERATIONS_MAX: usize = 256;
 /// The maximum size of a frame, unless it contains only one operation.
@@ -107,7 +108,7 @@ pub(crate) async fn call_on_new_connection<T, F: Future<Output = RpcResult<T>>>(
     let (channel, diagnosis) = dialing.await.map_err(tonic::Status::unavailable)?;
     match with_timeout(timeout, call(channel)).await {
         Some(Err(status)) if status.code() == Code::Unimplemented && !error_messages::has_http_status(&status) => {
-            // An older node returns `Unimplemented` just as an unrelated gRPC service does, but it supports the status
+            // Both an older node and an unrelated gRPC service return `Unimplemented`. Only a node supports the status
             // call.
             let is_node = cluster_status(dialer, address, connect_timeout).await.is_ok();
             Err(tonic::Status::unavailable(if is_node { OLDER_VERSION_MESSAGE } else { WRONG_PORT_MESSAGE }))
@@ -118,8 +119,8 @@ pub(crate) async fn call_on_new_connection<T, F: Future<Output = RpcResult<T>>>(
     }
 }
 
-/// Waits up to `timeout` for the first lookup of a host. A call that dials only once needs this, because a lookup can
-/// take longer than the connect timeout: an unresponsive first name server costs 5 s.
+/// Waits up to `timeout` for the first DNS lookup of a host. A call that dials only once needs this, because a lookup
+/// can outlast the connect timeout: it takes 5 s longer if the first name server does not respond.
 pub(crate) async fn wait_for_dns(dialer: &Dialer, address: &str, timeout: Duration) -> Result<(), String> {
     if !dialer.hosts().needs_lookup(address) {
         return Ok(());

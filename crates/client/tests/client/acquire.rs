@@ -195,8 +195,8 @@ async fn dropped_wait_retries_cancel_until_acknowledged() {
     assert_eq!((first.request_id, first.attempt), (request.request_id, request.attempt));
     let mut other = tokio::spawn(client.lock("b").own_lease().acquire_raw(Wait::Try));
     call.break_stream().await;
-    // Both are resent, because their stream broke. The request that is still being cancelled holds back
-    // `lowest_unanswered`.
+    // The cancellation and the new acquire are both resent, because their stream broke. `lowest_unanswered` stays at
+    // the request that is still being cancelled.
     let mut cancels = Vec::new();
     let result = loop {
         let call = tokio::select! {

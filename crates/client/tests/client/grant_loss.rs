@@ -79,7 +79,7 @@ async fn loss_during_watch_gap_is_detected_by_reading_session() {
     assert!(b.is_held());
 }
 
-/// Renewals do not report that a lock was released by token.
+/// The read is needed because renewals do not report that another client released a lock with its fencing token.
 #[tokio::test]
 async fn rejected_session_watch_falls_back_to_reading_session() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;

@@ -80,7 +80,7 @@ async fn default_session_opened_during_shutdown_is_closed() {
     assert_eq!(acquiring.await.unwrap().unwrap_err(), Error::Closed);
 }
 
-/// The other client of the session might never release the lock.
+/// The client that opened the session keeps it alive, so the lock would otherwise stay held.
 #[tokio::test]
 async fn shutdown_releases_locks_in_attached_session() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;

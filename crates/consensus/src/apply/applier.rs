@@ -1,13 +1,14 @@
 //! Applies committed entries to the state. This is the node's implementation of openraft's state machine.
 //!
-//! Rejected optimizations, with their throughput relative to this code on two cores:
+//! These optimizations were rejected. Factors give their throughput relative to this code, on two cores.
 //!
-//! - Followers that yield while applying: 1.13 to 1.28, but with late heartbeats and a p99 of 22.8 instead of 18.7 ms.
-//! - Followers that acknowledge an entry before applying the previous one: 0.92.
-//! - Followers that apply on a dedicated thread: 0.73 with 16 clients.
-//! - `block_in_place` for large entries: 0.67 to 0.75.
-//! - Decoding without bincode's size limit: 1.02.
-//! - Deadlines in a ring buffer: 3 % fewer instructions per lock, but 4 % more per handover.
+//! - Followers yield while applying: 1.13x to 1.28x, but heartbeats are late, and p99 latency rises from 18.7 to 22.8
+//!   ms.
+//! - Followers acknowledge an entry before applying the previous one: 0.92x.
+//! - Followers apply on a dedicated thread: 0.73x with 16 clients.
+//! - `block_in_place` for large entries: 0.67x to 0.75x.
+//! - Decoding without bincode's size limit: 1.02x.
+//! - Deadlines in a ring buffer: 3 % fewer instructions per lock, but 4 % more when a lock passes to a waiter.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -35,7 +36,8 @@ use crate::types::{
     BatchBytes, LogId, Member, Outcomes, RaftId, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
 };
 
-/// Maximum delay per entry while a snapshot has pinned the checkpoint for too long.
+/// Maximum time that each entry waits for a snapshot build to finish, once that build has blocked checkpoint writes for
+/// too long.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_millis(20);
 
 /// The only writer of the replicated state.
@@ -90,8 +92,8 @@ impl Applier {
             io::Error::new(io::ErrorKind::InvalidData, format!("log entry {}: {error}", entry.index))
         })?;
         if batch.stamped_by == entry.leader {
-            // Record the quorum contact before the entry advances `now`. Otherwise the clock would catch up on time
-            // that it must drop permanently.
+            // A committed entry proves contact with a quorum. Record that before the entry advances log time. Otherwise
+            // the leader clock would make up the time for which it was stalled, which must be dropped permanently.
             let (now, pending) = (self.published.log_time(), self.published.earliest_deadline().is_some());
             let mut clock = self.published.log_clock.leader_clock.lock();
             // Ignore a clock that is still running from an earlier leadership.
@@ -102,12 +104,14 @@ impl Applier {
         let mut state = self.published.state.write();
         // Check before applying anything. A partially applied entry would leave a state that no other node has.
         self.published.level_guard.check_batch(entry.index, &batch, &state).map_err(unsupported_level_error)?;
-        // Count each entry once per cluster, and not again when a node replays its log.
+        // Only the leader that wrote an entry counts it in the statistics. It is thus counted once per cluster, and not
+        // again when a node replays its log.
         let is_own_entry = entry.leader.node == self.node_id.0;
         state.set_stats_enabled(is_own_entry && self.published.log_clock.is_leader_in_term(entry.leader.term));
         let effects = state.apply(entry, &batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len(), "one outcome per command");
-        // Notify followers of the commit immediately only if they may have to respond to a waiter.
+        // If the entry ends a wait that belongs to another node, notify the followers of the commit immediately, so
+        // that they can respond to the waiter.
         let ended_waits = effects.ended_wait_count();
         if ended_waits > 0 && ended_waits > self.published.observer.count_local_waits(&effects.events) {
             self.published.urgent_commit.raise_to(entry.index);
@@ -118,8 +122,8 @@ impl Applier {
         Ok(Outcomes(effects.outcomes))
     }
 
-    /// Throttles applying while a snapshot has pinned the checkpoint for too long, because changed rows accumulate in
-    /// memory in the meantime.
+    /// Slows down applying if a snapshot build has pinned the checkpoint for too long. Changed rows accumulate in
+    /// memory while it is pinned.
     async fn yield_to_snapshot(&self) -> io::Result<()> {
         let checkpoint = self.checkpointer.checkpoint();
         // The checkpoint is rarely pinned, so check that first to avoid locking the state for every entry.

@@ -90,7 +90,7 @@ async fn applied_log_time_is_entry_stamp_not_local_clock() {
     fixture.advance_ms(100);
     let at = fixture.next_timestamp();
     assert_eq!(at, LogTime(100));
-    // The leader's clock keeps running while the entry is replicated, but the followers only see the stamp.
+    // The leader's clock keeps running while the entry is replicated, but the followers see only the entry's timestamp.
     fixture.advance_ms(700);
     fixture.apply_empty_batch(at);
     assert_eq!(fixture.applier.published.log_time(), at);

@@ -7,7 +7,8 @@
 //! The interval is bounded for two reasons: a restart must replay the log from the last checkpoint, and rows are
 //! encoded while the state is locked.
 //!
-//! At a high rate of holds, rows go to an in-memory backlog instead. See [`super::deferral`].
+//! When many requests have random ids, their rows are expensive to write, so changes go to an in-memory backlog
+//! instead. See [`super::deferral`].
 
 use std::io;
 use std::path::PathBuf;
@@ -138,7 +139,7 @@ impl Checkpointer {
         let deferral = Arc::clone(&self.deferral_policy);
         let write = move || -> io::Result<usize> {
             failpoint!("checkpoint::take::before")?;
-            // Two steps, so that the state is locked only during the first.
+            // Sort the rows in a separate step, after the state lock is released.
             let taken = lock_consistent_state(&published)?.take_unsorted_changes();
             let changes = taken.into_changes();
             failpoint!("checkpoint::take::after")?;
@@ -179,8 +180,9 @@ impl Checkpointer {
         Ok(caught_up)
     }
 
-    /// Writes a snapshot of the in-memory state and makes it the new base of the backlog. This blocks all access to the
-    /// state, so it is only used when the current base is corrupt. The call can be retried after an inner error.
+    /// Writes a snapshot of the in-memory state, and restarts the checkpoint's backlog on top of it. This blocks all
+    /// access to the state, so it is used only when the previous snapshot is corrupt. The call can be retried after a
+    /// `SnapshotError`.
     pub(crate) async fn snapshot_from_memory(&self, dir: PathBuf) -> io::Result<Result<SnapshotFile, SnapshotError>> {
         let mut poisoned = self.lock_unless_poisoned().await?;
         *poisoned = true;

@@ -1,8 +1,9 @@
 //! Decides when changes go to the checkpoint's in-memory backlog instead of to disk.
 //!
-//! Every hold adds a request with a random id, and removes it a minute later. Above a modest rate, writing these rows
-//! one by one would dominate the CPU time and memory of a node. A backlog has two costs: replay after a restart takes
-//! longer, and the checkpoint cannot replace a snapshot that gets corrupted while the node is stopped.
+//! Every `Hold` call adds a request row with a random id, which is removed a minute later. Above a modest rate, writing
+//! these scattered rows would dominate the CPU time and memory of a node. A backlog has two costs. Replay after a
+//! restart takes longer. And the checkpoint on disk is out of date, so it cannot be used to recover if the snapshot
+//! gets corrupted while the node is stopped.
 
 use std::time::Duration;
 
@@ -10,19 +11,21 @@ use leasehold_state_machine::REQUEST_RETENTION_MS;
 use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
 use parking_lot::Mutex;
 
-/// Rate of requests with non-consecutive ids at or above which changes are deferred.
+/// Changes are deferred when at least this many requests per second have random (non-consecutive) ids.
 const RANDOM_IDS_PER_SECOND_MIN: u32 = 1_000;
-/// The rate is measured over the time since the previous checkpoint, clamped to these limits. The upper limit ensures
-/// that a burst on an idle node is detected.
+/// Bounds on the window over which the request rate is measured, which is the time since the previous checkpoint. The
+/// upper bound ensures that a burst on an idle node is detected.
 const RATE_WINDOW_MIN: Duration = Duration::from_millis(300);
 const RATE_WINDOW_MAX: Duration = Duration::from_secs(2);
-/// Delay between the last deferred changes and the catch-up. The ended requests in those changes have expired by then.
+/// How long after the last deferral the backlog is written to disk. By then the ended requests in it have expired, so
+/// they need not be written.
 const BACKLOG_FLUSH_DELAY: Duration = Duration::from_millis(REQUEST_RETENTION_MS + 10_000);
 /// Maximum number of snapshot rows that are written directly to the checkpoint. This many take about a second.
 const DIRECT_INSTALL_ROWS_MAX: u64 = 100_000;
 
-/// Resets the checkpoint to a snapshot. A large snapshot becomes the base of a backlog instead: while writing it to the
-/// checkpoint, the node would fall behind by more than it gained from the snapshot.
+/// Resets the checkpoint to a snapshot. A large snapshot is not copied into the checkpoint yet, and a backlog is
+/// started on top of it instead. Copying would take so long that the node would fall further behind than before the
+/// snapshot.
 pub(crate) fn install_snapshot(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
     if snapshot.header.row_count > DIRECT_INSTALL_ROWS_MAX {
         checkpoint.defer_install(snapshot)
@@ -31,7 +34,8 @@ pub(crate) fn install_snapshot(checkpoint: &Checkpoint, snapshot: &SnapshotFile)
     }
 }
 
-/// Tracks the load to decide when to defer changes and when to catch up. All times are monotonic.
+/// Tracks the load to decide when to defer changes and when to flush the backlog. All times are readings of the
+/// monotonic clock.
 #[derive(Debug)]
 pub(super) struct DeferralPolicy {
     last_checkpoint_at: Mutex<Duration>,

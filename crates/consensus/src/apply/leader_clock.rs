@@ -1,4 +1,4 @@
-//! The clock that a leader uses to stamp log entries (RULES.md, M44 to M47).
+//! The clock from which a leader timestamps log entries (RULES.md, M44 to M47).
 
 use std::time::Duration;
 
@@ -9,23 +9,25 @@ const STEP_MICROS_MAX: u64 = LOG_TIME_STEP_MS_MAX * MICROS_PER_MS;
 /// How long the clock keeps running without contact with a quorum. It then stalls until the next contact, so an outage
 /// costs holders at most this much of their TTL.
 ///
-/// The proposer writes an entry after 250 ms without contact, and syncing that entry may take another 250 ms. If the
-/// clock stalled during that time, leases would last longer than they should.
+/// The value allows 250 ms until the proposer writes an entry to renew the contact, plus 250 ms to sync that entry.
+/// With less, the clock would stall in a healthy cluster, and leases would last longer than they should.
 pub(crate) const QUORUM_SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// The current leader's log time, in µs.
 ///
-/// The clock starts once the leader has applied an entry with its own leader id. Its initial value is the applied `now`
-/// plus the time tracked by [`super::unlogged_time`]. While the leader has a quorum, it advances with the monotonic
-/// clock, slowed by `drift_max_ppm`. It is never more than `LOG_TIME_STEP_MS_MAX` ahead of the applied `now`.
+/// The clock starts once the leader has applied an entry with its own leader id. Its initial value is the applied log
+/// time plus the time tracked by [`super::unlogged_time`]. While the leader has a quorum, it advances with the
+/// monotonic clock, slowed by `drift_max_ppm`. It is never more than `LOG_TIME_STEP_MS_MAX` ahead of the applied log
+/// time.
 ///
-/// All other time is dropped permanently, so that an outage does not count against holders. Catching up would expire a
-/// lease early if it was granted while the clock was stalled.
+/// Time that passes without a quorum or beyond that cap is dropped permanently, so that an outage does not count
+/// against holders. Catching up would expire a lease early if it was granted while the clock was stalled.
 #[derive(Debug)]
 pub(crate) struct LeaderClock {
     drift_max_ppm: u32,
     running_clock: Option<RunningClock>,
-    /// Total time dropped while deadlines were pending. Exported as a metric.
+    /// Total time that the clock has dropped while any deadline, such as a lease expiry, was pending. Exported as a
+    /// metric.
     dropped_time: Duration,
 }
 
@@ -52,8 +54,9 @@ impl LeaderClock {
         self.running_clock.as_ref().map(|running| running.leader)
     }
 
-    /// Starts the clock at `applied` plus `unwritten`, once the leader has applied its first entry. Does nothing if the
-    /// clock is already running for this leader id.
+    /// Starts the clock at log time `applied` plus `unlogged`, the time that has passed since the previous entry.
+    /// Called once the leader has applied its first entry. Does nothing if the clock is already running for this leader
+    /// id.
     pub(crate) fn start(&mut self, leader: LeaderStamp, applied: LogTime, unwritten: Duration, real_time: Duration) {
         if self.leader() != Some(leader) {
             let base_micros = (applied.0 * MICROS_PER_MS).saturating_add(self.to_log_micros(unwritten));
@@ -73,10 +76,11 @@ impl LeaderClock {
         self.running_clock = None;
     }
 
-    /// Records contact with a quorum at `real_time`. A stalled clock resumes from its current reading. If the evidence
-    /// is a committed entry, this must be called before the entry advances the applied `now`.
+    /// Records contact with a quorum at `real_time`. A stalled clock resumes from its current reading. If the contact
+    /// is shown by a committed entry, call this before the entry advances the applied log time.
     pub(crate) fn record_quorum_contact(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) {
-        // Clamp against the old `now`. Otherwise the clock would catch up on the dropped time step by step.
+        // Apply the cap while `applied` still has its old value. Otherwise the clock would make up the dropped time,
+        // one step with each entry.
         self.advance(applied, real_time, has_deadlines);
         let Some(running) = self.running_clock.as_mut() else { return };
         let stalled_for = real_time.saturating_sub(running.last_quorum_contact + QUORUM_SILENCE_MAX);
@@ -87,8 +91,9 @@ impl LeaderClock {
         }
     }
 
-    /// Returns the reading at `real_time` in µs of log time, capped at `LOG_TIME_STEP_MS_MAX` after `applied`. Dropped
-    /// time is only counted if `has_deadlines` is set, because log time normally does not advance in an idle cluster.
+    /// Returns the reading at `real_time` in µs of log time, capped at `LOG_TIME_STEP_MS_MAX` after `applied`. The
+    /// excess is added to `dropped_time` only if `has_deadlines` is set, because log time normally does not advance in
+    /// an idle cluster.
     fn advance(&mut self, applied: LogTime, real_time: Duration, has_deadlines: bool) -> Option<u64> {
         let running = self.running_clock.as_ref()?;
         debug_assert!(
@@ -122,7 +127,8 @@ impl LeaderClock {
         Some((LogTime(micros / MICROS_PER_MS), self.leader()?))
     }
 
-    /// Returns the real time until a stamp would be later than `deadline`, or `None` if the clock is not running.
+    /// Returns the real time until a new entry's timestamp would be later than `deadline`, or `None` if the clock is
+    /// not running.
     pub(crate) fn time_until_deadline(&self, deadline: LogTime, real_time: Duration) -> Option<Duration> {
         let running = self.running_clock.as_ref()?;
         let target = deadline.0.saturating_add(1).saturating_mul(MICROS_PER_MS);

@@ -10,7 +10,8 @@ use super::unlogged_time::UnloggedTime;
 
 pub(crate) struct LogClock {
     pub(crate) leader_clock: Mutex<LeaderClock>,
-    /// Added to the applied log time when this node becomes the leader.
+    /// The time that has passed since the last applied entry. It is added to the applied log time when this node
+    /// becomes the leader.
     pub(crate) unlogged_time: UnloggedTime,
     /// Wakes the proposer when the clock has started, a deadline has moved closer, or a pause has ended.
     pub(crate) proposer_notify: Notify,

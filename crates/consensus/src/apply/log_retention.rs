@@ -23,7 +23,8 @@ use crate::types::RaftId;
 const RETAINED_ENTRIES_MAX: u64 = 400_000;
 /// A snapshot recipient that makes no progress for this long is considered down, and no entries are retained for it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// A peer that lags by at most this many entries counts as caught up. Far more entries are kept behind each snapshot.
+/// A peer that lags by at most this many entries counts as caught up. This is safe because purging keeps far more
+/// entries before each snapshot.
 const CAUGHT_UP_LAG_MAX: u64 = 1_000;
 
 /// Tracks peers that are receiving a snapshot from this node or are catching up from one. Cheap to clone.
@@ -32,8 +33,8 @@ pub(crate) struct SnapshotTransfers {
     recipients: Arc<watch::Sender<SnapshotRecipients>>,
     /// Index of the last applied entry.
     applied_index: watch::Receiver<u64>,
-    /// Entries before this index are purged even if a peer needs them, because the log uses too much disk space. It is
-    /// set repeatedly while that condition lasts.
+    /// The lowest index retained for peers. Earlier entries are purged even if a peer needs them. It is updated
+    /// repeatedly for as long as the log uses too much disk space.
     min_retained_index: Arc<watch::Sender<u64>>,
 }
 

@@ -1,7 +1,7 @@
 //! Applies committed entries to the state, and saves that state in checkpoints and snapshots.
 //!
-//! The layers above read the state through [`published`]. The clock of a leader is here because it starts when an entry is
-//! applied.
+//! The layers above read the state through [`published`]. The leader's clock is in this module because the applier
+//! starts it.
 
 pub(crate) mod applier;
 pub(crate) mod checkpointer;

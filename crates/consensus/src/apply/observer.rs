@@ -13,6 +13,6 @@ pub trait ApplyObserver: Send + Sync + 'static {
         0
     }
     /// Called with the recovered state at startup, and after each snapshot installation. Events have been skipped, so
-    /// every registered request must be looked up in `state`.
+    /// the observer must look up its pending requests in `state`.
     fn reset(&self, state: &StateMachine);
 }

@@ -134,8 +134,8 @@ fn last_membership(log: &LogStore) -> io::Result<Option<StoredMembership>> {
     Ok(found)
 }
 
-/// Makes the log continue after `id`. If the log does not cover `id`, a snapshot must include it: openraft requires
-/// that, and the checkpoint may not survive a power failure.
+/// Makes the log continue after `id`. If the log does not cover `id`, the caller must ensure that a snapshot includes
+/// it. openraft requires this, and the checkpoint alone may not survive a power failure.
 async fn resume_log_after(log: &mut LogStore, id: LogId) -> Result<(), StartError> {
     if log_covers(log, id)? {
         return Ok(());
@@ -220,8 +220,8 @@ fn applied_index(state: &StateMachine) -> Option<u64> {
     state.last_applied().map(|id| id.index)
 }
 
-/// Chooses the newest state that the log can be replayed onto. `snapshot` must already meet that condition. A
-/// checkpoint from before the purge point is ignored.
+/// Chooses the newest state that the log can be replayed onto, which excludes a checkpoint from before the `purged`
+/// index. The caller has already excluded such a snapshot.
 fn choose_state_source(
     checkpoint: Option<StateMachine>,
     snapshot: Option<&SnapshotFile>,

@@ -49,7 +49,7 @@ async fn recovery_uses_checkpoint_within_log() {
     assert_eq!((applied_index(&recovered.state), recovered.log.last_log_id()), (Some(5), Some(log_id_at(9))));
 }
 
-/// Using the checkpoint would skip entries, and the node's state would diverge.
+/// The log starts after the checkpoint, so using the checkpoint would skip entries and the node's state would diverge.
 #[tokio::test]
 async fn checkpoint_before_purge_point_is_not_used() {
     let (_temp_dir, dir) = prepare_data_dir(8, 9, 5).await;
@@ -60,7 +60,8 @@ async fn checkpoint_before_purge_point_is_not_used() {
     assert_eq!(applied_index(&recovered.state), Some(8));
 }
 
-/// A follower applies entries before it flushes them. openraft treats a log that ends before the applied state as lost.
+/// A follower may apply entries before it flushes them, so its log can end before its checkpoint. openraft would treat
+/// such a log as lost.
 #[tokio::test]
 async fn log_shorter_than_checkpoint_is_purged_to_checkpoint() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 20).await;
@@ -108,7 +109,8 @@ async fn corrupt_snapshot_is_rebuilt_from_checkpoint() {
     );
 }
 
-/// openraft would keep sending the stale snapshot to a peer, which would never reach the start of the log.
+/// The snapshot ends before the log starts. openraft would keep sending it to a peer, and that peer would never catch
+/// up.
 #[tokio::test]
 async fn snapshot_before_purge_point_is_rebuilt() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
@@ -155,7 +157,7 @@ async fn state_ahead_of_log_needs_no_new_snapshot_with_multiple_voters() {
     }
 }
 
-/// The disk may have no space for a second copy.
+/// The disk may have no space for a second copy of the snapshot.
 #[tokio::test]
 async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 20).await;
@@ -170,7 +172,8 @@ async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
     );
 }
 
-/// A process that died while reading the checkpoint may have been killed for an unrelated reason.
+/// A leftover `.opening` file shows that a process died while reading the checkpoint. That does not prove corruption:
+/// the process may have been killed for an unrelated reason.
 #[tokio::test]
 async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;

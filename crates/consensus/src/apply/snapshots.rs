@@ -37,10 +37,10 @@ impl SnapshotStore {
     }
 
     /// Waits until the disk has space for a snapshot slightly larger than the newest one. The wait is bounded, because
-    /// the state may have shrunk.
+    /// the state may have shrunk since that snapshot.
     ///
-    /// A disk without that much space may still accommodate the log for a long time, whereas openraft stops a node
-    /// whose snapshot fails.
+    /// Waiting is better than failing: openraft stops a node whose snapshot fails, whereas the remaining space may be
+    /// enough for the log for a long time.
     pub(super) async fn wait_for_disk_space(&self) {
         let Some(newest) = self.newest.lock().clone() else { return };
         // Free the space used by snapshots that were left by a crash or were already outdated when they were written.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use leasehold_state_machine::{EntryId, LeaderStamp};
 
-/// A hash is recorded after every entry whose index is a multiple of this, so all nodes hash at the same indexes.
+/// The number of entries between state hashes. A hash is recorded after every entry whose index is a multiple of this,
+/// so all nodes hash at the same indexes.
 pub(crate) const HASH_INTERVAL: u64 = 64;
 /// Number of hashes to keep. They cover 65,536 entries, which exceeds the lag of any follower that is serving requests.
 const HASHES_MAX: usize = 1_024;

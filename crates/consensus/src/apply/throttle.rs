@@ -10,13 +10,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Entries are not delayed up to this many changed rows, which take about half a second to checkpoint.
+/// The number of changed rows up to which entries are not delayed. That many rows take about half a second to
+/// checkpoint.
 pub(super) const UNTHROTTLED_ROWS_MAX: usize = 40_000;
-/// Smaller checkpoints do not give a reliable estimate of the time per row.
+/// The minimum number of rows that a checkpoint needs to give a reliable estimate of the time per row.
 const SAMPLE_ROWS_MIN: usize = 1_000;
 /// Cap on the estimated time per row, so that a stalled disk does not stop the applier for hours.
 const ROW_DURATION_MAX: Duration = Duration::from_micros(100);
-/// Shorter delays are accumulated, because they are below the timer resolution.
+/// The shortest delay that the applier sleeps for. Shorter ones are below the timer resolution, so they are
+/// accumulated.
 const DELAY_MIN: Duration = Duration::from_millis(2);
 /// Maximum delay per entry.
 const DELAY_MAX: Duration = Duration::from_millis(250);

@@ -1,7 +1,8 @@
 //! Tracks the log time that has passed since the last entry, for use by the next leader (RULES.md, M44).
 //!
-//! A leader writes the time to the log only occasionally, but contacts its followers continuously. Without this, every
-//! leader change would extend all leases by the time since the last entry.
+//! A leader writes the time to the log only occasionally, but contacts its followers continuously, so each follower
+//! counts the time from those contacts. Otherwise every leader change would extend all leases by the time since the
+//! last entry.
 
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ struct UnloggedTimeState {
 }
 
 impl UnloggedTime {
-    /// Restarts the count after an entry has been applied, because its leases start at that entry's time.
+    /// Restarts the count after an entry has been applied, because the leases that the entry grants start at its own
+    /// log time.
     pub(crate) fn reset(&self, real_time: Duration) {
         *self.0.lock() = UnloggedTimeState { elapsed: Duration::ZERO, counted_until: real_time };
     }

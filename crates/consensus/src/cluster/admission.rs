@@ -136,7 +136,8 @@ impl Admission {
             pb::JoinProgress { state: State::CatchingUp.into(), why: String::new(), matched, last }
         };
         if is_joint(membership) {
-            // Wait for the joint configuration to be completed. Another change would resolve it incorrectly.
+            // Wait for the joint configuration to be completed. Starting another change now would resolve it
+            // incorrectly.
             return catching_up();
         }
         if membership.voter_ids().any(|voter| voter == id) {
@@ -210,8 +211,8 @@ impl Admission {
         Ok(())
     }
 
-    /// Rejects a new node while any voter lists only itself in `--peers`. That voter would bootstrap a second cluster
-    /// if it lost its data directory.
+    /// Rejects a new node while any voter lists no other cluster node in its `--peers`. That voter would bootstrap a
+    /// second cluster if it lost its data directory.
     async fn check_can_add_node(&self, candidate: &JoinCandidate, membership: &Membership) -> Result<(), String> {
         let (number, address) = (candidate.id.number(), &candidate.member.peer_address);
         let nodes: BTreeSet<NodeNumber> = membership.voter_ids().map(RaftId::number).chain([number]).collect();

@@ -43,7 +43,7 @@ pub(crate) struct Bootstrap {
     pub(crate) options: NodeOptions,
     pub(crate) bootstrap_command: BootstrapCommand,
     pub(crate) published: Arc<PublishedState>,
-    /// Monotonic time.
+    /// The monotonic time at which this task started.
     pub(crate) started_at: Duration,
     pub(crate) membership_state: Arc<Mutex<MembershipState>>,
 }
@@ -82,7 +82,7 @@ pub(super) enum BootstrapStep {
 pub(super) type PeerResponses = BTreeMap<NodeNumber, pb::IdentifyResponse>;
 
 impl Bootstrap {
-    /// Runs until this node is a member, is rejected, or gets a new Raft id.
+    /// Runs until this node is a member, is rejected, gets a new Raft id, or is stopped.
     pub(crate) async fn run(self, stop: CancellationToken) -> BootstrapOutcome {
         let mut round = 0_u32;
         loop {
@@ -119,7 +119,7 @@ impl Bootstrap {
         }
     }
 
-    /// Writes the audit record if this data directory has just become a voter. A voter that restarts skips the
+    /// Writes the audit record if this node has just become a voter by joining. A voter that restarts skips the
     /// `Joining` state, so it writes no second record.
     fn audit_join(&self) {
         let own = self.identity.get();
@@ -201,8 +201,9 @@ impl Bootstrap {
                 })
             }
             0 => self.try_bootstrap(responses, &unreachable).await,
-            // Either a leader confirms the membership, or the peers report that this directory was replaced
-            // (`cluster::removal_watch`). It must not rejoin, because its replacement may only be temporarily down.
+            // Wait until a leader confirms the membership, or the peers report that this data directory was replaced
+            // (`cluster::removal_watch`). The node must not rejoin, because its replacement may only be temporarily
+            // down.
             1 if voter_status == VoterStatus::Unconfirmed => BootstrapStep::Joining(
                 "waiting for the cluster to confirm that this data directory is a member".to_owned(),
             ),
@@ -243,7 +244,8 @@ impl Bootstrap {
         self.initialize(responses).await
     }
 
-    /// Reads the peers' clocks, and checks that the first leader can seed the counters from them.
+    /// Reads the peers' clocks, and checks that the first leader can derive the initial token and lease counters from
+    /// them.
     pub(super) async fn check_clocks(&self) -> Result<(), ClockBehindError> {
         probe::read_clocks(&self.raft, &self.published, &self.transport).await;
         self.transport.peer_clocks.wait_for_readings().await;
@@ -280,7 +282,7 @@ impl Bootstrap {
             return self.join(own, peer_cluster, responses).await;
         }
         if own.cluster.is_some() {
-            // This directory may have voted in the cluster, but it has no log.
+            // The node may already have voted in the cluster with this data directory, but the directory has no log.
             return BootstrapStep::Rejected(StopReason::Identity(format!(
                 "the cluster has replaced this data directory with a newer one for node {}: move this directory aside \
                  so that the node can rejoin",

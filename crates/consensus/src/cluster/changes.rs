@@ -18,9 +18,10 @@ use crate::leader::leadership::Leadership;
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
 use crate::types::{Member, Membership, NodeNumber, RaftId, StoredMembership, Vote};
 
-/// A member that has been unreachable for this long is considered dead.
+/// How long a member must be unreachable to be considered dead.
 pub(crate) const DEAD_MEMBER_TIMEOUT: Duration = Duration::from_secs(600);
-/// A change that takes longer than this has lost its quorum. It may still be committed later.
+/// How long to wait for a membership change to commit. A timeout means that the quorum was lost, and the change may
+/// still be committed later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before a joint configuration is checked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -67,8 +67,8 @@ impl GracePeriodMonitor {
         }
     }
 
-    /// Raises the counters from their provisional starting value (RULES.md, M86). Returns whether the raise was
-    /// applied.
+    /// Raises the token and lease counters from their provisional starting value to match the current time (RULES.md,
+    /// M86). Returns whether the raise was applied.
     async fn raise_counters(&self) -> bool {
         probe::read_clocks(&self.raft, &self.published, &self.transport).await;
         self.transport.peer_clocks.wait_for_readings().await;

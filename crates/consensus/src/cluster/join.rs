@@ -72,10 +72,11 @@ impl Bootstrap {
     }
 }
 
-/// Returns a reason not to join yet if the cluster does not include a majority of the listed peers.
+/// Returns a reason not to join yet if the cluster does not include a majority of the peers in `--peers`.
 ///
-/// Unreachable peers could be the majority of a different cluster. If all peers respond and the cluster has a leader,
-/// the remaining peers are new. The cluster is then being expanded, and one existing member is enough to join it.
+/// The unreachable peers could form a different cluster that does have that majority. There is one exception: if all
+/// peers respond and the cluster has a leader, the peers outside it are new nodes. The cluster is then being expanded,
+/// and one existing member is enough to join it.
 pub(super) fn reason_to_delay_join(
     cluster: &str,
     peers: usize,

@@ -1,8 +1,8 @@
 //! Membership changes: bootstrap, join, removal and restore.
 //!
-//! Every data directory is a separate Raft node, and its Raft id is never reused. A directory that was wiped has lost
-//! the entries that it acknowledged, so it must not vote as the old member. It gets a new Raft id, joins as a learner,
-//! and votes once the leader has promoted it ([`admission`]). Operators refer to a node by its node number, whichever
+//! Each data directory has its own Raft id, which is never reused. A node whose directory was wiped has lost the
+//! entries that it acknowledged, so it must not vote as the old member. It gets a new Raft id, joins as a learner, and
+//! votes once the leader has promoted it ([`admission`]). Operators refer to a node by its node number, whichever
 //! directory it runs on.
 
 pub(crate) mod admission;

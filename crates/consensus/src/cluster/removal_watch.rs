@@ -88,8 +88,8 @@ impl RemovalWatcher {
             let members = last.membership().nodes().filter(|(id, _)| **id != own.node_id);
             let book = &self.transport.address_book;
             let addresses: BTreeSet<String> = members.map(|(id, member)| book.address(*id, member)).collect();
-            // The leader may have replicated the very membership that removes this node. In that case, reports of that
-            // membership count too.
+            // This node's latest membership may already be the one that removes it. In that case, lower the index by
+            // one so that reports of that same membership count too.
             (if is_voter { at } else { at.saturating_sub(1) }, addresses)
         };
         let mut responses: BTreeMap<RaftId, pb::IdentifyResponse> = BTreeMap::new();
@@ -111,8 +111,8 @@ impl RemovalWatcher {
             addresses = member_addresses.filter(|address| !queried.contains(*address)).cloned().collect();
         }
         let report = |response: &pb::IdentifyResponse| {
-            // The node's promotion may have been discarded. If it is still a learner, it joins again instead of
-            // stopping.
+            // Count this node if it is still a learner. Its promotion may have been discarded, and it must then join
+            // again instead of stopping.
             let own = response.members.iter().map(|member| RaftId(member.node_id)).filter(|id| *id == own.node_id);
             let voters = response.voters.iter().copied().map(RaftId).chain(own).collect();
             Some(MembershipReport { reporter: RaftId(response.node_id), log_index: response.membership_at?, voters })

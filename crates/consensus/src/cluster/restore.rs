@@ -56,7 +56,8 @@ pub(super) fn check_lineage(
     own: ClusterId,
     replaced: Option<Vec<String>>,
 ) -> Result<(), StartError> {
-    // The node may have crashed during a restore, before it wrote any state.
+    // A directory without state is accepted unless it belongs to the backed-up cluster, because the node may have
+    // crashed during a restore before it wrote any state.
     if replaced.map_or(own != backup.cluster, |replaced| replaced.contains(&backup.cluster.to_string())) {
         return Ok(());
     }

@@ -21,8 +21,9 @@ use crate::transport::address_book::AddressBook;
 use crate::types::timing::AdaptiveTiming;
 use crate::types::{RaftId, StartError};
 
-/// Returns the error with which startup would reject the backup in `options`, or otherwise warnings about why startup
-/// would wait. Queries the peers and the members in the backup. Does not create the data directory.
+/// Checks a restore from the backup in `options` without performing it. Returns an error if startup would reject the
+/// backup, and otherwise a warning for each reason why startup would wait. Queries the peers and the members in the
+/// backup. Does not create the data directory.
 pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartError> {
     let Some(backup) = options.restore.as_ref().and_then(|restore| restore.backup.as_ref()) else {
         return Ok(Vec::new());
@@ -31,7 +32,7 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
     let identity = Arc::new(IdentityFile::in_memory(options.node_id));
     let transport =
         Transport::new(identity, options.dialer.clone(), book, AdaptiveTiming::unmeasured(), options.clock.clone());
-    // If this marker is present, startup sets the existing data aside first.
+    // Skip the checks of the data directory after a log conflict, because startup would move its data aside first.
     if options.data_dir.is_dir() && stop_marker::read(&options.data_dir, StopMarker::LogConflict)?.is_none() {
         stop_marker::check(&options.data_dir)?;
         if let Some(own) = IdentityFile::read(&options.data_dir, options.node_id)?.and_then(|own| own.cluster) {
@@ -77,7 +78,8 @@ async fn describe_blockers(backup: &Backup, options: &NodeOptions, transport: &T
     });
     let mut responses: PeerResponses = join_all(requests).await.into_iter().flatten().collect();
     let clocks = &transport.peer_clocks;
-    // Record each clock twice, because a first reading that is ahead invalidates the others.
+    // Record each clock twice. If a peer's first reading is ahead of this node's clock, it invalidates the readings
+    // that were recorded before it.
     for (node, response) in responses.iter().chain(&responses) {
         clocks.record(RaftId(*node), response.unix_ms);
     }

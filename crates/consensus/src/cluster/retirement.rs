@@ -15,9 +15,11 @@ use crate::apply::published::PublishedState;
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
 
-/// The interval between notifications. A lost majority that comes back can serve until the next one.
+/// The interval between notifications. If a majority of the lost cluster comes back, it can serve clients until the
+/// next notification.
 const NOTIFY_INTERVAL: Duration = Duration::from_secs(3);
-/// Assumes the maximum round trip, because the round trip to these addresses is not measured.
+/// The timeout for one notification. It assumes the maximum round trip, because the round trip to these addresses is
+/// not measured.
 const RESPONSE_TIMEOUT: Duration = call_timeout(Duration::from_millis(500), ROUND_TRIP_MAX);
 
 /// Notifies the nodes of replaced clusters until the future is dropped. Returns if this cluster has not replaced any.

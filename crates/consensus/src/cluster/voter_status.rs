@@ -1,15 +1,15 @@
-//! Determines from local state whether a data directory is, or ever was, a voter.
+//! Determines from local state whether this node is, or ever was, a voter with its current data directory.
 
 use crate::storage::identity::Identity;
 use crate::types::Membership;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VoterStatus {
-    /// The directory is an active member.
+    /// The node is an active member.
     Member,
-    /// The directory joined and is or was a voter. Only the other nodes can confirm whether it still is.
+    /// The node joined the cluster, and is or was a voter. Only the other nodes can confirm whether it still is.
     ///
-    /// It must not rejoin, because it may have been replaced by a directory that is only temporarily down.
+    /// It must not rejoin, because it may have been replaced by a member that is only temporarily down.
     Unconfirmed,
     NeverVoter,
 }
@@ -17,8 +17,8 @@ pub(crate) enum VoterStatus {
 impl VoterStatus {
     /// Derives the status from the committed and the latest membership in the log.
     ///
-    /// The flag from the identity file is needed because the log alone does not show whether the directory was ever a
-    /// voter: the leader may have replicated the very membership that removes it.
+    /// `has_been_voter` comes from the identity file. The log alone does not show whether the node was ever a voter,
+    /// because its latest membership may already be the one that removes the node.
     pub(crate) fn from_memberships(
         identity: Identity,
         has_been_voter: bool,
@@ -29,8 +29,8 @@ impl VoterStatus {
         if !id.is_joined() {
             return if latest.nodes().next().is_some() { Self::Member } else { Self::NeverVoter };
         }
-        // A joining directory replays old memberships first. It counts as a member only once it is in every voter set:
-        // while its predecessor is still a voter, losing another node would leave no quorum.
+        // A joining node replays old memberships first. It counts as a member only once it is in every voter set. Until
+        // then the member that it replaces is still a voter, so losing another node would leave no quorum.
         let configs = committed.get_joint_config();
         if !configs.is_empty() && configs.iter().all(|voters| voters.contains(&id)) {
             Self::Member

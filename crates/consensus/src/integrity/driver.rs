@@ -28,7 +28,8 @@ use crate::transport::convert::log_id_from_pb;
 use crate::types::runtime::spawn_blocking;
 use crate::types::{Member, RaftId};
 
-/// How often to query the addresses at which no member of this cluster responds.
+/// How often to scan for nodes of other clusters. A scan queries every known address at which no member of this cluster
+/// responds.
 const SCAN_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -52,7 +53,8 @@ impl Integrity {
         self.state.lock()
     }
 
-    /// Executes the actions for an event. Returns the rejection or the query, which are up to the caller.
+    /// Passes an event to the state and executes the resulting actions, except for two that the caller must handle: a
+    /// rejection is returned as the error, and a query as `Some`.
     fn handle(&self, event: Event<'_>) -> Result<Option<Query>, Status> {
         let (actions, mut result) = (self.state().step(event), Ok(None));
         for action in actions {
@@ -87,7 +89,8 @@ impl Integrity {
         let requests = members.iter().map(|(id, member)| async move {
             let response = self.transport.identify(&self.transport.address_book.address(*id, member)).await.ok()?;
             let response = Some(response).filter(|response| RaftId(response.node_id).number() == id.number())?;
-            // The first election after startup may happen before the next periodic probe.
+            // Record the peer's clock now: terms are derived from it, and the first election after startup may precede
+            // the next periodic probe.
             self.transport.peer_clocks.record(*id, response.unix_ms);
             Some(response)
         });
@@ -101,7 +104,8 @@ impl Integrity {
         })
     }
 
-    /// Scans for nodes of other clusters until the future is dropped. Also saves the addresses to scan after a restart.
+    /// Scans for nodes of other clusters until the future is dropped. Also persists the known addresses, so that they
+    /// are still scanned after a restart.
     pub(crate) async fn scan_peers(&self, identity: &IdentityFile, data_dir: &Path) {
         let (book, mut saved) = (&self.transport.address_book, past_addresses::read(data_dir));
         loop {

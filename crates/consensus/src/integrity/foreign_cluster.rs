@@ -26,7 +26,7 @@ pub(super) struct PeerScan<'a> {
     pub(super) own_cluster: &'a str,
     /// The clusters that this node's cluster has replaced. Their nodes are not foreign, because they stop themselves.
     pub(super) replaced_clusters: &'a [String],
-    /// The responses, each with its address if that is in `--peers`.
+    /// The responses, each with the address that was queried, or `None` if that address is not in `--peers`.
     pub(super) responses: &'a [(Option<String>, pb::IdentifyResponse)],
 }
 

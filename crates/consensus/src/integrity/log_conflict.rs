@@ -4,8 +4,8 @@
 //! however, a majority may continue without the latest entries while a node that was offline still has them. openraft
 //! would truncate that node's log without reverting its state.
 //!
-//! The majority's log wins: this node abandons its data if the leader has a majority without it. Until then it rejects
-//! that leader, so that neither of two conflicting nodes can lead the other.
+//! The majority's log wins: this node abandons its data if a majority of the voters, not counting this node, follows
+//! the leader. Until then it rejects that leader, so that neither of two conflicting nodes can lead the other.
 //!
 //! A conflict applies to one leader in one term, because a leader's log only grows. The same node may be repaired and
 //! legitimately lead a later term, so each term is checked separately.
@@ -18,7 +18,8 @@ use crate::types::{LeaderId, RaftId};
 
 #[derive(Debug, Default)]
 pub(super) struct LogConflictCheck {
-    /// The last leader whose log conflicted with this node's. Cleared once that node turns out to have a different log.
+    /// The last leader whose log conflicted with this node's. Cleared once that leader's log has changed (see
+    /// `recheck`).
     conflicting_leader: Option<LeaderId>,
 }
 
@@ -26,16 +27,16 @@ pub(super) struct LogConflictCheck {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ConflictingEntry {
     pub(super) index: u64,
-    /// This node's vote after it found the conflict.
+    /// This node's vote, read after the conflict was found. A leader with a lower id is stale.
     pub(super) own_vote: Option<LeaderId>,
 }
 
 #[derive(Debug)]
 pub(super) struct LeaderReport {
     pub(super) leader: RaftId,
-    /// The leader that wrote the last entry in its log.
+    /// The term and node that wrote the last entry in `leader`'s log.
     pub(super) last_writer: LeaderId,
-    /// The members that have replicated its log.
+    /// The members that have replicated `leader`'s log.
     pub(super) followers: BTreeSet<RaftId>,
     /// The voters in this node's membership.
     pub(super) voters: BTreeSet<RaftId>,
@@ -50,7 +51,7 @@ impl LogConflictCheck {
     /// entries: acknowledging them would let it keep its leadership.
     pub(super) fn on_entries(&mut self, leader: LeaderId, conflict: Option<ConflictingEntry>) -> Vec<Action> {
         if !self.recheck(leader.node_id, Some(leader)) {
-            // A stale leader causes no conflict, because entries that only it has were never committed.
+            // Ignore a leader that is older than this node's vote. Its conflicting entries were never committed.
             let Some(conflict) = conflict.filter(|conflict| conflict.own_vote <= Some(leader)) else {
                 return Vec::new();
             };
@@ -65,8 +66,8 @@ impl LogConflictCheck {
         vec![Action::Reject(rejection_message(leader.node_id))]
     }
 
-    /// Rejects a leader that still has the conflicting log. Also stops this node if that leader has a majority without
-    /// it.
+    /// Rejects a leader that still has the conflicting log. Also stops this node if a majority of the voters, not
+    /// counting this node, follows that leader.
     pub(super) fn on_leader_report(&mut self, own_id: RaftId, report: &LeaderReport) -> Vec<Action> {
         let LeaderReport { leader, last_writer, followers, voters } = report;
         if !self.recheck(*leader, Some(*last_writer)) {

@@ -7,17 +7,25 @@
 //!
 //! 1. If an earlier run left a stop marker in the data directory (`storage::stop_marker`), the node does not start.
 //!    After a log conflict, it instead sets its data aside and starts with an empty directory.
-//! 2. An empty directory never votes as the old member. It joins under a new Raft id and votes once the leader has
-//!    promoted it (`cluster`).
-//! 3. Otherwise the node rejects all vote requests, and does not campaign, until it has queried the other members once
-//!    for the votes and entries that it acknowledged to them.
-//! 4. If it has everything that they report, it votes normally. Unreachable members do not delay this, but the node
-//!    repeats the query until all have responded or it has a leader.
-//! 5. If anything is missing, the directory was rolled back. The node does not campaign, and votes only for a later
-//!    candidate whose log is at least as up to date as what it acknowledged. This lasts until it has caught up, or
-//!    until all members have responded, none has the entries, and there is no leader.
+//! 2. A node with an empty directory never votes as the old member. It joins under a new Raft id and votes once the
+//!    leader has promoted it (`cluster`).
+//! 3. Otherwise the node queries the other members for the votes and entries that it acknowledged to them. It rejects
+//!    all vote requests, and does not campaign, until every query of this first round has returned, failed or timed
+//!    out. An unreachable member can therefore delay voting by one `IDENTIFY_TIMEOUT`, plus the allowance for round
+//!    trips.
+//! 4. If the node has everything that was reported, it votes normally, even if some or all members did not respond. It
+//!    repeats the query until all members respond or it has a leader, and a later response can still lead to step 5.
+//! 5. If anything is missing, the directory was rolled back. The node does not campaign. It votes only for a candidate
+//!    that is newer than the vote it acknowledged, and whose log is at least as up to date as the entries it
+//!    acknowledged. This lasts until it has caught up, or until all members have responded, none has the entries, and
+//!    there is no leader.
 //!
-//! In addition, a node never votes for a candidate whose log is known to conflict with the entries that it has applied.
+//! Rollback detection is therefore best effort. If the members that recorded the lost acknowledgements are unreachable,
+//! or have restarted and lost that record, a rolled-back node votes normally. It can then help to elect a leader that
+//! lacks committed entries, and locks can be lost (RULES.md, M77).
+//!
+//! Independently of these steps, a node never votes for a candidate whose log is known to conflict with the entries
+//! that it has applied.
 //!
 //! # Structure
 //!
@@ -53,7 +61,7 @@ use crate::types::{LeaderId, LogId, RaftId};
 enum Event<'a> {
     /// A candidate requests a vote or a pre-vote.
     VoteRequested { candidate: LeaderId, last_log_id: Option<LogId> },
-    /// The other members have responded to [`Query::Acks`].
+    /// A round of [`Query::Acks`] has completed. Some members may not have responded.
     AcksReported(AckReports),
     /// A leader opens a stream of appends or of snapshot chunks.
     StreamOpened { leader: RaftId },
@@ -65,7 +73,7 @@ enum Event<'a> {
     HashesReported(&'a HashReports),
     /// The members have responded to [`Query::HashesFrom`].
     MismatchRechecked(&'a HashReports),
-    /// The addresses at which no member responds have been queried.
+    /// A scan for nodes of other clusters has completed.
     PeersScanned(PeerScan<'a>),
     /// A node of cluster `successor` reports that its cluster has replaced cluster `lost`.
     RetireRequested { own_cluster: &'a str, lost: &'a str, successor: &'a str },
@@ -94,7 +102,7 @@ enum Query {
     HashesFrom(u64),
 }
 
-/// Everything that the checks have found under one Raft id.
+/// The state of all checks. It starts over when the node's Raft id changes.
 #[derive(Debug)]
 pub(crate) struct IntegrityState {
     own_id: RaftId,

@@ -12,7 +12,7 @@ use crate::types::{LeaderId, LogId};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum RollbackCheck {
-    /// The other members have not been queried yet.
+    /// The first round of queries to the other members has not completed yet.
     #[default]
     Pending,
     Intact,
@@ -47,7 +47,8 @@ impl RollbackCheck {
     pub(super) fn on_acks(&mut self, reports: &AckReports) -> Vec<Action> {
         let (vote, last) = reports.own_log;
         if !matches!(self, Self::RolledBack(_)) {
-            // If this node's vote is higher than the acknowledged one, a later leader may have truncated its log.
+            // Compare the votes first. If this node's vote is higher than the acknowledged one, a shorter log is not a
+            // rollback, because a later leader may have truncated it.
             let is_lost = |ack: &PeerAck| (vote, last) < (Some(ack.leader_id), ack.last_log_id);
             *self = reports.latest_ack.filter(is_lost).map_or(Self::Intact, Self::RolledBack);
             if let Self::RolledBack(ack) = self {

@@ -47,7 +47,8 @@ fn vote_request(term: u64, node: u64, last_log_id: Option<LogId>) -> Event<'stat
     Event::VoteRequested { candidate: leader(term, node), last_log_id }
 }
 
-/// All members report that this node acknowledged entry 100 of term 5. It now has this vote and last entry.
+/// Returns reports in which all members state that this node acknowledged entry 100 of term 5. The arguments are this
+/// node's current vote term and last entry.
 fn ack_reports(vote_term: u64, last_log_id: Option<LogId>) -> AckReports {
     AckReports {
         latest_ack: Some(PeerAck { leader_id: leader(5, 2), last_log_id: entry(5, 100) }),

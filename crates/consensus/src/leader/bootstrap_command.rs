@@ -23,8 +23,8 @@ use crate::transport::peer_clocks::PeerClocks;
 use crate::types::clock::EARLIEST_VALID_TIME;
 
 /// How far the token and lease counters advance per second of wall-clock time. No cluster can issue tokens this fast,
-/// because applying a grant takes longer. A new cluster therefore starts above every token of an earlier one, however
-/// soon after it is bootstrapped.
+/// because applying a grant takes longer than one increment. A new cluster therefore starts above every token of an
+/// earlier cluster, even if it is bootstrapped immediately afterward.
 const TOKENS_PER_SECOND: u128 = 1 << 20;
 
 /// A backup's timestamp is rounded down to a multiple of this.
@@ -108,9 +108,10 @@ impl BootstrapCommand {
     }
 }
 
-/// Returns the value at which a restored cluster's counters can stay until [`counter_after_grace_period`] applies.
-/// Returns `None` if the backup's tokens were ahead of its timestamp, because the leader that ends the grace period may
-/// not have the backup and could not account for that offset.
+/// Returns the initial counter value of a restored cluster. [`counter_after_grace_period`] raises it later.
+///
+/// Returns `None` if the backup's tokens were ahead of its timestamp. That offset must be applied at bootstrap, because
+/// the leader that ends the grace period may not have the backup.
 fn provisional_counter(backup: Option<&Backup>) -> Option<u64> {
     let Some(backup) = backup else { return Some(time_to_counter(EARLIEST_VALID_TIME)) };
     let bound = time_to_counter(Duration::from_secs(backup.created_at_s) + BACKUP_TIME_RESOLUTION);
@@ -121,7 +122,8 @@ fn provisional_counter(backup: Option<&Backup>) -> Option<u64> {
 pub(crate) fn counter_after_grace_period(published: &PublishedState, clocks: &PeerClocks) -> u64 {
     let counter_time = counter_to_time(published.state.read().counter_upper_bound());
     let now = clocks.estimate_now(counter_time).unwrap_or_else(|| published.clock.unix_time());
-    // `provisional_counter` allows the lost cluster's tokens to be this far ahead.
+    // Add `BACKUP_TIME_RESOLUTION`, because `provisional_counter` allows the lost cluster's tokens to be that far ahead
+    // of the clock.
     time_to_counter(now + BACKUP_TIME_RESOLUTION).min(RAISED_COUNTER_MAX)
 }
 

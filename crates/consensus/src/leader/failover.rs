@@ -40,11 +40,12 @@ const CAMPAIGN_STAGGER: Duration = Duration::from_millis(40);
 /// The offsets within its turn at which a follower campaigns. The other followers may detect the exit slightly later
 /// and reject the first pre-vote, which is harmless.
 const CAMPAIGN_OFFSETS: [Duration; 2] = [Duration::from_millis(3), Duration::from_millis(15)];
-/// The round trip that `CAMPAIGN_STAGGER` and `CAMPAIGN_OFFSETS` already allow for. Probes take a few ms on any busy
-/// machine, and adding that time delayed failover by 4 ms in a single-machine cluster.
+/// The part of the round trip that `CAMPAIGN_STAGGER` and `CAMPAIGN_OFFSETS` already cover. Only the excess lengthens a
+/// turn. Probes take a few ms on any busy machine, and counting that time delayed failover by 4 ms in a single-machine
+/// cluster.
 const ROUND_TRIP_ALLOWANCE: Duration = Duration::from_millis(10);
-/// A follower with more unapplied entries than this leaves the campaign to the others, or to the election timeout. A
-/// new leader accepts no commands until it has caught up.
+/// The maximum number of unapplied entries with which a follower campaigns early. Above it, the follower leaves the
+/// election to the others or to the election timeout, because a new leader accepts no commands until it has caught up.
 const APPLY_LAG_MAX: u64 = 1_000;
 /// After this many turns per follower, the normal election timeout takes over.
 const CAMPAIGN_ROUNDS_MAX: u32 = 6;
@@ -109,8 +110,8 @@ impl LeaderMonitor {
             return;
         }
         tracing::info!(leader = leader.number(), "the leader's process has exited");
-        // A transfer to the old leader itself makes openraft revoke the leader lease. It names no other successor, so
-        // no node campaigns without a pre-vote as a result.
+        // A transfer from the old leader to itself makes openraft revoke the leader lease. No other node is named as
+        // the successor, so the transfer does not let any node skip the pre-vote.
         let revoke_lease = TransferLeaderRequest::new(vote, leader, None);
         if self.raft.handle_transfer_leader(revoke_lease).await.is_ok() {
             self.campaign(leader, vote).await;

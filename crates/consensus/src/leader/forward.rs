@@ -55,8 +55,8 @@ impl Forwarder {
         self.progress.acknowledged_index.load(Ordering::Acquire)
     }
 
-    /// Requests the commit notice for `index` immediately. The leader would otherwise delay it in case another entry
-    /// follows.
+    /// Requests that the leader report the commit of `index` immediately. It would otherwise delay that message in case
+    /// another entry follows (`apply::commit_notices`).
     pub(crate) fn request_commit_notice(&self, index: u64) {
         self.progress.urgent_commit.raise_to(index);
     }

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A node that lags by more than this is not ready, because requests would have to wait for it to catch up.
+/// The maximum lag at which a node is still ready. Beyond it, requests would have to wait for the node to catch up.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Samples of the commit index over the last [`LAG_MAX`], oldest first.

@@ -32,7 +32,7 @@ pub(crate) struct Leadership {
     commit_history: Mutex<CommitHistory>,
     /// The latest leader that sent this node a commit index, and that index.
     reported_commit: Mutex<Option<(LeaderId, u64)>>,
-    /// Monotonic time of the last message from a leader with a quorum, or 0.
+    /// Monotonic time, in ms, of the last message from a leader with a quorum, or 0 if there has been none.
     last_contact_ms: AtomicU64,
     /// The number of live [`super::transfer::ProposalPause`] guards. Proposals pause while it is above 0.
     pub(super) proposal_pauses: AtomicUsize,
@@ -72,7 +72,7 @@ impl KnownLeader {
 /// acknowledgement.
 struct UnconfirmedLeader {
     term: u64,
-    /// Monotonic time.
+    /// The monotonic time at which this leadership was first observed.
     since: Duration,
 }
 

@@ -13,13 +13,15 @@ use crate::types::{RaftId, Role, Vote};
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long this node must have led, and the preferred voter must have been healthy, before the first transfer.
 const DELAY_MIN: Duration = Duration::from_secs(5);
-/// The delay doubles with each transfer, so that a voter that keeps losing leadership rarely interrupts the cluster.
+/// The maximum delay between transfers. The delay doubles with each transfer, so that a voter that keeps losing
+/// leadership rarely interrupts the cluster.
 const DELAY_MAX: Duration = Duration::from_secs(10 * 60);
 /// After this long without a transfer, the delay resets to [`DELAY_MIN`].
 const DELAY_RESET_AFTER: Duration = Duration::from_secs(30 * 60);
 
 impl Leadership {
-    /// Records that the leader with this vote is transferring leadership to this node at an operator's request.
+    /// Records that the current leader, whose vote is `from`, is transferring leadership to this node at an operator's
+    /// request.
     pub(crate) fn record_manual_transfer(&self, from: Vote) {
         *self.manual_transfer_term.lock() = Some(from.leader_id.term.election_count() + 1);
     }
@@ -31,7 +33,8 @@ impl Leadership {
     }
 }
 
-/// Runs until the future is dropped.
+/// Transfers leadership to a healthy voter with a higher priority whenever this node is the leader. Runs until the
+/// future is dropped.
 pub(crate) async fn run(leadership: Arc<Leadership>, own_priority: u32) {
     let mut schedule = TransferSchedule::default();
     loop {

@@ -20,9 +20,11 @@ use crate::types::timing::{ROUND_TRIP_MAX, call_timeout};
 use crate::types::{NodeNumber, RaftId, histogram};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Independent of the measured round trip, because a probe must still succeed right after the round trip has increased.
+/// The timeout for one probe request. It does not depend on the measured round trip, because a probe must still succeed
+/// right after the round trip has increased.
 const PROBE_TIMEOUT: Duration = call_timeout(Duration::from_secs(1), ROUND_TRIP_MAX);
-/// The maximum number of requests per probe: one that may have to connect, and three that can move the median.
+/// The maximum number of requests per probe. The first may have to open a connection, and three more samples are enough
+/// to move the median round trip.
 const PROBE_REQUESTS_MAX: usize = 4;
 /// At or above this round trip, the connections for appends and forwarded commands are kept open too. Below it, their
 /// keep-alive pings would cost an idle cluster more than a handshake costs a failover.
@@ -103,8 +105,8 @@ impl Prober {
         Some(tokio::time::timeout(PROBE_TIMEOUT, client.identify(request)).await.ok()?.ok()?.into_inner())
     }
 
-    /// Returns `None` if the response is not from this member. `required_index` is the entry that the member must have
-    /// applied to count as caught up.
+    /// Builds the report for a probe response, or returns `None` if the response is not from member `id`.
+    /// `required_index` is the log index that the member must have applied to count as caught up.
     fn build_report(
         &self,
         id: RaftId,

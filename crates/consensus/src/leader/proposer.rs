@@ -35,9 +35,9 @@ use crate::types::{BatchBytes, Callback, histogram, leader_id};
 
 /// The maximum number of entries that are proposed but not yet applied.
 const ENTRIES_IN_FLIGHT_MAX: usize = 8;
-/// While any deadline is pending, an entry with the log time is written at least this often (RULES.md, M48). One entry
-/// advances log time by at most 1 s, so this leaves some slack for a busy machine. Nodes also depend on it, because
-/// they compute a request's deadline from their last applied entry.
+/// The maximum interval between entries while any deadline is pending (RULES.md, M48). One entry advances log time by
+/// at most 1 s, so this leaves some slack for a busy machine. Nodes also depend on this interval, because they compute
+/// a request's deadline from their last applied entry.
 const TICK_INTERVAL: Duration = Duration::from_millis(750);
 /// After this long without a quorum acknowledgement, an entry is written to obtain one. Heartbeats usually provide one
 /// sooner.
@@ -49,8 +49,8 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 /// The delay before the proposer rereads a wall clock that was too far behind to bootstrap the cluster.
 const CLOCK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After this long without commands, empty entries process the backlog of expirations in larger batches. Any sooner,
-/// they would be interleaved with client entries and delay them.
+/// How long the proposer must be without commands before it writes empty entries to process overdue expirations in
+/// larger batches. With a shorter wait, those entries would be interleaved with client entries and delay them.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(5);
 
 /// openraft no longer accepts entries, so the node is about to stop.
@@ -66,7 +66,7 @@ pub(crate) struct Proposer {
     pending: PendingProposals,
     pacing: Pacer,
     in_flight: Arc<InFlightCounts>,
-    /// The leadership that `in_flight` belongs to.
+    /// The leader id (term and node) under which the entries in `in_flight` were proposed.
     leader_stamp: Option<LeaderStamp>,
     /// Monotonic time of the last proposed entry.
     last_entry_at: Duration,
@@ -156,9 +156,11 @@ impl Proposer {
         self.reject_pending();
     }
 
-    /// Yields so that all runnable tasks can run first, then collects the commands that they submitted. One message can
-    /// wake many callers, and the runtime would otherwise run this task right after the first of them. An entry costs
-    /// as much as dozens of commands. If no other task is runnable, this adds no delay.
+    /// Yields so that all runnable tasks can run first, then collects the commands that they submitted. If no other
+    /// task is runnable, this adds no delay.
+    ///
+    /// One message can wake many callers, and the runtime would otherwise run this task right after the first of them.
+    /// Batching their commands matters, because an entry costs as much as dozens of commands.
     async fn collect_ready_proposals(&mut self) {
         tokio::task::yield_now().await;
         while self.pending.remaining_capacity() > 0
@@ -170,8 +172,8 @@ impl Proposer {
 
     /// Returns this node's leader id if it is the leader. The leader clock may not have started yet.
     fn current_leader_stamp(&self) -> Option<LeaderStamp> {
-        // Use the metrics that wake this task. `as_leader` reads other metrics, which openraft publishes later, so it
-        // could return a stale result on wake-up and this task would sleep through its leadership.
+        // Use the server metrics, which are the ones that wake this task. `as_leader` reads other metrics that openraft
+        // publishes later. It could therefore miss a new leadership on wake-up, and this task would go back to sleep.
         let metrics = self.leadership.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let vote = &metrics.vote;
@@ -265,8 +267,8 @@ impl Proposer {
             .min(self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL)
             .saturating_sub(monotonic);
         let mut due = self.published.log_clock.leader_clock.lock().time_until_deadline(deadline, monotonic)?;
-        // The last entry did not process all expirations that were due. While commands keep arriving, each of their
-        // entries processes some of the rest.
+        // The last entry did not process all expirations that were due. Every entry with commands processes some of the
+        // rest, so write an empty entry only once commands stop arriving.
         if deadline < self.published.log_time() {
             due = (self.last_commands_at + IDLE_THRESHOLD).saturating_sub(monotonic);
         }

@@ -118,13 +118,13 @@ async fn request_read_point(leadership: &Leadership, quorum: &QuorumChecker) -> 
 /// Computes a read point on the leader, after a quorum has confirmed its leadership during this call.
 pub(crate) async fn confirm_as_leader(leadership: &Leadership, quorum: &QuorumChecker) -> Option<ReadPoint> {
     let Leadership { raft, published, .. } = leadership;
-    // If this node starts a new leadership after this line, the index is still correct, but the quorum will not confirm
-    // this vote.
+    // Read the vote first. If this node starts a new leadership after this line, the read index below is still correct,
+    // but the quorum will not confirm this older vote.
     let vote = quorum.own_vote().await?;
     debug_assert!(vote.leader_id.node_id == *raft.node_id(), "a leader confirms only its own vote");
-    // Only the index is needed from openraft, so any acknowledgement within the leader lease is sufficient. This must
-    // come first because it fails on a leader that has lost its quorum. Such a leader must not send the heartbeats
-    // below, which would keep its followers from electing a new leader.
+    // Only the read index is needed from openraft, so it may rely on any acknowledgement within the leader lease. This
+    // call must precede `confirm_leadership`, because it fails on a leader that has lost its quorum. Such a leader must
+    // not send heartbeats, which would keep its followers from electing a new leader.
     let linearizer = raft.get_read_linearizer(LinearizerOption::new(None, true)).await.ok()?;
     if !quorum.confirm_leadership(vote).await {
         return None;

@@ -12,7 +12,8 @@ use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::types::RaftId;
 
-/// Long enough for an election on a busy machine and a fast network. After this timeout, the node shuts down anyway.
+/// How long a stopping leader waits for its successor before it shuts down anyway. Long enough for an election on a
+/// busy machine and a fast network.
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long proposals are paused while the successor catches up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);

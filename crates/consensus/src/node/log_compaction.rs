@@ -17,8 +17,8 @@ use crate::types::TypeConfig;
 
 /// How often the size of the log is checked.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The log may grow to this multiple of the state's size. Each compaction halves the log, so snapshots write at most
-/// half as many bytes as the log does.
+/// The log may grow to this multiple of the state's size. Each compaction writes one snapshot and purges half of the
+/// log, so snapshots write at most half as many bytes as the log does.
 const LOG_TO_STATE_RATIO: u64 = 4;
 /// How long to wait for the snapshot that allows the log to be purged.
 const SNAPSHOT_WAIT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -38,7 +38,7 @@ pub struct NodeMetrics {
     pub table_sizes: TableSizes,
     /// Statistics on the entries that this node has committed as the leader.
     pub apply_stats: ApplyStats,
-    /// The total time that this node, as the leader, excluded from log time.
+    /// The total real time that this node, as the leader, did not count as log time because entries were stalled.
     pub log_time_dropped: Duration,
     /// The results of comparing state hashes with the other members.
     pub divergence_stats: DivergenceStats,
@@ -93,7 +93,7 @@ impl RaftInstance {
         membership::latest(&self.raft).get_joint_config().clone()
     }
 
-    /// Returns `None` if this node is not the leader.
+    /// Returns how many more voters can fail without losing quorum, or `None` if this node is not the leader.
     fn failures_tolerated(&self) -> Option<usize> {
         if self.leadership.role() != Role::Leader {
             return None;

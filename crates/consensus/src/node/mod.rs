@@ -158,11 +158,11 @@ impl Node {
     }
 
     /// Waits until this node has applied everything that was acknowledged before the call. A subsequent read of
-    /// [`Node::state`] is linearizable. Waits a bounded time for a leader, and then until `deadline` if this node is
-    /// lagging.
+    /// [`Node::state`] is linearizable. Waits up to `leader_wait_max` for a leader, and then until `deadline` if this
+    /// node is lagging.
     ///
-    /// Returns the leader's clock at some point after the call started, if the leader reported it. A lock that expired
-    /// by that time may still appear to be held until the next entry is applied.
+    /// Returns the leader's log time at some point after the call started, if the leader reported it. A lock that
+    /// expired by that time may still appear to be held until the next entry is applied.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<Option<LogTime>, ReadError> {
         let instance = self.instance();
         let leader_deadline = deadline_after(instance.options.tuning.leader_wait_max);
@@ -259,8 +259,8 @@ impl Node {
         }
     }
 
-    /// Adds detail to a reason from [`Node::readiness`]. If there is no leader, the other members may be the cause or
-    /// may report it, so this queries them with a short timeout.
+    /// Adds detail to a reason from [`Node::readiness`]. If there is no leader, queries the other members with a short
+    /// timeout, so that the message can name those that are unreachable.
     pub async fn explain_not_ready(&self, reason: String) -> String {
         if self.watch_leader().borrow().is_some() {
             return reason;
@@ -372,7 +372,8 @@ impl RaftInstance {
             ""
         };
         let remaining = grace_period::describe_remaining(left_ms, &missing);
-        // A leftover restore flag may have caused a wiped node to start a second cluster next to its original one.
+        // If `--restore` was left on the command line, a node whose data was wiped may have started a second cluster
+        // next to its original one.
         let foreign_advice = self.integrity.state().foreign_cluster.describe().map(|description| {
             format!(
                 ". However, {description}. If clients are using locks on those nodes, stop this node, move its data \
@@ -498,7 +499,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         let (node, _) = testing::start_node(dir.path()).await;
         let instance = node.instance();
-        // Every applied entry resets the unwritten time, so one contact may not be enough.
+        // Every applied entry resets the unlogged time, so one contact may not be enough.
         let advanced = async {
             loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;

@@ -1,8 +1,8 @@
-//! Lets a follower apply the commands that it has acknowledged before it plans the next one.
+//! Lets a follower apply the writes that it has acknowledged to clients before it evaluates their next request.
 //!
 //! A follower receives the outcome of a forwarded command before it applies the entry. A client's next request would
 //! therefore see the state before its own write, and need a read barrier, which costs two round trips between nodes.
-//! The commit notice is already due, so waiting for it needs none.
+//! The leader is about to report the commit anyway, so waiting for that needs no round trip.
 //!
 //! This is only an optimization. It does not make a read linearizable.
 

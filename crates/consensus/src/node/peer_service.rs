@@ -117,7 +117,8 @@ impl PeerService {
         Ok(())
     }
 
-    /// Records the sender if this node has no data and the message is addressed to one of its earlier data directories.
+    /// Records the sender's address if this node has no data and the message is addressed to one of its earlier data
+    /// directories. This keeps the node from bootstrapping a second cluster by itself.
     fn record_join_hint(&self, own: Identity, from: PeerId, to: PeerId, metadata: &MetadataMap) {
         let address = metadata.get(ADDRESS_HEADER).and_then(|address| address.to_str().ok());
         if let Some(address) = address
@@ -350,7 +351,8 @@ impl Peer for PeerService {
             self.leadership.record_manual_transfer(from);
         }
         let transfer = TransferLeaderRequest::new(from, RaftId(message.to), last);
-        // The successor chooses its term immediately, without a pre-vote.
+        // Terms are derived from the clocks, and the successor chooses its term immediately, without a pre-vote. The
+        // clock readings must therefore be up to date first.
         self.transport.peer_clocks.wait_for_readings().await;
         let response = self.raft.handle_transfer_leader(transfer).await.map_err(fatal_status)?;
         response.map_err(|error| Status::failed_precondition(error.to_string()))?;

@@ -43,7 +43,8 @@ impl Node {
         let mut nodes =
             BTreeMap::from([(self.id(), redis_state(instance.transport.address_book.redis_address(), has_leader))]);
         for (node, state) in join_all(requests).await {
-            // A node that rejoins with a new data directory temporarily has two members.
+            // A node that is rejoining with a new data directory appears in the membership twice. Keep the more
+            // available state.
             let known = nodes.entry(node).or_insert(RedisNodeState::NotListening);
             *known = state.max(known.clone());
         }

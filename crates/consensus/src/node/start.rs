@@ -196,8 +196,8 @@ impl RaftInstance {
     }
 }
 
-/// Returns the clock from which terms are derived. It is used only at format level 4 and above, because older builds
-/// show the full term to users.
+/// Returns the clock from which the upper bits of terms are derived. It is used only at format level 4 and above,
+/// because older builds would show those bits to users as part of the term.
 fn term_clock(published: Arc<PublishedState>, transport: Arc<Transport>) -> term::TermClock {
     Arc::new(move |last| {
         let applies = published.current_level() >= LEVEL_RAISE_COUNTERS;

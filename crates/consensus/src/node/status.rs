@@ -195,8 +195,8 @@ pub(crate) fn describe_quorum_loss(members: &[NodeState]) -> Option<String> {
     })
 }
 
-/// Returns one row per node. A node that is joining with a new data directory has two members, of which the running one
-/// is kept.
+/// Returns one row per node. A node that is rejoining with a new data directory appears in the membership twice, under
+/// its old and new Raft ids. The running one is kept.
 pub(crate) fn dedup_by_node(members: Vec<NodeState>) -> Vec<NodeState> {
     let mut nodes: BTreeMap<NodeNumber, NodeState> = BTreeMap::new();
     for member in members {
@@ -214,7 +214,7 @@ pub(crate) async fn query_members(
     own: NodeState,
     members: Vec<(RaftId, Member)>,
 ) -> Vec<NodeState> {
-    // A joining node is not in the old memberships that it replays.
+    // Add this node if it is not listed. A joining node replays old memberships, which do not include it yet.
     let unlisted = members.iter().all(|(id, _)| *id != own.raft_id).then(|| own.clone());
     let own = &own;
     let queries = members.into_iter().map(|(id, member)| async move {

@@ -32,7 +32,7 @@ impl Node {
         self.shutdown_boxed().await;
     }
 
-    /// Boxed for the same reason as [`Node::start_boxed`].
+    /// Boxed so that the future is compiled only in this crate, like [`Node::start_boxed`].
     fn shutdown_boxed(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.shutdown_inner())
     }

@@ -1,7 +1,7 @@
 //! Pipelines many operations from one caller. They are sent as they arrive, and their results are returned in batches.
 //!
-//! [`Node::submit`] needs a future, a timer and a leader watch for each operation. Here, a stream with hundreds of
-//! operations shares one of each.
+//! [`Node::submit`] needs a future, a timer and a watch on the leader for each operation. A pipeline shares one of each
+//! among hundreds of operations.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -38,7 +38,7 @@ pub struct SubmitPipeline<T> {
     channel: Arc<ResultChannel>,
     results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
     result_buffer: Vec<(u64, ProposalResult)>,
-    /// Operations that could not be completed with a single immediate send.
+    /// Operations that took the slow path: they could not be sent immediately, or had to be resent.
     slow_submits: FuturesUnordered<Pin<Box<dyn Future<Output = Completion<T>> + Send>>>,
     /// Fires no later than the earliest deadline.
     deadline_timer: Pin<Box<Sleep>>,
@@ -108,7 +108,8 @@ impl<T: Send + 'static> SubmitPipeline<T> {
 
     fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {
         let sent = self.in_flight.take(sequence);
-        // Queued commands with a lower sequence number are no longer needed.
+        // All commands before the start of the window have completed or been resent, so any still queued can be
+        // dropped.
         self.channel.low_water_mark.store(self.in_flight.first_sequence, Ordering::Relaxed);
         sent
     }
@@ -142,7 +143,8 @@ impl<T: Send + 'static> SubmitPipeline<T> {
                 biased;
                 _ = self.results.recv_many(&mut self.result_buffer, RESULT_BATCH_MAX) => self.handle_results(completions),
                 Some(other) = self.slow_submits.next(), if !self.slow_submits.is_empty() => completions.push(other),
-                // This channel closes when the node stops, but it first reports that there is no leader.
+                // The `Err` case can be ignored: when the node stops, this channel reports "no leader" before it
+                // closes.
                 Ok(()) = self.leader.changed() => self.handle_leader_change(),
                 () = &mut self.deadline_timer, if self.in_flight.len > 0 => self.fail_overdue(completions),
             }

@@ -86,8 +86,8 @@ impl Node {
         }
     }
 
-    /// Denies a command without a log entry. This node may not have applied a recent grant of access, so it catches up
-    /// first. A command that passes is checked again when it is applied (M89).
+    /// Checks permissions locally, so that a denied command costs no log entry. This node may not have applied a recent
+    /// grant of access, so it catches up first. A command that passes is checked again when it is applied (M89).
     async fn check_permission(&self, command: &Bytes, deadline: Instant) -> Result<(), SubmitError> {
         self.wait_for_catch_up(deadline).await?;
         let (principal, operation) = decode_command(command);
@@ -104,7 +104,8 @@ impl Node {
     }
 }
 
-/// Reverses [`RaftInstance::encode_command`]. Only denials need this, so other commands do not pay for keeping the operation.
+/// Reverses [`RaftInstance::encode_command`]. Only a denied command needs its operation again, so decoding it here
+/// saves keeping a copy of every operation.
 fn decode_command(command: &Bytes) -> (Option<Principal>, Operation) {
     let command = codec::decode_command(command).expect("this node encoded the command");
     (command.principal.as_deref().and_then(Principal::from_text), command.operation)
@@ -130,8 +131,8 @@ impl RaftInstance {
                 NextStep::Respond(self.interpret_outcome(command, SubmitOutcome::new(outcome, maybe_applied), deadline))
             }
             ProposalResult::Busy => NextStep::Respond(Err(SubmitError::Busy { pending: PROPOSALS_MAX })),
-            // The command was not proposed. If the leader's level was too low, this node has already applied the entry
-            // that raises it, and the leader soon will.
+            // The command was not proposed, so resending is safe. `LevelTooLow` is temporary: this node has already
+            // applied the entry that raises the format level, and the leader soon will.
             ProposalResult::NotLeader | ProposalResult::LevelTooLow => NextStep::Resend { in_doubt: false },
             ProposalResult::Unknown => NextStep::Resend { in_doubt: true },
         }

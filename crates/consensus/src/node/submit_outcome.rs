@@ -1,7 +1,8 @@
 //! The outcome of a command that may have been applied more than once.
 //!
-//! A node resends a command whose response was lost, and receives only the outcome of the last attempt. If that attempt
-//! changed nothing, an earlier one may be the reason. This module decides for which outcomes that is possible.
+//! A node resends a command whose response was lost, and receives only the outcome of the last attempt. That outcome
+//! can mislead: a release may report that it released nothing because the first attempt already did. This module
+//! decides which outcomes are ambiguous in this way.
 
 use leasehold_state_machine::{Outcome, Rejection, RenewOutcome, SetValueOutcome};
 
@@ -59,7 +60,7 @@ fn may_hide_earlier_effect(outcome: &Outcome) -> bool {
 /// Returns whether the rejection proves that no earlier attempt has had a lasting effect.
 fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
     match rejection {
-        // Checked only for a request that has had no effect so far (M22).
+        // These conditions are checked only if the request has had no effect so far (M22).
         Rejection::LimitReached { .. }
         | Rejection::PermitLimitConflict { .. }
         | Rejection::GracePeriod { .. }
@@ -67,7 +68,7 @@ fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
         | Rejection::NotBootstrapped
         | Rejection::WrongToken { .. }
         | Rejection::BodyMismatch
-        // The target has ended, or a later attempt has taken it over.
+        // The session or grant has ended, or a later attempt has superseded this one.
         | Rejection::NoSession { .. }
         | Rejection::NotHeld { .. }
         | Rejection::Superseded { .. } => true,

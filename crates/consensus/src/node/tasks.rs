@@ -186,8 +186,8 @@ impl RaftInstance {
         });
     }
 
-    /// Once an integrity check fails, stops serving and marks the data directory. Only then publishes the stop reason,
-    /// because the process may exit as soon as that is published.
+    /// Waits for an integrity check to fail, then stops serving and writes a stop marker to the data directory. The
+    /// stop reason is published last, because the process may exit as soon as it sees one.
     async fn stop_on_failed_check(self: Arc<Self>) {
         let Some((marker, message)) = self.stop.run_until_cancelled(self.integrity.stop_cause.wait()).await.cloned()
         else {

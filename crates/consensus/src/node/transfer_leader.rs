@@ -13,7 +13,7 @@ use crate::types::{Member, NodeNumber, RaftId, ReadError, format_nodes};
 /// The maximum number of entries by which the successor may lag. Writes are paused while it catches up.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// The result of a leadership transfer. As everywhere in this module's API, nodes are identified by node number.
+/// The result of a leadership transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderChange {
     /// The current leader.
@@ -174,7 +174,8 @@ mod tests {
         assert_eq!(choose_successor(Some(1), 1, &members[..1]), Ok(1));
     }
 
-    /// openraft accepts no more entries once a transfer has started, so this transfer must not start.
+    /// openraft accepts no more entries once a transfer has started, so a transfer to a node that never catches up must
+    /// not start.
     #[tokio::test]
     async fn leader_keeps_serving_if_successor_does_not_catch_up() {
         let dir = tempfile::tempdir().unwrap();

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::transport::convert::{self, MalformedMessage};
 use crate::types::{LeaderId, LogId, RaftId, Vote};
 
-/// The highest vote that a node has granted, and the last entry that it acknowledged to that leader.
+/// The highest vote that a peer has granted, and the last entry that the peer acknowledged to the leader it voted for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PeerAck {
     pub(crate) leader_id: LeaderId,

@@ -8,8 +8,8 @@ use openraft::{Config, SnapshotPolicy};
 use crate::options::Tuning;
 use crate::types::StartError;
 
-/// Enough for a few million locks over a slow network to a busy disk. A stalled transfer fails sooner, because each
-/// chunk has its own timeout.
+/// Timeout for a whole snapshot transfer. It allows for a few million locks over a slow network to a busy disk. A
+/// stalled transfer fails sooner, because each chunk has its own timeout.
 const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 const ENTRIES_PER_APPEND_MAX: u64 = 64;
 const PURGE_BATCH: u64 = 256;

@@ -1,8 +1,8 @@
 //! Tracks whether any voter is out of memory.
 //!
-//! All nodes store the same locks, so the voter with the least memory limits their number. Beyond that limit, the
-//! kernel would kill it after every restart. Followers report their status in append responses. The leader passes it on
-//! to all followers in its appends, and all nodes then reject new locks.
+//! All nodes store the same locks, so the voter with the least memory limits how many locks the cluster can hold. With
+//! more locks, the kernel would kill that voter after every restart. Followers report their memory status in append
+//! responses. The leader includes any out-of-memory voter in its appends, and all nodes then reject new locks.
 //!
 //! Nodes that run older builds or are unresponsive are assumed to have enough memory.
 

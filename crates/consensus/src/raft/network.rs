@@ -48,15 +48,15 @@ use crate::types::runtime::spawn_blocking;
 use crate::types::{Member, RaftId, TypeConfig, Vote};
 
 /// The timeout for an outstanding append. It is extended while the peer still responds to heartbeats, because a busy
-/// follower's disk is slower than a heartbeat.
+/// follower may need longer to write the entries to disk.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// The timeout for sending one snapshot chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 const CHUNK_BYTES: usize = 1 << 20;
 const CHUNKS_IN_FLIGHT: usize = 4;
-/// The number of responses that a stream must deliver before it can be aborted because the peer lags. This guarantees
-/// that the peer makes some progress, even if the log is no longer retained for it.
+/// Minimum number of responses on an append stream before it may be aborted to send a snapshot to a lagging peer. This
+/// guarantees that the peer makes some progress, even if the log is no longer retained for it.
 const STREAM_RESPONSES_MIN: u64 = 1_000;
 
 pub(crate) type RaftResult<T> = Result<T, RPCError<TypeConfig>>;
@@ -146,8 +146,8 @@ impl PeerLink {
         self.network.peer_stats.for_peer(self.target)
     }
 
-    /// Verifies a snapshot file that a peer reported as corrupt, and requests a new snapshot if it is. If the
-    /// corruption is on this disk and did not occur in transit, every transfer would fail until the next snapshot.
+    /// Verifies the local copy of a snapshot that a peer reported as corrupt, and triggers a new snapshot if the copy
+    /// is corrupt too. Without this, every transfer would fail until the next regular snapshot.
     async fn verify_snapshot(&self, path: PathBuf) {
         let opened = spawn_blocking(move || SnapshotFile::open(&path)).await;
         let Ok(Err(error)) = opened else { return };
@@ -174,8 +174,8 @@ impl PeerLink {
 
     fn handle_rpc_error(&self, status: &Status) -> RPCError<TypeConfig> {
         if self.purpose == ConnectionPurpose::Append {
-            // After a stale DNS lookup, this connection may point to a different node. The search for the peer's
-            // address would not detect that, because it uses the control connection.
+            // After a stale DNS lookup, this connection may lead to a different node, so reconnect. Address discovery
+            // would not detect the mistake, because it checks only the control connection.
             self.drop_connection();
         } else {
             self.network.transport.address_book.mark_suspect(self.target);
@@ -250,7 +250,8 @@ impl PeerLink {
                 let response = response.into_inner();
                 self.network.transport.peer_clocks.record(self.target, response.unix_ms);
                 if response.granted && pre_vote {
-                    // openraft chooses the term as soon as it has this response.
+                    // openraft chooses the new term as soon as it has this response, and the term embeds a time that is
+                    // estimated from the peers' clocks.
                     self.network.transport.peer_clocks.wait_for_readings().await;
                 }
                 if response.granted && !pre_vote {

@@ -70,8 +70,8 @@ impl PeerStatsMap {
         self.peers.lock().clone()
     }
 
-    /// Returns the latency distributions by node number. A node's earlier data directories are included, so that the
-    /// counters never decrease.
+    /// Returns the latency distributions by node number. Samples from a node's earlier Raft ids are included, so that
+    /// the counters never decrease.
     pub(crate) fn latency_by_node(&self) -> BTreeMap<NodeNumber, HistogramSnapshot> {
         let mut nodes: BTreeMap<NodeNumber, HistogramSnapshot> = BTreeMap::new();
         for (id, peer) in self.peers() {

@@ -27,7 +27,7 @@ pub struct Backup {
     pub created_at_s: u64,
     /// The format level of the cluster.
     pub level: u32,
-    /// The first number not yet used for a fencing token or a lease.
+    /// A number greater than every fencing token and lease number issued so far.
     pub next_number: u64,
     /// The longest remaining or renewable TTL of any lease, in ms. It can exceed the limits if they were lowered after
     /// the lease was granted.
@@ -143,8 +143,8 @@ impl Backup {
         // During the grace period the cluster has no leases, but those of the replaced cluster may still be valid.
         let longest_lease_ms = longest_lease_ms.max(state.grace_period_left_ms().unwrap_or(0));
         let is_other = |address: &String| !members.values().any(|member| member == address);
-        // Omit passwords: they could be guessed from their hashes, and each node registers its passwords again at
-        // startup.
+        // Omit principals whose only credential is a config-file password. The password could be guessed from its hash,
+        // and each node registers its passwords again at startup.
         let saved = state.access_entries().filter(|entry| entry.password_hash().is_none() || entry.tokens.len() > 1);
         Some(Self {
             other_addresses: addresses.into_iter().filter(is_other).collect(),
@@ -190,7 +190,7 @@ impl Backup {
 
     #[must_use]
     pub fn to_text(&self) -> String {
-        // Limits set before `ChangeLimits` existed may be out of range.
+        // Clamp each limit, because one that was set before the `ChangeLimits` operation existed may be out of range.
         let value = |limit: Limit, value: u64| value.clamp(limit.range().min, limit.range().max);
         let named = |(limit, set): (Limit, u64)| (limit.name().to_owned(), value(limit, set));
         let limits = Limit::ALL.into_iter().map(|limit| (limit, limit.get(&self.limits)));
@@ -201,7 +201,8 @@ impl Backup {
             cluster: old.cluster.to_string(),
             addresses: old.addresses.clone(),
         };
-        // Save the other addresses under `replaced`, so that builds that lack `other_addresses` also contact them.
+        // Save `other_addresses` as an extra `replaced` entry with this cluster's id. An older build that restores the
+        // backup then contacts these addresses too.
         let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
         let content = BackupFile {

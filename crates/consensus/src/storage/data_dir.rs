@@ -11,7 +11,8 @@
 //! | `lock` | locked by the process that uses the directory | |
 //! | `diverged` | exists if the state diverged from the cluster's | the node does not start while it exists |
 //! | `retired` | exists if another cluster replaced this one | the node does not start while it exists |
-//! | `addresses` | past addresses of the cluster's nodes | rewritten |
+//! | `outrun` | exists if the log conflicts with the cluster's | the data is still moved aside at startup |
+//! | `addresses`, `hosts` | past addresses of the nodes, and resolved host names | rewritten |
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

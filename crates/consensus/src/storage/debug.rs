@@ -42,7 +42,7 @@ fn data_error(error: impl std::fmt::Display) -> DumpError {
 
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the number of elections up to this term, which is the term number shown to users.
+/// Returns the election count in the low bits of a raw term. This is the term number shown to users.
 #[must_use]
 pub fn election_count(term: u64) -> u64 {
     Term(term).election_count()
@@ -55,7 +55,7 @@ struct DumpLine {
     term: u64,
     leader: u64,
     kind: &'static str,
-    /// The log time stamped on the entry, in ms.
+    /// The log time that the leader assigned to the entry, in ms.
     #[serde(rename = "at")]
     entry_time: Option<u64>,
     #[serde(rename = "stamped")]
@@ -130,7 +130,8 @@ pub fn dump_log_with_storage(storage: &Storage, data_dir: &Path, out: &mut dyn W
 ///
 /// This function blocks, and must be called within the async runtime.
 pub fn backup_from_data_dir(data_dir: &Path) -> Result<Backup, DumpError> {
-    // Date the backup at the last write: the cluster may have continued to issue tokens without this node.
+    // Use the time of the last log write as the backup's creation time, because the cluster may have issued more
+    // fencing tokens since this node stopped.
     let last_written = std::fs::metadata(data_dir.join("log").join("mark")).and_then(|mark| mark.modified()).ok();
     let last_written = last_written.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
     let StoppedNode { _dir, log, mut state } = StoppedNode::open(&Storage::on_disk(), data_dir)?;

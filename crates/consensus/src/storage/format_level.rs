@@ -68,7 +68,7 @@ impl LevelGuard {
 /// Returns the level that a node must support to apply the operation.
 fn required_level(operation: &Operation, is_bootstrapped: bool) -> u32 {
     match operation {
-        // Entries at the new level may follow this one.
+        // The new level is required immediately, because the next entry may already use it.
         Operation::SetLevel(set) => set.level,
         // Only the first bootstrap takes effect.
         Operation::Bootstrap(bootstrap) if !is_bootstrapped => bootstrap.level,

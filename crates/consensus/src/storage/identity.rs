@@ -20,7 +20,7 @@ use crate::types::{NodeNumber, RaftId, StartError};
 const IDENTITY_FILE: &str = "identity";
 const MAGIC: [u8; 8] = *b"LHIDENT\n";
 const VERSION: u8 = 1;
-/// Created once a node that joined with this directory has become a voter.
+/// A marker file, created once a node that joined with this data directory has become a voter.
 const VOTED_FILE: &str = "voted";
 
 /// Returns whether `path` is the data directory of a node.
@@ -53,8 +53,8 @@ pub(crate) struct IdentityFile {
     path: PathBuf,
     current: Mutex<Identity>,
     has_been_voter: AtomicBool,
-    /// The cluster that this node is about to bootstrap on its own. While it is set, peers must not treat the node as
-    /// new.
+    /// The id of the cluster that this node is about to bootstrap on its own. While it is set, peers must not treat the
+    /// node as new.
     pending_cluster: Mutex<Option<ClusterId>>,
 }
 
@@ -122,8 +122,8 @@ impl IdentityFile {
         *self.current.lock()
     }
 
-    /// Returns whether this directory joined a cluster and has been a voter. If so, it must not join again, regardless
-    /// of its log.
+    /// Returns whether the node joined a cluster with this data directory and became a voter. If so, it must not join
+    /// again with the same directory, regardless of its log.
     pub(crate) fn has_been_voter(&self) -> bool {
         self.has_been_voter.load(Ordering::Acquire)
     }
@@ -133,7 +133,8 @@ impl IdentityFile {
         if !self.has_been_voter.swap(true, Ordering::AcqRel)
             && let Err(error) = files::write_record(&self.path.with_file_name(VOTED_FILE), MAGIC, VERSION, &[])
         {
-            // Not fatal: the log has the same information, unless the node is removed before its next start.
+            // Not fatal: at the next start the log also shows that this node is a voter, unless it has been removed by
+            // then.
             tracing::warn!(%error, "failed to record that this data directory belongs to a voter");
         }
     }
@@ -154,8 +155,9 @@ impl IdentityFile {
         *self.pending_cluster.lock() = None;
     }
 
-    /// Durably assigns the Raft id for joining an existing cluster, and stores the date in the incarnation. Does
-    /// nothing once a cluster has contacted this node, because the node may have voted under its current id.
+    /// Assigns and persists the Raft id for joining an existing cluster, and encodes the join time in the low bits of
+    /// `incarnation`. Does nothing once a cluster has contacted this node, because the node may have voted under its
+    /// current id.
     pub(crate) fn assign_joined_id(&self, now: Duration) -> Result<(), RecordError> {
         let mut current = self.current.lock();
         if current.cluster.is_none() {

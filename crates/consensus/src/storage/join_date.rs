@@ -1,14 +1,14 @@
-//! Encodes the join date in the incarnation of a data directory.
+//! Encodes the join date in the incarnation, the random number that identifies a data directory.
 //!
-//! A joining node stores the current hour in its incarnation, which the membership records for as long as the directory
-//! is a member. The date on which one directory replaced another can therefore be reported without an extra field.
+//! A joining node overwrites the low bits of its incarnation with the current hour. The membership records each
+//! member's incarnation, so the date on which a data directory was replaced can be reported without an extra field.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Number of low bits of the incarnation that hold the hour. The Raft id is derived from the remaining bits.
 const HOUR_BITS: u32 = 22;
 const SECONDS_PER_HOUR: u64 = 60 * 60;
-/// The start of 2026, in hours since the Unix epoch. No incarnation contains an earlier date.
+/// Roughly the start of 2026, in hours since the Unix epoch. No incarnation contains an earlier date.
 const EARLIEST_HOUR: u64 = 56 * 365 * 24;
 
 /// Returns `incarnation` with its low bits set to the hour of the Unix time `now`.
@@ -17,7 +17,7 @@ pub(crate) fn embed_date(incarnation: u64, now: Duration) -> u64 {
     incarnation >> HOUR_BITS << HOUR_BITS | hour
 }
 
-/// Returns the date on which the directory joined, or `None` if the incarnation contains no plausible date.
+/// Returns the date on which the node joined, or `None` if the incarnation contains no plausible date.
 pub(crate) fn extract_date(incarnation: u64, now: Duration) -> Option<String> {
     let hour = incarnation & ((1 << HOUR_BITS) - 1);
     let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(hour * SECONDS_PER_HOUR)).to_string();

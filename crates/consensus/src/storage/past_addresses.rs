@@ -18,7 +18,7 @@ const ADDRESSES_FILE: &str = "addresses";
 const HOSTS_FILE: &str = "hosts";
 const MAGIC: [u8; 8] = *b"LHADDRES";
 const VERSION: u8 = 1;
-/// Beyond this limit, the oldest addresses are dropped. A node that moves daily takes months to reach it.
+/// Maximum number of addresses retained; the oldest are dropped first. Even if a node moves daily, this covers months.
 const ADDRESSES_MAX: usize = 256;
 
 /// Addresses that nodes have used, newest last.
@@ -69,7 +69,7 @@ pub(crate) fn read(data_dir: &Path) -> PeerLocations {
     PeerLocations { addresses: lines(ADDRESSES_FILE), hosts: lines(HOSTS_FILE).iter().filter_map(host).collect() }
 }
 
-/// Durably writes the files whose contents differ from `written`.
+/// Durably writes `known`, skipping each file whose contents are unchanged from `written`.
 pub(crate) fn write(data_dir: &Path, written: &PeerLocations, known: &PeerLocations) -> Result<(), RecordError> {
     let write = |file: &str, lines: &[String]| {
         files::write_record(&data_dir.join(file), MAGIC, VERSION, lines.join("\n").as_bytes())

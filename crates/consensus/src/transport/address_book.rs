@@ -32,7 +32,8 @@ pub(crate) struct AddressBook {
     past_addresses: PastAddresses,
     /// The address of this node's Redis listener, or empty if there is none.
     redis_address: Mutex<String>,
-    /// A member of an existing cluster that has contacted this node as a fellow member, although this node has no data.
+    /// The node number and address of a peer that sent a message meant for one of this node's earlier data directories.
+    /// Set only while this node belongs to no cluster.
     join_hint: Mutex<Option<String>>,
     search_requested: Notify,
     /// Incremented whenever a peer changes its address or becomes reachable again.
@@ -105,7 +106,7 @@ impl AddressBook {
         self.address_changes.subscribe()
     }
 
-    /// Records that a member of an existing cluster expects this node to have data.
+    /// Records a peer that sent a message meant for one of this node's earlier data directories.
     pub(crate) fn record_join_hint(&self, node: NodeNumber, address: &str) {
         *self.join_hint.lock() = Some(format!("{node}={address}"));
     }
@@ -124,8 +125,8 @@ impl AddressBook {
         self.candidate_addresses(id, member).swap_remove(0)
     }
 
-    /// Returns the address at which the peer last responded. A refused connection implies that the peer's process has
-    /// exited only at this address.
+    /// Returns the address at which the peer last responded. Only at this address does a refused connection imply that
+    /// the peer's process has exited.
     pub(crate) fn verified_address(&self, id: RaftId) -> Option<String> {
         self.peers.lock().get(&id)?.verified_address.clone()
     }
@@ -183,7 +184,7 @@ impl AddressBook {
         addresses
     }
 
-    /// Searches for suspect peers until the future is dropped.
+    /// Searches for the addresses of peers flagged by `mark_suspect`, until the future is dropped.
     pub(crate) async fn run_discovery(&self, peers: impl Fn() -> Vec<(RaftId, Member)>, transport: &Transport) {
         loop {
             self.search_requested.notified().await;

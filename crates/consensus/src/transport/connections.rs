@@ -26,8 +26,8 @@ use crate::types::{Member, RaftId};
 
 /// Maximum size of a peer message. It exceeds the largest batch of entries.
 pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// Allows for the TCP and TLS handshakes at the longest round trip. On a faster network, a call times out first and
-/// replaces the connection.
+/// Timeout for connecting, long enough for the TCP and TLS handshakes at `ROUND_TRIP_MAX`. On a faster network, the
+/// call's own timeout fires first, and the connection is replaced.
 const CONNECT_TIMEOUT: Duration = ROUND_TRIP_MAX.saturating_mul(4);
 /// On a fast network, a node that does not respond within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -46,7 +46,8 @@ pub(crate) const ADDRESS_HEADER: &str = "leasehold-address";
 /// `raft::compat::heartbeat_sync`.
 pub(crate) const HEARTBEATS_HEADER: &str = "leasehold-heartbeats";
 
-/// Each purpose has its own connection, so that snapshots do not delay appends, and neither delays votes or heartbeats.
+/// The kind of traffic on a connection. Each kind has its own connection, so that snapshots do not delay appends, and
+/// neither delays votes or heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionPurpose {
     Append,

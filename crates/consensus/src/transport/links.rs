@@ -10,7 +10,7 @@ use crate::types::{NodeNumber, RaftId};
 
 /// The round trip to a peer is the median of this many samples.
 const ROUND_TRIP_SAMPLES: usize = 5;
-/// Variation that a busy machine adds to any sample.
+/// Scheduling delay that a busy machine may add to any round-trip sample.
 const JITTER_ALLOWANCE: Duration = Duration::from_millis(5);
 
 /// Clock skew above this threshold is reported. The alert in `deploy/monitoring` uses the same value.
@@ -124,7 +124,8 @@ impl Links {
         self.0.lock().values().any(|link| !link.was_probed)
     }
 
-    /// Returns the priority and id of each peer that has been able to lead continuously since `since`.
+    /// Returns the priority and id of each peer that has been eligible for leadership continuously since the monotonic
+    /// time `since`.
     pub(crate) fn leader_candidates(&self, since: Duration) -> Vec<(u32, RaftId)> {
         let links = self.0.lock();
         let stable = links.iter().filter(|(_, link)| link.eligible_since.is_some_and(|from| from <= since));

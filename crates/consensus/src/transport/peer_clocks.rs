@@ -1,8 +1,9 @@
 //! Estimates the current time from the wall clocks of several nodes (RULES.md, M100).
 //!
-//! Fencing tokens and terms follow this time. If it is ahead, they run ahead too, and a later restore issues lower
-//! ones. If it is behind, they repeat after a rollback. The median of three or more clocks tolerates one wrong clock.
-//! With two clocks it is impossible to determine which is wrong, so the later one is used.
+//! Fencing tokens and terms are derived from this estimate. If it is too high, a cluster that is restored later issues
+//! lower tokens and terms than this one did. If it is too low, tokens and terms are reused after a rollback. The median
+//! of three or more clocks tolerates one wrong clock. With two clocks it is impossible to determine which is wrong, so
+//! the later one is used.
 //!
 //! Readings of peers are cached and advanced by this node's monotonic clock. An election therefore needs no extra round
 //! trip, and the last reading of a leader that has just failed still serves as the third clock.
@@ -21,11 +22,11 @@ use crate::types::clock::{Clock, EARLIEST_VALID_TIME};
 use crate::types::{NodeNumber, RaftId};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Maximum lead of a credible clock over the next-latest one. A smaller value would reject the correct clock if the
-/// other node is a VM that resumed from a snapshot with its old time.
+/// How far a clock may be ahead of the next-latest clock and still be trusted. A smaller value would reject the correct
+/// clock if the other node is a VM that resumed from a snapshot with its old time.
 const SKEW_MAX: Duration = DAY.saturating_mul(30);
-/// Maximum lead of a clock over the last known time when no other clock is available. No cluster keeps the same leader,
-/// or stays offline, for longer than this.
+/// With only one clock, how far it may be ahead of the time of the latest token or term. That time is assumed to be
+/// under ten years old, even after a long outage or a long-lived leader.
 const JUMP_WITHOUT_PEERS_MAX: Duration = DAY.saturating_mul(3_650);
 /// Readings within this tolerance are considered to agree. A reading lags by the transit time of the response that
 /// carried it.
@@ -42,7 +43,7 @@ const MEDIAN_READINGS_MIN: usize = 3;
 pub(crate) struct PeerClocks {
     clock: Clock,
     readings: Mutex<ClockReadings>,
-    /// Wakes the probe.
+    /// Wakes the task in `leader::probe`, which reads the peers' clocks.
     reread_requested: Notify,
     readings_updated: Notify,
 }
@@ -73,7 +74,8 @@ impl PeerClocks {
         Self { clock, readings: Mutex::default(), reread_requested: Notify::new(), readings_updated: Notify::new() }
     }
 
-    /// Records the clock in a response that has just arrived. Older builds report 0.
+    /// Records the wall-clock time from a peer's response that has just arrived. Older builds report 0, which is
+    /// ignored.
     pub(crate) fn record(&self, id: RaftId, unix_ms: u64) {
         if unix_ms == 0 {
             return;
@@ -133,8 +135,8 @@ impl PeerClocks {
         estimate_time(last_known, &times)
     }
 
-    /// Returns the Unix time to use for a bootstrap or a backup: the median, or this node's clock if there are too few
-    /// readings. Call [`Self::wait_for_readings`] first.
+    /// Returns the Unix time to use for a bootstrap or a backup. This is the median if there are enough readings, and
+    /// otherwise no later than this node's clock. Call [`Self::wait_for_readings`] first.
     pub(crate) fn median_time(&self) -> Duration {
         let has_median = {
             let (readings, own) = self.lock();
@@ -214,7 +216,8 @@ pub(crate) fn unix_ms(clock: &Clock) -> u64 {
     u64::try_from(clock.unix_time().as_millis()).unwrap_or(u64::MAX).max(1)
 }
 
-/// Returns the upper median of the ascending `times`, capped at the latest credible one.
+/// Returns the upper median of `times`, which must be in ascending order. The result is capped at the latest plausible
+/// time.
 fn estimate_time(last_known: Duration, times: &[Duration]) -> Option<Duration> {
     // Clocks that were reset to 1970 are certainly wrong, even if they are the majority.
     let plausible = &times[times.partition_point(|time| *time < EARLIEST_VALID_TIME)..];

@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Set at run time, because a compile-time constant would force a rebuild of this crate after an edit to any other
-/// crate.
+/// The build id. It is set at run time, because a compile-time constant would force a rebuild of this crate after an
+/// edit to any other crate.
 static BUILD_ID: OnceLock<&'static str> = OnceLock::new();
 
 /// Sets the build id. Only the first call has an effect.

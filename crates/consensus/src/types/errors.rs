@@ -117,7 +117,7 @@ pub enum StopReason {
     Shutdown,
     /// Storage failed, for example in an fsync, or Raft panicked.
     Fatal(String),
-    /// This node's data directory is no longer a member of the cluster, or the cluster has been replaced.
+    /// This node's data directory was removed from the membership, or the cluster has been replaced.
     Identity(String),
     /// The cluster's format level is higher than this node supports. The node stopped before its state could diverge.
     UnsupportedLevel(String),

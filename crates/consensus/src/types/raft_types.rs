@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 use crate::types::runtime::Runtime;
 use crate::types::{RaftId, Term};
 
-/// Identifies a leader by its term and Raft id, like `LeaderStamp`. Comparing the two shows whether an entry was
-/// stamped by the leader that wrote it.
+/// Identifies a leader by its term and Raft id, like `LeaderStamp`. Each batch carries the `LeaderStamp` of the leader
+/// that assigned its log time. Comparing that with the entry's `LeaderId` shows whether the same leader also wrote the
+/// entry.
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<Term, RaftId>;
 pub(crate) type LogId = openraft::impls::LogId<LeaderId>;
 pub(crate) type Vote = openraft::impls::Vote<LeaderId>;

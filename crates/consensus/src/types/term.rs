@@ -13,7 +13,8 @@ use std::time::Duration;
 use openraft::vote::RaftTerm;
 use serde::{Deserialize, Serialize};
 
-/// Number of bits that count elections. At lower format levels, a term uses only these bits.
+/// Number of low bits of a term that count elections. At older format levels, a term has no time part and uses only
+/// these bits.
 const ELECTION_COUNT_BITS: u32 = 20;
 
 /// Given the time of the last known election, returns the current Unix time, or `None` if the term should not include

@@ -17,15 +17,16 @@ use tokio::time::Instant;
 
 use crate::types::histogram;
 
-/// Longer round trips do not lengthen timeouts further, so that one overloaded peer cannot delay a failover without
+/// The longest round trip that timeouts adapt to. The cap keeps one overloaded peer from delaying a failover without
 /// bound.
 pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
-/// Covers the TCP and TLS 1.2 handshakes and the request itself.
+/// Round trips allowed for one call: the TCP and TLS 1.2 handshakes, and the request itself.
 const ROUND_TRIPS_PER_CALL: u32 = 4;
-/// A pre-vote and a vote take one round trip each.
+/// Round trips that `election-min` must cover. A pre-vote and a vote take one each.
 const ROUND_TRIPS_PER_ELECTION_MIN: u32 = 2;
-/// `election-max` is also the leader's lease. A heartbeat waits for the response to the previous one, so the last
-/// acknowledged heartbeat is up to two round trips old. The other two are the margin for jitter.
+/// Round trips that `election-max` must cover, because it is also the leader's lease. A heartbeat waits for the
+/// response to the previous one, so the last acknowledged heartbeat is up to two round trips old. Two more round trips
+/// are the margin for jitter.
 const ROUND_TRIPS_PER_ELECTION_MAX: u32 = 4;
 
 tokio::task_local! {

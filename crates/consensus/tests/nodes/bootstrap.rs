@@ -1,4 +1,4 @@
-//! Tests of bootstrapping clusters in succession, with no data left from the previous one.
+//! Tests of bootstrapping a cluster: repeatedly from an empty data directory, and with wrong clocks.
 
 use leasehold_consensus::{Readiness, Tuning};
 use leasehold_state_machine::FencingToken;

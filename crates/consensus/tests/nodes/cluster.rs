@@ -157,8 +157,9 @@ impl Cluster {
         self.clock_skews_s.entry(id).or_default().store(skew_s, Ordering::Relaxed);
     }
 
-    /// Waits until every node has a reading of all other clocks. A probe sent before a peer has started is not repeated
-    /// for a second, and with only two readings the later clock is used.
+    /// Waits until every node has a reading of all other clocks. With only two readings a node trusts the later clock,
+    /// so it needs the third to outvote a skewed one. A probe sent before a peer has started is not repeated for a
+    /// second.
     pub(crate) async fn wait_for_clock_samples(&self) {
         for node in self.nodes.values() {
             let probed = async {
@@ -206,8 +207,8 @@ impl Cluster {
         self.launch(id, listener).await.unwrap();
     }
 
-    /// A real node unlocks its data directory when its process exits. Here that happens when its last task is dropped,
-    /// which can be a moment after its shutdown.
+    /// Waits until a stopped node's data directory is unlocked. In production, that happens when the process exits.
+    /// Here it happens when the node's last task is dropped, which can be a moment after its shutdown.
     async fn wait_for_dir_unlock(&self, id: u64) {
         let unlocked = async {
             while std::fs::File::open(self.data_dir(id).join("lock")).is_ok_and(|file| file.try_lock().is_err()) {

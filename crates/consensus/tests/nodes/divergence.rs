@@ -65,7 +65,7 @@ async fn assert_restart_fails(cluster: &mut Cluster, id: u64) {
     }
 }
 
-/// Long enough for several comparison rounds.
+/// Timeout that allows for several rounds of state hash comparison.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

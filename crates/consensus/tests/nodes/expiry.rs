@@ -7,7 +7,8 @@ use leasehold_state_machine::{EXPIRIES_PER_ENTRY_MAX, LeaseRequest, Operation, O
 
 use crate::cluster::{Cluster, TIMEOUT};
 
-/// Enough leases that expiring them takes several entries, whether or not those carry commands.
+/// The number of leases. It is large enough that expiring them takes several log entries, whether or not those entries
+/// carry commands.
 const LEASE_COUNT: usize = 4 * EXPIRIES_PER_ENTRY_MAX;
 const TTL_MS: u64 = 1_000;
 

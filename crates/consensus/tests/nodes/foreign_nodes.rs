@@ -42,7 +42,7 @@ async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
     }
     cluster.wait_until_ready(1).await;
     let token = cluster.acquire(1, "held").await;
-    // Two nodes join a single-node cluster, and each sees that the other is new.
+    // Nodes 2 and 3 join the single-node cluster at the same time. Each sees that the other is new as well.
     cluster.allow_join = true;
     for id in [2, 3] {
         cluster.restart(id).await;

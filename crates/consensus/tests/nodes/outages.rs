@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, TIMEOUT, applied_index};
 use crate::slow_disk::SlowDisks;
 
 const OUTAGE_DURATION: Duration = Duration::from_secs(4);
-/// The most that a surviving leader's clock may advance during an outage.
+/// The most TTL that a lease may lose during an outage in which the leader keeps running.
 const TTL_LOSS_MAX: Duration = Duration::from_millis(500);
 
 fn remaining_ttl(node: &Node, name: &str) -> Duration {
@@ -29,8 +29,8 @@ async fn commit_tick(cluster: &Cluster) -> u64 {
     }
 }
 
-/// The leader gets no responses from its followers. Real time is measured over a slightly longer interval than the lost
-/// TTL, so that a busy machine cannot fail the test.
+/// The leader gets no responses from its followers. The lost TTL is compared with the cluster's uptime. Uptime is
+/// measured over a slightly longer interval, so that a busy machine cannot fail the test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let partition = watch::Sender::new(false);
@@ -66,7 +66,7 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     assert!(lost <= served + TTL_LOSS_MAX, "the lease lost {lost:?} in {served:?} of uptime");
 }
 
-/// Longer than a leader keeps its leadership without responses from its followers.
+/// How long the disks stall. It is longer than a leader keeps its leadership without responses from its followers.
 const STALL_DURATION: Duration = Duration::from_secs(5);
 
 /// The network is healthy, so electing another leader would not help.

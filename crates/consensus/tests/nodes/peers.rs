@@ -77,7 +77,8 @@ async fn message_to_wrong_incarnation_is_rejected() {
     assert_rejected(peer.send_read_index(own, own ^ 1, &id).await, "wiped or swapped");
 }
 
-/// A data directory other than the one in the membership lacks that member's vote and acknowledged entries.
+/// A sender whose incarnation (data directory id) differs from the one in the membership lacks that member's vote and
+/// acknowledged entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
@@ -116,7 +117,8 @@ async fn new_leader_ignores_commit_index_of_former_leader() {
     assert!(cluster.nodes.values().all(|node| applied_index(node) < 1_000));
 }
 
-/// The test poses as node 2 with a rolled-back data directory. The real node 2 represents that node after the repair.
+/// The fake peer poses as node 2 with a rolled-back data directory. The real node 2 then plays the part of the repaired
+/// node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_can_lead_after_log_conflict_is_repaired() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;

@@ -46,8 +46,8 @@ async fn follower_catches_up_from_snapshot_after_log_purge() {
     assert!(tokens.iter().all(|(name, token)| is_held_with_token(&cluster.nodes[&offline], name, *token)));
 }
 
-/// Otherwise the leader would keep resending the corrupt snapshot. The follower would have to wait for the next one,
-/// which an idle cluster never writes.
+/// If it did not, the leader would keep resending the corrupt snapshot. The follower would have to wait for the next
+/// snapshot, which an idle cluster never writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_rewrites_corrupt_snapshot() {
     let tuning = Tuning { snapshot_entries: 300, keep_entries: 10, ..Tuning::default() };
@@ -234,7 +234,8 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Longer than two election timeouts, which is how long a node reports a leader after its last message from it.
+/// How long a leader must last to count as stable. It exceeds two election timeouts, the time for which a node still
+/// reports a leader that has gone silent.
 const STABLE_PERIOD: Duration = Duration::from_millis(1_500);
 
 /// The first heartbeat must not wait for its stream to open. On this link, opening the stream takes the whole heartbeat

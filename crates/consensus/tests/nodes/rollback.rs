@@ -39,14 +39,16 @@ async fn token_is_not_reused_after_rollback() {
     assert!(next > last, "{next} after {last}");
 }
 
-/// Nodes running an older build could not apply the command that raises the counters.
+/// Below `LEVEL_RAISE_COUNTERS`, nodes running an older build could not apply the command that raises the counters. The
+/// token is therefore reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_does_not_advance_counters_below_required_level() {
     let (last, next) = tokens_around_rollback(LEVEL_RAISE_COUNTERS - 1).await;
     assert_eq!(next, last);
 }
 
-/// The only node that still has the first grant is offline, so the second grant cannot be prevented.
+/// The rollback loses a grant. The only node that still has that grant is offline, so the cluster cannot avoid granting
+/// the lock a second time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -60,7 +62,8 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     cluster.stop(3).await;
     cluster.stop(2).await;
     roll_back_data_dir(&cluster, 3);
-    // A rolled-back VM may resume with the time of its snapshot. Of two clocks, the later one must be used.
+    // A rolled-back VM may resume with the time of its snapshot. When only two nodes are up, the later of their clocks
+    // must be used.
     cluster.skew_clock(3, -SKEW_S);
     for id in [3, 1] {
         cluster.restart(id).await;
@@ -76,8 +79,8 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     cluster.wait_for_catch_up().await;
 }
 
-/// At format levels where terms contain no timestamp, the lost entries can have the highest term, so their node can be
-/// elected.
+/// At format levels where terms contain no timestamp, the entries lost in a rollback can have the highest term. The
+/// node that still has them can then be elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_whose_log_conflicts_with_all_peers_stops() {
     let levels = [1, 2, 3].map(|id| (id, LEVEL_RAISE_COUNTERS - 1));
@@ -152,7 +155,7 @@ async fn leader_waits_for_distant_peer_clocks_after_clock_jump() {
     cluster.acquire_and_check_clock(leader, "after").await;
 }
 
-/// During the failover, the last reading of the stopped leader serves as the third clock.
+/// During the failover, the last reading of the stopped leader's clock helps to outvote the skewed clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_and_restart_ignore_one_clock_that_is_ahead() {
     let mut cluster = Cluster::new_stopped(3).await;

@@ -22,7 +22,8 @@ fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
     commands.filter(|command| command["operation"].get(operation).is_some()).collect()
 }
 
-/// A cancel is retried until the current leader responds. A deadline would reject late cancels, which matter most.
+/// A cancel is retried until the current leader responds. With a deadline, delayed cancels would be rejected, and those
+/// are the ones that matter most.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancel_is_logged_without_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;

@@ -18,7 +18,8 @@ use crate::error::CallError;
 const WAITS_MAX: usize = 1_024;
 /// Maximum number of `Connect` streams per connection. Each stream can carry thousands of waits and watches.
 const STREAMS_MAX: usize = 1_024;
-/// Maximum number of status calls per connection that wait for a node's address to change. Each client has one open.
+/// Maximum number of status calls per connection that wait for a node's address to change. Each client keeps one such
+/// call open.
 const STATUS_WAITS_MAX: usize = STREAMS_MAX;
 /// Capacity that remains for short calls when all the limits on long-lived calls are reached.
 const RESERVED_SHORT_CALLS: usize = 1_024;

@@ -69,9 +69,11 @@ pub(crate) struct Peer {
     pub(super) open_calls: OpenCallCounter,
 }
 
-/// An accepted connection. It fails when it is aborted or evicted, when the header deadline expires, or when it is
-/// idle. It is idle if nothing has been read for between `idle_max` and twice `idle_max`, and no streaming response is
-/// in progress.
+/// An accepted connection. Its I/O fails when it is aborted or evicted, when the header deadline expires, or when it is
+/// idle.
+///
+/// A timer fires every `idle_max`. The connection is idle if nothing was read during the last interval and no streaming
+/// response is in progress.
 pub(crate) struct Connection {
     stream: net::Connection,
     idle_max: Duration,
@@ -89,8 +91,8 @@ pub(crate) struct Connection {
 }
 
 impl Acceptor {
-    /// Creates an acceptor that allows at most `connections_max` open connections. Canceling `abort` closes all of
-    /// them.
+    /// Creates an acceptor that allows at most `connections_max` open connections (an option of `handler`). Canceling
+    /// `abort` closes all of them.
     pub(crate) fn new(api: Api, listener: Listener, handler: Arc<CallHandler>, abort: CancellationToken) -> Self {
         let listener = match &handler.options().security {
             Some(security) => listener.with_tls(security.port(api.protocol(), api.name())),
@@ -183,8 +185,8 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// Checks whether a blocked write should fail. A TLS connection cannot write until the client has sent something,
-    /// and a server that writes first does not read in the meantime, so the idle check must also run here.
+    /// Checks whether a blocked write should fail. A TLS connection cannot write until the client has sent something. A
+    /// server that writes first does not read while it is blocked, so the idle check must also run here.
     fn poll_after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
             Poll::Pending if !self.has_received_data => self.poll_idle(cx).map_ok(|()| 0),

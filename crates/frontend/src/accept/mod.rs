@@ -1,4 +1,4 @@
-//! Admission control for all APIs: limits on connections and on the open calls of each, and the throttling of
+//! Admission control for all APIs: limits on connections, limits on the open calls per connection, and throttling of
 //! unauthenticated clients.
 
 pub(crate) mod call_limits;

@@ -20,8 +20,9 @@ use crate::calls::CallHandler;
 pub(crate) const UNTHROTTLED_BYTES: usize = 16 * 1024;
 /// Beyond `UNTHROTTLED_BYTES`, this many bytes count as one unauthenticated request.
 pub(crate) const BYTES_PER_REQUEST: usize = 8 * 1024;
-/// A connection is closed if it has not authenticated this long after using up its unthrottled bytes. Together with the
-/// rate limit on unauthenticated requests, this caps the additional data buffered by all such connections at 50 MiB.
+/// Time that a connection has to authenticate after using up its unthrottled bytes, before it is closed. Together with
+/// the rate limit on unauthenticated requests, this caps the additional data buffered by all throttled connections at
+/// 50 MiB.
 const THROTTLED_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct ReadThrottle {

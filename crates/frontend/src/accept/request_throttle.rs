@@ -1,6 +1,6 @@
 //! Middleware that throttles unauthenticated HTTP and gRPC requests before their bodies are read.
 //!
-//! The gate does not authorize anything. Handlers still check every request that passes it.
+//! The middleware does not authorize anything. Handlers still check every request that passes it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +25,8 @@ use crate::quota::Reservation;
 /// Number of initial requests per connection that are not throttled, so that health probes succeed regardless of the
 /// backlog.
 const UNTHROTTLED_REQUESTS: usize = 2;
-/// An unauthenticated connection is closed if its open calls exceed this number plus the number of anonymous leases.
+/// Maximum number of open calls on an unauthenticated connection, plus one for each anonymously acquired lease. A
+/// connection that exceeds the limit is closed.
 const OPEN_CALLS_MAX: usize = 32;
 
 /// Counts the open unauthenticated calls of a connection.

@@ -48,7 +48,7 @@ pub(crate) struct ConnectionSlot {
 #[derive(Debug)]
 struct SlotState {
     quota_class: QuotaClass,
-    /// `None` if the connection can be evicted.
+    /// This connection's part of its principal's share of the listener. `None` if the connection can be evicted.
     share_permit: Option<SharePermit>,
     unauthenticated_requests: usize,
 }

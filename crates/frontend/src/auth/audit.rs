@@ -75,7 +75,8 @@ impl AuditGuard {
         }
     }
 
-    /// `door` is the legacy alias for `api`.
+    /// Writes the audit line. `left_out` is the number of lines that the rate limit suppressed before it. The log field
+    /// `door` is a legacy alias for `api`.
     fn write(&self, result: &str, why: Option<&str>, left_out: Option<u64>) {
         let (api, peer, caller) =
             (self.client.api.name(), self.client.address.map(display), self.principal_name.as_deref());

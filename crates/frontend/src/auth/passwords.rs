@@ -1,11 +1,11 @@
 //! Registers the passwords in this node's configuration as principals, so that they have names and can be revoked like
 //! tokens.
 //!
-//! Each node registers its passwords at startup, or as soon as the format level allows it. Until then their clients are
-//! anonymous, as in a cluster without a secret, which has no access control.
+//! Each node registers its passwords at startup, or as soon as the format level allows it. Until then, clients that use
+//! them are anonymous. In a cluster without a secret, which has no access control, they stay anonymous.
 //!
-//! A password is valid only for the API and on the nodes where it is configured. Its token hash therefore covers more
-//! than the password, so that the password cannot be presented as a token elsewhere.
+//! A password is valid only for the API and on the nodes where it is configured. Its token hash is therefore computed
+//! from more than the password, so that the password cannot be presented as a token elsewhere.
 
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ enum RegistrationStatus {
 pub(crate) struct PasswordRegistry(watch::Receiver<RegistrationStatus>);
 
 impl PasswordPrincipal {
-    /// `parts` must contain all credentials that the client presents, and everything that they give access to.
+    /// Creates a principal whose token hash is computed from `parts`. These must include all credentials that the
+    /// client presents, and the namespaces that the credentials give access to.
     fn new(label: &str, parts: &[&str], namespaces: Vec<String>) -> Self {
         let hash = TokenHash::from_token(parts.join("\0").as_bytes());
         let suffix = hash.password_name_suffix();

@@ -1,10 +1,11 @@
 //! Acquiring locks, with or without waiting, and canceling acquires.
 //!
-//! **Try-locks on held locks.** A try-lock needs no log entry if "held" is its only possible outcome: it is the first
-//! attempt of an unknown request id, and the holder has not expired by the leader's clock. The leader returns its clock
-//! with the read index, which a quorum confirms (M23). This path is taken only if the local state shows the lock as
-//! held, so a try-lock that may succeed is submitted immediately at no extra cost. The randomized logs in
-//! `tests/reference` compare each such denial with the outcome that the log would have produced.
+//! **Try-locks on held locks.** A try-lock needs no log entry if `Held` is its only possible outcome. That is the case
+//! if it is the first attempt of an unknown request id, and the holder's lease has not expired by the leader's clock.
+//! The leader returns its clock with the read index, which a quorum confirms (M23). This path is taken only if the
+//! local state shows the lock as held, so a try-lock that may succeed is submitted immediately at no extra cost. The
+//! tests in `tests/reference` use randomized logs to compare each such denial with the outcome that the log would have
+//! produced.
 //!
 //! **Waits.** A call registers its wait before it submits the command, because this node may apply the grant before the
 //! outcome arrives. See `waits` for how a wait ends, and `cancel` for aborted calls.
@@ -98,9 +99,9 @@ enum AcquireEvent {
 impl CallHandler {
     /// Validates an acquire request. The caller must submit the result.
     ///
-    /// Dropping the guard before the response is delivered cancels the acquire. The exception is a conversion or an
-    /// acquire under a session that has a client-supplied request id. The client can retry such a request, so it lasts
-    /// as long as the existing lease unless the client cancels it (M28).
+    /// Dropping the result's guard before the response is delivered cancels the acquire. The exception is an acquire
+    /// that has a client-supplied request id and uses an existing lease (a conversion, or an acquire under a session).
+    /// The client can retry such a request, so it lasts as long as that lease unless the client cancels it (M28).
     pub(crate) fn validate_acquire(
         &self,
         mut message: v1::AcquireRequest,
@@ -186,8 +187,8 @@ impl CallHandler {
         self.node.state().precheck_try_lock(acquire, LogTime(0)).is_some()
     }
 
-    /// Denies a try-lock without a log entry if "held" is its only possible outcome. Returns `None` if it must be
-    /// submitted.
+    /// Denies a try-lock without a log entry if `Held` is its only possible outcome. Returns `None` if the try-lock
+    /// must be submitted.
     pub(super) async fn precheck_try_lock(
         &self,
         acquire: &Acquire,
@@ -241,8 +242,8 @@ impl CallHandler {
             // The command was resent after a leader failure, and the wait ended in the meantime.
             AcquireEvent::Outcome(Ok(Outcome::Ended(ended))) => waits::wait_end_from_outcome(ended),
             AcquireEvent::Outcome(outcome) => return self.response_for_outcome(outcome, guard, &client),
-            // The grant may stem from a copy of this request sent through another node. That node may abandon the grant
-            // unless this copy is in the log too, so wait for the outcome of this copy.
+            // The client may have sent this request through another node too, and the grant may stem from that copy.
+            // That node may abandon the grant unless our copy is also in the log, so wait for the outcome of ours.
             AcquireEvent::WaitEnded(end @ WaitEnd::Granted(_)) => match guard.wait_for_outcome().await {
                 None | Some(Ok(Outcome::Queued(_) | Outcome::Granted(_))) => end,
                 Some(outcome) => return self.response_for_outcome(outcome, guard, &client),

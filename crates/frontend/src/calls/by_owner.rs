@@ -1,8 +1,9 @@
 //! Calls for Dapr and Redis clients, which identify grants by owner instead of by fencing token (M61).
 //!
-//! A call first reads the lock's owner from the local state and compares it. It then submits one command with the token
-//! that it read, or with several tokens as an all-or-nothing command. The owner of a token never changes, so if the
-//! token is still current, the command acts on exactly the grant that was compared, however stale the read was.
+//! A call first reads the lock's owner from the local state and compares it with the owner in the request. It then
+//! submits one command with the token that it read, or with several tokens as an all-or-nothing command. The owner of a
+//! token never changes, so if the token is still current, the command acts on exactly the grant that was compared,
+//! however stale the read was.
 //!
 //! That read therefore needs no round trip to the leader, and an unlock by owner costs the same as one by token. If no
 //! command follows (the lock is free or has another owner), or if a token is no longer current, the call reads again
@@ -39,8 +40,8 @@ pub(crate) enum CasOutcome {
 pub(crate) enum NewTtl {
     /// Independent of the remaining time, so the renewal can be repeated.
     Fixed(u64),
-    /// Depends on the remaining time. Repeating the renewal could undo a concurrent one, and computing the TTL again
-    /// could add to it twice.
+    /// Computed from the remaining time, so the renewal cannot be repeated. Resending the same TTL could undo a
+    /// concurrent renewal, and recomputing it could extend the lease twice.
     FromRemaining(u64),
 }
 
@@ -158,8 +159,8 @@ impl CallHandler {
         for result in &renewed {
             if let RenewOutcome::TtlOutOfRange { min_ms, max_ms } = result {
                 if ttl_ms < *min_ms {
-                    // The client is almost done with the lock. Rejecting the renewal would leave the lock held for the
-                    // rest of its old TTL.
+                    // A TTL this short means that the client is almost done with the lock. Rejecting the renewal would
+                    // leave the lock held for the rest of its old TTL.
                     let min_ttl = match ttl {
                         NewTtl::Fixed(_) => NewTtl::Fixed(*min_ms),
                         NewTtl::FromRemaining(_) => NewTtl::FromRemaining(*min_ms),

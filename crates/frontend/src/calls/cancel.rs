@@ -3,17 +3,17 @@
 //! **Client-supplied request ids.** A client may send one request through several nodes, use the first response, and
 //! drop the other calls. A node therefore first waits for the outcome of its own copy. It then submits
 //! [`AbandonAcquire`], which takes effect only if no other copy of the request was applied and the grant was not
-//! renewed (M27). Anything that remains eventually expires. The node retries only for a limited time, because the
-//! client can cancel the acquire itself.
+//! renewed (M27). A wait or grant that is left behind eventually expires. The node retries only for a limited time,
+//! because the client can cancel the acquire itself.
 //!
-//! The state machine tracks resent requests starting at format level 3 (`LEVEL_RESEND_TRACKING`). Below that level, a node
-//! removes the request from the queue but never undoes a grant.
+//! The state machine tracks resent requests starting at format level 3 (`LEVEL_RESEND_TRACKING`). Below that level, a
+//! node removes the request from the queue but never undoes a grant.
 //!
 //! **Generated request ids.** The client can neither cancel nor retry such an acquire. The acquire may be in an
 //! uncommitted entry that commits whenever quorum is restored, however late. Its cancel is therefore retried for as
 //! long as the node runs, and only the number of such cancels is limited. The cancel skips a grant whose lease has
-//! since been renewed (`unless_renewed`): a Redis client that got no reply may find its value in the lock over another
-//! connection, extend the lock, and rely on it.
+//! since been renewed (`unless_renewed`). This protects a Redis client that got no reply: it may find over another
+//! connection that it holds the lock, extend the lock, and rely on it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -55,7 +55,7 @@ pub(crate) struct CancelQueue(mpsc::Sender<CancelJob>);
 pub(crate) struct Timeouts {
     /// Limits each attempt.
     pub(crate) attempt: Duration,
-    /// Limits all attempts for a client-supplied id.
+    /// Limits all attempts together. Applies only to client-supplied request ids.
     pub(crate) total: Duration,
 }
 
@@ -66,8 +66,8 @@ struct CancelJob {
     attempt: Attempt,
     /// The cluster's format level when the call arrived.
     level: u32,
-    /// Keeps the id outstanding until the cancel completes. Below the low-water mark, the cancel would be rejected
-    /// (M19).
+    /// Keeps a generated id outstanding until the cancel completes. Otherwise the low-water mark (`lowest_unanswered`)
+    /// could pass the id, and the cancel would be rejected (M19).
     generated_id: Option<GeneratedId>,
     /// The state of this node's copy of a request with a client-supplied id.
     acquire_state: AcquireState,
@@ -129,8 +129,8 @@ impl CancelQueue {
         Self(sender)
     }
 
-    /// Creates a guard for an acquire. `level` is the cluster's format level. Before bootstrap there is none, and the
-    /// caller passes the highest level. If that turns out to be too high, nothing is canceled.
+    /// Creates a guard for an acquire. `level` is the cluster's format level. Before bootstrap the cluster has no
+    /// level, so the caller passes `LEVEL_MAX`. If that turns out to be too high, nothing is canceled.
     pub(crate) fn new_guard(
         &self,
         request: RequestId,
@@ -192,7 +192,8 @@ impl CancelGuard {
         Some(result)
     }
 
-    /// Records that the wait ended with a grant.
+    /// Records that the wait ended with a grant. Below `LEVEL_RESEND_TRACKING`, that leaves nothing to cancel for a
+    /// client-supplied id.
     pub(crate) fn record_grant(&mut self) {
         if let Some(job) = self.job.as_mut().filter(|job| !job.can_release_grants()) {
             job.acquire_state = AcquireState::NoEffect;

@@ -8,8 +8,8 @@ use tokio::sync::watch;
 use super::super::generated_ids::RequestIdGenerator;
 use super::*;
 
-/// A fake node that forwards each operation to `operations`, and fails `failures_left` times before it succeeds. A tick stands in
-/// for an acquire, and completes once `outcome` is set.
+/// A fake node that forwards each operation to `operations`, and fails `failures_left` times before it succeeds.
+/// `Operation::Tick` stands in for an acquire, and completes once `outcome` is set.
 #[derive(Clone)]
 struct FlakyNode {
     failures_left: Arc<Mutex<u32>>,

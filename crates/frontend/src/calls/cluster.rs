@@ -38,8 +38,8 @@ impl CallHandler {
     /// Returns the status for a client without a valid token: this node's readiness and its cluster. Does not contact
     /// other nodes.
     ///
-    /// The response contains only addresses that the client sent. A client replaces its discovered nodes with this
-    /// list, and must not lose them while its token is being rotated.
+    /// The node list only echoes the addresses that the client sent. It is not left empty because a client replaces its
+    /// discovered nodes with this list, and must not lose them while its token is being rotated.
     pub(crate) fn public_status(&self, known_addresses: Vec<String>) -> v1::StatusResponse {
         let (cluster, level) = {
             let state = self.node.state();

@@ -108,8 +108,8 @@ impl ListScope<'_> {
 
 /// Removes duplicate locks, sorts the rest, and keeps the first `limit`.
 fn dedup_and_truncate(found: &mut Vec<ContendedLock>, limit: usize) {
-    // The state is scanned in chunks, and a waiter can leave in between. If a lock is found twice, keep the later
-    // waiter, which has the higher number.
+    // The state is scanned in chunks, and a waiter can leave in between. If a lock is found twice, keep the entry with
+    // the higher `oldest_waiter_id`, which is the more recent one.
     found.sort_unstable_by(|one, other| {
         let by_name = (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name));
         by_name.then(other.oldest_waiter_id.cmp(&one.oldest_waiter_id))

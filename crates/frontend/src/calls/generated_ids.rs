@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 use crate::validate::id_ranges;
 
-/// Generates request ids the way a client instance does: from a random client id and a counter, while tracking the
-/// outstanding counters.
+/// Generates request ids the way a client instance does: from a random client id and a counter. It also tracks which
+/// counter values are still outstanding.
 #[derive(Debug)]
 pub(crate) struct RequestIdGenerator {
     client_id: u64,
@@ -55,7 +55,8 @@ impl GeneratedId {
         RequestId { client: self.generator.client_id, counter: self.counter }
     }
 
-    /// Returns the low-water mark at the time this id was generated. The mark never decreases.
+    /// Returns the low-water mark: the lowest counter that was outstanding when this id was generated. The mark never
+    /// decreases.
     pub(crate) fn lowest_unanswered(&self) -> u64 {
         self.lowest_unanswered
     }

@@ -1,8 +1,9 @@
 //! Holds: a single call that a client repeats to acquire locks, renew them, and detect their loss (RULES.md, M95 to
 //! M98).
 //!
-//! Each request is one command. A long poll then waits on this node for an update on the hold, and counts only the
-//! renewal made by its own command. A lagging node therefore never reports more TTL than the client has.
+//! Each request is one command. A long poll then waits on this node until the hold is granted or lost. The TTL in its
+//! response is based only on the renewal that its own command made, so a lagging node never reports more TTL than the
+//! client has.
 
 use std::time::Duration;
 
@@ -26,8 +27,8 @@ use crate::{convert, validate};
 
 /// Maximum duration of a long poll, so that proxies do not consider the connection dead.
 const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
-/// Margin for clock drift, in thousandths. Clients must subtract it from every TTL, but for holds the node does that
-/// for them.
+/// Margin for clock drift, in thousandths of the TTL. Clients normally subtract it from every TTL themselves, but for
+/// holds the node does so.
 const DRIFT_MARGIN_PER_MILLE: u64 = 2;
 
 pub(crate) struct ValidatedHold {
@@ -121,7 +122,7 @@ impl CallHandler {
         self.hold_state(&pending, submitted, &client)
     }
 
-    /// Denies a try-lock without a log entry if "held" is its only possible outcome (M23).
+    /// Denies a try-lock without a log entry if `Held` is its only possible outcome (M23).
     async fn deny_if_busy(&self, hold: &Hold, time: CallTiming, client: &ClientContext) -> CallResult<Option<State>> {
         if !self.is_still_held(&hold.acquire, time).await {
             return Ok(None);
@@ -150,7 +151,7 @@ impl CallHandler {
         match (self.node.submit_as(client.principal, operation, time.deadline()).await, waiting) {
             (Ok(SubmitOutcome::Certain(Outcome::Granted(granted))), None) => {
                 let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
-                // The subscription covers later updates, and the state covers earlier ones.
+                // The subscription reports a loss from now on. Check the state for one that has already happened.
                 let view = self.node.state().request_status(request);
                 if let RequestView::Ended { outcome, .. } = view {
                     return Ok(self.lost_state_with_note(outcome, namespace, names));
@@ -162,7 +163,8 @@ impl CallHandler {
             }
             (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
                 Ok(match timeout_at(poll_deadline, subscription.wait_for_update()).await {
-                    // The lease lasts as long as the queue position, which this request extended by the full TTL.
+                    // No extension is needed. This request extended the queue deadline by at least the full TTL, and
+                    // the granted lease lasts until that deadline.
                     Ok(HoldUpdate::Granted(granted, at))
                         if ttl_ms <= *queue_ttl_ms && at.plus_ms(granted.left_ms) >= queued.deadline =>
                     {
@@ -209,8 +211,9 @@ impl CallHandler {
         }
     }
 
-    /// Extends a grant from the queue to the full TTL, which is safe because its client is still waiting for the
-    /// response. If that fails, the client gets the shorter TTL, and its next request extends it.
+    /// Extends the lease of a waiter that was just granted to the full TTL. This is safe because the client is still
+    /// waiting for the response. If the extension fails, the client gets the shorter TTL, and its next request extends
+    /// it.
     async fn extend_to_full_ttl(&self, hold: Hold, granted: GrantOutcome, client: &ClientContext) -> GrantOutcome {
         // Use a new deadline, because the wait may have used up the call's own.
         let time = CallTiming::start(None, self.options());

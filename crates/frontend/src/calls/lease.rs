@@ -17,7 +17,8 @@ use crate::error::{CallError, CallResult, status};
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// Renews leases. Renewals that are neither exact nor all-or-nothing are batched with those of other clients.
+    /// Renews leases. An exact renewal sets the remaining TTL to exactly the requested value. Renewals that are neither
+    /// exact nor all-or-nothing are batched with those of other clients.
     pub(crate) async fn renew(
         &self,
         message: v1::RenewRequest,
@@ -171,7 +172,7 @@ impl CallHandler {
         let lease = validate::lease_id("lease", &message.lease)?;
         let close = Operation::CloseLease(CloseLease { lease });
         let outcome = match self.node.submit_as(client.principal, close, time.deadline()).await? {
-            // An earlier attempt may have closed the lease. The number of grants that it ended is unknown.
+            // An earlier attempt may have closed the lease. If so, the number of grants that it ended is unknown.
             SubmitOutcome::Ambiguous(Outcome::LeaseClosed(closed)) => {
                 Outcome::LeaseClosed(CloseLeaseOutcome { closed: self.was_lease_closed(lease, time).await?, ..closed })
             }

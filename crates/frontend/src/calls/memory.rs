@@ -16,12 +16,13 @@ use tracing::{info, warn};
 
 use crate::error::{CallError, CallResult};
 
-/// Interval between memory checks. Up to 100,000 locks may be acquired in that time.
+/// Interval between memory checks. Up to 100,000 locks may be acquired between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Default limit, as a percentage of the machine's or container's memory. Checkpoints and snapshots need memory in
 /// addition to the state.
 const DEFAULT_LIMIT_PERCENT: u64 = 60;
-/// Below this many locks and waits, the memory is used by something else, and rejecting locks would not help.
+/// Minimum number of locks and waits at which new locks are rejected. With fewer, the memory is used by something else,
+/// and rejecting locks would not help.
 const ROW_LIMIT_MIN: usize = 10_000;
 /// The name of the setting, for error messages.
 const SETTING_NAME: &str = "memory-mib";
@@ -35,7 +36,7 @@ pub(crate) struct MemoryLimit {
     out_of_memory_node: AtomicU64,
 }
 
-/// The number of locks and waits that fit in memory.
+/// The number of rows (locks and waits) that fit in memory.
 ///
 /// Memory usage does not drop when locks are released, because the process keeps the memory for reuse. The row count at
 /// which memory was full therefore serves as the limit from then on.

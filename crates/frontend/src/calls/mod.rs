@@ -155,8 +155,8 @@ impl CallHandler {
         self.health.check()
     }
 
-    /// Rejects new acquires while this node's cluster may not be the authoritative one, or while memory is low. A retry
-    /// of a request that is already granted is allowed.
+    /// Rejects new acquires while memory is low, or while configured peers belong to another cluster that may be the
+    /// authoritative one. A retry of a request that is already granted is allowed.
     fn check_can_grant(&self, request: RequestId, attempt: Attempt) -> CallResult<()> {
         match self.health.check_can_grant() {
             Err(_) if matches!(self.node.state().request_status(request), RequestView::Granted { .. }) => {}

@@ -22,14 +22,16 @@ pub(crate) struct NodeHealth(watch::Receiver<HealthReport>);
 struct HealthReport {
     /// Reported by the gRPC health service and `/readyz`.
     readiness: Readiness,
-    /// Set while calls are rejected. A node without a leader does not reject calls, but delays them for a limited time.
+    /// Why calls are rejected, or `None` if they are accepted. A node without a leader does not reject calls, but
+    /// delays them for a limited time.
     rejection: Option<RejectionCause>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RejectionCause {
     Lagging(String),
-    /// The current holders are not known yet, so no response about a lock could be trusted.
+    /// The current holders are not known yet, for example after a restore, so no response about a lock could be
+    /// trusted.
     Unavailable(String),
     Stopping,
 }
@@ -90,7 +92,7 @@ impl HealthMonitor {
 }
 
 impl NodeHealth {
-    /// Returns an error if the node is lagging, closed or shutting down.
+    /// Returns an error if the node is lagging, unavailable or shutting down.
     pub(crate) fn check(&self) -> CallResult<()> {
         match &self.0.borrow().rejection {
             None => Ok(()),
@@ -101,7 +103,8 @@ impl NodeHealth {
         }
     }
 
-    /// Returns an error if the node must not grant locks, because its cluster may not be the authoritative one.
+    /// Returns an error if the node must not grant locks, because configured peers belong to another cluster that may
+    /// be the authoritative one.
     pub(crate) fn check_can_grant(&self) -> CallResult<()> {
         match &self.0.borrow().readiness {
             Readiness::NoNewGrants(reason) => Err(CallError::NotReady { reason: reason.clone() }),

@@ -18,8 +18,8 @@ use tracing::info;
 use crate::validate::id_ranges::is_generated_by_node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Cleanup for a node that is down is repeated after this many polls, because a wait may have been in flight when the
-/// node stopped.
+/// Number of polls between two cleanups for a member that stays down. Cleanup is repeated because a wait may have been
+/// in flight when the member stopped.
 const POLLS_PER_CLEANUP: u32 = 4;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 

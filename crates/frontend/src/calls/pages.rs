@@ -4,7 +4,7 @@ use prost::Message;
 
 use crate::error::{CallError, CallResult};
 
-/// A page ends early once it reaches this size.
+/// Encoded size at which a page ends, even if it has fewer items than requested.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// A page that is filled in chunks.

@@ -13,11 +13,11 @@ use crate::watch::WatchThrottles;
 
 /// Request rate limit for all unauthenticated clients combined.
 const UNAUTHENTICATED_PER_SECOND: usize = 200;
-/// Additional rate for each anonymously acquired lease, because its holder may still renew it (M92).
+/// Additional requests per second for each anonymously acquired lease, because its holder may still renew it (M92).
 const UNAUTHENTICATED_RATE_PER_LEASE: usize = 2;
 const UNAUTHENTICATED_BURST: Duration = Duration::from_secs(1);
-/// The limit on `Connect` streams and WebSockets that principals share, as a multiple of `connections_max`. A client
-/// normally opens one.
+/// Multiplied by `connections_max`, gives the limit on `Connect` streams and WebSockets that all principals share. A
+/// client normally opens one stream.
 const STREAMS_PER_CONNECTION: usize = 2;
 
 #[derive(Debug)]

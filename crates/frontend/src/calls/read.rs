@@ -10,7 +10,8 @@ use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
-/// Number of locks to read per acquisition of the state lock, which blocks apply.
+/// Number of locks to read each time the state's read guard is taken. Entries cannot be applied while the guard is
+/// held.
 pub(super) const LOCKS_PER_CHUNK: usize = 16;
 
 impl CallHandler {

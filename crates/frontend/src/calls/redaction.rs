@@ -1,7 +1,8 @@
-//! Redacts other clients' data from responses when tokens are required.
+//! Redacts other clients' data from responses when tokens are required:
 //!
-//! - Lease and session ids: while tokens are optional, the id is enough to wait, renew and close under that lease.
-//! - The `client` value of a hold: it is enough to impersonate an actor of that process and cause false deadlocks.
+//! - Lease and session ids. Whenever tokens are optional, the id is enough to wait, renew and close under that lease.
+//! - The `client` field of a hold. With it, another client could pose as an actor of that process and cause false
+//!   deadlocks.
 //! - The steps of a deadlock cycle in namespaces that the client cannot read.
 //! - For anonymous clients, whether a lease is alive.
 
@@ -16,7 +17,7 @@ use crate::auth::ClientContext;
 
 /// Placeholder for the owner and lock name of a step that the client cannot read. Clients print both verbatim.
 const REDACTED: &str = "(hidden)";
-/// The length of the pseudonym for a `client` value, in hexadecimal digits.
+/// Length of the pseudonym that replaces the `client` field of a hold, in hexadecimal digits.
 const PSEUDONYM_DIGITS: usize = 16;
 
 impl CallHandler {
@@ -59,8 +60,8 @@ impl CallHandler {
     }
 
     /// Reports every lease that an anonymous client cannot renew as gone, without a reason. Lease ids are consecutive,
-    /// so any difference would let the client count live leases. Returning an error is not an option: a holder from
-    /// before tokens were required must be able to detect that its lease has ended.
+    /// so a different result for live leases would let the client count them. An error cannot be returned instead: a
+    /// client that acquired its lease before tokens were required must be able to detect that the lease has ended.
     pub(super) fn redact_renewal_results(
         &self,
         client: &ClientContext,
@@ -113,7 +114,8 @@ fn redact_holder_or_waiter(state: &StateMachine, client: &ClientContext, lease: 
 }
 
 /// Redacts a deadlock cycle. The first step is the client's own request. A session is confined to one namespace, so its
-/// step is in the same namespace as the previous step. Only the actor of a hold can lead into another namespace.
+/// step is in the same namespace as the previous step. Only the step of a hold's actor can be in another namespace, so
+/// read access is checked only there.
 fn redact_cycle(state: &StateMachine, client: &ClientContext, cycle: &mut [v1::DeadlockStep]) {
     let principal = client.principal.as_ref();
     let can_read_all = state.check_access(principal, Role::Read, ALL_NAMESPACES).is_ok();

@@ -4,9 +4,9 @@
 //! by this node after a leader failure or by a client that got no response. In that case the first attempt may have
 //! ended the grant.
 //!
-//! The state records all recent releases, but other loss reasons only for the last grant of each lock. This node
-//! therefore looks up those reasons in its recent events (see `watch`). Below [`LEVEL_RELEASED_TOKENS`] it also looks up
-//! releases there.
+//! The state records all recent releases. It records other loss reasons, such as expiry, only for the last grant of
+//! each lock, so this node looks those up in its recent events (see `watch`). Below [`LEVEL_RELEASED_TOKENS`], releases
+//! are looked up in the events too.
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
@@ -29,7 +29,7 @@ pub(super) struct ReleaseTargets {
     tokens: ReleaseTokens,
     /// Index of the last entry that this node had applied before the command was sent.
     index_at_submit: u64,
-    /// Whether the state records every release since then.
+    /// Whether the state records every release after `index_at_submit`.
     tracks_releases: bool,
 }
 

@@ -21,9 +21,10 @@ use crate::error::{CallError, CallResult};
 
 /// Maximum number of calls that wait for the next batch.
 const QUEUED_JOBS_MAX: usize = 16_384;
-/// Maximum number of batches in flight. At one per [`BATCH_WAIT_MAX`], this covers a commit latency of one second.
+/// Maximum number of batches in flight. With one batch sent every [`BATCH_WAIT_MAX`], this allows for a commit latency
+/// of one second.
 const BATCHES_IN_FLIGHT_MAX: usize = 20;
-/// Maximum time that a batch in flight delays the next one. Its leader may have failed.
+/// Maximum time that the next batch waits for a batch in flight, which may be stuck on a failed leader.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Handle for submitting renewals to the batching task. Cheap to clone.

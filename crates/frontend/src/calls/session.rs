@@ -11,7 +11,8 @@ use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
-/// Number of sessions to read per acquisition of the state lock, which blocks apply. Each session includes its grants.
+/// Number of sessions to read each time the state's read guard is taken. Entries cannot be applied while the guard is
+/// held. Each session includes its grants.
 const SESSIONS_PER_CHUNK: usize = 16;
 /// Length of a session id in hexadecimal digits.
 const SESSION_ID_DIGITS: usize = 32;

@@ -8,8 +8,8 @@ use tonic::metadata::MetadataMap;
 
 use crate::options::FrontendOptions;
 
-/// A call ends up to this long before the client's deadline, so that the response still arrives in time to report what
-/// happened.
+/// Maximum time by which a call ends before the client's deadline. The margin lets a response that explains the timeout
+/// reach the client in time.
 const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(100);
 
 /// The deadlines of one call. All of them are capped by the `call_max` option.

@@ -27,9 +27,9 @@ impl CallHandler {
         let set = SetValue { namespace, name, token, version, value };
         let submitted = self.node.submit_as(client.principal, Operation::SetValue(set), time.deadline()).await?;
         let outcome = match submitted {
-            // If the version has advanced by at most one, the conflict is certain, because `apply` would have
-            // recognized the value of an earlier attempt. If it has advanced further, another call may have replaced
-            // that value.
+            // If the version has advanced by at most one, the conflict is certain: had an earlier attempt advanced it,
+            // the state machine would have recognized the value. If it has advanced further, another call may have
+            // replaced the value of an earlier attempt.
             SubmitOutcome::Ambiguous(
                 outcome @ Outcome::ValueSet(SetValueOutcome::Conflict { version: current_version }),
             ) if current_version <= version.saturating_add(1) => outcome,

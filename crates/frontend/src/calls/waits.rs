@@ -7,13 +7,13 @@
 //!
 //! - **A new leader is elected in time.** The call stays registered here, and ends when this node applies its grant or
 //!   its timeout. If the command had no outcome yet, the node resends it to the new leader under the same request id.
-//! - **No leader is known for `leaderless_max` (5 s).** `monitor_leader` in `server/mod.rs` ends all waits with
-//!   [`WaitEnd::NoLeader`], and the client gets `WAIT_ADRIFT`. The request stays queued until its deadline, so a retry
-//!   with the same request id, on any node, keeps its position.
+//! - **No leader is known for `no_leader_timeout` (5 s).** `monitor_leader` in `server/mod.rs` ends all waits with
+//!   [`WaitEnd::NoLeader`], and the client gets the error reason `WAIT_ADRIFT`. The request stays queued until its
+//!   deadline, so a retry with the same request id, on any node, keeps its position.
 //! - **The failed leader served the call.** The connection breaks, and the client retries in the same way.
 //!
-//! A request without a client-supplied id cannot be retried, so it is canceled instead: by this node in the second
-//! case, and by the new leader or the restarted node in the third.
+//! A request without a client-supplied id cannot be retried, so it is canceled instead. In the second case, this node
+//! cancels it (see `cancel.rs`). In the third, the new leader or the restarted node does (see `orphans.rs`).
 
 use std::sync::Arc;
 
@@ -68,7 +68,9 @@ impl RegistryTable<(RequestId, Attempt), WaitEnd> {
 }
 
 /// Determines how a wait ended when this node missed the event, because a snapshot skipped it or a response was lost.
-/// An expiry may be that of the wait or of its session. If the session expired, the next attempt reports that.
+///
+/// The outcome does not show whether the wait or its session expired, so both are reported as `TimedOut`. If the
+/// session expired, the client's next attempt reports that.
 pub(super) fn wait_end_from_outcome(ended: EndedOutcome) -> WaitEnd {
     match ended {
         EndedOutcome { reason: LossReason::Expired, token: None } => WaitEnd::TimedOut,

@@ -63,7 +63,8 @@ impl CallHandler {
     ) -> CallResult<AuthorizedWatch> {
         self.check_health()?;
         let (filter, after) = validate::watch_request(message)?;
-        // Subscribe to both before determining the start revision, so that nothing is missed in between.
+        // Subscribe to permission changes and to events before determining the start revision, so that nothing is
+        // missed in between.
         let access_version = self.event_bus.access_version();
         let mut watcher = Watcher::register(&self.event_bus, filter.clone(), self.options.progress_interval)?;
         let after = match after {

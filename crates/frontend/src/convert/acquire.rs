@@ -18,8 +18,8 @@ pub(crate) fn granted_response(granted: GrantOutcome) -> v1::AcquireResponse {
     acquire_response(AcquireResult::Granted(v1::Granted {
         lease: granted.lease.to_string(),
         grants: grants(&granted.grants),
-        // A client measures the TTL from when it sent the request. If `confirm` is set, that was before the wait, so no
-        // TTL is reported (M50).
+        // A client measures the TTL from when it sent the request. If `confirm` is set, the request has waited since
+        // then, so no TTL is reported. The client gets one by renewing the lease (M50).
         ttl_ms: if granted.confirm { 0 } else { granted.left_ms },
         confirm: granted.confirm,
         forced: granted.forced,

@@ -6,8 +6,8 @@ use prost::Message;
 
 use super::{WireMode, loss, loss_reason, saturating_u32, wire_mode};
 
-/// The holder and waiter lists of a lock are each truncated at this size. `holder_count` and `waiter_count` still
-/// report the totals.
+/// Encoded size at which the holder list and the waiter list of a lock are each truncated. `holder_count` and
+/// `waiter_count` still report the totals.
 const LIST_BYTES_MAX: usize = 512 * 1024;
 
 /// Converts `views` until their encoded size reaches `LIST_BYTES_MAX`.

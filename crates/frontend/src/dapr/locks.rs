@@ -73,7 +73,7 @@ impl DaprLocks {
         let principal =
             if presented.is_empty() { None } else { principal_for_token(presented, &self.calls.node().state()) };
         let is_accepted = match &principal {
-            // The token is verified later, by the command or the read.
+            // No Dapr tokens are configured. Any other token is verified later, by the command or the read.
             _ if tokens.is_empty() => true,
             Some(principal) => self.calls.principal_exists(principal, time).await,
             None => false,

@@ -4,11 +4,11 @@
 //! there is no lock logic here. Dapr identifies the holder by owner and has no fencing token, so an unlock matches on
 //! the owner (M61).
 //!
-//! An acquired lock is released again unless its response is delivered. Over gRPC that means returned to the server,
-//! and over HTTP that the connection has read the body.
+//! An acquired lock is released again unless its response is delivered. A gRPC response counts as delivered when the
+//! handler returns it, and an HTTP response when the connection reads its body.
 //!
-//! `tests/tests/clients/dapr.rs` runs Dapr's published Python SDK against a cluster. It checks the resulting holds,
-//! together with those of other clients, by their timestamps and fencing tokens.
+//! `tests/tests/clients/dapr.rs` runs Dapr's published Python SDK against a cluster. It uses timestamps and fencing
+//! tokens to check the periods in which the SDK and other clients held each lock.
 
 mod body;
 mod client;

@@ -84,7 +84,7 @@ pub enum CallError {
         /// The session id.
         session: LeaseId,
     },
-    /// This node no longer has the events that follow a revision.
+    /// This node no longer has the events after `revision`.
     #[error(
         "this node no longer has the events after revision {}; the oldest revision from which a watch can resume is \
          {}: read the current state and watch from there, or try another node", format_revision(.revision), format_revision(.oldest)
@@ -244,7 +244,7 @@ impl CallError {
         Self::InvalidField { field: field.into(), problem: problem.into() }
     }
 
-    /// Returns the error for an outcome that is not the success of `command`.
+    /// Converts an outcome that `command` does not return on success: a rejection, or the outcome of another command.
     pub(crate) fn from_outcome(outcome: Outcome, command: &'static str) -> Self {
         if let Outcome::Rejected(rejection) = outcome { rejection.into() } else { Self::UnexpectedOutcome { command } }
     }

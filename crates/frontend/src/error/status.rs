@@ -120,7 +120,8 @@ fn rejection_parts(rejection: &Rejection) -> (Code, &'static str, String) {
     let no_field = String::new;
     match rejection {
         Rejection::NotBootstrapped => (Code::Unavailable, "NOT_FOUNDED", no_field()),
-        // Same status as when the node detects the grace period before submitting the command.
+        // Same status as when the node itself rejects the call during the grace period after a restore, without
+        // submitting a command.
         Rejection::GracePeriod { .. } => (Code::Unavailable, "NOT_READY", no_field()),
         Rejection::DeadlineExceeded { .. } => (Code::DeadlineExceeded, "TOO_LATE", no_field()),
         Rejection::Invalid { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
@@ -179,7 +180,7 @@ pub(crate) fn to_status(error: &CallError) -> Status {
         metadata.insert("revision_index".to_owned(), revision.index.to_string());
         metadata.insert("revision_ordinal".to_owned(), revision.ordinal.to_string());
     }
-    // `trouble` is the legacy alias.
+    // `trouble` is a legacy alias for `cause`.
     for key in ["cause", "trouble"] {
         metadata.extend(no_leader_cause(error).map(|cause| (key.to_owned(), cause.to_owned())));
     }

@@ -26,8 +26,8 @@ impl LockService for GrpcHandler {
         let share = self.calls.quotas.stream_shares.try_acquire(self.calls.quota_class(client.principal));
         let share = share.map_err(|error| status::to_status(&error))?;
         let (calls, slot) = (Arc::clone(&self.calls), call_limits::connection_slot(&request));
-        // The admission gate saw only the call itself, so the operations of an unauthenticated stream are throttled
-        // here.
+        // The `request_throttle` middleware counted the whole stream as one request, so the operations of an
+        // unauthenticated stream are throttled here.
         let requests = Box::pin(request.into_inner().then(move |message| {
             let _held = &share;
             let operations = message.as_ref().map_or(0, |message| message.operations.len().max(1));

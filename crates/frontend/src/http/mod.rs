@@ -22,7 +22,7 @@ use crate::calls::NodeHealth;
 use crate::metrics::{limit_use, node_metrics};
 use crate::options::FrontendOptions;
 
-/// None of these routes reads the request body.
+/// Maximum size of a request body. None of these routes reads the body.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The Prometheus text exposition format.

@@ -38,7 +38,8 @@ fn usage_ratio(used: u64, max: u64) -> f64 {
     used as f64 / max.max(1) as f64
 }
 
-/// Renders the metric. It bypasses the recorder, which would keep reporting each namespace forever.
+/// Renders the utilization metric directly. The global metrics recorder is not used, because it would keep reporting
+/// each namespace forever.
 pub(crate) async fn render(node: &Node) -> String {
     let cluster = node.state().cluster_usage();
     let mut text = format!("# HELP {METRIC_NAME} Utilization of a limit, from 0 to 1\n# TYPE {METRIC_NAME} gauge\n");

@@ -27,8 +27,8 @@ const CONNECTIONS_REJECTED: &str = "leasehold_connections_refused_total";
 const REDIS_REJECTED_TOTAL: &str = "leasehold_redis_refused_total";
 const REDIS_UNCHECKED_TOTAL: &str = "leasehold_redis_unchecked_total";
 
-/// Upper bounds of the latency buckets, in seconds. They range from below the duration of a durable append to above
-/// that of an election.
+/// Upper bounds of the latency buckets, in seconds. The lowest is shorter than a synced log append, and the highest is
+/// longer than an election.
 const LATENCY_BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -83,7 +83,7 @@ const ALL_APIS: [Api; 7] =
 #[derive(Debug)]
 pub(crate) struct ApiCounters([AtomicU64; ALL_APIS.len()]);
 
-/// Anonymous calls that need a permission, since the process started.
+/// Number of calls since the process started that need a permission but had no token or password.
 pub(crate) static ANONYMOUS_CALLS: ApiCounters = ApiCounters::new();
 /// Calls that were denied for lack of permission, since the process started.
 pub(crate) static DENIED_CALLS: ApiCounters = ApiCounters::new();
@@ -164,7 +164,7 @@ struct CallMetrics {
 /// second.
 static CALL_METRICS: LazyLock<RwLock<CallMetricsMap>> = LazyLock::new(RwLock::default);
 
-/// The hasher needs no random seed, because clients cannot choose the keys.
+/// Metric handles by API and call name. The hasher needs no random seed, because clients cannot choose the keys.
 type CallMetricsMap = HashMap<(Api, &'static str), &'static CallMetrics, FixedState>;
 
 impl CallMetrics {

@@ -22,9 +22,9 @@ pub(crate) const SEPARATOR: &str = "||";
 /// Configuration of the Dapr lock API on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DaprOptions {
-    /// If empty, every call fails as it would on a sidecar without a lock component.
+    /// The lock stores. If empty, every call fails as it would on a sidecar without a lock component.
     pub stores: Vec<DaprStore>,
-    /// If empty, clients do not need a token.
+    /// The accepted API tokens. If empty, clients do not need a Dapr token.
     pub tokens: Vec<DaprToken>,
     /// Additional listeners that serve only the Dapr API.
     pub listeners: Vec<DaprListener>,
@@ -41,7 +41,7 @@ pub struct DaprStore {
     pub key_prefix: KeyPrefix,
     /// Determines how the calling application is identified.
     pub app_id_source: AppIdSource,
-    /// The app id if it is fixed. Otherwise, the fallback for calls that provide none.
+    /// The app id of every call if `app_id_source` is `Fixed`. Otherwise, the fallback for calls that provide none.
     pub app_id: Option<String>,
 }
 

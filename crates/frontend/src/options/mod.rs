@@ -29,9 +29,9 @@ pub struct FrontendOptions {
     /// Maximum number of pending operations on one `Connect` stream, excluding waits. The stream is not read while it
     /// is at this limit.
     pub stream_operations_max: usize,
-    /// Maximum unread bytes of large responses on one `Connect` stream. Large responses are those to reads and
-    /// renewals, and denials that list holders. Beyond the limit they are replaced by an error, and a WebSocket is
-    /// closed.
+    /// Maximum unread bytes of large responses on one `Connect` stream. Large responses are those to reads, to renewals
+    /// of many leases, and to acquires that return `Held` or `Deadlock`. Beyond the limit, such responses are replaced
+    /// by an error. A WebSocket that exceeds the limit is closed.
     pub stream_unread_bytes_max: usize,
     /// Maximum unread bytes of large responses across all streams of this node.
     pub unread_bytes_max: usize,
@@ -49,7 +49,8 @@ pub struct FrontendOptions {
     pub watch_events_max: usize,
     /// Approximate memory limit for the retained events.
     pub watch_bytes_max: usize,
-    /// Rate limit for events delivered to all watches of one principal. The limit for the whole node is twice as high.
+    /// Maximum number of events per second delivered to all watches of one principal. The limit for the whole node is
+    /// twice as high.
     pub watch_events_per_second: usize,
     /// A watch that has had no events for this long receives a progress message.
     pub progress_interval: Duration,

@@ -21,7 +21,7 @@ pub struct RedisOptions {
     pub advertise_address: Option<String>,
     /// The namespace for clients without a password. If any passwords are configured, every client must authenticate.
     pub namespace: String,
-    /// If empty, any client that can reach the port may use it.
+    /// The accepted passwords. If empty, clients do not need a password.
     pub passwords: Vec<RedisPassword>,
     /// Policy for a lock without a TTL, which would never be released if its holder crashed.
     pub set_without_ttl: SetWithoutTtl,

@@ -1,7 +1,7 @@
 //! A rate limiter that delays work instead of rejecting it (the generic cell rate algorithm).
 //!
-//! Work reserves a point in time, and holds no lock while it waits. A future that is no longer polled, because its
-//! client has stopped reading, therefore cannot block others.
+//! Each caller is assigned a time at which it may proceed, and holds no lock while it waits. A future that is no longer
+//! polled, because its client has stopped reading, therefore cannot block others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 pub(crate) struct RateLimiter {
     /// The cost that is admitted without delay after an idle period.
     burst: Duration,
-    /// The time at which all reserved work will be paid for.
+    /// The time by which the cost of all work charged so far will have elapsed.
     reserved_until: Mutex<Instant>,
 }
 

@@ -1,8 +1,8 @@
 //! Divides a per-node limit among principals.
 //!
-//! A token may use three quarters of the capacity that other tokens are not using. A single application can thus use
-//! most of the node while leaving room for the next one. Clients with the cluster secret, and anonymous clients of a
-//! cluster that does not require tokens, are subject only to the limit itself.
+//! Each access token may use three quarters of the capacity that other tokens are not using. A single application can
+//! thus use most of the node while leaving room for the next one. Clients with the cluster secret, and anonymous
+//! clients of a cluster that does not require tokens, are subject only to the limit itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::auth::QuotaClass;
 use crate::error::{CallError, CallResult};
 
-/// Tracks the usage of one limit per token.
+/// Tracks how much of one limit each access token is using.
 #[derive(Debug)]
 pub(crate) struct FairShares {
     /// The name used in error messages.

@@ -21,7 +21,7 @@ pub(super) struct Account {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Credential {
     None,
-    /// A password from this node's configuration.
+    /// The hash of a password from this node's configuration.
     Password(TokenHash),
     Token(TokenHash),
 }

@@ -48,7 +48,8 @@ const TCP_RESET_TIMEOUT: Duration = Duration::from_millis(200);
 /// the connection and discard the reply.
 const LINGER_BYTES_MAX: usize = Decoder::REQUEST_BYTES_MAX;
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Parsing this many bytes of a script costs about as much as a short command.
+/// Number of request bytes that consume one unit of Tokio's cooperative budget. Parsing this much of a script costs
+/// about as much as a short command.
 const BYTES_PER_COOP_UNIT: usize = 256;
 
 /// The next buffered request, or `None` if it is incomplete.

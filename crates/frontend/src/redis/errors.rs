@@ -1,7 +1,8 @@
 //! Error replies to Redis clients.
 //!
-//! The error code is `ERR`, `EXECABORT` for a discarded transaction, or one of the authentication and permission codes.
-//! Do not use Redis's other codes, because some clients react to them automatically:
+//! The error code is `ERR`, `EXECABORT` for a discarded transaction, `NOSCRIPT` for an unknown script, or one of the
+//! authentication and permission codes. Do not use Redis's other codes, because some clients react to them
+//! automatically:
 //!
 //! - go-redis retries a command up to three times on LOADING, READONLY, CLUSTERDOWN, MASTERDOWN and TRYAGAIN.
 //! - redis-py drops the connection on LOADING.

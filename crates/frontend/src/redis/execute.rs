@@ -10,14 +10,16 @@
 //!
 //! # Authorization
 //!
-//! Scripts, transactions and plain commands are authorized in the same three places:
+//! Scripts, transactions and plain commands pass the same checks, in this order:
 //!
 //! 1. Before a script is parsed, and only for an unauthenticated client: `RedisClient::authorize_unauthenticated` in
 //!    `client/unauthenticated.rs` calls [`authorize`].
 //! 2. Before each evaluation: [`execute`] requires the `read` role in the client's namespace
-//!    (`CommandContext::authorize_evaluation`). An anonymous holder is exempt for its own locks (M92), unless the
-//!    script also reads keys that it does not modify.
-//! 3. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
+//!    (`CommandContext::authorize_evaluation`). An anonymous holder is exempt for its own locks (M92).
+//! 3. After an evaluation that failed, or that read keys which it does not modify: `execute` requires the `read` role
+//!    again, without that exemption (`CommandContext::check_read_access`).
+//! 4. Before an acquire is submitted: `calls/acquire.rs` requires the `use` role.
+//! 5. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
 //!    write (`state-machine/src/machine/authorization.rs`, M89).
 
 use std::borrow::Cow;
@@ -41,7 +43,7 @@ use crate::calls::{CallTiming, CancelGuard, CasOutcome, NewTtl};
 use crate::error::CallError;
 use crate::{auth, validate};
 
-/// A command fails after this many linearizable reads if its locks keep changing holders.
+/// Maximum number of linearizable reads per command. The command fails if its locks keep changing holders.
 const READ_ATTEMPTS_MAX: usize = 16;
 
 /// The client and the request that a command runs for.
@@ -122,8 +124,8 @@ enum EffectOutcome {
     ReservedForWaiters(String),
 }
 
-/// Executes a program within the call's deadline. Waits for its pipeline turn unless the initial local read is
-/// sufficient.
+/// Executes a program within the call's deadline. In a pipeline, first waits for the earlier commands (see `Turn`),
+/// unless the initial read of the local state is sufficient.
 pub(super) async fn execute(
     context: &CommandContext<'_>,
     program: &Program<'_>,
@@ -199,8 +201,8 @@ pub(super) async fn execute(
             is_fresh = true;
             continue;
         }
-        // An extension fails if this node has not applied the previous one, so wait for that first. Skip the wait in a
-        // pipeline, where it would reorder commands.
+        // An extension fails if this node has not yet applied the previous extension, so wait for that first. Skip the
+        // wait in a pipeline, where it would reorder commands.
         if std::mem::take(&mut lags_own_writes)
             && matches!(evaluation.effect, Effect::Extend { .. })
             && turn.is_immediate()
@@ -209,8 +211,8 @@ pub(super) async fn execute(
             continue;
         }
         let modifies_held_locks = matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. });
-        // This check must follow the read. If the client is still waiting now, the read cannot have seen a lock that it
-        // reacquired elsewhere after giving up.
+        // A client that has given up may have reacquired the lock through another node. This check must follow the
+        // read: if the client is still waiting now, the read cannot have seen such a newer grant.
         if modifies_held_locks && !context.stream.is_client_waiting() {
             return Err(CommandError::rejected(
                 "client_gone",
@@ -319,8 +321,8 @@ struct Execution<'a> {
 }
 
 impl Execution<'_> {
-    /// Submits the log command for an effect. After a possibly stale read, a rejection is reported as `Conflict` so that
-    /// the caller retries.
+    /// Submits the log command for an effect. If the read may have been stale, a rejection is reported as `Conflict`,
+    /// so that the caller re-reads and retries.
     async fn submit_effect(
         &self,
         locks: &LockSnapshot,

@@ -23,8 +23,8 @@
 //!               (if the keys have changed: read barrier, evaluate again)
 //! ```
 //!
-//! `tests/tests/clients/redis_clients.rs` runs the published libraries against a cluster. It checks the resulting
-//! holds, together with those of other clients, by their timestamps and fencing tokens.
+//! `tests/tests/clients/redis_clients.rs` runs the published libraries against a cluster. It uses timestamps and
+//! fencing tokens to check the periods in which these and other clients held each lock.
 
 mod accounts;
 mod client;

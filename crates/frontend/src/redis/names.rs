@@ -41,8 +41,8 @@ pub(super) fn owner_to_value(owner: &str) -> Bytes {
     owner.strip_prefix(HEX_PREFIX).and_then(from_hex).unwrap_or_else(|| Bytes::copy_from_slice(owner.as_bytes()))
 }
 
-/// Accepts only lowercase digits, as written by [`value_to_owner`], so that a similar-looking owner from another API is
-/// left unchanged.
+/// Decodes hex digits. Accepts only lowercase ones, as written by [`value_to_owner`], so that a similar-looking owner
+/// from another API is left unchanged.
 fn from_hex(digits: &str) -> Option<Bytes> {
     let digit = |byte: u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),

@@ -27,7 +27,8 @@ const PIPELINE_DEPTH_MAX: usize = 64;
 
 /// The in-flight commands of one connection. `F` is the future that executes one command.
 pub(super) struct Pipeline<F: Future> {
-    /// In request order. Each command is polled once when it starts, and after that only when it is at the front.
+    /// The started commands, in request order. Each is polled once when it starts, and after that only when it is at
+    /// the front.
     in_flight: VecDeque<Pin<Box<MaybeDone<F>>>>,
     keys: HashSet<Bytes>,
     started_count: usize,
@@ -37,7 +38,7 @@ pub(super) struct Pipeline<F: Future> {
 #[derive(Default)]
 struct TurnState {
     completed_count: AtomicUsize,
-    /// Set when a command does something that later commands must not overtake.
+    /// Set once a command has called `Turn::wait`. No further command is then admitted, so none can overtake it.
     has_barrier: AtomicBool,
 }
 

@@ -28,7 +28,8 @@ use tokio::time::Instant;
 
 use super::pause_detector::PauseDetector;
 
-/// No client times out sooner than this.
+/// The shortest timeout that a client is assumed to use. A client that closes its connection sooner after a command has
+/// not given up on it.
 const CLIENT_TIMEOUT_MIN: Duration = Duration::from_millis(50);
 /// Size of the TLS 1.3 `close_notify` record that a client sends before closing. No encrypted command is this short.
 const CLOSE_NOTIFY_BYTES: usize = 24;

@@ -77,7 +77,8 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Subscribes or unsubscribes. The client is notified of every release and master change that follows the reply.
+    /// Subscribes or unsubscribes. After the reply, a subscriber is notified of every matching release and master
+    /// change.
     pub(super) async fn handle_command(
         &mut self,
         server: &RedisServer,
@@ -199,8 +200,9 @@ pub(super) fn is_sentinel_subscription(subscription: &Subscription) -> bool {
     subscription.names.iter().all(is_sentinel_channel)
 }
 
-/// Returns whether a channel belongs to a lock. It must start with the lock's name up to the first colon and end with
-/// the full name, as in `orders-channel:orders:7`.
+/// Returns whether a channel announces the releases of `lock`. The channel name must start with the part of the lock
+/// name before its first colon, and end with the full lock name. For example, `orders-channel:orders:7` belongs to the
+/// lock `orders:7`.
 fn is_channel_for_lock(channel: &[u8], lock: &str) -> bool {
     let prefix = lock.split(':').next().unwrap_or(lock);
     channel.len() > lock.len() && channel.starts_with(prefix.as_bytes()) && channel.ends_with(lock.as_bytes())

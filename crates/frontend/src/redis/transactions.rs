@@ -189,7 +189,7 @@ impl TransactionState {
         }
     }
 
-    /// Makes the next transaction fail, because the holders of the watched locks can no longer be compared.
+    /// Makes the next transaction fail if any keys are watched, because their holders can no longer be compared.
     pub(super) fn invalidate_watches(&mut self) {
         self.watched_keys.iter_mut().for_each(|watched| watched.holder = None);
     }

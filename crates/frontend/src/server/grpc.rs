@@ -31,7 +31,7 @@ const LOCAL_RESETS_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// tonic's timeout fires this long after the call's own maximum deadline.
+/// How long after `call_max` tonic's own timeout fires.
 const CALL_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
 /// The services that have a health status. "" is the node as a whole.

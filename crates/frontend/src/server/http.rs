@@ -23,7 +23,7 @@ use crate::accept::request_throttle;
 use crate::calls::CallHandler;
 use crate::http::v1::connect::{self, ShutdownHandle};
 
-/// Requests whose headers do not fit in this buffer are rejected with status 431.
+/// Size of the HTTP/1 read buffer. A request whose headers do not fit is rejected with status 431.
 const READ_BUFFER_BYTES_MAX: usize = 32 * 1024;
 
 /// Serves until `stop` is canceled, and then waits for in-flight requests to complete.
@@ -40,7 +40,8 @@ pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, calls: Arc<Cal
 }
 
 async fn serve_connection(connection: Connection, peer: Peer, routes: Router, shutdown: ShutdownHandle) {
-    // The token is polled on every wakeup. A child token avoids sharing a mutex with other connections.
+    // The cancellation token is polled on every wakeup. A child token has its own mutex, so connections do not contend
+    // for one.
     let stop = shutdown.stop.child_token();
     let (tracker, routes) = (connection.request_tracker(), TowerToHyperService::new(routes));
     let service_tracker = Arc::clone(&tracker);
@@ -52,7 +53,8 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, sh
             connect::prepare_upgrade(&mut request, shutdown.clone());
         }
         routes.call(request).inspect_ok(move |response| {
-            // An upgraded request never ends: the bytes that follow are not headers.
+            // An upgraded request is tracked as still in flight. Otherwise, the bytes that follow would be counted as
+            // the headers of the next request.
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 tracker.record_response(response.status().is_client_error());
             }

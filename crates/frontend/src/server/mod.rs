@@ -88,8 +88,8 @@ struct FrontendObserver {
 }
 
 impl FrontendObserver {
-    /// Rejects plaintext peers while tokens are required. Anyone who can reach a plaintext peer port can write to the
-    /// log without a token.
+    /// Rejects plaintext peers while access tokens are required. Anyone who can reach a plaintext peer port can write
+    /// to the log without a token.
     fn enforce_peer_tls(&self, state: &StateMachine) {
         let required = state.is_token_required();
         if self.security.as_ref().is_some_and(|security| security.set_peers_require_tls(required)) {
@@ -253,9 +253,9 @@ impl Frontend {
     }
 }
 
-/// Calls `on_contact_change` with false after every `leaderless_max` without a leader, and with true once there is a
-/// leader again. The delay lets waits and watches survive an election. After it, the other nodes may be making progress
-/// without this one, so its clients should fail over.
+/// Calls `on_contact_change` with false after every `no_leader_timeout` without a leader, and with true once there is a
+/// leader again. The timeout lets waits and watches survive an election. Once it has passed, the other nodes may be
+/// making progress without this node, so its clients should fail over.
 async fn monitor_leader(
     mut leader: watch::Receiver<Option<u64>>,
     on_contact_change: impl Fn(bool),

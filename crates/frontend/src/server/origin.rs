@@ -1,7 +1,7 @@
 //! Rejects cross-origin requests from browsers.
 //!
 //! Any web page can make a browser send a simple POST to any address that the machine can reach, and the browser adds
-//! the page's `StringOrigin` header. Other clients do not send that header, and are not checked.
+//! the page's `Origin` header. Other clients do not send that header, and are not checked.
 
 use std::net::IpAddr;
 use std::sync::Arc;

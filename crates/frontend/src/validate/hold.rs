@@ -1,4 +1,5 @@
-//! Validates holds, and derives their request ids.
+//! Validates `Hold` requests, which acquire or renew locks under a secret id that the client chooses. The request id is
+//! derived from that secret.
 
 use std::net::SocketAddr;
 

@@ -1,27 +1,30 @@
-//! The ranges of client ids that are reserved for request ids derived by nodes: for holds, and for requests without an
-//! id.
+//! Reserved client id ranges. A request id is a client id plus a counter. Nodes use these ranges when they generate a
+//! request id: for `Hold` requests, and for requests that arrive without one.
 //!
-//! A client with a reserved id could raise that id's low-water mark, and cause all those requests to be rejected.
-//! Clients pick their ids at random and may hit these ranges by chance, so such an id is remapped instead of rejected.
+//! A client that used a reserved id could raise its low-water mark (`lowest_unanswered`), and the node's requests with
+//! lower counters would then be rejected. Clients pick their ids at random and may hit these ranges by chance, so such
+//! an id is remapped instead of rejected.
 
-/// All holds share the client ids that start with these 48 bits. If each hold had its own client id, the state would
-/// retain every one of them for a minute.
+/// The 48-bit prefix of the client ids that all `Hold` requests share. If each hold had its own client id, the state
+/// would retain every one of them for a minute.
 const HOLD_RANGE_BASE: u64 = 0x6c68_6f6c_6473_0000;
-/// The upper half of node-generated client ids, before the node's id is mixed in.
+/// The upper 32 bits of a node-generated client id, before they are XORed with the node's id.
 const NODE_RANGE_BASE: u64 = 0x1ea5_e401_0000_0000;
-/// Node ids of up to this many bits have a reserved range. Larger ones are protected only by the random lower half.
+/// Number of node id bits that the reserved range covers. A node with a larger id relies on the random lower 32 bits of
+/// its client id to avoid collisions.
 const NODE_ID_BITS: u32 = 10;
 
 pub(crate) fn hold_client_id(hash: u16) -> u64 {
     HOLD_RANGE_BASE | u64::from(hash)
 }
 
-/// Returns the client id for one process of a node.
+/// Returns the client id that `node` uses for the request ids that it generates. `random` distinguishes one run of the
+/// node from the next.
 pub(crate) fn node_client_id(node: u64, random: u32) -> u64 {
     (NODE_RANGE_BASE ^ (node << 32)) | u64::from(random)
 }
 
-/// Returns whether any process of `node` generated this client id.
+/// Returns whether `node` generated this client id, in this run or an earlier one.
 pub(crate) fn is_generated_by_node(client: u64, node: u64) -> bool {
     client >> 32 == node_client_id(node, 0) >> 32
 }

@@ -18,7 +18,7 @@ use super::wall_clock::WallClockMap;
 use crate::error::{CallError, CallResult};
 use crate::options::FrontendOptions;
 
-/// Maximum number of entries to read per acquisition of the ring's lock, which blocks apply.
+/// Maximum number of entries to read while holding the ring's lock. Apply is blocked during that time.
 const ENTRIES_PER_READ: usize = 256;
 
 /// The recent events and the registered watches of one node.
@@ -28,10 +28,10 @@ pub(crate) struct EventBus {
     /// Wakes the task that notifies the watches.
     new_events: Notify,
     index: Mutex<WatchIndex>,
-    /// While this is 0, apply does not wake the task.
+    /// Number of registered watches. While it is 0, apply does not wake the task that notifies them.
     watch_count: AtomicUsize,
     watches_max: usize,
-    /// Index of the entry up to which all watches were notified.
+    /// Log index of the last entry for which all matching watches have been notified.
     notified_up_to: AtomicU64,
     /// Ends the watches. Notified repeatedly while there is no leader.
     leader_lost: Notify,
@@ -150,7 +150,7 @@ impl EventBus {
         // Store this before the watch reads the ring, so that apply sees the watch whenever it adds an event that the
         // read missed.
         self.watch_count.store(index.len(), Ordering::SeqCst);
-        // The task did not run while there were no watches.
+        // Let the notification task catch up, because apply did not wake it while there were no watches.
         self.new_events.notify_one();
         Ok(WatchRegistration { event_bus: Arc::clone(self), filter, key, signal })
     }
@@ -172,7 +172,7 @@ impl EventBus {
         self.index.lock().len()
     }
 
-    /// Returns whether the task has been woken since the last call.
+    /// Returns whether the notification task has been woken since the last call.
     #[cfg(test)]
     pub(crate) fn take_wakeup(&self) -> bool {
         use futures_util::FutureExt;

@@ -1,8 +1,8 @@
 //! Storage for the events of one log entry in the ring.
 //!
 //! While there are no watches, the events are packed into a single allocation, which is almost always discarded unread.
-//! Unpacked events consist of many small allocations that are scattered in memory by the time they are freed. Fetching
-//! them accounted for a fifth of the time spent in apply.
+//! Unpacked events consist of many small allocations that are scattered in memory by the time they are evicted. Without
+//! packing, loading that memory in order to free it took a fifth of the time spent in apply.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use bytes::Bytes;
 use leasehold_state_machine::{Event, EventKind, LogTime, Revision, codec};
 use serde::{Serialize, Serializer};
 
-/// Larger sets of events are not packed, because the codec limits the length of an encoding.
+/// Maximum estimated size of the events to pack. Larger sets stay unpacked, because the codec limits the length of an
+/// encoding.
 const PACKED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Clone)]
@@ -36,7 +37,7 @@ impl EntryEvents {
         let Some(&Event { revision: Revision { index, .. }, time, .. }) = events.first().filter(|_| should_pack) else {
             return Self::Unpacked { events: events.into(), size_bytes };
         };
-        // The encoding is about a third of the size, because integers are compact and there are no pointers.
+        // The encoding is about a third of the in-memory size, because integers are compact and there are no pointers.
         let packed = codec::encode_with_capacity(&PackedContents(&events), size_bytes / 3);
         Self::Packed { count: events.len(), events: packed.into(), index, log_time: time }
     }

@@ -8,11 +8,11 @@ use tokio::sync::Mutex;
 
 use super::EventBus;
 
-/// Above this size, the cache is cleared and refilled from the ring.
+/// Maximum number of cached reasons. A larger cache is cleared and refilled from the ring.
 const CACHED_REASONS_MAX: usize = 262_144;
 
-/// The loss reasons read from the ring so far, filled on demand. A leader failure makes many calls need them at the
-/// same time.
+/// The loss reasons read from the ring so far, filled on demand. They are cached because many calls look them up at the
+/// same time after a leader fails.
 #[derive(Debug, Default)]
 pub(super) struct LossReasonCache(Mutex<CachedReasons>);
 
@@ -20,7 +20,7 @@ pub(super) struct LossReasonCache(Mutex<CachedReasons>);
 struct CachedReasons {
     /// Exclusive start of the range of events that have been read.
     start_revision: Revision,
-    /// Inclusive end of that range.
+    /// Inclusive end of the range of events that have been read.
     end_revision: Revision,
     reasons: BTreeMap<FencingToken, LossReason>,
 }

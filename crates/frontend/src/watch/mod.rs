@@ -9,8 +9,8 @@
 //! A watch without events therefore costs nothing, and cannot fall behind the ring. A watch whose client does not read
 //! falls behind, and ends with `WATCH_TOO_SLOW`.
 //!
-//! Without a leader there are no events. After `leaderless_max` (5 s) the node ends its watches, like its waits,
-//! because the other nodes may be making progress without it.
+//! Without a leader there are no events. After `no_leader_timeout` (5 s by default) the node ends its watches and
+//! waits, because the other nodes may be making progress without it.
 
 mod bus;
 mod entry_events;

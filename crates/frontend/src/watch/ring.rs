@@ -84,11 +84,12 @@ pub(crate) fn previous_revision(revision: Revision) -> Revision {
 
 impl EventRing {
     pub(crate) fn new(limits: RingLimits) -> Self {
-        // No event has this revision, so a watch that starts after it sees every event.
+        // No event has the zero revision, so a watch that starts after it sees every event.
         Self { limits, oldest_revision: Revision::default(), ..Self::default() }
     }
 
-    /// Drops all events, and restarts after the entry at `index`. No event up to that entry may be later than `newest`.
+    /// Drops all events, and restarts after the entry at `index`. `newest` must be an upper bound on the revisions of
+    /// all events up to that entry.
     pub(crate) fn reset_after(&mut self, index: u64, newest: Revision) {
         *self = Self { oldest_revision: newest, start_revision: newest, last_index: index, ..Self::new(self.limits) };
     }

@@ -15,7 +15,7 @@ use crate::quota::RateLimiter;
 
 /// Writing a message costs about as much as encoding this many events.
 const MESSAGE_COST_IN_EVENTS: usize = 16;
-/// A watch is charged once it has delivered this many events.
+/// Number of events that a watch accumulates before they are charged to the rate limiters.
 const CHARGE_BATCH_EVENTS: usize = 256;
 /// The node's rate limit, as a multiple of the per-principal limit.
 const PRINCIPALS_AT_FULL_RATE: u32 = 2;

@@ -9,9 +9,11 @@ use std::collections::VecDeque;
 use leasehold_consensus::clock::Clock;
 use leasehold_state_machine::Event;
 
-/// An offset that has grown by no more than this is not recorded.
+/// Tolerance for changes in the clock offset. A new offset is recorded only if it exceeds the last one by more than
+/// this.
 const OFFSET_TOLERANCE_MS: u64 = 250;
-/// Limits the offsets to 1 MiB. A lock's history reaches back only to the oldest retained offset.
+/// Maximum number of clock offsets retained (1 MiB of memory). A lock's history reaches back only to the oldest
+/// retained offset.
 const OFFSETS_MAX: usize = 65_536;
 
 /// Wall-clock time minus log time, valid from a given log index.
@@ -24,9 +26,9 @@ struct ClockOffset {
 #[derive(Debug)]
 pub(super) struct WallClockMap {
     clock: Clock,
-    /// Ascending in both fields.
+    /// Sorted by `from_index`. `offset_ms` increases in the same order.
     offsets: VecDeque<ClockOffset>,
-    /// Events after this log index can be dated.
+    /// Wall-clock times are available only for events after this log index.
     start_after_index: u64,
     /// The time at which recording started. `None` once an offset has been evicted.
     started_unix_ms: Option<u64>,
@@ -45,7 +47,8 @@ impl WallClockMap {
         u64::try_from(self.clock.unix_time().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Returns the log index after which events can be dated, and the time when it was reached, if known.
+    /// Returns the log index after which wall-clock times are available, and the Unix time in ms at which it was
+    /// reached, if known.
     pub(super) fn history_start(&self) -> (u64, Option<u64>) {
         (self.start_after_index, self.started_unix_ms)
     }
@@ -62,8 +65,8 @@ impl WallClockMap {
     }
 
     fn record_offset(&mut self, mut from_index: u64, offset_ms: u64) {
-        // Log time never runs faster than real time, so an earlier, larger offset belongs to an entry that was applied
-        // late.
+        // Log time never runs faster than real time, so the true offset cannot shrink. An earlier, larger offset was
+        // measured on an entry that was applied late, and is replaced.
         while let Some(late) = self.offsets.back().filter(|last| last.offset_ms > offset_ms) {
             from_index = late.from_index;
             self.offsets.pop_back();

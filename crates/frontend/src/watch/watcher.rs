@@ -15,8 +15,8 @@ use super::ring::{EventChunk, EventGap, previous_revision};
 use crate::convert;
 use crate::error::{CallError, CallResult};
 
-/// A message is sent once it has this many events or reaches `BYTES_PER_MESSAGE`. The events of one revision are never
-/// split across messages, because a watch resumes after a revision.
+/// Number of events at which a message is full. It is also full at `BYTES_PER_MESSAGE`. The events of one revision are
+/// never split across messages, because a watch resumes after a revision.
 const EVENTS_PER_MESSAGE: usize = 256;
 const BYTES_PER_MESSAGE: usize = 256 << 10;
 

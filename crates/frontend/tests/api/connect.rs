@@ -146,7 +146,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     assert!(matches!(stream.next_response(1).await, Body::List(_)), "reading responses frees capacity");
 }
 
-/// Applications share connections, so a stalled stream must not block the renewals of the others.
+/// Applications share connections, so one application's stalled stream must not block the renewals of the others.
 #[tokio::test]
 async fn unread_streams_do_not_block_shared_connection() {
     let server = Server::start_with(FrontendOptions { stream_operations_max: 8, ..FrontendOptions::default() }).await;

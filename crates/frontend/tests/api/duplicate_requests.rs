@@ -43,8 +43,8 @@ async fn assert_grant_survives_dropped_duplicates(server: &Server, transport: Tr
                 drop(stream);
             }
         }
-        // This later call is canceled the same way, so once it has left the queue, the duplicate's cancel has been
-        // processed too.
+        // The node cancels this later call in the same way as the duplicate. Once this call has left the queue, the
+        // duplicate's cancellation has therefore been processed too.
         let marker = v1::AcquireRequest { request_id: None, ..acquire_request(&name, Some(30_000)) };
         let waiter = spawn_waiter(server, marker).await;
         waiter.abort();

@@ -58,7 +58,8 @@ async fn check_token_distinguishes_current_released_and_wrong_tokens() {
     assert_eq!(past.loss.unwrap().reason(), v1::LossReason::Released);
 }
 
-/// The state records only the time of the last applied entry, which may be 250 ms old.
+/// The state records only the time of the last applied entry, which may be 250 ms old. The reported TTL must also
+/// account for the time since then.
 #[tokio::test]
 async fn reported_ttl_excludes_elapsed_time() {
     let server = Server::start().await;

@@ -1,5 +1,5 @@
-//! Calls through a follower right after the client's own write. Each must cost one forwarded command and no read
-//! barrier.
+//! Calls that a client sends to a follower right after its own write. Each call must need only one command forwarded to
+//! the leader, and no read barrier.
 
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_proto::dapr::dapr_client::DaprClient;

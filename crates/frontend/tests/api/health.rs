@@ -79,7 +79,7 @@ async fn health_endpoints_accept_get_head_and_options() {
 async fn idle_single_node_cluster_stays_ready() {
     let server = Server::start().await;
     let mut leader = server.node.watch_leader();
-    // This exceeds the time that a leader may remain without responses from a quorum.
+    // Two seconds is longer than a leader may go without responses from a quorum before it steps down.
     let lost = tokio::time::timeout(Duration::from_secs(2), leader.wait_for(Option::is_none)).await.is_ok();
     assert!(!lost, "a single-node cluster lost its leader");
     server.hold_lock("a").await;

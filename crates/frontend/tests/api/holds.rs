@@ -1,4 +1,4 @@
-//! Holds, which acquire and renew locks by repeating a single call.
+//! The `Hold` call, which a client repeats to acquire locks and then to renew them.
 
 use std::time::Duration;
 
@@ -99,7 +99,8 @@ async fn long_poll_returns_grant() {
     assert!(expect_held_token(&with_timeout(second).await.unwrap().unwrap()) > first);
 }
 
-/// A grant to a queued waiter lasts at most 30 s, unless its client is waiting for the response.
+/// A lock that is granted to a queued waiter lasts at most 30 s. It gets its full TTL only if the client has a long
+/// poll open.
 #[tokio::test]
 async fn long_polling_waiter_gets_full_ttl() {
     let server = Server::start().await;
@@ -150,7 +151,8 @@ async fn client_cannot_raise_low_water_mark_of_holds() {
     server.acquire_now(acquire_request("b", None)).await;
 }
 
-/// The default owner is the client's address, which two nodes may see differently.
+/// The default owner is the client's address, which two nodes may see differently. A repeated request with another
+/// owner is therefore still the same hold.
 #[tokio::test]
 async fn hold_identity_ignores_owner_and_ttl() {
     let server = Server::start().await;
@@ -160,7 +162,7 @@ async fn hold_identity_ignores_owner_and_ttl() {
     assert_eq!(invalid_field(HoldServiceClient::new(server.channel()).hold(hold_request(1, &["b"])).await), "id");
 }
 
-/// Shell scripts do not number their requests.
+/// Clients such as shell scripts do not increment `send`, so it may repeat or be 0.
 #[tokio::test]
 async fn wait_continues_regardless_of_send_number() {
     let server = Server::start().await;

@@ -244,7 +244,7 @@ async fn watch_events_are_throttled_per_principal() {
     assert!(events < 8 * 64, "{events} events: should be throttled after the first batch");
 }
 
-/// Without a token, this many operations are throttled for more than a minute.
+/// Number of operations in a test batch. Without an access token, this many are throttled for more than a minute.
 const OPERATION_COUNT: usize = 16_000;
 
 fn empty_operations() -> impl Stream<Item = v1::ConnectRequest> {

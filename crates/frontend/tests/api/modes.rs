@@ -169,7 +169,8 @@ async fn get_returns_holder_and_waiter_metadata() {
 #[tokio::test]
 async fn denied_try_lock_is_logged_only_on_later_attempts() {
     let server = Server::start().await;
-    // With no deadline approaching there are no ticks, so only calls write log entries.
+    // With a long TTL, no expiry is near. The leader then needs no ticks (entries that only advance log time) to expire
+    // the lease.
     let mut request = acquire_request("a", None);
     request.ttl_ms = 3_600_000;
     let grant = server.acquire_now(request).await;

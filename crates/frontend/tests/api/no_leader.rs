@@ -28,8 +28,8 @@ fn assert_no_leader<T: std::fmt::Debug>(result: Result<T, Status>) {
 #[tokio::test]
 async fn writes_and_reads_return_unavailable_before_client_deadline() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
-    // Long enough for the node to respond on a busy machine. After this timeout, the client library generates its own
-    // error.
+    // Long enough for the node to respond on a busy machine. Once the deadline passes, tonic returns its own error
+    // instead of the node's.
     let time = Duration::from_secs(3);
     let to_release = release_request("a", 1);
     let get = v1::GetRequest { name: "a".into(), ..Default::default() };

@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
-/// Upper bound on every wait in a test.
+/// Maximum time that a test waits for any response or condition.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Server {

@@ -126,8 +126,8 @@ async fn dropped_call_keeps_queue_position_for_retry() {
     let (grant, _) = server.hold_lock("a").await;
     let call = spawn_waiter(&server, waiting_acquire("a")).await;
     call.abort();
-    // This later wait is canceled when its call is aborted. Any cancel of the first wait would have been applied before
-    // that.
+    // Queue and abort a second wait, which has no session and is therefore canceled. If the node had also canceled the
+    // first wait, that cancellation would be applied before this one.
     let other = spawn_waiter(&server, acquire_request("a", Some(30_000))).await;
     other.abort();
     eventually("the other one left", || server.queue_length("a") == 1).await;
@@ -166,7 +166,8 @@ async fn client_deadline_ends_call_but_not_session_wait() {
     request.set_timeout(Duration::from_millis(1_500));
     let status = with_timeout(server.lock_client().acquire(request)).await.unwrap_err();
     assert!(matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled), "{status:?}");
-    // Any cancel of the first wait would be applied before the cancel of this one.
+    // Queue and abort a second wait. If the node had canceled the first wait, that cancellation would be applied before
+    // this one.
     let other = spawn_waiter(&server, acquire_request("a", Some(30_000))).await;
     other.abort();
     eventually("the other one left", || server.queue_length("a") == 1).await;

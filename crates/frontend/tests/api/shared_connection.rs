@@ -34,7 +34,8 @@ fn watch_request() -> v1::WatchRequest {
     v1::WatchRequest::default()
 }
 
-/// If a renewal queued behind the thousand calls that wait for its lock, the lock would be lost.
+/// The renewal shares a connection with about a thousand calls that wait for its lock. If it had to queue behind them,
+/// the lease would expire.
 #[tokio::test]
 async fn holder_can_renew_and_release_at_connection_wait_limit() {
     let server = Server::start().await;

@@ -61,8 +61,8 @@ impl ThreeNodeCluster {
         Self { leader, follower, _second_follower: other }
     }
 
-    /// Asserts that `calls` need no read barrier on a follower that applies each write only after acknowledging it to
-    /// the client.
+    /// Asserts that `calls` need no read barrier on the follower. Its link is slowed down, so that it acknowledges each
+    /// write to the client before it applies the write.
     pub(crate) async fn assert_no_read_barriers(&self, what: &str, calls: impl Future<Output = ()>) {
         self.follower.link.send_replace(LinkState::Slow);
         let before = self.follower.server.node.read_index_count();

@@ -166,7 +166,8 @@ async fn shutdown_ends_calls_but_keeps_waiters_queued() {
     assert_eq!(server.queue_length("a"), 1, "the wait can resume on another node");
 }
 
-/// If the wait stayed queued, it would be granted the lock, and the client's retry would queue behind it.
+/// The client does not have the generated request id, so it cannot resume the wait. If the wait stayed queued, it would
+/// be granted the lock, and the client's retry would queue behind it.
 #[tokio::test]
 async fn shutdown_cancels_waits_with_server_generated_ids() {
     let mut server = Server::start().await;

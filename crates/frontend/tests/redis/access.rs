@@ -119,7 +119,8 @@ async fn unauthenticated_client_cannot_run_scripts() {
 #[tokio::test]
 async fn expensive_scripts_are_throttled_but_lock_scripts_are_not() {
     const EXPENSIVE_SCRIPT: &[u8] = b"local n = 0 for i = 1, 1000 do n = n + 1 end return n";
-    // Twice as many scripts as a node runs within a call's deadline. All arrive before the node reads the first.
+    // Each client sends one script. This is twice as many as a node can run before a call times out. All of them arrive
+    // before the node reads the first.
     const CLIENT_COUNT: usize = 200;
     let (server, mut holder) = start_and_connect().await;
     assert_eq!(holder.call("SET k me NX PX 600000").await, ok());

@@ -1,5 +1,5 @@
-//! Only database 0 exists. Applications that select another database are isolated on Redis, so they must not share
-//! locks here.
+//! Only database 0 exists. In Redis, applications that select different databases are isolated from each other. Lock
+//! commands for another database are therefore rejected, instead of sharing the locks of database 0.
 
 use crate::resp::{RespClient, Value, encode_line, ok, start_and_connect};
 

@@ -13,7 +13,7 @@ use crate::server::{Server, ServerConfig, acquire_request, eventually, with_time
 use crate::slow_disk::SlowDisks;
 
 /// Prevents the node from applying entries by holding the lock on its state. Every task that needs the state then
-/// blocks a thread, so tests that use this need more worker threads than a node has such tasks.
+/// blocks a worker thread, so a test must have more worker threads than the node has such tasks.
 struct ApplyBlocker {
     unblock_tx: mpsc::Sender<()>,
     thread: JoinHandle<()>,
@@ -53,7 +53,8 @@ impl ApplyBlocker {
 }
 
 /// Starts a server whose disk can be paused, and connects to it. A pause keeps commands from being applied while the
-/// node still replies to `INFO`. [`ApplyBlocker`] would block `INFO` too, as soon as the applier waits for the state.
+/// node still replies to `INFO`. [`ApplyBlocker`] cannot be used for this: once the apply task waits for the state
+/// lock, `INFO` blocks too.
 async fn start_with_slow_disk() -> (Server, RespClient, SlowDisks) {
     let disk = SlowDisks::default();
     let server = ServerConfig { storage: disk.storage_for(1), ..ServerConfig::default() }.start().await;
@@ -77,7 +78,7 @@ async fn commands_processed(client: &mut RespClient) -> u64 {
     count.unwrap().parse().unwrap()
 }
 
-/// Waits until the node has read a command from another client.
+/// Waits until the node has read a command from another client. `before` is the last result of `commands_processed`.
 async fn wait_until_command_read(client: &mut RespClient, before: u64) {
     let mut own = 1;
     while commands_processed(client).await == before + own {

@@ -46,8 +46,8 @@ async fn ifeq_on_shared_lock_returns_type_error() {
     assert_eq!(rejected.expect_error(), "ERR Key should be of string type if conditions are specified");
 }
 
-/// Libraries fall back to their scripts only on exactly these errors. On any other error they give up, and the lock
-/// expires.
+/// Libraries fall back to their scripts only if they get exactly these errors. After any other error they stop trying,
+/// and the lock stays held until it expires.
 #[tokio::test]
 async fn unsupported_conditions_return_errors_of_older_redis() {
     let (server, mut client) = start_and_connect().await;

@@ -10,7 +10,7 @@ use crate::server::Server;
 const RELEASE_SCRIPT: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
 
-/// On a single-threaded runtime, nothing else runs while a connection starts its commands.
+/// The runtime is single-threaded, so the connection submits its buffered commands before any other task runs.
 #[tokio::test]
 async fn commands_on_different_locks_share_log_entries() {
     let (server, mut client) = start_and_connect().await;

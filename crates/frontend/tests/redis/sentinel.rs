@@ -81,7 +81,7 @@ async fn leaderless_node_disconnects_clients() {
     assert_eq!(rejected.expect_error(), "ERR this node has no leader: connect to another node");
 }
 
-/// If the connection stayed open, every pooled connection would time out a second time.
+/// If the connection stayed open, the client's pool would reuse it, and the next command would time out too.
 #[tokio::test]
 async fn connection_closes_after_no_leader_timeout() {
     let options = FrontendOptions { default_timeout: Duration::from_millis(1_500), ..FrontendOptions::default() };

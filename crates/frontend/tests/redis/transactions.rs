@@ -72,7 +72,7 @@ async fn transactions_acquire_extend_and_release_locks() {
         exec_commands(&mut client, &["DELEX k IFEQ me", "PUBLISH c m"]).await,
         Value::Array(vec![one(), Value::Integer(0)])
     );
-    // Clients acquired locks this way before `SET` supported `NX`.
+    // `SETNX` followed by `EXPIRE` is how clients acquired locks before Redis's `SET` supported `NX`.
     assert_eq!(exec_commands(&mut client, &["SETNX k me", "EXPIRE k 60"]).await, Value::Array(vec![one(), one()]));
     assert_eq!(server.get_lock("k").await.holders[0].owner, "me");
 }
@@ -156,8 +156,8 @@ async fn transaction_size_is_limited() {
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()));
 }
 
-/// Libraries without scripts release by sending `WATCH` and `GET`, comparing the owner locally, and then sending
-/// `MULTI`, `DEL` and `EXEC`.
+/// Libraries that do not use Lua scripts release a lock by sending `WATCH` and `GET`, comparing the owner locally, and
+/// then sending `MULTI`, `DEL` and `EXEC`.
 #[tokio::test]
 async fn watch_and_get_count_as_owner_check() {
     let (server, mut client) = start_and_connect().await;

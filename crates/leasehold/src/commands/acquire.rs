@@ -62,7 +62,7 @@ pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
             }
         }
     };
-    // A signal cancels the request. Otherwise a later grant would go unused, and would persist if it belongs to a
-    // session.
+    // A signal cancels the request. Otherwise the lock could be granted after this process has exited, and under a
+    // session it would stay held for as long as the session lives.
     cancel_on_signal(&client, !is_quiet, Box::pin(acquiring), async {}).await
 }

@@ -11,7 +11,7 @@ use leasehold_json::HistoryJson;
 use super::lock_format::{grant_end_text, mode_text};
 use super::{diagnose, print_result};
 
-/// The maximum number of entries that a node returns.
+/// The upper bound for `--limit`: the maximum number of entries that a node returns.
 const LIMIT_MAX: i64 = 1_000;
 /// The end of the year 9999, the latest time that can be formatted.
 const UNIX_MS_MAX: u64 = 253_402_300_799_000;
@@ -67,7 +67,8 @@ fn outcome_text(entry: &HistoryEntry) -> String {
     let outcome = match entry.reason() {
         _ if entry.ended_unix_ms.is_none() => "still held",
         LossReason::Expired if entry.token == 0 => "timed out",
-        // An HTTP client leaves the queue by releasing its hold.
+        // An HTTP client cancels its wait by releasing its hold (its pending lock request), which is recorded as a
+        // release.
         LossReason::Released if entry.token == 0 => "cancelled",
         reason => grant_end_text(reason),
     };

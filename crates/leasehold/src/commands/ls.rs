@@ -66,7 +66,7 @@ enum Printer {
         /// Indexes into [`HEADER`] of the columns to print.
         visible_columns: Vec<usize>,
     },
-    /// Contains true once the first lock has been printed.
+    /// The flag is set once the first lock has been printed.
     Json(bool),
 }
 
@@ -140,7 +140,8 @@ fn base_row(lock: &LockInfo) -> [String; 6] {
         [first, ..] => {
             let permits_held: u32 = lock.holders.iter().map(|holder| holder.permits).sum();
             let mode = mode_text(first.mode(), permits_held, first.limit);
-            // The cluster truncates long lists of holders, in which case the sum is only a lower bound.
+            // The cluster truncates long lists of holders. `permits_held` is then only a lower bound, which is marked
+            // with a `+`.
             let is_complete = lock.holders.len() == lock.holder_count as usize;
             let mode = if is_complete { mode } else { mode.replace('/', "+/") };
             [name, mode, format!("{} holders", lock.holder_count), none(), none(), waiters]

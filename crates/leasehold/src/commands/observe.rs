@@ -12,7 +12,8 @@ use serde::Serialize;
 
 use super::outage_monitor::OutageMonitor;
 
-/// The cluster's status is checked after this long without an update. A leader may stay unchanged indefinitely.
+/// How long the stream may be idle before the cluster's status is checked. An idle stream is not an error, because the
+/// election's leader may never change.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, clap::Args)]

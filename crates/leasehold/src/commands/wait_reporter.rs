@@ -12,9 +12,9 @@ use leasehold_platform::settings;
 use super::acquisition::to_held_info;
 use super::lock_format::busy_lock_text;
 
-/// Shorter waits are not reported.
+/// How long a request must wait before the wait is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
-/// `leasehold lock` sets this variable for its command.
+/// The variable in which an enclosing `leasehold lock` passes its lease id to its command.
 const LEASE_VARIABLE: &str = "LEASEHOLD_LEASE";
 
 /// Reports on a request that may have to wait for locks.

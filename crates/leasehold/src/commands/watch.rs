@@ -13,7 +13,8 @@ use super::lock_format::mode_text;
 use super::outage_monitor::OutageMonitor;
 use crate::cli::parse_session_id;
 
-/// A healthy node sends a progress notification every 5 s.
+/// How long the stream may be idle before the cluster's status is checked. A healthy node sends a progress notification
+/// every 5 s.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Debug, clap::Args)]

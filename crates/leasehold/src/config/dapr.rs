@@ -90,7 +90,8 @@ impl FileDapr {
             cleaned_tokens.extend(cleaned);
         }
         for token in &cleaned_tokens {
-            // The cleaned token is ambiguous if another entry maps it to a different application.
+            // Also accept each token without its surrounding quotes or whitespace, unless that form is ambiguous
+            // because another entry maps it to a different application.
             if cleaned_tokens.iter().any(|other| other.token == token.token && other.app_id != token.app_id) {
                 warnings.push(
                     "dapr.tokens: two tokens for different applications differ only in surrounding \

@@ -135,7 +135,7 @@ impl EncryptionArgs {
     }
 }
 
-/// Returns whether any of `ports` is reachable from other machines and accepts plaintext.
+/// Returns whether any of `listen_addresses` is reachable from other machines and accepts plaintext.
 pub(super) fn is_exposed_in_plaintext(security: Option<&TlsPolicy>, listen_addresses: &[&String]) -> bool {
     let allows_plaintext = security.is_none_or(|security| security.plaintext == PlaintextMode::Allowed);
     allows_plaintext && listen_addresses.iter().any(|address| !is_loopback(address))

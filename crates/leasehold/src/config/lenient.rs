@@ -16,7 +16,7 @@ struct Scalar {
     is_quoted: bool,
 }
 
-/// A visitor that accepts any scalar. The field describes the expected value in error messages.
+/// A visitor that accepts any scalar. The wrapped string describes the expected value in error messages.
 struct ScalarVisitor(&'static str);
 
 impl Visitor<'_> for ScalarVisitor {

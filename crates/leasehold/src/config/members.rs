@@ -77,9 +77,9 @@ fn missing_settings_error(required: [(&str, bool); 3]) -> ConfigError {
     ConfigError::new(first, format!("required for a cluster member{others}"))
 }
 
-/// Validates the data directory. `path` is the cleaned value, and `raw` is the unmodified value of the environment
-/// variable. If `raw` already contains the node's data, it takes precedence, so that the node does not start with
-/// an empty directory.
+/// Validates the data directory. `path` is the configured path with surrounding quotes and whitespace stripped, and
+/// `raw` is the unmodified value of the environment variable. If the directory at `raw` already contains the node's
+/// data, it is used instead, so that the node does not start with an empty directory.
 fn resolve_data_dir(path: PathBuf, raw: Option<&Path>, warnings: &mut Vec<String>) -> Result<PathBuf, ConfigError> {
     let parse_error = raw.and_then(Path::to_str).and_then(|text| settings::clean(text).err());
     let path = raw.filter(|raw| is_data_dir(raw)).map_or(path, Path::to_owned);

@@ -122,7 +122,8 @@ impl FileRedis {
     }
 }
 
-/// Returns all passwords as written, followed by their cleaned forms where those differ.
+/// Returns all passwords as written, followed by their forms without surrounding quotes or whitespace, where those
+/// differ.
 fn resolve_passwords(
     entries: Vec<FilePassword>,
     warnings: &mut Vec<String>,

@@ -7,9 +7,9 @@ use serde::Deserialize;
 
 use super::{ConfigError, lenient};
 
-/// The log needs room for a few segments.
+/// The minimum for `log-mib`. The log needs room for a few segments.
 const LOG_MIB_MIN: u64 = 64;
-/// Roughly the memory that a node uses with a few thousand locks.
+/// The minimum for `memory-mib`: roughly the memory that a node uses with a few thousand locks.
 const MEMORY_MIB_MIN: u64 = 128;
 
 /// The keys of the `[tuning]` table. Durations are strings, such as "50ms".

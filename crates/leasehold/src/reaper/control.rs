@@ -200,7 +200,8 @@ impl ReaperPipes {
     /// Returns the reaper's `--pipe` arguments: three `/proc` paths, or the name of a socket from which to receive the
     /// pipes.
     pub(crate) fn pipe_args(&self) -> io::Result<Vec<String>> {
-        // The kernel denies access to these `/proc` files if the user cannot read the executable.
+        // If the user cannot read the executable, the kernel also denies access to `/proc/PID/fd`. In that case, pass
+        // the pipes over a socket.
         if File::open(PROC_SELF_EXE).is_ok() {
             let fds = [self.instructions.as_raw_fd(), self.reports.as_raw_fd(), self.connection.as_raw_fd()];
             return Ok(fds.map(|number| format!("/proc/{}/fd/{number}", std::process::id())).into());

@@ -19,7 +19,7 @@ const KILL_BACKOFF_MAX: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
-    /// In clock ticks since boot.
+    /// The start time, in clock ticks since boot.
     start_time: u64,
 }
 

@@ -13,7 +13,7 @@ use rustix::net::{
     recvmsg, sendmsg,
 };
 
-/// The kernel's limit per message (`SCM_MAX_FD`).
+/// The kernel's limit on file descriptors per message (`SCM_MAX_FD`).
 const DESCRIPTORS_MAX: usize = 253;
 
 /// Returns a new random abstract socket name and its address. The name is visible to other processes once it is bound.

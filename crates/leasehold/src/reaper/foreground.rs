@@ -13,10 +13,10 @@ pub(crate) fn controlling_terminal() -> Option<File> {
     File::options().read(true).write(true).open("/dev/tty").ok()
 }
 
-/// Makes `group` the terminal's foreground process group and applies `settings`. Works from the background too.
+/// Makes `group` the terminal's foreground process group and applies `settings`. Also works from the background.
 ///
-/// The kernel stops a background process that does this unless the calling thread blocks SIGTTOU. A temporary thread is
-/// used so that later children do not inherit the blocked signal.
+/// The kernel stops a background process that changes the terminal, unless the calling thread blocks SIGTTOU. A
+/// temporary thread is used so that later children do not inherit the blocked signal.
 pub(crate) fn make_foreground(terminal: &File, group: Pid, settings: Option<&Termios>) {
     std::thread::scope(|scope| {
         scope.spawn(|| {

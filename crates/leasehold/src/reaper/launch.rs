@@ -21,7 +21,8 @@ use super::{ReaperArgs, current_exe, report_exec_failure};
 
 /// systemd variables that hold the pid of the process they are meant for.
 const SYSTEMD_PID_VARIABLES: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD_EXEC_PID"];
-/// A second identifier for the process in `LISTEN_PID`. It is not required, so it is removed rather than rewritten.
+/// A systemd variable that identifies the same process as `LISTEN_PID`. It is optional, so it is removed rather than
+/// rewritten.
 const LISTEN_PIDFDID_VARIABLE: &str = "LISTEN_PIDFDID";
 
 /// Arguments of the hidden verb `launch`. Only the reaper uses it.

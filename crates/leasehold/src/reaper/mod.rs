@@ -51,7 +51,8 @@ const LEFTOVER_TERM_DELAY: Duration = Duration::from_millis(200);
 const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of leftover processes listed in the warning.
 const REPORTED_PROCESSES_MAX: usize = 5;
-/// The maximum length of a single sleep. Timers do not advance while the machine is suspended, but leases do expire.
+/// The maximum length of a single sleep. Timers do not advance while the machine is suspended, but leases do expire, so
+/// the deadline is rechecked at least this often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of SIGKILL rounds after which processes that cannot be killed are reported.
 const KILL_ROUNDS_BEFORE_WARNING: u32 = 20;
@@ -162,8 +163,8 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     let deadline = control::moment_from_nanos(args.until);
     let mut reaper =
         Reaper { command_pid, has_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
-    // A dying parent closes its pipes first. Under load, `getppid` can still return its pid after all descendants have
-    // been killed.
+    // Tracked separately from `getppid`: a dying parent closes its pipes first, and under load `getppid` can still
+    // return its pid after all descendants have been killed.
     let mut is_control_pipe_closed = false;
     while reaper.reap_children() {
         reaper.check_deadlines();
@@ -194,8 +195,8 @@ fn spawn_command(args: &ReaperArgs) -> Result<Pid, u8> {
     started.map(|child| Pid::from_child(&child)).map_err(|error| report_exec_failure(program, &error))
 }
 
-/// Redirects stdin and stdout, which this process does not use, to `/dev/null`. Otherwise the other processes in a
-/// pipeline would keep waiting after the command has closed them.
+/// Redirects stdin and stdout, which this process does not use, to `/dev/null`. Otherwise this process would keep a
+/// pipeline's pipes open after the command has closed them, and the rest of the pipeline would keep waiting.
 pub(crate) fn detach_stdio() {
     if let Ok(null) = File::options().read(true).write(true).open("/dev/null") {
         let _released = (dup2_stdin(&null), dup2_stdout(&null));

@@ -256,7 +256,8 @@ async fn denied_admin_calls_cannot_flood_log_or_inject_terminal_escapes() {
     lines
         .iter()
         .for_each(|line| *by_second.entry(line["timestamp"].as_str().unwrap().split('.').next()).or_default() += 1);
-    // A wall-clock second overlaps two rate limit windows, and a line is timestamped slightly after it is admitted.
+    // The limit is 20 lines per window. A wall-clock second overlaps two windows, and one more line may fall into it
+    // because a line is timestamped slightly after it is admitted.
     assert!(by_second.values().all(|count| *count <= 2 * 20 + 1), "{by_second:?}");
 }
 

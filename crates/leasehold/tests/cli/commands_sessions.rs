@@ -94,7 +94,7 @@ fn keep_alive_extends_session_and_reports_its_loss() {
     assert!(run.stderr.contains("was lost"), "{run:?}");
 }
 
-/// Otherwise the lock would be granted later to a live session, with no process to receive the token.
+/// A request left in the queue would later be granted to the still-live session, with no process to receive the token.
 #[test]
 fn sigterm_cancels_queued_acquire_and_convert() {
     let cluster = Cluster::start();
@@ -216,8 +216,8 @@ fn watch_reports_session_events_until_session_is_lost() {
     assert_eq!((&received[1]["note"], &received[2]["reason"]), (&json!("why not"), &json!("lease_closed")));
 }
 
-/// With `| grep -m1`, the script waits for the command to exit, but there may never be another event whose write would
-/// fail.
+/// In `leasehold watch | grep -m1`, the shell waits for `watch` to exit. `watch` cannot rely on a failed write to
+/// detect the closed pipe, because another event may never arrive.
 #[test]
 fn idle_watch_and_observe_exit_when_stdout_is_closed() {
     let cluster = Cluster::start();
@@ -232,7 +232,7 @@ fn idle_watch_and_observe_exit_when_stdout_is_closed() {
     }
 }
 
-/// The reader of stderr exits after the message about the holder.
+/// Simulates a process that reads stderr and exits after the message that names the lock's holder.
 #[test]
 fn closing_stderr_cancels_wait_without_running_command() {
     let cluster = Cluster::start();

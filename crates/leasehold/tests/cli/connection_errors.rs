@@ -34,7 +34,7 @@ fn http2_frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 fn http2_response(status: &str, body: &str) -> Vec<u8> {
-    // A literal value for the name at index 8 of the static table, which is `:status`.
+    // HPACK encoding of a literal value for the name at index 8 of the static table, which is `:status`.
     let status = [&[8, 3], status.as_bytes()].concat();
     [http2_frame(HEADERS_FRAME, END_HEADERS, &status), http2_frame(DATA_FRAME, END_STREAM, body.as_bytes())].concat()
 }

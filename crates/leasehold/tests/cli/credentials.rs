@@ -44,7 +44,8 @@ fn secret_or_token_passed_as_path_is_never_printed() {
         let assert_hidden = |output: &RunOutput, context: &str| {
             let shown = [&output.stdout, &output.stderr].iter().any(|output| output.contains(&text[24..36]));
             assert!(!shown, "{context}: {output:?}");
-            // `secret-file` also accepts the secret itself, because many users set the variable that way.
+            // The command must fail, unless the secret was passed to `secret-file`. That setting also accepts the
+            // secret itself, because many users set the variable that way.
             assert!(output.code != 0 || (context.contains("secret-file") && text == secret), "{context}: {output:?}");
         };
         for subcommand in ["serve", "get"] {

@@ -200,7 +200,7 @@ fn serve_check_reports_invalid_tls_settings() {
     }
 }
 
-/// Otherwise the node would start and blame its peers for the failed connections.
+/// A node that started with an expired certificate would blame its peers for the failed connections.
 #[test]
 fn serve_check_rejects_expired_certificate() {
     let dir = tempfile::tempdir().unwrap();

@@ -11,7 +11,7 @@ use crate::support::certificates::CertificateAuthority;
 use crate::support::processes::child_pids;
 use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, run, search_path};
 
-/// The lock's TTL exceeds the test's timeout, so only a release frees it.
+/// The start of each test script. The TTL exceeds the test's timeout, so only a release frees the lock.
 const LOCK_COMMAND: &str = "exec leasehold lock a --ttl 10m";
 
 /// Starts `script`, which must end with the wrapper's flags. Then calls `before_kill`, kills the wrapper, and asserts

@@ -90,7 +90,8 @@ fn ctrl_c_while_waiting_cancels_request() {
     assert!(!terminal.screen_text().contains("\nran"), "{}", terminal.screen_text());
 }
 
-/// bash continues a script if the child handles SIGINT, so the wrapper must terminate with the signal.
+/// bash continues a script unless the child dies from SIGINT, so the wrapper must terminate with that signal rather
+/// than exit with a code.
 #[test]
 fn ctrl_c_while_waiting_aborts_enclosing_script() {
     let cluster = Cluster::start();
@@ -183,7 +184,7 @@ fn background_command_stops_on_terminal_read_and_fg_resumes_it() {
     assert_shell_has_terminal(&mut terminal);
 }
 
-/// A pager later in the pipeline needs the terminal more than the command does.
+/// A pager later in the pipeline reads from the terminal, so the command must not take the terminal from it.
 #[test]
 fn other_processes_in_pipeline_keep_terminal() {
     let cluster = Cluster::start();

@@ -5,7 +5,8 @@ use std::process::{Command, Stdio};
 
 use crate::support::{Cluster, RunOutput, report_skipped, run};
 
-/// Pairs of a description and a script, in which `$UNDER` precedes the command.
+/// Pairs of a description and a script. `$UNDER` expands to `leasehold lock ... --`, or to nothing for the reference
+/// run.
 const SHELL_CASES: [(&str, &str); 21] = [
     ("its exit code", "$UNDER sh -c 'exit 3'"),
     ("no such program", "$UNDER /no/such/program 2>/dev/null; echo $?"),

@@ -73,7 +73,7 @@ fn node_notifies_systemd_of_ready_status_watchdog_and_stopping() {
     }
 }
 
-/// Otherwise the first start would block, and the operator would never start the second node.
+/// If the node waited for a quorum, starting it would block, and the operator would never get to start the second node.
 #[test]
 fn first_node_of_cold_start_notifies_ready_without_quorum() {
     let dir = tempfile::tempdir().unwrap();

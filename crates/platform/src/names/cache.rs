@@ -20,7 +20,7 @@ use super::{Resolve, ResolveError, parse_ip_literal, split_host_port};
 const CONNECT_ATTEMPT_DELAY: Duration = Duration::from_millis(50);
 /// How long a lookup result is reused before the host is resolved again.
 const LOOKUP_TTL: Duration = Duration::from_millis(500);
-/// When the cache reaches this size, hosts that are not in use are evicted.
+/// The number of cached hosts at which those that are not in use are evicted.
 const HOSTS_MAX: usize = 1_000;
 
 /// Opens connections to hosts at their last known addresses. Cheap to clone.
@@ -152,8 +152,9 @@ struct Host {
 struct HostState {
     /// The result of the last successful lookup.
     addresses: Vec<IpAddr>,
-    /// Addresses that did not respond although a later one did. They are tried last, and only while the others are
-    /// unresponsive, because a refused connection already shows that the host is up.
+    /// Addresses that lost a connection race to an address tried after them. They are tried last, and the attempt fails
+    /// without them once all other addresses have failed, because a refused connection already shows that the host is
+    /// up.
     slow_addresses: BTreeSet<IpAddr>,
     lookup: LookupState,
 }
@@ -255,8 +256,8 @@ impl Host {
     }
 }
 
-/// Ranks the errors from a host's addresses by how informative they are. "Connection refused" is reported only if no
-/// address failed differently, ignoring addresses that this machine has no route to.
+/// Ranks the errors from a host's addresses; the highest-ranked one is reported. An address that this machine has no
+/// route to ranks lowest, then "connection refused", then any other error.
 fn error_priority(error: &io::Error) -> u8 {
     match error.kind() {
         io::ErrorKind::NetworkUnreachable | io::ErrorKind::AddrNotAvailable => 0,

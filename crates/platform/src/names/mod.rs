@@ -23,8 +23,9 @@ pub use self::cache::AddressCache;
 pub(crate) use self::literal::parse_ip_literal;
 use self::system::SystemResolver;
 
-/// The kernel caps this at `net.core.somaxconn`. When a node dies, its clients all reconnect at the same time, and each
-/// one that overflows the backlog waits a second for its SYN to be retransmitted. Tokio's default is 128.
+/// The listen backlog, which the kernel caps at `net.core.somaxconn`. When a node dies, its clients all reconnect at
+/// the same time, and each one that overflows the backlog waits a second for its SYN to be retransmitted. Tokio's
+/// default is 128.
 const LISTEN_BACKLOG: i32 = i32::MAX;
 
 /// A host name resolver.

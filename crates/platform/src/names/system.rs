@@ -31,7 +31,8 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// Other systems store their DNS settings elsewhere, so lookups are left to their C library.
+/// Resolves only `localhost`. Systems other than Linux store their DNS settings elsewhere, so other lookups are left to
+/// their C library.
 #[cfg(not(target_os = "linux"))]
 async fn resolve_without_libc(host: &str) -> Result<Vec<IpAddr>, ResolveError> {
     if super::is_localhost(host) { Ok(LOOPBACK_ADDRESSES.to_vec()) } else { Err(ResolveError::Unknown) }

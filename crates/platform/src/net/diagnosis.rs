@@ -31,13 +31,14 @@ pub enum EarlyFailure {
     ExpectsTls,
     /// The server responded in another protocol.
     OtherProtocol,
-    /// TLS failed for this reason. In TLS 1.3, a server rejects a client certificate after the client's handshake.
+    /// TLS failed for this reason after the handshake. In TLS 1.3, a server can reject a client certificate only after
+    /// the client has completed its side of the handshake.
     Tls(String),
     /// The server closed or reset the connection without a response.
     Closed,
 }
 
-/// The early failure of a channel's latest connection. Clones share it.
+/// A shared slot for the `EarlyFailure` of a channel's latest connection. Clones refer to the same slot.
 #[derive(Debug, Clone, Default)]
 pub struct Diagnosis(Arc<Mutex<Option<EarlyFailure>>>);
 
@@ -78,7 +79,7 @@ impl Dial for DiagnosticDial {
 
 struct DiagnosticStream {
     stream: Box<dyn ByteStream>,
-    /// `None` once the first read has completed.
+    /// The slot for the result of the first read. `None` once that read has completed.
     pending_diagnosis: Option<Diagnosis>,
 }
 
@@ -89,7 +90,7 @@ impl DiagnosticStream {
         }
     }
 
-    /// Reads the response after a failed write, because it may explain the failure and may not have been read yet.
+    /// If a write fails before anything has been read, reads the server's response, which may explain the failure.
     fn diagnose_failed_write<T>(&mut self, cx: &mut Context<'_>, written: IoPoll<T>) -> IoPoll<T> {
         if self.pending_diagnosis.is_some() && matches!(written, Poll::Ready(Err(_))) {
             let mut response = [0; STATUS_LINE_BYTES_MAX];

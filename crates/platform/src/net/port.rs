@@ -29,7 +29,8 @@ use crate::tls::{NodeTls, Protocol, VerifiedChain};
 
 /// The first byte of every TLS connection. No other protocol that a node serves starts with it.
 const TLS_HANDSHAKE_BYTE: u8 = 0x16;
-/// Each handshake runs in its connection's task, so a slow one does not block the others.
+/// The maximum duration of a TLS handshake. Each handshake runs in its connection's task, so a slow one does not block
+/// the others.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a rejected client has to read the rejection.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -133,8 +134,8 @@ impl TlsPort {
         if !is_eof {
             *self.security.plaintext_counts.lock().entry(self.api).or_default() += 1;
         }
-        // Probes and metrics scrapers have no certificates, so the HTTP port accepts plaintext here and decides per
-        // request.
+        // Probes and metrics scrapers have no certificates, so the HTTP port always accepts plaintext connections.
+        // Whether plaintext is allowed is then decided per request.
         if is_eof || self.allows_plaintext() {
             return Ok(Socket::Plain(transport(tcp)));
         }

@@ -167,7 +167,8 @@ pub(super) fn ensure_still_trusted(tls: &NodeTls, verified_chain: Option<&mut Ve
 
 impl AsyncRead for PeerStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> IoPoll<()> {
-        // In TLS 1.3, the other node rejects our certificate after our handshake has completed.
+        // A TLS error can surface on a read: in TLS 1.3, the other node rejects our certificate only after our side of
+        // the handshake has completed.
         self.stream()?.poll_read(cx, buf).map_err(reword_tls_error)
     }
 }

@@ -34,7 +34,7 @@ impl CredentialKind {
     /// the full length, so truncated credentials are detected too.
     const fn suffix_chars_min(self) -> usize {
         match self {
-            // Certificates contain the public key. Given that, the whole secret can be computed from a partial one.
+            // Even a partial secret is sensitive: the rest can be computed from it and the public key in a certificate.
             Self::Secret => 16,
             Self::Token => 32,
         }

@@ -27,7 +27,8 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, EncodingError> {
     let (utf16, is_little_endian) = match bytes {
         [0xff, 0xfe, rest @ ..] => (rest, true),
         [0xfe, 0xff, rest @ ..] => (rest, false),
-        // UTF-8 text has no zero bytes, so without a BOM the position of one indicates the UTF-16 byte order.
+        // UTF-8 text has no zero bytes, so a zero in the first two bytes means UTF-16 without a BOM. Its position gives
+        // the byte order.
         [first, 0, ..] if *first != 0 => (bytes, true),
         [0, second, ..] if *second != 0 => (bytes, false),
         _ => {

@@ -27,9 +27,9 @@ pub(super) const CA_NAME_PREFIX: &str = "Leasehold secret ";
 /// wrong or jumping clock cannot isolate a node.
 pub(super) const PEER_VERIFICATION_TIME: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_796_083_200));
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Clients accept a certificate as long as their clock is off by less than this.
+/// The lifetime of an issued certificate. Clients accept a certificate as long as their clock is off by less than this.
 pub(super) const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(2 * 365 * 24 * 60 * 60);
-/// Bounds the cache, because clients can request any name. The cache is cleared when it reaches this size.
+/// The number of certificates at which the cache is cleared. A limit is needed because clients can request any name.
 const CACHED_CERTIFICATES_MAX: usize = 256;
 
 /// Returns the CA certificate whose key is the secret. Each call signs a new but equivalent certificate.
@@ -47,8 +47,8 @@ fn ca_params(secret: &ClusterSecret) -> CertificateParams {
     params
 }
 
-/// Firefox rejects two different certificates with the same issuer and serial number. By default, rcgen derives the
-/// number from the key, which all certificates of a node share.
+/// Returns a random serial number. Firefox rejects two different certificates with the same issuer and serial number,
+/// and by default rcgen derives the number from the key, which all certificates of a node share.
 fn random_serial() -> SerialNumber {
     SerialNumber::from_slice(&random::rng().random::<[u8; 16]>())
 }

@@ -192,7 +192,8 @@ impl NodeTls {
         }
     }
 
-    /// Returns the certificate's remaining validity, or `None` if its expiry could not be parsed.
+    /// Returns the certificate's remaining validity, or `None` if its expiry could not be parsed. A certificate issued
+    /// from a secret is reissued daily, so it always reports the full lifetime.
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
         let configs = self.configs();

@@ -13,7 +13,7 @@ const PREFIX: &str = CredentialKind::Secret.prefix();
 /// The size of the private and public keys together. Both are stored because the crypto library cannot derive the
 /// public key.
 const KEY_BYTES: usize = 96;
-/// During rotation, the file contains both the old and the new secret.
+/// The maximum number of secrets in a file: the old and the new one during a rotation.
 const SECRETS_MAX: usize = 2;
 
 // The constant parts of a P-256 key in PKCS #8 encoding (RFC 5208, RFC 5915).
@@ -84,11 +84,11 @@ impl ClusterSecret {
     }
 }
 
-/// Reads a secret file. The first secret is used, and all are trusted. The error message does not start with the path;
-/// the caller adds it.
+/// Reads a secret file. The first secret issues certificates, and all are trusted. The error message does not start
+/// with the path; the caller adds it.
 ///
-/// Some users set the variable to the secret itself instead of a path. That is accepted, because an error could leak
-/// the secret into logs.
+/// Some users set `LEASEHOLD_SECRET_FILE` to the secret itself instead of a path. That is accepted, because an error
+/// could leak the secret into logs.
 pub fn read_secrets(path: &Path) -> Result<Vec<ClusterSecret>, String> {
     let is_secret = CredentialKind::find_in_path(path) == Some(CredentialKind::Secret) && !path.exists();
     match path.to_str().and_then(|text| text.find(PREFIX).map(|at| &text[at..])).filter(|_| is_secret) {

@@ -1,4 +1,5 @@
-//! Checks that others will accept this node's certificate. Without this check, each side's log would blame the other.
+//! Checks that peers will accept this node's certificate. Without this check, a bad certificate would show up only as
+//! failed handshakes, which each side's log would blame on the other side.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ impl CertificateFiles {
         self.check_pem(&self.read()?, now, true)
     }
 
-    /// Checks whether nodes will accept a client with this certificate, key and CA, which were read from these files.
+    /// Checks whether nodes will accept a client certificate. `pem` holds the contents of the certificate, key and CA
+    /// files.
     pub fn check_for_client(&self, pem: [Vec<u8>; 3]) -> Result<(), String> {
         self.check_pem(&PemContents(pem), UnixTime::now(), false)
     }

@@ -35,7 +35,8 @@ impl CertificateSource {
         }
     }
 
-    /// Builds the TLS configuration. `names` are the names and addresses of load balancers.
+    /// Builds the TLS configuration. `names` are the host names and addresses of load balancers, to include in a
+    /// certificate that is derived from a secret.
     pub(super) fn build_configs(&self, content: &KeyMaterial, names: &[String]) -> Result<TlsConfigs, String> {
         match (self, content) {
             (Self::Files(files), KeyMaterial::Files(content)) => TlsConfigs::from_files(files, content),

@@ -140,7 +140,8 @@ fn expire_extends_shortens_or_releases() {
     assert_eq!(reply_and_effect("PEXPIRE k 5", Entry::Absent), (Reply::Integer(0), Effect::None));
     assert_eq!(rejection_kind("PEXPIRE k 5", &[Entry::InLockDelay { remaining_ms: 5 }]), "lock_delay");
     assert_eq!(rejection_kind("PEXPIRE k 5", &[Entry::NonExclusive]), "other_mode");
-    // The policy applies only if the TTL is shortened, which depends on the remaining TTL.
+    // The policy for unchecked changes applies only if the TTL is shortened, so the result depends on the remaining
+    // TTL.
     assert!(evaluate("PEXPIRE k 900", &[held_entry("me", 5)]).depends_on_ttl);
 }
 

@@ -154,7 +154,8 @@ impl Keyspace<'_> {
         if let Entry::Held(held) = slot.entry
             && !slot.is_owner_checked
         {
-            // The policy applies only if the TTL is shortened, which depends on the current remaining TTL.
+            // The owner was not checked, so shortening the TTL is subject to a policy. Whether the new TTL is shorter
+            // depends on the remaining TTL.
             self.depends_on_ttl = true;
             skips_owner_check = ttl_ms.is_none_or(|ttl_ms| ttl_ms < held.remaining_ms);
         }

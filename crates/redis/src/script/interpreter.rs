@@ -24,13 +24,13 @@ use crate::{
 const STEPS_MAX: u32 = 100_000;
 /// The maximum number of bytes that a run may allocate for strings, tables and its reply, including freed ones.
 const MEMORY_BYTES_MAX: usize = 4 << 20;
-/// Keys beyond this number do not increase [`Budget::small`], because a request cannot acquire more locks.
+/// The maximum number of keys that count toward [`Budget::small`]. A request cannot acquire more locks than this.
 const SMALL_BUDGET_KEYS_MAX: usize = 64;
 /// The maximum nesting depth of calls, blocks and expressions at run time.
 const DEPTH_MAX: u32 = 120;
 /// The memory charged for a value in a table or variable.
 const VALUE_BYTES: usize = size_of::<Value>();
-/// Comparing, searching or copying this many bytes costs one step.
+/// The number of bytes that can be compared, searched or copied for the cost of one step.
 const BYTES_PER_STEP: usize = 256;
 
 type Result<T, E = Abort> = std::result::Result<T, E>;

@@ -1,11 +1,12 @@
 //! Parses Lua numbers and formats them like C's `%g`.
 
-/// The significant digits used when a script converts a number to a string.
+/// The number of significant digits when a script converts a number to a string.
 pub(super) const STRING_PRECISION: usize = 14;
-/// The significant digits used when a number is passed as a command argument.
+/// The number of significant digits when a number is passed as a command argument.
 pub(super) const ARGUMENT_PRECISION: usize = 17;
 
-/// The maximum length of a string that is parsed as a number. More digits would only cost time.
+/// The maximum length of a string that is parsed as a number. Longer strings would take more time to parse without
+/// adding precision.
 const NUMERAL_BYTES_MAX: usize = 512;
 
 /// Parses a number, ignoring surrounding whitespace.

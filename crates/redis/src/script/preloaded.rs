@@ -8,7 +8,8 @@
 
 use super::{Script, Sha1};
 
-/// The SHA-1s of the scripts of `redis.lock.Lock`, each with our own equivalent implementation.
+/// Pairs of SHA-1 and body for the scripts of redis-py's `redis.lock.Lock`. The SHA-1 is that of the original script,
+/// and the body is our own equivalent implementation.
 const PRELOADED_SCRIPTS: [(&str, &str); 5] = [
     (
         "c3f8721cbb97f72bc19e972846bd7aaf91901658",
@@ -30,7 +31,7 @@ const PRELOADED_SCRIPTS: [(&str, &str); 5] = [
          redis.call('pexpire', KEYS[1], ARGV[2])
          return 1",
     ),
-    // These two ignore a non-positive TTL, which would release the lock.
+    // The last two scripts ignore a non-positive TTL, because passing it to `PEXPIRE` would release the lock.
     (
         "f335028e570b0f7f958d558097d9857b8dd9b09b",
         "if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
@@ -49,7 +50,8 @@ const PRELOADED_SCRIPTS: [(&str, &str); 5] = [
 ];
 
 impl Script {
-    /// Returns the scripts that every node must have, because libraries may load them on the wrong node.
+    /// Returns the scripts that every node preloads, because a library may load a script on one node and run it on
+    /// another.
     #[must_use]
     pub fn preloaded() -> Vec<Self> {
         let script = |(name, body): (&str, &str)| {

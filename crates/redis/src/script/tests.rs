@@ -62,7 +62,8 @@ fn release_script_releases_only_for_owner() {
     assert_eq!((evaluation.observed_keys, evaluation.depends_on_ttl), (vec![0], false));
 }
 
-/// Spring's `PUB_SUB_LOCK` releases this way. Clients that wait for the message retry on their own.
+/// Spring's `PUB_SUB_LOCK` releases locks this way. `PUBLISH` is a no-op, but clients that wait for the message retry
+/// on their own.
 #[test]
 fn release_script_can_call_publish() {
     let body = "if redis.call('GET', KEYS[1]) ~= ARGV[1] or redis.call('UNLINK', KEYS[1]) ~= 1 then return false end
@@ -234,8 +235,8 @@ fn owner_check_requires_value_supplied_by_client() {
         unchecked_keys("if redis.call('GETRANGE', KEYS[1], 0, 1) ~= 'me' then return 0 end redis.call('DEL', KEYS[1])"),
         none
     );
-    // The owner is not compared at all, or is compared with itself, with another key, as an empty substring, or too
-    // late.
+    // None of these counts as an owner check. The owner is either not compared, compared with itself or another key's
+    // owner, compared only as an empty substring, or compared after the release.
     assert_eq!(unchecked_keys("redis.call('DEL', KEYS[1])"), [0]);
     assert_eq!(unchecked_keys("if redis.call('GET', KEYS[1]) then redis.call('DEL', KEYS[1]) end"), [0]);
     let itself = "local a, b = redis.call('GET', KEYS[1]), redis.call('GET', KEYS[1]) .. ''

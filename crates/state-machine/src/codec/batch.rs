@@ -19,10 +19,10 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
     tail::decode(bytes)
 }
 
-/// Returns the lease ID if the command is a `CloseLease`. A command that is too long to be one is not decoded.
+/// Returns the lease id if the encoded command is a `CloseLease`. Skips decoding if the command is too long to be one.
 #[must_use]
 pub fn peek_close_lease(command: &[u8]) -> Option<LeaseId> {
-    // Version, principal flag, deadline, operation tag and lease ID.
+    // The summed sizes of the version, principal flag, deadline, operation tag and lease id.
     const CLOSE_LEASE_BYTES_MAX: usize = 1 + 1 + 10 + 1 + 17;
     // If the flag is set, a length-prefixed principal follows.
     let principal = if command.get(1) == Some(&1) { 1 + usize::from(*command.get(2)?) } else { 0 };

@@ -94,7 +94,7 @@ where
     if is_default(field) { Err(DecodeError::Malformed("default value was not omitted".into())) } else { Ok(()) }
 }
 
-/// Encodes the fixed fields, then the tail.
+/// Encodes the fixed fields, followed by the extension fields.
 pub(crate) fn encode<T: Serialize + Tail>(value: &T) -> Vec<u8> {
     let mut out = value::encode(value);
     value.write_tail(&mut out);

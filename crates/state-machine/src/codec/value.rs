@@ -22,7 +22,7 @@ pub enum DecodeError {
     /// The input is truncated or corrupt.
     #[error("malformed: {0}")]
     Malformed(String),
-    /// The tail contains a field that was added by a newer build.
+    /// The input contains an extension field with this unknown tag, probably added by a newer build.
     #[error("unknown field {0}, probably written by a newer version")]
     UnknownField(u8),
     #[error("{0} trailing bytes after the value")]
@@ -36,7 +36,7 @@ pub enum DecodeError {
     },
 }
 
-/// Large enough for most rows and commands, so that encoding allocates only once.
+/// Initial size of the encoding buffer. It fits most rows and commands, so that encoding allocates only once.
 const INITIAL_CAPACITY_BYTES: usize = 192;
 
 const fn bincode_config() -> Configuration<LittleEndian, Varint, Limit<VALUE_BYTES_MAX>> {

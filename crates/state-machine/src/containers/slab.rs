@@ -4,7 +4,7 @@
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SlotId(u32);
 
-/// Memory is freed one chunk at a time.
+/// The number of slots in a chunk. Memory is freed one chunk at a time.
 const SLOTS_PER_CHUNK: u32 = 512;
 /// Terminates a free list.
 const NO_SLOT: u32 = u32::MAX;
@@ -34,7 +34,7 @@ impl<T> Default for SlotChunk<T> {
 #[derive(Debug)]
 pub(crate) struct Slab<T> {
     chunks: Vec<SlotChunk<T>>,
-    /// Used as a stack: the last chunk is filled first.
+    /// Indices of the chunks that have free slots, used as a stack: the last one is filled first.
     non_full_chunks: Vec<u32>,
 }
 
@@ -113,7 +113,8 @@ impl<T> Slab<T> {
         row
     }
 
-    /// Never called for the chunk that will be filled next, which keeps its memory.
+    /// Frees the memory of a chunk that has no rows. Never called for the chunk that will be filled next, which keeps
+    /// its memory.
     fn free_chunk_if_empty(&mut self, chunk: u32) {
         let chunk = &mut self.chunks[chunk as usize];
         if chunk.used_count == 0 {

@@ -28,8 +28,8 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
             Self::List(list) if list.len() < LIST_LEN_MAX => {
                 let is_last = list.last().is_none_or(|(last, _)| *last < key);
                 let index = if is_last { list.len() } else { list.partition_point(|(other, _)| *other < key) };
-                // Grow slowly, because doubling would leave a third of the memory unused. This matters because every
-                // ended hold has an entry in two of these lists.
+                // Grow by a quarter, because doubling would leave a third of the memory unused. This matters because
+                // each hold that has ended is still recorded in two of these maps.
                 if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_THRESHOLD {
                     list.reserve_exact(list.len() / 4);
                 }

@@ -1,9 +1,13 @@
 //! A hash table whose rows can also be accessed directly by slot.
 //!
-//! With ordered maps, lookups account for most of the instructions in `apply`. With this table, a grant stores the
-//! slots of its lease, request and lock. Ordered iteration sorts by key, so no result depends on where a row is stored.
-//! Each process can therefore use its own hash seed, which prevents clients from choosing colliding keys. Rows never
-//! move, so a table with a million rows grows without a long pause: rehashing moves only eight bytes per row.
+//! With ordered maps, lookups would account for most of the instructions in `apply`. This table avoids many of them: a
+//! grant stores the slots of its lease, request and lock.
+//!
+//! Ordered iteration sorts by key, so no result depends on where a row is stored. Each process can therefore use its
+//! own hash seed, which prevents clients from choosing colliding keys.
+//!
+//! Rows never move, so a table with a million rows grows without a long pause: rehashing moves only eight bytes per
+//! row.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -82,8 +82,8 @@ impl StateMachine {
         Ok(Outcome::AccessChanged)
     }
 
-    /// Cancels the waits of a revoked principal so that they do not block other requests. Waits beyond this entry's
-    /// budget stay queued but are never granted; see [`Self::is_waiter_authorized`].
+    /// Cancels the waits of a revoked principal so that they do not block other requests. Once this entry's side-effect
+    /// budget is used up, the remaining waits stay queued but are never granted; see [`Self::is_waiter_authorized`].
     fn cancel_waits_of(&mut self, principal_id: PrincipalId) {
         let waiters = self.tables.owners().waiters_of(principal_id, self.side_effects_left);
         self.consume_side_effect_budget(waiters.len());

@@ -34,8 +34,8 @@ impl StateMachine {
         }
     }
 
-    /// Returns the current state of a request id that was seen before. Returns `None` if the request has no lasting
-    /// effect and this later attempt should be evaluated as a new request.
+    /// Handles a request whose id was seen before, and returns its current outcome. Returns `None` if the earlier
+    /// attempt had no lasting effect and this later one should be evaluated as a new request.
     fn handle_resend(&mut self, acquire: &Acquire, existing: &Request) -> Result<Option<Outcome>, Rejection> {
         let id = acquire.request;
         let is_later_attempt = acquire.attempt > existing.attempt;
@@ -96,7 +96,8 @@ impl StateMachine {
             // The `Queued` event below ends the calls of earlier attempts, so this is the only call still waiting.
             let state = existing.state.clone().with_resent(false);
             self.record_request(acquire, Request { attempt: acquire.attempt, state, ..existing.clone() });
-            // Skip the event for a hold: no call waits for it, and the client resends every few seconds.
+            // Skip the event for a hold, because no call is blocked waiting for it and the client resends the request
+            // every few seconds.
             if !matches!(acquire.lease, LeaseRequest::Hold { .. }) {
                 self.emit_queued(acquire, waiter);
             }
@@ -119,9 +120,9 @@ impl StateMachine {
         };
         if let Some(session) = session {
             self.expire_lease_if_due(session);
-            // `expire_due_items_for` returns early if nothing can be due. That check can differ between nodes, because a
-            // recently started node has a freshly built deadline index. Grant the locks that were just freed here, so
-            // that all nodes behave identically.
+            // Grant the locks that the session's expiry freed now, instead of leaving that to `expire_due_items_for`.
+            // That function returns early if nothing can be due, and this check can differ between nodes, because a
+            // recently started node has a freshly built deadline index.
             self.grant_freed_locks();
         }
         self.expire_due_items_for(&requested);
@@ -153,8 +154,8 @@ impl StateMachine {
         if is_grantable {
             let granted = self.grant_locks(claim, acquire.attempt, Some(body_hash), None);
             self.record_lease_owner(acquire.lease, granted.lease, self.acquiring_principal());
-            // Do this after the grant so that the client always has at least one recorded request. Otherwise its entry
-            // in the request table would be removed and recreated every time.
+            // Update the low-water mark after the grant, because the update prunes old requests. If the client had none
+            // left, its entry in the request table would be removed and recreated on every acquire.
             self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
             return Ok(Outcome::Granted(granted));
         }

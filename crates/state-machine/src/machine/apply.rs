@@ -20,8 +20,9 @@ pub struct ApplyEffects {
 }
 
 impl ApplyEffects {
-    /// Returns the number of waits that ended, with or without a grant. Calls from earlier entries may be blocked on
-    /// them. Undercounts if a command in this entry returned an existing grant.
+    /// Returns the number of waits that ended, with or without a grant. Calls whose acquires were queued by earlier
+    /// entries may be blocked on these waits. The count is too low if a command in this entry returned an existing
+    /// grant.
     #[must_use]
     pub fn ended_wait_count(&self) -> usize {
         let granted = self.events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count();

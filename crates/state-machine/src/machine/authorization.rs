@@ -19,7 +19,8 @@ type Verdict = Result<(), DenialReason>;
 /// An action on an existing lease, grant or wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OwnerAction {
-    /// Also allowed for anonymous clients on what they acquired before access tokens became required.
+    /// Renewing or releasing. Anonymous clients may also do this to locks that they acquired before access tokens
+    /// became required.
     RenewOrRelease,
     /// Any other action that is restricted to the holder.
     Modify,
@@ -32,8 +33,8 @@ impl StateMachine {
         self.check_role(self.identify_client(principal)?, needed, namespace)
     }
 
-    /// Returns whether a client may see, and thus use, the id of a lease or session. Once access tokens are required,
-    /// only the owner and admins may. The id of an ended lease is useless, so it is always visible.
+    /// Returns whether a client may see the id of a lease or session, and therefore use it. Once access tokens are
+    /// required, only the owner and admins may. The id of an ended lease is useless, so it is always visible.
     #[must_use]
     pub fn may_read_lease(&self, principal: Option<&Principal>, lease: LeaseId) -> bool {
         let Some(found) = self.tables.leases().get(&lease).filter(|_| self.is_token_required()) else { return true };
@@ -42,8 +43,8 @@ impl StateMachine {
             || self.check_role(identity, Role::Admin, self.tables.namespace_of(found)).is_ok()
     }
 
-    /// Returns whether a principal may read the namespace in which the hold actor `actor` is waiting for the lock
-    /// `name`. Returns false if there is no such wait.
+    /// Returns whether a principal may see that `actor`, the actor of a hold, is waiting for the lock `name`. This
+    /// requires read access to the namespace of every such wait. Returns false if there is no such wait.
     #[must_use]
     pub fn may_read_wait(&self, principal: Option<&Principal>, actor: &str, name: &str) -> bool {
         let Some(usage) = self.tables.actors().get(&(HOLD_ACTOR_SCOPE, actor.into())) else { return false };
@@ -196,7 +197,7 @@ impl StateMachine {
         if identity != ClientIdentity::Unauthenticated {
             self.check_role(identity, Role::Use, &release.namespace)?;
         }
-        // A command with more locks fails validation anyway.
+        // A command with more than `RELEASES_MAX` locks fails validation anyway.
         let mut locks = release.locks.iter().take(RELEASES_MAX);
         locks.try_for_each(|held| self.check_grant_owner(identity, held.token, OwnerAction::RenewOrRelease))
     }
@@ -214,7 +215,8 @@ impl StateMachine {
             let owner = self.tables.owners().waiter_owner(waiter);
             return self.check_owner(identity, owner, &waiting.claim.namespace, OwnerAction::RenewOrRelease);
         }
-        // The cancel is recorded under its request id, which consumes capacity.
+        // Even the cancel of an unknown request leaves a tombstone in the request table, so require permission to
+        // acquire.
         self.check_may_acquire_any(principal_id)
     }
 

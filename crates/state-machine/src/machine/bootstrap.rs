@@ -39,7 +39,7 @@ impl StateMachine {
         Outcome::Bootstrapped
     }
 
-    /// Opens the cluster if the grace period has elapsed. Idempotent.
+    /// Ends the grace period if it has elapsed, so that locks can be granted. Idempotent.
     pub(super) fn end_grace_period(&mut self) -> Result<Outcome, Rejection> {
         match self.grace_period_left_ms() {
             None => {}
@@ -49,7 +49,8 @@ impl StateMachine {
         Ok(Outcome::Done)
     }
 
-    /// Moves the end of the grace period earlier. It cannot be extended, because the cluster may open at any moment.
+    /// Moves the end of the grace period earlier. The period cannot be extended, because it may already have ended by
+    /// the time the command is applied.
     pub(super) fn shorten_grace_period(&mut self, until: LogTime) -> Outcome {
         if self.grace_period_end().is_some_and(|end| until < end) {
             self.tables.set_grace_period_end(Some(until));
@@ -61,8 +62,8 @@ impl StateMachine {
         self.tables.restore_record().as_ref()?.grace_period_end
     }
 
-    /// Returns the remaining grace period in ms of log time: 0 if it has elapsed but the cluster has not opened yet,
-    /// and `None` if the cluster is open.
+    /// Returns the remaining grace period in ms of log time. Returns 0 if it has elapsed but `EndGracePeriod` has not
+    /// been applied yet, and `None` if there is no grace period.
     #[must_use]
     pub fn grace_period_left_ms(&self) -> Option<u64> {
         let (now, until) = (self.now(), self.grace_period_end()?);

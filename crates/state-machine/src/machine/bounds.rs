@@ -59,7 +59,8 @@ impl Default for Bounds {
 }
 
 impl Bounds {
-    /// Returns the maximum number of due items that an entry with these commands expires.
+    /// Returns the maximum number of due items (grants, waits and records past their deadline) that an entry with these
+    /// commands expires.
     pub(super) fn expiry_budget(&self, commands: &[Command], level: u32) -> usize {
         let is_legacy = level < LEVEL_REDUCED_ENTRY_WORK;
         let upper = if is_legacy { LEGACY_LARGE_ENTRY_EXPIRIES_MAX } else { LARGE_ENTRY_EXPIRIES_MAX };

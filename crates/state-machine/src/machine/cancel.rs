@@ -79,7 +79,7 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether the request's grant has its own lease and that lease has been renewed.
+    /// Returns whether the request's grant has a dedicated lease, not a session, and that lease has been renewed.
     fn has_renewed_lease(&self, id: RequestId) -> bool {
         let lease = self.live_grants(id).next().map(|(_, grant)| self.tables.lease_of(grant));
         lease.is_some_and(|lease| lease.value.session.is_none() && lease.value.renewal_state.renewal_count() > 0)

@@ -1,4 +1,5 @@
-//! Builds the claim of an acquire, and the body hash that detects whether a resend has the same content.
+//! Builds a `Claim`, the stored form of an acquire, and the body hash that detects whether a resend has the same
+//! content.
 
 use super::state::{ClientIdentity, StateMachine};
 use crate::codec::tail::Tail as _;
@@ -73,7 +74,7 @@ impl StateMachine {
         self.hash_encoded_body(codec::encode(&(namespace, locks, actor, lock_delay_ms, value)), acquire)
     }
 
-    /// Hashes `body` together with the acquire's tail fields, all of which count as part of the body.
+    /// Hashes `body` followed by the acquire's extension fields, all of which must be identical in a resend.
     fn hash_encoded_body(&self, mut body: Vec<u8>, acquire: &Acquire) -> BodyHash {
         acquire.write_tail(&mut body);
         salted_body_hash(body, self.body_hash_salt())

@@ -2,7 +2,8 @@ use super::state::StateMachine;
 use crate::{CloseLease, CloseLeaseOutcome, LeaseId, LossReason, Outcome};
 
 impl StateMachine {
-    /// Returns the number of grants and waits that closing `lease` would end, not counting the first.
+    /// Returns the number of grants and waits that closing `lease` would end, minus one. Ending the lease itself counts
+    /// as one unit of work, which covers the first.
     #[must_use]
     pub fn close_lease_cost(&self, lease: LeaseId) -> usize {
         self.tables.close_lease_cost(lease)

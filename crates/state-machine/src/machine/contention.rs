@@ -15,8 +15,8 @@ impl StateMachine {
         Some(waiters.map(|(_, waiter)| waiter.queued_at.ms_until(self.now())).max().unwrap_or_default())
     }
 
-    /// Returns the locks that the requests in this chunk are waiting for, limited to those whose namespace passes the
-    /// filter, whose name starts with `prefix` and that sort after `after`. A lock can appear in several chunks, and
+    /// Returns the locks that the requests in this chunk are waiting for. A lock is included only if `wanted` accepts
+    /// its namespace, its name starts with `prefix`, and it sorts after `after`. It can appear in several chunks, and
     /// more than once in a chunk. Waiters with an id above `waiter_max` are skipped at almost no cost.
     #[must_use]
     pub fn contended_locks_in_chunk(

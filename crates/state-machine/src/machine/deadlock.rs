@@ -26,7 +26,8 @@ use crate::{
     FencingToken, LEVEL_REDUCED_ENTRY_WORK, LeaseId, Mode,
 };
 
-/// The maximum number of a session's grants that are examined in order to skip a search.
+/// The maximum number of grants that `may_have_waiters` examines. For a session with more, the deadlock search always
+/// runs.
 const GRANTS_EXAMINED_MAX: usize = 16;
 
 /// A borrowed form of [`Actor`]. Avoids copies, since a search may visit many actors.
@@ -79,15 +80,15 @@ impl Tables {
         found
     }
 
-    /// Returns whether any request may be waiting for this actor, because of a lock that it holds or another of its
-    /// waits. This includes `claim` itself if it requests a lock that the actor holds. If not, the actor cannot be in a
-    /// cycle.
+    /// Returns whether any request may be waiting for this actor, because the actor holds a lock or is queued for one.
+    /// `claim` itself counts if it requests a lock that the actor holds. An actor that no request waits for cannot be
+    /// in a cycle.
     fn may_have_waiters(&self, (session, name): ActorRef<'_>, claim: &Claim) -> bool {
         let Some(usage) = self.actors().get(&(session, name.into())) else { return false };
         let Some(lease) = self.leases().get(&session).filter(|_| usage.waits.is_empty()) else { return true };
         let grants = lease.grants.as_slice();
-        // Below this level the search must run even if it will find nothing, because the steps that it consumes affect
-        // later searches.
+        // Below this format level the search must run even if it will find nothing, because it uses up part of the
+        // entry's step budget, which affects later searches.
         if self.header().level < LEVEL_REDUCED_ENTRY_WORK || grants.len() > GRANTS_EXAMINED_MAX {
             return true;
         }
@@ -155,8 +156,8 @@ impl<'a> CycleSearch<'a> {
                 None if converted_token.is_some() => Box::new(std::iter::empty()),
                 None => Box::new(lock.waiters()),
             };
-            // Ignore an earlier wait of the same actor, which it must have abandoned by now. For a hold, the new
-            // request is the only sign of that.
+            // If the new request is a hold, ignore an earlier wait of the same actor. The actor must have abandoned
+            // that wait, and the new request is the only sign of it.
             let root = self.root;
             let is_own_earlier_wait =
                 move |candidate: &ActorRef<'a>| waiter.is_none() && *candidate == root && root.0 == HOLD_ACTOR_SCOPE;

@@ -19,8 +19,8 @@ use crate::tables::rows::{Grant, Request, RequestState};
 use crate::validate::limit_reached;
 use crate::{Acquire, Attempt, FencingToken, LeaseId, LogTime, LossReason, REQUEST_RETENTION_MS, Rejection, RequestId};
 
-/// The maximum number of counters that are looked up individually; a client usually advances its low-water mark by one.
-/// Larger ranges are pruned by iterating over the recorded requests.
+/// The maximum number of request counters that `prune_requests` looks up one by one. A client usually advances its
+/// low-water mark by one. Larger ranges are pruned by iterating over the recorded requests.
 const POINT_LOOKUPS_MAX: u64 = 4;
 
 impl StateMachine {
@@ -49,8 +49,8 @@ impl StateMachine {
     pub(super) fn update_low_water_mark(&mut self, client: u64, lowest_unanswered: u64) {
         let full = self.tables.instances().len() >= self.bounds.instances_max;
         if full && !self.tables.instances().contains_key(&client) {
-            // The request is still recorded but its instance's mark has expired. The record is enough to deduplicate
-            // it.
+            // The client's low-water mark has expired, and there is no room for a new one. The request's own record
+            // still exists and is enough to deduplicate it.
             return;
         }
         let before = self.tables.upsert_instance(client, lowest_unanswered, self.retention_deadline());

@@ -1,10 +1,11 @@
 //! Expiry in log time. An item is alive while `now <= deadline`.
 //!
-//! An entry without commands expires at most 512 items. An entry with commands expires 32, or four per named lock if
-//! that is more. The bound is low because the clients of those commands wait for this work, and up to eight entries are
-//! in flight at a time. With 300,000 leases due simultaneously and 64 active clients, a bound of 1,024 items per entry
-//! reduced throughput to 50 cycles per second and caused an election. On the other hand, an acquire leaves up to four
-//! items that expire later, so with fewer than four per lock they would pile up under sustained load.
+//! An entry without commands expires at most 512 items. An entry with commands expires up to 32, or four per lock that
+//! the commands name if that is more. The bound is low because the clients of those commands wait for this work, and up
+//! to eight entries are in flight at a time. With 300,000 leases due simultaneously and 64 active clients, a bound of
+//! 1,024 items per entry reduced throughput to 50 cycles per second and caused an election. On the other hand, an
+//! acquire leaves up to four items that expire later, so with fewer than four per lock they would pile up under
+//! sustained load.
 //!
 //! A command first expires any due item that it refers to, so a backlog of expiries does not affect new requests. Only
 //! requests that are already queued for a lock have to wait for the backlog.

@@ -53,8 +53,9 @@ impl StateMachine {
         }
     }
 
-    /// Handles a resend of a hold that has not been granted. The request with the greatest `send` determines whether
-    /// the hold waits, and with which TTL. A request with no `send` or an equal one counts as the newest.
+    /// Handles a resend of a hold that has not been granted. The request with the highest attempt number (`send` in the
+    /// API) determines whether the hold waits, and with which TTL. A request whose number is missing (0) or equal to
+    /// the highest counts as the newest.
     fn handle_hold_resend(&mut self, sent: &Acquire) -> Result<Outcome, Rejection> {
         let existing = self.tables.requests().get(&sent.request).expect("the hold exists").clone();
         let is_late = (1..existing.attempt).contains(&sent.attempt);
@@ -156,7 +157,8 @@ impl StateMachine {
         self.update_low_water_mark(id.client, 0);
     }
 
-    /// Returns the retention deadline for a hold id that was released before any of its requests arrived.
+    /// Returns how long to retain the record of a hold that was released before any of its acquires arrived, as a
+    /// deadline in log time.
     fn early_release_retention_deadline(&self, id: RequestId) -> LogTime {
         if self.level() < LEVEL_HOLD_SEND_ORDER {
             return self.retention_deadline();

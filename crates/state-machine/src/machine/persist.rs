@@ -30,8 +30,8 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Returns the number of changed requests that are the only changed row on their checkpoint page. These are
-    /// expensive to write. Hold requests are scattered in this way because their ids are random.
+    /// Returns the number of changed request rows that are the only change on their checkpoint page. Such rows are
+    /// expensive to write. They are typical of holds, whose request ids are random.
     #[must_use]
     pub fn lone_request_row_count(&self) -> usize {
         let same_page = |one: &RowChange, next: &RowChange| request_page(&one.key) == request_page(&next.key);

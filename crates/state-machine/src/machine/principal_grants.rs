@@ -1,7 +1,7 @@
 //! Lists the grants of one principal.
 //!
 //! Leases are not indexed by principal, because every acquire would pay for the index. Readers instead scan the owned
-//! leases in chunks, as in [`super::contended`].
+//! leases in chunks, as in [`super::contention`].
 
 use super::state::StateMachine;
 use crate::{FencingToken, GrantView};

@@ -18,9 +18,9 @@ pub(super) struct ValidatedRenewal {
 }
 
 impl StateMachine {
-    /// Renews leases and sessions, either independently or all or nothing. Only an exact renewal can move a deadline
-    /// earlier, so other renewals are harmless when delayed. `stale` flags the exact renewals whose lease has been
-    /// renewed in the meantime; missing elements count as false.
+    /// Renews leases and sessions, either independently or all or nothing. Only an exact renewal (one with
+    /// `exact_for_token`) can move a deadline earlier, so other renewals are harmless when delayed. `stale` flags the
+    /// exact renewals whose lease has been renewed in the meantime; missing elements count as false.
     pub(super) fn renew(&mut self, renew: &Renew, stale: &[bool]) -> Result<Outcome, Rejection> {
         if !renew.leases.is_empty() {
             validate::check_renewals(&renew.leases)?;
@@ -45,7 +45,8 @@ impl StateMachine {
         Ok(Outcome::Renewed(validated.into_iter().map(outcome).collect()))
     }
 
-    /// Like `renew`, but an exact renewal has no effect if the lease's renewal count no longer matches `renewal_counts`.
+    /// Like `renew`, but a renewal with `exact_for_token` has no effect if the lease's renewal count no longer matches
+    /// `renewal_counts`.
     pub(super) fn renew_conditionally(&mut self, command: &ConditionalRenew) -> Result<Outcome, Rejection> {
         let ConditionalRenew { renew, renewal_counts } = command;
         if renewal_counts.len() != renew.leases.len() {

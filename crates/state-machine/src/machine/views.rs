@@ -53,7 +53,7 @@ impl StateMachine {
         self.get_lock_truncated(namespace, name, usize::MAX)
     }
 
-    /// Like `lock`, but lists at most `listed_max` holders and `listed_max` waiters.
+    /// Like `get_lock`, but lists at most `listed_max` holders and `listed_max` waiters.
     #[must_use]
     pub fn get_lock_truncated(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
         let key = LockKey::new(namespace, name);

@@ -18,8 +18,8 @@ use super::snapshot_format::assert_row_size;
 use super::{SnapshotError, file_removal};
 use crate::Changes;
 
-/// Backlog size at which a snapshot is needed, unless the state is more than twice as large. This is enough for the
-/// changes of about 450,000 holds.
+/// Backlog size in bytes at which a snapshot is needed. If half the size of the state is more, that is the limit
+/// instead. 64 MiB holds the changes of about 450,000 hold requests.
 const CAPACITY_BYTES_MIN: usize = 64 << 20;
 
 /// The snapshot that a backlog's changes are relative to. It stays readable if its file is removed.
@@ -45,9 +45,9 @@ pub(super) struct Backlog {
 
 #[derive(Default)]
 struct BacklogState {
-    /// `None` if the changes are relative to the rows in the checkpoint.
+    /// The snapshot that the changes apply to, or `None` if they apply to the rows in the checkpoint.
     base: Option<BaseSnapshot>,
-    /// Oldest first.
+    /// One list of changed rows per push or compaction, oldest first.
     change_lists: Vec<PackedChanges>,
     /// Number of lists, starting with the oldest, that are being read.
     lists_being_read: usize,

@@ -4,10 +4,10 @@
 //! loses its changed rows, and the next checkpoint would not include them. A snapshot built from that checkpoint would
 //! be wrong, and the log would then be purged. A node that cannot write its checkpoint must therefore stop.
 //!
-//! A write of more than [`ATOMIC_WRITE_ROWS_MAX`] rows is split into small batches. sled needs 10 to 14 µs per row or
-//! page, and about 5 KB of memory until the batch completes: 2.0 GB for batches of 300,000 rows, 0.4 GB for batches of
-//! 3,000. A crash between two batches leaves no checkpoint, so the node loads its snapshot, if any, and replays its
-//! log. Log entries are purged only once a snapshot covers them.
+//! A write of more than [`ATOMIC_WRITE_ROWS_MAX`] rows is split into small batches. For each row or page, sled needs 10
+//! to 14 µs, and about 5 KB of memory until the batch completes. Memory use is 2.0 GB with batches of 300,000 rows and
+//! 0.4 GB with batches of 3,000. A crash between two batches leaves no checkpoint, so the node loads its snapshot, if
+//! any, and replays its log. Log entries are purged only once a snapshot covers them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,8 +40,8 @@ const VERSION_KEY: &[u8] = b"m/version";
 /// Present while the checkpoint is being replaced, or while a write is split into batches. The stored rows are then a
 /// mix of the old and the new state.
 const REPLACE_MARKER_KEY: &[u8] = b"m/replacing";
-/// The revision of the newest event, and the last applied entry at the time it was written. Older builds update the
-/// rows without updating this key, so the value is valid only for that entry.
+/// Key that stores the revision of the newest event, together with the last applied entry at the time of writing. Older
+/// builds update the rows without updating this key, so the revision is valid only if that entry matches the rows.
 const NEWEST_EVENT_KEY: &[u8] = b"m/newest-event";
 
 /// An encoded key and value.
@@ -108,7 +108,8 @@ impl Checkpoint {
         SledStore::discard(dir)
     }
 
-    /// Allows the directory to be opened again after a process [exited](CheckpointError::Interrupted) while opening it.
+    /// Allows the directory to be opened again after a process [exited](CheckpointError::OpenInterrupted) while opening
+    /// it.
     pub fn remove_open_marker(dir: &Path) -> std::io::Result<()> {
         SledStore::remove_open_marker(dir)
     }
@@ -222,7 +223,8 @@ impl Checkpoint {
         self.inner.backlog.push(changes);
     }
 
-    /// Like [`Self::install`], but only starts a backlog on top of the snapshot, which must be durable.
+    /// Like [`Self::install`], but leaves the checkpoint on disk unchanged and makes the snapshot the base of an empty
+    /// backlog. The snapshot must be durable.
     pub fn defer_install(&self, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
         let base = BaseSnapshot::open(&snapshot.path)?;
         let _guard = self.inner.pin_lock.write();
@@ -368,8 +370,8 @@ impl Checkpoint {
         Ok(())
     }
 
-    /// Replaces all rows. The caller must hold the gate's write guard. Unchanged rows are skipped, because a lagging
-    /// follower already has most rows of the snapshot it receives.
+    /// Replaces all rows. The caller must hold the write guard of `pin_lock`. Unchanged rows are skipped, because a
+    /// lagging follower already has most rows of the snapshot it receives.
     fn replace_locked<E: From<CheckpointError>>(&self, rows: impl Iterator<Item = Result<RawRow, E>>) -> Result<(), E> {
         let store = &*self.inner.store;
         self.begin_replace()?;

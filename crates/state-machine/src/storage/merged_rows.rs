@@ -10,7 +10,8 @@ use super::snapshot_format::{RowResult, SnapshotReader};
 use super::{Checkpoint, SnapshotError};
 use crate::RestoreError;
 
-/// Every failure to read a base snapshot is reported as [`SnapshotError::Corrupt`].
+/// A reader that merges the base rows with the backlog's changes, in key order. Every failure to read a base snapshot
+/// is reported as [`SnapshotError::Corrupt`].
 pub(super) struct MergedRows<'a> {
     checkpoint: &'a Checkpoint,
     source: RowSource<'a>,

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-/// Cheap to clone.
+/// A list of changed rows in key order, in the packed format. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct PackedChanges(Bytes);
 
@@ -102,7 +102,7 @@ impl MergedChanges {
 /// Points to the current change in one list.
 struct ChangeCursor {
     bytes: Bytes,
-    /// Newer lists have greater numbers.
+    /// The index of this cursor's list. Newer lists have higher indexes.
     sequence: usize,
     /// Start of the next change.
     offset: usize,

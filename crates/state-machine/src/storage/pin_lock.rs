@@ -1,4 +1,5 @@
-//! A readers-writer lock for the checkpoint: any number of pins, or one writer.
+//! A readers-writer lock for the checkpoint. Any number of readers, such as snapshot builds, can pin the checkpoint, or
+//! one writer can update it.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -61,7 +62,8 @@ impl PinLock {
         self.state().pin_count > 0
     }
 
-    /// Returns whether the gate is pinned and the row limit or the time limit is exceeded.
+    /// Returns whether the checkpoint is pinned and either `changed_rows` exceeds `PIN_CHANGED_ROWS_MAX` or a writer
+    /// has waited longer than `PIN_WAIT_MS_MAX`.
     pub(super) fn is_pin_limit_exceeded(&self, changed_rows: usize) -> bool {
         let state = self.state();
         state.pin_count > 0 && (state.writer_overdue || changed_rows > PIN_CHANGED_ROWS_MAX)

@@ -24,7 +24,8 @@ use super::{CheckpointError, RowBatch, RowScan, RowStore, disk_space};
 const CACHE_BYTES: u64 = 128 << 20;
 /// A key that is never written, used for dummy lookups.
 const DUMMY_KEY: &[u8] = b"";
-/// A dropped sled handle keeps its file lock until its last background write completes, so locking is retried.
+/// Number of attempts to acquire sled's file lock. A dropped sled handle keeps the lock until its last background write
+/// completes.
 const LOCK_ATTEMPTS: u32 = 100;
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// sled reuses free space in its file but rarely shrinks it. The file is compacted once it exceeds this slack plus
@@ -184,9 +185,9 @@ impl SledStore {
         failpoint!("checkpoint::batch::before").map_err(|e| io_error(&self.dir, e))?;
         self.with_db(|db| {
             db.apply_batch(changes)?;
-            // A batch leaves about 5 KB of garbage per row, and sled frees a little on each call. With only batches,
-            // memory grows without bound: 700 MB after 400,000 rows of 200 bytes. One cheap call per row keeps it at 60
-            // MB.
+            // A batch leaves about 5 KB of garbage per row, and sled frees only a little of it on each call. Without
+            // other calls, memory grows without bound, to 700 MB after 400,000 rows of 200 bytes. One dummy lookup per
+            // row keeps it at 60 MB.
             for _ in 0..rows {
                 db.contains_key(DUMMY_KEY)?;
             }
@@ -226,8 +227,9 @@ impl RowStore for SledStore {
         Ok(Box::new(SledScan { store: self, rows: Some(rows) }))
     }
 
-    /// sled's flush ends with `sync_file_range`, which is not durable across a power failure, so the file is also
-    /// fsynced. Closing a second descriptor does not release sled's flock.
+    /// Flushes sled and then fsyncs its file, because sled's flush ends with the `sync_file_range` system call, which
+    /// is not durable across a power failure. The fsync uses a second file descriptor, and closing that does not
+    /// release sled's flock.
     fn flush(&self) -> Result<(), CheckpointError> {
         self.drain_write_buffer()?;
         if failpoint!("checkpoint::flush::before", step).map_err(|e| io_error(&self.dir, e))? {
@@ -354,9 +356,9 @@ impl Drop for OpenMarker {
 }
 
 fn sled_config(dir: &Path) -> sled::Config {
-    // Disable the flusher thread. Each batch pushes the previous one out of the buffer, and snapshots and clean
-    // shutdowns flush explicitly. The thread would add fsyncs that compete with the Raft log's, and if it panicked,
-    // closing sled would hang forever.
+    // Disable sled's flusher thread. It is not needed: each batch pushes the previous one out of sled's buffer, and
+    // snapshots and clean shutdowns flush explicitly. The thread would add fsyncs that compete with the Raft log's, and
+    // if it panicked, closing sled would hang forever.
     sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None)
 }
 

@@ -64,7 +64,7 @@ impl TemporaryFile {
             std::fs::rename(&self.path, to)?;
             self.is_renamed.store(true, Ordering::Relaxed);
         }
-        // Readers take a shared lock, and other references to this value may still exist.
+        // Unlock explicitly, because readers need a shared lock on the file and other references may keep `self` alive.
         self.locked_file.unlock()?;
         failpoint!("snapshot::rename::after")?;
         sync_parent(to)

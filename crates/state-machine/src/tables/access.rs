@@ -37,7 +37,7 @@ pub(crate) struct AccessTable {
     pub(crate) settings: Option<AccessSettings>,
     by_name: BTreeMap<String, PrincipalId>,
     by_token: BTreeMap<TokenHash, PrincipalId>,
-    /// See [`crate::ACCESS_BYTES_MAX`].
+    /// Total length in bytes of all entries' names and namespaces. Limited by [`crate::ACCESS_BYTES_MAX`].
     size_bytes: usize,
 }
 

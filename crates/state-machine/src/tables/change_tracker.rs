@@ -17,7 +17,7 @@ use siphasher::sip128::{Hasher128, SipHasher13};
 use super::keys::RowKey;
 use crate::containers::table::Table;
 
-/// Must never change: the hash has to be identical across builds and platforms.
+/// The SipHash keys. They must never change, because the hash has to be identical across builds and platforms.
 const HASH_KEYS: (u64, u64) = (0x6c65_6173_6568_6f6c, 0x6420_726f_7720_6831);
 
 pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
@@ -29,7 +29,8 @@ pub(super) fn row_hash(key: &[u8], value: &[u8]) -> u128 {
     hasher.finish128().as_u128()
 }
 
-/// Nonzero so that `Option<BodyHash>` needs no extra space.
+/// A hash of a request's content, used to detect a resend that differs. Nonzero so that `Option<BodyHash>` needs no
+/// extra space.
 pub(crate) type BodyHash = NonZeroU64;
 
 /// Hashes the body of an acquire together with its principal, so that only the same principal can retry the request.
@@ -40,8 +41,11 @@ pub(crate) fn salted_body_hash(mut body: Vec<u8>, principal_id: Option<u64>) -> 
     BodyHash::new(hash).unwrap_or(BodyHash::MIN)
 }
 
-/// The tracking state of a row. The default means unchanged since the checkpoint. Otherwise it is either [`DIRTY_BIT`]
-/// plus an index, or the number of the checkpoint after which the row was last hashed.
+/// The change-tracking state of a row:
+///
+/// - 0 (the default): unchanged since the checkpoint.
+/// - [`DIRTY_BIT`] plus an index into the dirty list: changed since it was last hashed.
+/// - Otherwise: the number of the checkpoint after which the row was last hashed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct DirtyState(u32);
 

@@ -51,7 +51,7 @@ impl Tables {
         }
     }
 
-    /// Caches the slots of `client` to speed up subsequent lookups.
+    /// Caches the location of the rows of `client` to speed up subsequent lookups.
     pub(crate) fn set_current_client(&mut self, client: u64) {
         self.requests.set_current_client(client);
         self.current_instance = self.find_instance(client).unwrap_or_default();

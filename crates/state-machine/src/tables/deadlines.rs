@@ -74,7 +74,8 @@ impl<T: Copy + Ord + fmt::Debug> DeadlineQueue<T> {
 
 #[derive(Debug, Default)]
 pub(crate) struct DeadlineIndex {
-    /// Keyed by the 64-bit lease number, because there can be a million of these.
+    /// Leases that are not sessions. They are stored as 64-bit lease numbers to save memory, because there can be a
+    /// million of them.
     non_session_leases: DeadlineQueue<u64>,
     /// Ended requests. There can be millions of them.
     requests: DeadlineQueue<RequestId>,

@@ -20,7 +20,8 @@ pub(crate) struct GrantDetails {
     pub(crate) value: Vec<u8>,
     /// Name of the requesting principal. Kept even after the principal is revoked.
     pub(crate) principal: String,
-    /// Whether the fixed fields are stored once in the request's row and omitted from the rows of its grants.
+    /// Whether the fixed fields (all except `principal` and `is_shared`) are stored once in the request's row and
+    /// omitted from the rows of its grants.
     pub(crate) is_shared: bool,
 }
 
@@ -82,7 +83,8 @@ impl CowDetails {
         self
     }
 
-    /// Combines the extension fields of `self` with the fixed fields of `other`.
+    /// Returns details with the extension fields of `self` (`principal` and `is_shared`) and all other fields from
+    /// `other`.
     pub(super) fn with_fixed_fields(&self, other: &GrantDetails) -> Self {
         let GrantDetails { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
         let (principal, is_shared) = (self.principal.clone(), self.is_shared);

@@ -1,12 +1,15 @@
 //! Records of ended grants and leases.
 //!
-//! Most grants and leases end by release, so a release is recorded as a single bit. A hashed row per released lease
-//! would have to be fetched from memory again just to be pruned, which takes an eighth of the time in `apply`.
+//! Most grants and leases end by release, so a release is recorded as a single bit. With a hashed row per released
+//! lease, pruning would have to fetch each row from memory again, which takes an eighth of the time in `apply`.
 //!
-//! Released leases are retained for at least as many subsequent leases as other end records. Released tokens are
-//! retained for as long as the release may be retried, because the retry must report success however many holders the
-//! lock has had since. They are pruned by log time rather than by token: a lock can be released long after its token
-//! was issued, and a million others within the next minute. Each retention period therefore has its own set of rows.
+//! The record of a released lease is retained for at least as many subsequent leases as other end records are. The
+//! record of a released token is retained for as long as the release may be retried, because the retry must report
+//! success however many holders the lock has had since.
+//!
+//! Token records are pruned by log time rather than in token order, because a lock can be released long after its token
+//! was issued, and a million other locks within the next minute. Log time is therefore divided into buckets of
+//! `REQUEST_RETENTION_MS`, and each bucket has its own set of rows.
 
 use super::bitmap::BITS_PER_ROW;
 use super::keys::{LockKey, ReleasedTokensKey, RowKey, SequenceNumber};
@@ -18,7 +21,8 @@ use crate::{FencingToken, LeaseId, LossReason, REQUEST_RETENTION_MS};
 /// Maximum number of expired token rows that a release prunes. More than one, so that pruning outpaces insertion.
 const PRUNED_ROWS_PER_RELEASE: usize = 2;
 
-/// Returns whether a row of released leases is retained, which it is until `max` newer leases have been created.
+/// Returns whether a bitmap row of released leases is still retained. A row is retained until `max` leases have been
+/// created after the last one that it covers.
 fn is_row_retained(row: u64, next_lease: u64, max: usize) -> bool {
     (row + 1).saturating_mul(BITS_PER_ROW).saturating_add(max as u64) > next_lease
 }
@@ -89,8 +93,8 @@ impl Tables {
         self.lease_ends.get(lease).map(|end| end.reason).or_else(|| released().then_some(LossReason::Released))
     }
 
-    /// Returns the current period. Anything within the last [`REQUEST_RETENTION_MS`] falls in this period or the
-    /// previous one.
+    /// Returns the index of the current time bucket. Buckets are [`REQUEST_RETENTION_MS`] long, so any release that may
+    /// still be retried is in this bucket or the previous one.
     pub(super) fn retention_period_index(&self) -> u64 {
         self.now().0 / REQUEST_RETENTION_MS
     }

@@ -85,7 +85,8 @@ pub(crate) struct WaiterId(pub(crate) u64);
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct SequenceNumber(pub(crate) u64);
 
-/// The retention period of a release, and the bitmap row of its token. The oldest period sorts first.
+/// Key of a bitmap row of released tokens: the index of the time bucket in which they were released, then the row
+/// number. The oldest bucket sorts first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ReleasedTokensKey {
     pub(crate) period: u64,
@@ -102,7 +103,7 @@ pub(crate) enum RowKey {
     Waiter(WaiterId),
     Request(RequestId),
     ClientInstance(u64),
-    /// See [`super::losses`].
+    /// The record of why a lock was lost. See [`super::loss_records`].
     LossRecord(SequenceNumber),
     /// A chunk of lease end records. See [`super::lease_ends`].
     LeaseEnds(u64),
@@ -113,11 +114,11 @@ pub(crate) enum RowKey {
     LimitOverrides(Arc<str>),
     /// A bitmap row of released tokens. See [`super::end_records`].
     ReleasedTokens(ReleasedTokensKey),
-    /// A singleton row.
+    /// The single row that records a restore of the cluster.
     RestoreRecord,
     /// Keyed by principal ID. See [`super::access`].
     Principal(u64),
-    /// A singleton row. See [`super::access`].
+    /// The single row of cluster-wide access settings. See [`super::access`].
     AccessSettings,
     /// The principal that owns a lease. See [`super::owners`].
     LeaseOwner(LeaseId),

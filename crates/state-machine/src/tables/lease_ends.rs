@@ -1,10 +1,11 @@
-//! Records why the most recently ended leases ended.
+//! Records why recent leases ended.
 //!
 //! Each row covers 128 sequence numbers. With one row per record, every release would change two rows, because a new
-//! record evicts the oldest. Checkpoints would then use 36% of a follower's CPU, and `apply` 32%. Released leases are
-//! stored even more compactly ([`super::end_records`]). With both optimizations, longer checkpoint intervals and
-//! mimalloc, an acquire and release through a follower cost 69 µs of CPU across three nodes, compared with 155 µs
-//! without them.
+//! record evicts the oldest. In that layout, checkpoints took 36% of a follower's CPU and `apply` took 32%. Released
+//! leases are stored more compactly in [`super::end_records`].
+//!
+//! These two storage formats, together with longer checkpoint intervals and mimalloc, reduced the CPU cost of an
+//! acquire and release through a follower from 155 µs to 69 µs, summed over three nodes.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::collections::vec_deque::VecDeque;
@@ -16,7 +17,8 @@ use super::rows::LeaseEnd;
 use crate::containers::table::Table;
 use crate::{LeaseId, codec};
 
-/// Loss records use the same counter, so a chunk holds about half this many lease end records.
+/// Number of sequence numbers that one chunk covers. Loss records use the same counter, so a chunk holds about half
+/// this many lease end records.
 const RECORDS_PER_CHUNK: u64 = 128;
 
 /// The records that share a row.

@@ -71,7 +71,8 @@ impl Tables {
         self.owners.leases.insert_new(lease, OwnerRow { principal_id, dirty_state });
     }
 
-    /// Returns the number of grants and waits that end with a lease, not counting its first grant.
+    /// Returns the number of grants and waits that end with a lease, minus one. The caller charges one unit of budget
+    /// for the lease itself, which covers the first.
     pub(crate) fn close_lease_cost(&self, lease: LeaseId) -> usize {
         let Some(lease) = self.leases.get(&lease) else { return 0 };
         let waits = lease.session.as_ref().map_or(0, |session| session.waits.len());

@@ -9,8 +9,9 @@ use crate::LogTime;
 use crate::codec::tail;
 use crate::containers::table::Row;
 
-/// The deadline of a postponed grant. It is always in the past, so the next entry handles it before anything else that
-/// is due. All format levels store it as a lock delay, so a separate table would require a second set of rules.
+/// The deadline of the lock delay that postpones a grant to the next entry. It is always in the past, so the next entry
+/// handles it before anything else that is due. All format levels store a postponed grant as a lock delay, so a
+/// separate table would require a second set of rules.
 const NEXT_ENTRY_DEADLINE: LogTime = LogTime(0);
 
 impl Tables {

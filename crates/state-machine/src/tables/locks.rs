@@ -25,7 +25,7 @@ struct LockEntry {
 #[derive(Debug, Default)]
 pub(crate) struct LockTable {
     by_name: Table<LockKey, LockEntry>,
-    /// The names of all locks with `is_sorted` set, plus those in `removed_names`.
+    /// The names of all locks with `in_sorted_names` set, plus those in `removed_names`.
     sorted_names: BTreeSet<LockKey>,
     /// Includes the name of every lock that is not sorted yet.
     added_names: Vec<LockKey>,
@@ -53,7 +53,8 @@ impl LockTable {
         self.find(name).map(|slot| self.lock_at(slot))
     }
 
-    /// The caller must not leave the lock idle.
+    /// Returns a lock for modification. The caller must not leave it idle (no holder, waiter or lock delay), because
+    /// only `update` removes idle locks.
     pub(super) fn get_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
         self.by_name.get_mut(name).map(|entry| &mut entry.lock)
     }

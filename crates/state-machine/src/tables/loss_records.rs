@@ -42,8 +42,8 @@ impl LossRecords {
             match self.oldest_sequence.front() {
                 Some(sequence) if self.by_sequence.contains_key(sequence) => return *sequence,
                 Some(_) => drop(self.oldest_sequence.pop_front()),
-                // Sequence numbers only increase, so the next refill happens only after all of these records are
-                // removed.
+                // Refill the cache. Sequence numbers only increase, so the next refill happens only after all of these
+                // records are removed.
                 None => self.oldest_sequence.extend(self.by_sequence.keys()),
             }
         }

@@ -14,7 +14,8 @@ pub(crate) struct RequestTable {
     len: usize,
     /// Each client's requests, keyed by counter.
     by_client: Table<u64, SmallMap<u64, SlotId>>,
-    /// Cached slot of the client whose command is being applied. Each command looks up its requests several times.
+    /// Cached slot in `by_client` of the client whose command is being applied. Each command looks up that client's
+    /// requests several times.
     current_client: SlotId,
 }
 

@@ -76,7 +76,7 @@ impl HashVerifier {
 #[derive(Serialize, Deserialize)]
 struct HeaderRow {
     header: Header,
-    /// Covers `header` and all other rows.
+    /// Hash of `header` and all other rows.
     state_hash: u128,
 }
 
@@ -86,7 +86,7 @@ fn decode_row<T: DeserializeOwned + Tail>(key: &[u8], value: &[u8]) -> Result<T,
     tail::decode(value).map_err(|source| RestoreError::InvalidRow { key: key.to_vec(), source })
 }
 
-/// Decodes a row that has no tail.
+/// Decodes a row that has no extension fields.
 fn decode_fixed_row<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Result<T, RestoreError> {
     codec::decode(value).map_err(|source| RestoreError::InvalidRow { key: key.to_vec(), source })
 }
@@ -99,8 +99,10 @@ fn decode_owner(key: &[u8], value: &[u8]) -> Result<OwnerRow, RestoreError> {
     Ok(OwnerRow { principal_id: decode_fixed_row(key, value)?, dirty_state: DirtyState::default() })
 }
 
-/// Rejects a row that this build would encode differently, such as one with an overlong integer. The hash of the
-/// original bytes would stay in the sum forever, because a later change subtracts the hash of the canonical encoding.
+/// Rejects a row that this build would encode differently, such as one with an overlong integer.
+///
+/// The state hash is a sum of row hashes, and changing a row subtracts the hash of its canonical encoding. The hash of
+/// the original bytes would therefore never be removed from the sum.
 fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result<(), RestoreError> {
     if written.as_deref() == Some(value) {
         return Ok(());

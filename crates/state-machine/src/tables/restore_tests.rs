@@ -16,8 +16,8 @@ struct Fixture {
     sessions: [LeaseId; 2],
     /// One shared grant per session, both on the same lock.
     shared_tokens: [FencingToken; 2],
-    /// The first waits for `exclusive_token` with its own lease, and the second under the second session. The third is an upgrade
-    /// of `shared[0]`.
+    /// The first waits for the exclusive lock with its own lease. The second waits for the same lock under the second
+    /// session. The third is an upgrade of `shared_tokens[0]`.
     waiters: [WaiterId; 3],
 }
 
@@ -263,7 +263,8 @@ fn derived_state(tables: &Tables) -> String {
     format!("{namespaces:?} {actors:?} {lock_delay_count} {delays_by_number:?}")
 }
 
-/// A leaked index entry would go unnoticed in responses for a long time, and a restart would remove it.
+/// Compares the indexes with freshly rebuilt ones. A leaked entry would otherwise go unnoticed: it would not affect
+/// responses for a long time, and a restart would remove it.
 #[test]
 fn ended_grants_and_waits_leave_no_index_entries() {
     let Fixture { mut log, exclusive_token, sessions, shared_tokens, .. } = fixture();

@@ -21,8 +21,8 @@ use crate::{
     Limits, LogTime, LossReason, Mode, Rejection, ReplacedCluster, RequestId,
 };
 
-/// Takes the place of the session ID for actors that use holds, since each hold has its own lease. No lease has this
-/// ID.
+/// Placeholder for the session ID in the `Actor` key of a hold (`LeaseRequest::Hold`). Each hold has its own lease, so
+/// that lease cannot group an actor's holds. No real lease has this ID.
 pub const HOLD_ACTOR_SCOPE: LeaseId = LeaseId(0);
 
 /// State that is not part of any table.
@@ -74,7 +74,8 @@ pub(crate) struct Lease {
     /// Set if the lease is a session, that is, one that a client opened explicitly.
     pub(crate) session: Option<Box<Session>>,
     pub(crate) grants: TokenList,
-    /// The deadline in the index, which can be earlier than `deadline`. See [`super::deadlines`].
+    /// The deadline under which the lease is filed in the deadline index. It can be earlier than `deadline`. See
+    /// [`super::deadlines`].
     pub(crate) indexed_deadline: LogTime,
     pub(crate) dirty_state: DirtyState,
 }
@@ -95,7 +96,8 @@ impl Lease {
         }
     }
 
-    /// Returns the lease ID that scopes the actors of this lease's grants. `id` is this lease's ID.
+    /// Returns the ID under which deadlock detection groups the actors of this lease: `HOLD_ACTOR_SCOPE` for a hold,
+    /// and otherwise `id`, which must be this lease's ID.
     pub(crate) fn actor_scope(&self, id: LeaseId) -> LeaseId {
         if self.renewal_state.is_hold() { HOLD_ACTOR_SCOPE } else { id }
     }
@@ -107,12 +109,12 @@ impl Lease {
 pub(crate) struct RenewalState(u32);
 
 impl RenewalState {
-    /// Granted immediately and not renewed since.
+    /// Granted immediately, so it needs no confirmation, and not renewed since.
     pub(crate) const CONFIRMED: Self = Self(0);
     /// Granted after a wait, with no request from the holder since. Never used for sessions.
     pub(crate) const UNCONFIRMED: Self = Self(1);
-    /// Like [`Self::CONFIRMED`], but for the lease of a hold. Every request from its client renews it, so it needs no
-    /// confirmation. The bit stays set for the life of the lease.
+    /// Flag for a lease created by `LeaseRequest::Hold`. It stays set for the life of the lease. Like
+    /// [`Self::CONFIRMED`], such a lease needs no confirmation, because every request from its client renews it.
     pub(crate) const HOLD_BIT: Self = Self(1 << 31);
 
     /// Returns whether this is the lease of a hold, which ends as soon as any of its grants ends.
@@ -181,8 +183,8 @@ pub(crate) struct Claim {
     /// Distinct locks, at least one.
     pub(crate) locks: Box<[RequestedLock]>,
     pub(crate) lease: LeaseRequest,
-    /// Empty for a conversion, as is everything in `details` except the actor. The converted grant keeps its existing
-    /// values.
+    /// The owner of the new grants. For a conversion, this is empty, as is everything in `details` except the actor,
+    /// because the converted grant keeps its existing values.
     pub(crate) owner: Arc<str>,
     pub(crate) details: CowDetails,
 }
@@ -225,8 +227,8 @@ pub(crate) struct Request {
     pub(crate) dirty_state: DirtyState,
 }
 
-/// Set in the stored attempt if the request was [resent](Request::was_resent). Without it, the encoding is the same as
-/// below [`crate::LEVEL_RESEND_TRACKING`].
+/// Bit that is set in the stored attempt number if the request was [resent](Request::was_resent). When it is clear, the
+/// encoding is the same as at format levels below [`crate::LEVEL_RESEND_TRACKING`].
 const RESENT_FLAG: u64 = 1 << 32;
 
 impl Serialize for Request {
@@ -294,7 +296,7 @@ impl RequestState {
     }
 }
 
-/// Nonzero so that an optional token needs no extra space.
+/// A fencing token, stored as a nonzero integer so that an `Option` of it needs no extra space.
 pub(crate) type NonZeroToken = NonZeroU64;
 
 pub(crate) fn to_fencing_token(number: Option<NonZeroToken>) -> Option<FencingToken> {
@@ -348,7 +350,7 @@ tail!(ClientInstance {});
 /// Records why a lock was most recently lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LossRecord {
-    /// The record with the lowest sequence number is evicted first.
+    /// Orders the records for eviction. The lowest number is evicted first.
     pub(crate) sequence: u64,
     pub(crate) token: FencingToken,
     pub(crate) reason: LossReason,
@@ -378,7 +380,7 @@ tail!(LockDelay {});
 /// Records why a lease ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseEnd {
-    /// The record with the lowest sequence number is evicted first.
+    /// Orders the records for eviction. The lowest number is evicted first.
     pub(crate) sequence: u64,
     pub(crate) reason: LossReason,
 }

@@ -25,7 +25,7 @@ use crate::{FencingToken, LeaseId, LogTime, RequestId};
 /// A namespace with leases or waiters.
 #[derive(Debug, Default)]
 pub(crate) struct Namespace {
-    /// Number of leases, plus waiters that will create one.
+    /// Number of leases, plus the number of waiters that will create a lease when granted.
     pub(crate) lease_count: u64,
     pub(crate) sessions: BTreeSet<LeaseId>,
 }
@@ -49,10 +49,11 @@ pub(crate) struct Tables {
     pub(super) grants: Table<FencingToken, Grant>,
     pub(super) waiters: Table<WaiterId, Waiter>,
     pub(super) requests: RequestTable,
-    /// Part of the request rows, stored separately because few requests have it and a field would add 8 bytes per lock.
+    /// Details that all grants of a request share. They are encoded in the request's row, but kept separately in
+    /// memory, because few requests have them and a field in `Request` would add 8 bytes per lock.
     pub(super) shared_details: BTreeMap<RequestId, CowDetails>,
     pub(super) instances: Table<u64, ClientInstance>,
-    /// Cached slot of the client instance whose command is being applied. See [`Requests::set_current_client`].
+    /// Cached slot of the client instance whose command is being applied. See `RequestTable::set_current_client`.
     pub(super) current_instance: SlotId,
     pub(super) losses: LossRecords,
     pub(super) lease_ends: LeaseEndTable,
@@ -77,7 +78,8 @@ pub(crate) struct Tables {
     pub(super) session_count: usize,
     pub(super) actors: BTreeMap<Actor, ActorState>,
     pub(super) owner_interner: StringInterner,
-    /// Identifies the current limits by pointer. Replaced whenever limits change, and distinct for each state machine.
+    /// A version marker for the limits, compared by pointer. It is replaced whenever a limit changes, and no two state
+    /// machines share one.
     pub(super) limits_version: Arc<()>,
     pub(super) tracker: ChangeTracker,
 }
@@ -121,7 +123,7 @@ impl Tables {
         &mut self.header
     }
 
-    /// Code outside this module can use this only to update a lock's scan state.
+    /// Code outside this module can use the lock only to wake its waiters and to scan its holders and waiters.
     pub(crate) fn lock_mut(&mut self, name: &LockKey) -> Option<&mut Lock> {
         self.locks.get_mut(name)
     }

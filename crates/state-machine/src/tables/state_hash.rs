@@ -1,8 +1,9 @@
 //! Encodes changed rows and adds them to the state hash.
 //!
 //! Nodes compare this hash every 64 entries, and at most [`DIRTY_ROWS_MAX`] rows wait to be hashed. The encoded rows
-//! are kept for the checkpoint, so taking them only moves a map, and they are sorted after the state lock is released.
-//! Encoding all of them under that lock would block a thread that heartbeats need.
+//! are kept for the next checkpoint, which then only has to move a map while it holds the state lock. It sorts the rows
+//! after releasing the lock. Encoding all of a checkpoint's rows under that lock would block a thread that heartbeats
+//! need.
 
 use super::change_tracker::{self, ChangedRows, DirtyRow, DirtyState};
 use super::keys::{HEADER_KEY, RowKey};

@@ -73,7 +73,7 @@ impl Grant {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StoredRequest<'a> {
     pub(super) request: Cow<'a, Request>,
-    /// See [`Details::is_shared`].
+    /// The details that all of the request's grants share. See `GrantDetails::is_shared`.
     #[serde(skip)]
     pub(super) shared_details: CowDetails,
 }

@@ -353,7 +353,7 @@ fn invalid_or_excess_access_entry_is_rejected_with_reason() {
     assert_eq!(full, Outcome::Rejected(limit));
 }
 
-/// A restore puts all principals into a single log entry.
+/// The limit matters because a cluster restore puts all principals into a single log entry.
 #[test]
 fn full_access_table_fits_in_one_log_entry() {
     let mut log = TestLog::bootstrapped();

@@ -20,7 +20,7 @@ fn deadlock_is_detected_up_to_max_cycle_length() {
         match log.apply(0, closing.clone()) {
             Outcome::Deadlock(Deadlock { cycle, more: 0 }) => {
                 assert_eq!((cycle.len(), length), (DEADLOCK_CYCLE_LEN_MAX, cycle.len() as u64));
-                // Only the first steps of the cycle are recorded.
+                // Only the first steps of the cycle are recorded, so a duplicate request reports only those.
                 let Outcome::Deadlock(again) = log.apply(0, closing) else { panic!("not a deadlock") };
                 let (recorded, omitted) = cycle.split_at(DEADLOCK_RECORDED_STEPS_MAX);
                 assert_eq!((&*again.cycle, again.more as usize), (recorded, omitted.len()));

@@ -10,7 +10,7 @@ fn log_with_high_queue_limit() -> TestLog {
     TestLog::bootstrapped_with_limits(Limits { waiters_per_lock_max: 100_000, ..Limits::default() }, Bounds::default())
 }
 
-/// Waits for all of the given locks, requesting the last one in shared mode.
+/// Returns an acquire that waits for all of the given locks, and requests the last one in shared mode.
 fn acquire_last_lock_shared(request: RequestId, names: &[&str]) -> Operation {
     let acquire = Operation::Acquire(new_acquire(request, names, 60_000, Wait::For { wait_ms: 10_000 }));
     modify_acquire(acquire, |acquire| acquire.locks.last_mut().unwrap().mode = SHARED)
@@ -85,8 +85,8 @@ fn session_grants_count_against_expiry_budget() {
     assert_eq!(remaining_locks(&log), 0);
 }
 
-/// A client can send many requests while its first one is waiting. All of them then become prunable with its next
-/// command.
+/// A client can finish many requests while its first one is still waiting. Its next command can then raise the
+/// low-water mark past all of them in one step.
 #[test]
 fn requests_below_low_water_mark_are_pruned_incrementally() {
     let bounds = Bounds { pruned_requests_per_command_max: 10, requests_max: 100, ..Bounds::default() };
@@ -110,8 +110,8 @@ fn requests_below_low_water_mark_are_pruned_incrementally() {
     );
 }
 
-/// All waits of a session leave the queue together. Examining waiters in between would count waits that are about to be
-/// removed.
+/// All waits of an expired session leave the queue together. If the queue were examined after each removal, waits that
+/// are about to be removed would still count as blocking.
 #[test]
 fn expired_session_removes_all_its_waits_atomically() {
     let bounds = lazy_expiry_bounds();
@@ -128,7 +128,8 @@ fn expired_session_removes_all_its_waits_atomically() {
     assert_eq!(log.granted_requests(), [req_id(3, 2)]);
 }
 
-/// A cancel must not cause all waiters that share the other lock to be re-examined.
+/// Each waiter is blocked on `child` and also requests `parent` in shared mode. Canceling one must not cause all the
+/// others in the queue of `parent` to be re-examined.
 #[test]
 fn mass_cancel_of_multi_lock_waiters_is_not_quadratic() {
     let mut log = log_with_high_queue_limit();
@@ -137,7 +138,7 @@ fn mass_cancel_of_multi_lock_waiters_is_not_quadratic() {
         0,
         (1..=READER_COUNT).map(|n| acquire_last_lock_shared(req_id(2, n), &["child", "parent"])).collect(),
     );
-    // Add an exclusive waiter, so that the waiters for the other lock are not all compatible with each other.
+    // Add an exclusive waiter, so that the waiters for `parent` are not all compatible with each other.
     log.expect_queued(0, lock_with_wait(req_id(4, 1), "parent", 60_000, 10_000));
     for chunk in (2..=READER_COUNT).collect::<Vec<_>>().chunks(4_000) {
         log.apply_entry(1, chunk.iter().map(|n| cancel(req_id(2, *n), 1)).collect());

@@ -76,8 +76,8 @@ fn cancel_takes_effect_hours_after_acquire() {
     assert_eq!(log.cancel(20 * 60 * 60 * 1_000, req_id(1, 1), 1), CancelOutcome::GrantReleased);
 }
 
-/// A Redis client can lose its connection before the response arrives, find its value in the lock over another
-/// connection, and extend the lock. The cancel for the first connection must not release it.
+/// A Redis client can lose its connection before the response arrives, reconnect, see that the lock holds its value,
+/// and extend the lock. The cancel that the node sends for the lost connection must not release the lock.
 #[test]
 fn cancel_unless_renewed_keeps_renewed_dedicated_lease() {
     let cancel_unless_renewed = |request| CancelAcquire { request, attempt: 1, unless_renewed: true };
@@ -98,7 +98,8 @@ fn cancel_unless_renewed_keeps_renewed_dedicated_lease() {
     log.apply(5, renew(own.lease, None));
     assert_eq!(log.cancel(6, req_id(1, 3), 1), CancelOutcome::GrantReleased);
 
-    // Keep-alives renew a session whether or not the client has learned of the grant.
+    // Renewing a session does not protect the grant, because keep-alives are sent whether or not the client has
+    // received the grant.
     log.expect_granted(7, try_lock_in_session(1, 4, "a", Mode::Exclusive));
     log.apply(8, renew(session_id(1), None));
     let outcome = log.apply(9, Operation::CancelAcquire(cancel_unless_renewed(req_id(1, 4))));

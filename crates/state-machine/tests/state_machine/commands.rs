@@ -107,7 +107,7 @@ fn multi_lock_acquire_is_all_or_nothing() {
     assert_eq!((held.name.as_str(), held.holders[0].token), ("b", b));
     assert_eq!(log.holder_token("a"), None);
     log.expect_queued(2, both(2, Wait::For { wait_ms: 10_000 }));
-    // The blocked request keeps its other lock idle, so that it cannot be overtaken there.
+    // The free lock `a` stays reserved for the blocked request, so that later requests cannot overtake it.
     assert!(matches!(log.apply(3, try_lock(req_id(3, 1), "a", 5_000)), Outcome::Held(held) if held.holders.is_empty()));
     log.release(4, "b", b);
     let (_, granted) = log.last_grants().remove(0);
@@ -165,7 +165,7 @@ fn later_try_lock_attempt_removes_request_from_queue() {
     assert!(matches!(&log.last_events[..], [Event { kind: EventKind::WaitEnded { attempt: 1, .. }, .. }]));
 }
 
-/// Otherwise a client could bypass the limit by using more namespaces.
+/// If the limit were only per namespace, a client could bypass it by using more namespaces.
 #[test]
 fn cluster_lease_limit_applies_to_sessions_across_namespaces() {
     let mut log = TestLog::bootstrapped_with_limits(Limits::default(), Bounds { leases_max: 1, ..Bounds::default() });
@@ -292,7 +292,8 @@ fn try_lock_precheck_skips_session_of_other_namespace() {
     assert!(!busy(elsewhere(try_lock_in_session(2, 1, "a", EXCLUSIVE))), "no such session in that namespace");
 }
 
-/// These entries must reach followers immediately, because calls there may be waiting for them.
+/// An entry that ends a wait must reach the followers immediately, because a call on a follower may be waiting for that
+/// result.
 #[test]
 fn effects_report_whether_entry_ended_waits() {
     let mut log = TestLog::bootstrapped();

@@ -50,8 +50,9 @@ fn second_upgrade_returns_deadlock_and_keeps_shared_grant() {
     assert_eq!(log.granted_requests(), [req_id(1, 2)]);
 }
 
-/// Checking a conversion expires overdue items on the lock, which can unblock another upgrade of the same token. The
-/// conversion must not then queue for a grant that no longer exists, because granting it would crash every node.
+/// Checking a conversion first expires the lock's overdue holders and waiters, which can unblock an earlier upgrade of
+/// the same token. The new conversion must not be queued then: the grant that it would convert no longer exists, so
+/// granting it would crash every node.
 #[test]
 fn conversion_returns_not_held_if_expiry_grants_earlier_upgrade() {
     let bounds = Bounds { command_entry_expiries_max: 1, expiries_per_command: 0, ..Bounds::default() };

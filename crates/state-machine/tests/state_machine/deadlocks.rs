@@ -15,7 +15,7 @@ fn deadlock_detection_ignores_overdue_wait() {
     log.expect_queued(1_001, with_actor(wait_in_session(2, 2, "a", EXCLUSIVE, 20_000), "y"));
 }
 
-/// The tasks wait for each other's locks without forming a cycle.
+/// Tasks in one session can wait for each other's locks without forming a cycle.
 #[test]
 fn deadlock_detection_distinguishes_actors_in_one_session() {
     let mut log = TestLog::bootstrapped();

@@ -134,7 +134,6 @@ fn commands_lazily_expire_overdue_lease_or_request() {
     log.expect_granted(REQUEST_RETENTION_MS + 1, try_lock(req_id(1, 1), "a", 1_000));
 }
 
-/// Covers a session and its grants.
 #[test]
 fn commands_lazily_expire_overdue_session() {
     let bounds = lazy_expiry_bounds();
@@ -183,8 +182,9 @@ fn mass_expiry_is_spread_over_entries_without_blocking_acquires() {
     // An overdue lease does not block an acquire of its lock.
     let late = log.expect_granted(1_001, try_lock(req_id(LEASE_COUNT, 1), "lock-9999", 1_000));
     assert_eq!(log.release(1_001, "lock-9999", late.grants[0].token), released_outcome());
-    // Those two entries had commands and therefore a smaller budget. One more lease expired on access. After the
-    // remaining entries, only low-water marks are left, and they expire later.
+    // The acquire and the release were entries with commands, which have a smaller expiry budget. The acquire also
+    // expired one lease on access. Once the remaining leases have expired, the only deadlines left are those of the
+    // clients' low-water marks, which are later.
     let left = LEASE_COUNT as usize - EXPIRIES_PER_ENTRY_MAX - 2 * COMMAND_ENTRY_EXPIRIES_MAX - 1;
     (1..left.div_ceil(EXPIRIES_PER_ENTRY_MAX)).for_each(|_| log.tick(1_001));
     assert_eq!(log.machine.earliest_deadline(), Some(LogTime(1_000)), "the limit applies");

@@ -1,4 +1,5 @@
-//! Tests for holds with duplicated, late or reordered requests, both below and at [`LEVEL_HOLD_SEND_ORDER`].
+//! Tests for holds whose requests are duplicated, late or reordered, both below and at [`LEVEL_HOLD_SEND_ORDER`]. A
+//! hold is an acquire that its client keeps alive by resending it.
 
 use leasehold_state_machine::*;
 
@@ -38,7 +39,8 @@ fn log_with_held_lock(level: u32) -> (TestLog, FencingToken) {
     (log, token)
 }
 
-/// Applies `sends` at 0 ms, releases the lock at 100 ms, and returns the TTL granted to the hold.
+/// Queues a hold with one request per `(send number, TTL)` pair in `sends` at 0 ms, releases the lock at 100 ms, and
+/// returns the TTL granted to the hold.
 fn granted_ttl_ms(level: u32, sends: &[(Attempt, u64)]) -> u64 {
     let (mut log, token) = log_with_held_lock(level);
     for (send, ttl_ms) in sends {

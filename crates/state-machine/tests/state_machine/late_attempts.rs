@@ -159,7 +159,8 @@ fn recorded_rejection_is_cleared_by_time_low_water_mark_or_cancel() {
     assert_eq!(log.apply(4, try_lock(req_id(2, 1), "b", 60_000)), cancelled);
 }
 
-/// If it were rejected for lack of capacity, the record would keep the earlier attempt number.
+/// If the later attempt were rejected because the instance table is full, the request's record would keep the old
+/// attempt number, and a delayed attempt in between could still take effect.
 #[test]
 fn later_attempt_of_known_id_bypasses_full_instance_table() {
     let bounds = Bounds { instances_max: 1, ..Bounds::default() };

@@ -50,7 +50,8 @@ fn namespace_inherits_cluster_limits_unless_overridden() {
     assert_eq!(log.machine.limits(NAMESPACE), log.machine.limits("another"));
 }
 
-/// Switches between the two kinds of row, both within one checkpoint and across checkpoints.
+/// `SetLimits` stores a full set of limits for the namespace, and `ChangeLimits` stores overrides in a different kind
+/// of row. The test switches between the two, both within one checkpoint and across checkpoints.
 #[test]
 fn alternating_set_and_change_limits_keeps_rows_consistent() {
     for checkpoint in [false, true] {

@@ -53,7 +53,7 @@ impl TestLog {
         self.machine.now().0
     }
 
-    /// Applies one entry stamped by the current leader.
+    /// Applies one entry with the timestamp `at`, assigned by the current leader.
     pub fn apply_entry(&mut self, at: u64, operations: Vec<Operation>) -> Vec<Outcome> {
         let leader = self.leader;
         self.apply_entry_stamped_by(at, leader, operations)

@@ -160,8 +160,8 @@ fn closed_session_cannot_be_renewed_or_reopened() {
     assert_eq!(log.holder_token("a"), None);
 }
 
-/// See etcd #12528, where a deposed leader's revocation was applied late. The revocation specifies a session, so the
-/// client keeps the one that it has opened since.
+/// See etcd #12528, where a deposed leader's revocation was applied late. Here a close identifies one session, so it
+/// cannot affect a session that the client has opened since.
 #[test]
 fn late_close_of_old_session_does_not_affect_new_session() {
     let mut log = TestLog::bootstrapped();

@@ -21,7 +21,7 @@ fn only_exact_renewal_shortens_session() {
     let held = log.expect_granted(0, try_lock_in_session(1, 1, "a", EXCLUSIVE));
     assert_eq!(log.renew(100, session_id(1), Some(10_000)), alive_outcome(10_000));
     assert_eq!(log.renew(200, session_id(1), Some(1_000)), alive_outcome(9_900));
-    // The most recent TTL is kept, and the deadline is unchanged.
+    // A renewal without a TTL uses the most recent one, which is too short to move the deadline.
     assert_eq!(log.renew(300, session_id(1), None), alive_outcome(9_800));
     let exact = RenewLease { lease: session_id(1), ttl_ms: Some(500), exact_for_token: Some(first_token(&held)) };
     let exact = Renew { leases: vec![exact], all_or_nothing: false };
@@ -74,8 +74,8 @@ fn renewal_reports_force_release_count() {
     assert_eq!(log.renew(800, session_id(1), None), RenewOutcome::Alive { left_ms: 1_000, forced: 1 });
 }
 
-/// The response to an acquire can arrive after a later renewal's. The client can detect this because its force-release
-/// count is lower.
+/// The response to an acquire can arrive after the response to a later renewal, when the grant has already been
+/// force-released. The client can detect this because the grant has a lower force-release count than the renewal.
 #[test]
 fn grant_reports_count_of_earlier_force_releases() {
     let mut log = TestLog::bootstrapped();

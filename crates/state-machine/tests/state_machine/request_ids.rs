@@ -131,8 +131,8 @@ fn session_request_status_is_available_after_snapshot_install() {
     assert_eq!(look_up(req_id(4, 1)), ended(LossReason::Expired, None));
 }
 
-/// A duplicate is rejected by the low-water mark until the mark expires, and as too late from then on, with no gap in
-/// between.
+/// A duplicate is rejected with `BelowLowWaterMark` until the low-water mark expires, and with `DeadlineExceeded` from
+/// then on. There is no gap in which it could be applied.
 #[test]
 fn low_water_mark_is_retained_while_duplicate_can_apply() {
     let mut log = TestLog::bootstrapped();

@@ -72,7 +72,8 @@ fn abandon_keeps_wait_shared_by_two_calls() {
     log.restore_from_rows(Bounds::default());
     assert!(log.holder_token("a").is_some());
 
-    // A later attempt takes over the wait. The earlier calls end, so it is the only call again.
+    // A later attempt takes over the wait and ends the earlier calls. Its call is then the only one, so abandoning it
+    // ends the wait.
     let mut log = TestLog::bootstrapped();
     log.expect_granted(0, try_lock(req_id(9, 1), "a", 10_000));
     log.expect_queued(1, wait_request.clone());

@@ -167,7 +167,8 @@ fn rows_created_and_deleted_between_checkpoints_are_not_written() {
     assert_eq!(log.machine.state_hash(), hash);
 }
 
-/// Otherwise every lease would cost one row write and one row removal.
+/// With one row per record, every lease that ends would cost one row write and, for the evicted record, one row
+/// removal.
 #[test]
 fn lease_end_records_are_packed_into_shared_rows() {
     for (reason, tag, ends_per_row) in [(LossReason::Released, 10, 1_024), (LossReason::LeaseClosed, 8, 64)] {
@@ -186,7 +187,8 @@ fn lease_end_records_are_packed_into_shared_rows() {
             }
         }
         let rows = log.machine.to_rows();
-        // A row covers 128 sequence numbers, and each end uses two: one for the lock and one for the lease.
+        // A row covers 128 sequence numbers. Each closed lease uses two: one for the lock's loss record and one for the
+        // lease end record.
         let written = rows.iter().filter(|(key, _)| key[0] == tag).count();
         assert!((1..=300 / ends_per_row + 2).contains(&written), "{written} rows for 300 ends: {reason:?}");
         let changes = log.machine.take_changes().rows;
@@ -204,7 +206,8 @@ fn lease_end_records_are_packed_into_shared_rows() {
     }
 }
 
-/// The applier uses this count for throttling while a snapshot has the checkpoint pinned.
+/// The applier uses this count to throttle itself while a snapshot is reading the checkpoint and no new checkpoint can
+/// be written.
 #[test]
 fn changed_row_count_accumulates_until_take_changes() {
     let mut log = sample_log();

@@ -37,7 +37,7 @@ pub fn with_actor(operation: Operation, actor: &str) -> Operation {
     modify_acquire(operation, |acquire| acquire.actor = Some(actor.into()))
 }
 
-/// Builds a waiting acquire in the `client`th session.
+/// Builds a waiting acquire in the session `session_id(client)`.
 pub fn wait_in_session(client: u64, counter: u64, name: &str, lock_mode: Mode, wait_ms: u64) -> Operation {
     in_session(with_mode(lock_with_wait(req_id(client, counter), name, 1, wait_ms), lock_mode), client)
 }

@@ -13,7 +13,7 @@ use crate::choices::Choices;
 
 const MAGIC: [u8; 8] = *b"LHIDENT\n";
 const VERSION: u8 = 1;
-/// Magic, version, length, CRC.
+/// Size of a record file's header: magic (8 bytes), version (1), length (4) and CRC (4).
 const RECORD_HEADER_BYTES: usize = 17;
 
 /// A temporary directory for one run, removed on drop. Point `TMPDIR` at a tmpfs to avoid the cost of fsync.

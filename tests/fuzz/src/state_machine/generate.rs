@@ -61,7 +61,7 @@ fn new_command(not_after: Option<LogTime>, operation: Operation) -> Command {
     Command { principal: None, not_after, operation }
 }
 
-/// Generates the next batch. It is stamped by the leader of `term` or, occasionally, by another node.
+/// Generates the next batch. Its timestamp comes from the leader of `term` or, occasionally, from another node.
 pub fn next_batch(choices: &mut Choices<'_>, history: &mut CommandHistory, now: LogTime, term: u64) -> Batch {
     let elapsed_ms = match choices.byte_below(8) {
         0..=4 => u64::from(choices.next_byte()),

@@ -76,7 +76,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     seed_machines().into_iter().map(|mut machine| encode_rows(machine.to_rows())).collect()
 }
 
-/// Returns the states that result from the seeds of `apply`.
+/// Returns the states that result from applying prefixes of the generated seed logs.
 pub fn seed_machines() -> Vec<StateMachine> {
     let mut seed_machines = Vec::new();
     for log in apply::generated_log_seeds() {

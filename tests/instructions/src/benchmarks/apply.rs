@@ -13,7 +13,7 @@ use super::log::{
 use super::measure;
 
 const TTL_MS: u64 = 30_000;
-/// Uncounted rounds that let the state grow to its steady size.
+/// Number of initial rounds that are not measured. They let the state grow to its steady size.
 const WARM_UP_ROUNDS: u64 = 4;
 
 /// Applies one entry and counts its instructions.
@@ -111,8 +111,9 @@ pub(super) fn expire_leases() -> u64 {
     LEASES
 }
 
-/// Applies entries of 16 commands, alternating between acquires and releases by 256 clients, and calls `on_interval`
-/// after every 64 entries. Returns the number of commands applied after the warm-up.
+/// Applies entries of 16 commands, alternating between acquires and releases by 256 clients. Calls `on_interval` after
+/// every 64 entries, with a flag that is true once the warm-up is over. Returns the number of commands applied after
+/// the warm-up.
 fn apply_small_entries(mut on_interval: impl FnMut(&mut LogDriver, bool)) -> u64 {
     const CLIENTS: u64 = 256;
     const COMMANDS_PER_ENTRY: u64 = 16;

@@ -15,7 +15,7 @@ const ROUNDS: u64 = 32;
 const CLIENTS: u64 = 128;
 const TTL_MS: u64 = 30_000;
 
-/// Returns the encoded request that is equivalent to [`lock`].
+/// Returns the encoded request that is equivalent to `try_lock_op`.
 fn encoded_request(client_id: u64) -> Bytes {
     let Operation::Acquire(acquire) = try_lock_op(client_id, 1, TTL_MS) else { panic!("expected an acquire") };
     let locks = acquire.locks.into_iter().map(|lock| v1::LockRequest { name: lock.name, ..Default::default() });

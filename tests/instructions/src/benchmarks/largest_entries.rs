@@ -1,7 +1,8 @@
 //! Benchmarks for the entries that take longest to apply. Each is filled to the leader's limits with commands that any
 //! client can send.
 //!
-//! One operation is one entry, during which a node applies nothing else. 100 million instructions take about 30 ms.
+//! Each benchmark counts one entry as one operation. A node can apply nothing else while it applies that entry, and 100
+//! million instructions take about 30 ms.
 
 use bytes::Bytes;
 use leasehold_state_machine::{
@@ -12,7 +13,8 @@ use leasehold_state_machine::{
 use super::log::{LogDriver, encode_operation, open_session, session_id};
 use super::measure;
 
-/// The proposer's limits for one entry: bytes, commands, and grants ended by closing leases.
+/// The proposer's limit on the size of one entry. The next two constants are its limits on the number of commands, and
+/// on the number of grants that an entry ends by closing leases.
 const ENTRY_BYTES_MAX: usize = 128 << 10;
 const ENTRY_COMMANDS_MAX: usize = 4_096;
 const ENDED_GRANTS_MAX: usize = 1_000;
@@ -206,8 +208,8 @@ pub(super) fn deny_try_locks() -> u64 {
     1
 }
 
-/// Sessions whose actors each hold a lock all queue for the same additional lock. Each acquire triggers deadlock
-/// detection.
+/// Thousands of sessions each hold their own lock, and then all request the same additional lock. Every acquire
+/// specifies an actor, so that it takes part in deadlock detection.
 pub(super) fn detect_deadlocks() -> u64 {
     const CLIENTS: u64 = 3_000;
     let mut log = LogDriver::new();

@@ -7,9 +7,9 @@ use leasehold_state_machine::{
     RequestId, StateMachine, Wait, codec,
 };
 
-/// The leader that stamps every entry.
+/// The leader that assigns the timestamp of every entry.
 pub(crate) const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
-/// Log time of the first entry.
+/// Initial log time.
 const START_TIME_MS: u64 = 1_000;
 const CALL_TIMEOUT_MS: u64 = 6_000;
 

@@ -134,8 +134,8 @@ pub fn denial_label(denied: &DenialReason) -> String {
     }
 }
 
-/// Returns whether the command cannot cancel a wait itself. If such a command's entry cancels one, the waiter must have
-/// lost its authorization.
+/// Returns whether the command cannot itself cancel a wait. If a wait is canceled in an entry of such commands, the
+/// waiter must have lost its authorization.
 pub fn never_cancels_wait(command: &Command) -> bool {
     match &command.operation {
         Operation::Acquire(acquire) => acquire.attempt == 1,

@@ -29,8 +29,8 @@ pub struct Call {
 #[derive(Default)]
 pub struct CallTracker {
     calls: Vec<Call>,
-    /// One item per command in the next entry. For a cancel sent by a node, the time at which the aborted call was
-    /// applied.
+    /// One item per command in the next entry. If the command cancels an aborted call, the item is the time at which
+    /// that call was applied; otherwise it is `None`.
     aborted_call_times: Vec<Option<LogTime>>,
 }
 
@@ -39,8 +39,8 @@ impl CallTracker {
         self.aborted_call_times.push(None);
     }
 
-    /// Aborts the `nth_last` call whose node would abandon its wait or grant, and returns the command that the node
-    /// sends.
+    /// Aborts a call whose node would then abandon its wait or grant, and returns the command that the node sends.
+    /// `nth_last` selects among those calls, where 0 is the most recent.
     pub fn abort_call(&mut self, nth_last: usize) -> Option<Operation> {
         let is_candidate = |index: &usize| self.is_abandonable(*index);
         let index = (0..self.calls.len()).rev().filter(is_candidate).nth(nth_last)?;

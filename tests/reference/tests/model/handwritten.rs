@@ -329,7 +329,7 @@ fn upgrade_reports_existing_cycle_through_its_actor() {
     let other = expect_token(&pair.acquire_in_session(0, 1, z, "a", SHARED, Wait::Try));
     expect_token(&pair.acquire_dedicated(0, "a", SHARED, Wait::Try));
     for queued in [
-        // This waiter has no actor and z queues behind it, so z does not wait for x.
+        // This waiter has no actor. z is blocked only by it, so z does not wait for x.
         pair.acquire_dedicated(0, "dd", EXCLUSIVE, WAIT_10S),
         pair.acquire_in_session(0, 1, z, "dd", SHARED, WAIT_10S),
         pair.acquire_in_session(0, 1, x, "c", EXCLUSIVE, WAIT_10S),

@@ -44,7 +44,8 @@ pub fn check_invariants(machine: &StateMachine, before: &StateBeforeEntry, effec
     for lock in &locks {
         check_holders_compatible(lock)?;
     }
-    // Overdue items that have not expired yet still block other waiters.
+    // A waiter may still be blocked by something that is overdue but has not expired yet, so skip the check in that
+    // case.
     let overdue = machine.earliest_deadline().is_some_and(|deadline| deadline < machine.now());
     if !overdue {
         check_no_unblocked_waiter(&locks)?;
@@ -57,7 +58,8 @@ fn check_holders_compatible(lock: &LockView) -> CheckResult {
     if are_all_compatible(&modes) { Ok(()) } else { Err(format!("{} has incompatible holders {modes:?}", lock.name)) }
 }
 
-/// Returns whether the modes are a single holder, all shared, or permits within one common limit.
+/// Returns whether the modes can be held together: there is at most one, all are shared, or all are permits that fit
+/// within the same limit.
 fn are_all_compatible(modes: &[Mode]) -> bool {
     let permits = |mode: &Mode| match mode {
         Mode::Permits { permits, limit } => Some((u64::from(*permits), *limit)),

@@ -25,7 +25,7 @@ pub struct StepResolver {
     pub calls: CallTracker,
 }
 
-/// Returns the request ID of a hold, which no other request uses.
+/// Returns the request ID of a hold. The counters start high, so that they never collide with those of other requests.
 fn hold_id(number: usize) -> RequestId {
     RequestId { client: 0, counter: 1_000_000 + number as u64 }
 }

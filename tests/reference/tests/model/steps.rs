@@ -32,7 +32,7 @@ pub struct LogSpec {
 pub struct EntrySpec {
     pub time: TimeSpec,
     pub stamp_source: StampSource,
-    /// Relative to log time before the entry.
+    /// The `not_after` deadline of the entry's commands, as an offset from log time before the entry.
     pub deadline_offset_ms: Option<i64>,
     pub steps: Vec<(Sender, Step)>,
     pub post_check: PostCheck,
@@ -47,7 +47,7 @@ pub enum TimeSpec {
     NearDeadline(i64),
 }
 
-/// Which leader stamped the entry.
+/// Which leader assigned the entry's timestamp.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StampSource {
     Leader,
@@ -60,7 +60,7 @@ pub enum StampSource {
 #[derive(Debug, Clone, PartialEq)]
 pub enum PostCheck {
     Skip,
-    /// Takes the changed rows.
+    /// Applies the changed rows to the checkpoint, and checks that it then matches the state machine.
     Checkpoint,
     /// Continues with a state machine rebuilt from the last checkpoint and the subsequent entries.
     Replay,
@@ -233,7 +233,7 @@ pub enum LeaseRequestSpec {
 pub enum TokenSelector {
     /// A held token, or the last one issued if none is held.
     Held(Index),
-    /// The token this many before the next one to be issued.
+    /// The token `next_token - n`, so 1 is the last one issued.
     Recent(u64),
     /// A held token, paired with the name of a different lock.
     WrongLock(Index),
@@ -253,7 +253,7 @@ pub struct RenewalSpec {
     pub exact_deadline: ExactDeadline,
 }
 
-/// Whether a renewal sets an exact deadline, and with which token.
+/// Whether a renewal sets `exact_for_token`, which allows it to shorten the lease, and with which token.
 #[derive(Debug, Clone)]
 pub enum ExactDeadline {
     Disabled,

@@ -247,7 +247,7 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
         )
 }
 
-/// The last client is rare, because the tight bounds have no room for it.
+/// Generates a client ID. The last one is rare, because `tight_bounds` allows one client fewer than `CLIENT_COUNT`.
 fn client_strategy() -> impl Strategy<Value = u64> {
     prop_oneof![20 => 0..CLIENT_COUNT - 1, 1 => Just(CLIENT_COUNT - 1)]
 }
@@ -265,7 +265,7 @@ fn invalid_conversion_mode() -> impl Strategy<Value = Option<ModeSpec>> {
     prop_oneof![20 => Just(None), 1 => mode_strategy().prop_map(Some)]
 }
 
-/// `None` means a try-lock.
+/// Generates a wait timeout in milliseconds, or `None` for a try-lock.
 fn wait_strategy() -> impl Strategy<Value = Option<u64>> {
     prop_oneof![6 => Just(None), 24 => (1..2_000u64).prop_map(Some)]
 }
@@ -282,8 +282,7 @@ fn actor_strategy() -> impl Strategy<Value = Option<usize>> {
     prop::option::weighted(0.7, 0..ACTORS.len())
 }
 
-/// Generates the position of the low-water mark: 1 puts it at the request's counter, and each further step one lower. 0
-/// means that no mark is sent.
+/// Generates a lag `n` that puts the low-water mark `n - 1` below the request's counter. 0 means that no mark is sent.
 fn low_water_mark_lag() -> impl Strategy<Value = u64> {
     prop_oneof![40 => Just(0u64), 40 => 1..6u64]
 }

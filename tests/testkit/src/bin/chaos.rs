@@ -152,8 +152,8 @@ fn build_runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?)
 }
 
-/// Returns the binary under test, building it if necessary. Call this before entering a namespace, where cargo has no
-/// network access.
+/// Returns the binary under test, building it if necessary. Call this before entering a network namespace, where cargo
+/// cannot reach the network.
 fn resolve_binary(args: &ChaosArgs) -> Result<PathBuf> {
     match &args.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string()),
@@ -173,7 +173,7 @@ fn run_single_seed(args: &ChaosArgs) -> Result<bool> {
     let capabilities = Capabilities::probe();
     if capabilities.has(Capability::NetworkNamespaces) {
         net::remove_stale_namespaces()?;
-        // Pass the path on, so that the process can use it after re-executing itself in its network namespace.
+        // The process re-executes itself in the network namespace, so pass on the seed and the binary's path.
         net::enter_driver_netns(&[
             ("LEASEHOLD_CHAOS_SEED", seed.to_string()),
             ("LEASEHOLD_BIN", binary.display().to_string()),

@@ -20,7 +20,7 @@ use leasehold_testkit::failover::gaps::{self, LeaderFault};
 use leasehold_testkit::failover::{TargetCluster, spurious_elections};
 use serde_json::{Map, Value};
 
-/// The closest to Leasehold's timing that etcd allows: its election timeout must be at least five heartbeats.
+/// The etcd timing that is closest to Leasehold's. etcd requires an election timeout of at least five heartbeats.
 const ETCD_COMPARABLE_TIMING: ElectionTiming = ElectionTiming { heartbeat_ms: 50, election_timeout_ms: (250, 250) };
 
 /// Measures the gaps in service caused by leader failures. Writes text to stderr and JSON to stdout.

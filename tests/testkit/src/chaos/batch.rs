@@ -87,7 +87,7 @@ pub fn run_batch(
             };
             let finished = running.remove(index);
             record_run(&mut outcome, &finished, status)?;
-            // Save now so that later runs target the cells that are still uncovered.
+            // Save now, so that later runs aim for the combinations of fault, role and phase that are still uncovered.
             outcome.coverage.save(&file)?;
             let last = next == runs && runs < options.runs + options.extra_runs_max;
             runs += u64::from(last && !outcome.coverage.missing_cells(&is_supported).is_empty());

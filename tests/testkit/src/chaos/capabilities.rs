@@ -73,8 +73,8 @@ impl Capabilities {
         ChaosFault::all().filter_map(|fault| Some((fault, missing(fault)?.requirement()))).collect()
     }
 
-    /// Prints the faults that are skipped. Fails if [`STRICT_ENV_VAR`] is `1`, unless all of them require a
-    /// target-specific capability.
+    /// Prints the faults that are skipped. If [`STRICT_ENV_VAR`] is `1`, a skipped fault is an error unless it requires
+    /// a target-specific capability.
     pub fn report_unsupported(&self) -> Result<()> {
         let unsupported = self.unsupported_faults();
         for (fault, missing) in &unsupported {

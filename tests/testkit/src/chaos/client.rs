@@ -18,9 +18,9 @@ use super::phase::Phase;
 use super::principals;
 use crate::cluster::send_signal;
 
-/// Size of the worker id range reserved for each client process, across all its incarnations.
+/// Size of the worker id range reserved for each client. Each restart of its process uses new ids from the range.
 const WORKER_IDS_PER_CLIENT: u32 = 100_000;
-/// Maximum number of workers per incarnation.
+/// Maximum number of workers in a client process.
 const WORKERS_MAX: u32 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -80,7 +80,7 @@ pub struct ClientProcess {
     child: Option<Child>,
     stdin: Option<ChildStdin>,
     incarnation: u32,
-    /// Number of grants in the current incarnation.
+    /// Number of grants since the process last started.
     grant_count: Arc<AtomicU64>,
     grants_before_restart: u64,
     phase_events: Sender<PhaseEvent>,
@@ -121,13 +121,13 @@ impl ClientProcess {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Returns the total number of grants across all incarnations.
+    /// Returns the total number of grants, including those before restarts.
     #[must_use]
     pub fn grant_count(&self) -> u64 {
         self.grants_before_restart + self.grant_count.load(Ordering::Relaxed)
     }
 
-    /// Starts a new incarnation with its own history journal.
+    /// Starts or restarts the process, with a new history journal.
     pub fn start(&mut self) -> Result<()> {
         let first_worker = self.number * WORKER_IDS_PER_CLIENT + self.incarnation * WORKERS_MAX;
         let settings = &self.settings;

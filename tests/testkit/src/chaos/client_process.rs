@@ -1,8 +1,8 @@
 //! The client process of a chaos run. Its workers record their calls in a journal and report lock phases to the driver.
 //!
-//! The driver controls it with a line-based protocol. After `aim PHASE`, the client prints `phase PHASE` the next time
-//! a lock enters that phase. `stop` or the end of input triggers a graceful shutdown. The client also prints `granted
-//! N` periodically.
+//! The driver controls the process with a line-based protocol. After the driver sends `aim PHASE`, the client prints
+//! `phase PHASE` the next time a lock enters that phase. `stop` or the end of input triggers a graceful shutdown. The
+//! client also periodically prints its grant count as `granted N`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -62,7 +62,8 @@ pub struct ClientArgs {
     pub token: Option<PathBuf>,
 }
 
-/// Returns the profile used to compare targets. Most holds are brief, so that gaps in service are visible.
+/// Returns the profile used to compare Leasehold with etcd. Locks are mostly held briefly, so that outages show up as
+/// gaps between grants.
 fn comparison_profile(locks: u32) -> ContenderProfile {
     ContenderProfile {
         lock_count: locks,

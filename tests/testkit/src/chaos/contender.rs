@@ -17,7 +17,7 @@ use crate::clock::Moment;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const RENEWALS_PER_TTL: u32 = 6;
 
-/// Parameters of a competitor's behavior. For the "one in N" settings, 0 means never.
+/// Parameters of a contender's behavior. For the "one in N" settings, 0 means never.
 #[derive(Debug, Clone)]
 pub struct ContenderProfile {
     /// Number of contended locks.
@@ -25,13 +25,13 @@ pub struct ContenderProfile {
     /// TTL of every lease.
     pub ttl: Duration,
     pub wait_timeout: Duration,
-    /// The client simulates a stall on one in N waits, by not keeping its lease alive while it waits.
+    /// On one in this many waits, the client simulates a stall by not renewing its lease.
     pub skip_keep_alive_one_in: u32,
-    /// Maximum duration of a normal hold.
+    /// Maximum time for which a lock is normally held.
     pub hold_time_max: Duration,
-    /// Maximum duration of a long hold, and N such that one in N holds is long.
+    /// A longer maximum hold time, and how often it applies (one in N grants).
     pub long_hold: (Duration, u32),
-    /// One in this many holds is left to expire instead of being released.
+    /// One in this many grants is left to expire instead of being released.
     pub abandon_one_in: u32,
 }
 
@@ -55,7 +55,7 @@ struct HeldLock<H> {
 }
 
 impl<L: Locker> Contender<L> {
-    /// Creates a competitor whose random choices are determined by `seed` and `worker`.
+    /// Creates a contender whose random choices are determined by `seed` and `worker`.
     #[must_use]
     pub fn new(locker: L, worker: u32, profile: ContenderProfile, seed: u64, observer: Arc<dyn Observer>) -> Self {
         let rng = StdRng::seed_from_u64(seed ^ (u64::from(worker) << 32));

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::fault::{ChaosFault, VictimRole};
 use super::phase::Phase;
 
-/// One cell of the coverage matrix.
+/// One combination of fault, victim role and lock phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CoverageCell {
     pub fault: ChaosFault,

@@ -18,7 +18,7 @@ use crate::percentiles::Percentiles;
 const PROBE_SLEEP: Duration = Duration::from_millis(10);
 /// Interval between samples of CPU usage.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// At least this fraction of elapsed time always counts toward a deadline, so a timeout is extended at most tenfold.
+/// Minimum fraction of elapsed time that counts toward a deadline. A timeout is therefore extended at most tenfold.
 const CPU_SHARE_MIN: f64 = 0.1;
 
 /// Monitors CPU contention. Kernel threads count as unrelated processes. Cheap to clone; monitoring stops when the last
@@ -62,7 +62,7 @@ impl ContentionMonitor {
         Ok(Self(Arc::new(handle)))
     }
 
-    /// Returns a deadline that expires after `timeout`, not counting stolen time.
+    /// Returns a deadline that expires after `timeout`, not counting time lost to unrelated processes.
     #[must_use]
     pub fn deadline(&self, timeout: Duration) -> AdaptiveDeadline {
         let started_at = Moment::now();
@@ -115,7 +115,7 @@ impl AdaptiveDeadline {
         self.started_at
     }
 
-    /// Returns the timeout plus the time stolen since the deadline was created.
+    /// Returns the timeout plus the time lost to unrelated processes since the deadline was created.
     #[must_use]
     pub fn effective_timeout(&self) -> Duration {
         self.timeout + (self.monitor.stolen_time() - self.stolen_at_start)

@@ -20,9 +20,9 @@ const TICK_INTERVAL: Duration = Duration::from_millis(5);
 const VICTIM_WAIT_MAX: Duration = Duration::from_millis(2_500);
 /// How long a step waits for a lock to enter its phase before the fault is injected anyway.
 const PHASE_WAIT_MAX: Duration = Duration::from_millis(1_200);
-/// A longer gap between two ticks means that the whole machine stalled, including all other processes.
+/// Longest normal gap between two ticks. A longer gap means that the whole machine stalled, not just the driver.
 const STALL_THRESHOLD: Duration = Duration::from_millis(400);
-/// Nodes that exit unexpectedly are no longer restarted once the run has more than this many violations.
+/// Number of violations above which the driver stops restarting nodes that exit unexpectedly.
 const TOLERATED_VIOLATIONS_MAX: usize = 2;
 /// Interval between progress messages during a long run.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);

@@ -19,7 +19,7 @@ use crate::checker::FinalNodeState;
 use crate::dump::NodeLog;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node that lags by more entries than this could not take over as leader quickly.
+/// Maximum replication lag, in entries. A node that lags further could not take over as leader quickly.
 const LAG_MAX: u64 = 300;
 /// How long to retry a membership change. etcd rejects the removal of a failed member until it has detected the
 /// failure.

@@ -51,13 +51,13 @@ pub enum ChaosFault {
     WallStrobe,
     /// Restarts the node with its monotonic clock shifted by days.
     MonotonicOffset,
-    /// The clock runs fast or slow by the drift bound.
+    /// The clock runs fast or slow by the maximum tolerated drift.
     ClockRate,
     /// Empties the data directory, so that the node must rejoin.
     Wiped,
     /// Lowers the limit on open files to about the number in use.
     FewDescriptors,
-    /// The process runs only a tenth of the time, in slices.
+    /// The process is repeatedly paused and resumed, so that it runs only a tenth of the time.
     StarvedCpu,
     /// Opens hundreds of idle connections to the client port.
     ConnectionFlood,
@@ -215,8 +215,8 @@ impl ChaosFault {
         }
     }
 
-    /// Returns whether the fault's effect is instantaneous. If so, only the phases in progress during injection count
-    /// as hit.
+    /// Returns whether the fault's effect is instantaneous. Such a fault covers only the lock phases that were in
+    /// progress at the moment of injection.
     #[must_use]
     pub fn is_instantaneous(self) -> bool {
         matches!(self, Self::Kill | Self::KillInRecovery | Self::PowerCut)

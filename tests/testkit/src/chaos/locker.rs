@@ -40,12 +40,12 @@ pub trait Locker: Sized + Send + 'static {
     /// Acquires up to 64 locks under one lease that outlasts any measurement, and never releases them.
     fn preload(&mut self, names: Vec<String>) -> impl Future<Output = Result<()>> + Send;
 
-    /// Renews the hold's lease. Returns `false` if the lease has ended.
+    /// Renews the lock's lease. Returns `false` if the lease has ended.
     fn renew(&mut self, hold: &Self::Hold) -> impl Future<Output = Result<bool>> + Send;
 
     fn unlock(&mut self, hold: Self::Hold) -> impl Future<Output = Result<()>> + Send;
 
-    /// Returns the hold's fencing token.
+    /// Returns the lock's fencing token.
     fn token(hold: &Self::Hold) -> u64;
 }
 

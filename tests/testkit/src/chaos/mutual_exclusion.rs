@@ -25,7 +25,7 @@ struct HoldInterval {
     requested_at: Moment,
     start: Moment,
     end: Moment,
-    /// When the first successful renewal of the grant completed.
+    /// When the first successful renewal after the grant completed.
     confirmed_at: Option<Moment>,
     /// Whether the lease had already expired when the client first renewed it.
     expired_on_arrival: bool,
@@ -122,7 +122,7 @@ impl ExclusionVerdict {
         self.overlaps + self.expired_grants + self.tokens_out_of_order == 0
     }
 
-    /// `intervals` must be sorted by grant time.
+    /// Counts overlaps and expired grants. `intervals` must be sorted by grant time.
     fn check_overlaps(&mut self, intervals: &[HoldInterval]) {
         for (index, held) in intervals.iter().enumerate() {
             if held.expired_on_arrival {

@@ -14,7 +14,8 @@ use tokio::time::sleep;
 use super::phase::Phase;
 use crate::history::Journal;
 
-/// A grant with its own lease enters the expiring phase this long before the lease expires.
+/// How long before its lease expires a grant enters `Phase::Expiring`. Applies only to grants that have their own
+/// lease.
 const EXPIRY_LEAD_TIME: Duration = Duration::from_millis(30);
 /// Maximum number of pending acquires tracked for phase detection.
 const PENDING_ACQUIRES_MAX: usize = 10_000;

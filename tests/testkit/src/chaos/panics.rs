@@ -42,8 +42,8 @@ fn unhandled_panics(text: &str) -> impl Iterator<Item = &str> {
     panics.filter(move |(index, line)| !is_handled(line, &lines[index + 1..])).map(|(_, line)| line)
 }
 
-/// Returns whether a known panic was handled before the log ends or the next process starts. A panic with no further
-/// log messages also counts as handled, because a fault killed the process.
+/// Returns whether the panic is a known one that the node handled before the log ends or the next process starts. A
+/// known panic with no further log messages also counts as handled, because a fault killed the process.
 fn is_handled(panic: &str, after: &[&str]) -> bool {
     let Some((_, messages)) = HANDLED_PANICS.iter().find(|(location, _)| panic.contains(location)) else {
         return false;

@@ -20,7 +20,7 @@ pub enum Phase {
     Renewing,
     /// The lease is expiring because it was neither renewed nor released.
     Expiring,
-    /// A request to release, cancel or close a session is in flight.
+    /// A request to release a lock, cancel a wait or close a lease is in flight.
     Releasing,
 }
 
@@ -56,7 +56,7 @@ const ASSUMED_IN_FLIGHT_MS: u64 = 5_000;
 const EXPIRY_LEAD_MS: u64 = 100;
 /// The expiring phase ends this long after the lease expires, while the cluster processes the expiry.
 const EXPIRY_SLACK_MS: u64 = 250;
-/// Phase intervals are truncated to this length.
+/// Maximum length of a phase interval. Longer intervals are truncated.
 const INTERVAL_MS_MAX: u64 = 10_000;
 
 /// An interval during which a worker was in a phase.

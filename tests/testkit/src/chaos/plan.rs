@@ -1,4 +1,4 @@
-//! Fault plans. A plan is fully determined by the seed and the coverage so far.
+//! Fault plans. A plan is fully determined by the seed and by which faults earlier runs have covered.
 
 use std::time::Duration;
 
@@ -108,13 +108,14 @@ impl FaultPlan {
     }
 }
 
-/// Allows a level raise only as the first step: it can happen only once, and the workload is limited until then.
+/// Returns whether `fault` may be the next step. `LevelRaise` must come first: the format level can be raised only
+/// once, and the workload is restricted until then.
 fn can_append_fault(plan: &FaultPlan, fault: ChaosFault) -> bool {
     fault != ChaosFault::LevelRaise || plan.steps.is_empty()
 }
 
-/// Starts half of all plans with a level raise while any of its cells is uncovered. It is only valid as the first step,
-/// so it would otherwise rarely be chosen.
+/// Picks `LevelRaise` as the first step for half of all plans, as long as one of its coverage cells has no hits. That
+/// fault is only valid as the first step, so it would otherwise rarely be chosen.
 fn choose_initial_level_raise(
     random: &mut StdRng,
     planned: &Coverage,

@@ -26,8 +26,8 @@ const BACKUP_SUFFIX: &str = "older";
 
 /// Runs the scenario and returns the violations. The nodes must be stopped beforehand and are stopped afterwards.
 ///
-/// Token order is checked only if `wall_clocks_were_correct`. If the clocks were ahead, so are the tokens, and it is
-/// impossible to determine which ones were issued.
+/// Token order is checked only if `wall_clocks_were_correct`. A wall clock that ran ahead also pushed the tokens ahead,
+/// so after a rollback the nodes cannot determine which tokens were already issued.
 pub(super) async fn run_rollback_scenario(
     testbed: &mut Testbed,
     wall_clocks_were_correct: bool,
@@ -37,7 +37,7 @@ pub(super) async fn run_rollback_scenario(
     let mut scenario = DataRollbackScenario { testbed, audit, wall_clocks_were_correct, violations: Vec::new() };
     scenario.start_nodes(&[1, 2, 3]).await?;
     scenario.check_convergence().await?;
-    // The run may have started at the first format level.
+    // The run may have started at the first format level, so raise the level now.
     scenario.testbed.target.raise_level(&scenario.testbed.node_specs()).await?;
     scenario.check_grants("before the copies").await?;
 

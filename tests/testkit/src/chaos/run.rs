@@ -26,7 +26,7 @@ use crate::checker::Invariant;
 use crate::clock::Moment;
 use crate::disk;
 
-/// Far beyond the drift bound: leases expire 20% early.
+/// A clock drift far beyond the tolerated maximum. Leases expire 20% early.
 const EXCESSIVE_DRIFT_PPM: i64 = 250_000;
 
 #[derive(Debug, Clone)]
@@ -37,15 +37,15 @@ pub struct RunOptions {
     pub duration: Duration,
     /// Output directory, created if necessary. After a clean run, only the reports are kept.
     pub dir: PathBuf,
-    /// Coverage of earlier runs. The plan prefers uncovered cells.
+    /// Coverage of earlier runs. The plan prefers combinations of fault, role and phase that they did not hit.
     pub coverage: Coverage,
     /// A plan to execute instead of generating one.
     pub plan: Option<FaultPlan>,
     /// If not empty, only these faults are injected.
     pub fault_filter: Vec<ChaosFault>,
-    /// Runs all clocks far too fast and injects no other fault. The run passes only if C4 is violated.
+    /// Whether to run all clocks far too fast and inject no other fault. Such a run passes only if C4 is violated.
     pub excessive_drift: bool,
-    /// The run passes only if some violation is found.
+    /// Whether the run passes only if a violation is found.
     pub expect_violation: bool,
     /// Extra environment variables for the nodes.
     pub environment: Vec<(String, String)>,
@@ -65,7 +65,7 @@ pub struct RunOptions {
 #[derive(Debug)]
 pub struct ChaosOutcome {
     pub report: RunReport,
-    /// The cells that this run hit.
+    /// The combinations of fault, role and phase that this run hit.
     pub coverage: Coverage,
     /// Whether the run was clean or, if a violation was expected, found one.
     pub matches_expectation: bool,

@@ -125,8 +125,8 @@ pub trait Target: fmt::Debug + Send + Sync {
     fn has_joined<'a>(&'a self, _node: &'a NodeSpec) -> BoxFuture<'a, bool> {
         Box::pin(async { false })
     }
-    /// Performs the operator steps required before a node is restarted with an empty data directory. `others` must be
-    /// running.
+    /// Performs the operator steps required before a node is restarted with an empty data directory. The other nodes
+    /// must be running.
     fn prepare_rejoin<'a>(&'a self, _node: &'a NodeSpec, _others: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>> {
         Box::pin(async { Ok(()) })
     }
@@ -182,8 +182,8 @@ impl LeaseholdTarget {
     pub fn new(binary: &Path) -> Self {
         let help = Command::new(binary).args(["serve", "--test-clock", "x", "--help"]).stdin(Stdio::null()).output();
         let has_test_clock = help.is_ok_and(|output| output.status.success());
-        // Detect failpoints by their HTTP route. The environment variable's name appears in every binary, because `dev`
-        // forwards it.
+        // Detect failpoints by searching the binary for their HTTP route. The name of their environment variable would
+        // not work: `leasehold dev` forwards that variable, so every build contains the name.
         let content = fs::read(binary).unwrap_or_default();
         let route = b"/failpoints/{name}";
         let has_failpoints = content.windows(route.len()).any(|window| window == route);

@@ -34,7 +34,7 @@ const PHASE_EVENTS_MAX: usize = 64;
 /// How long a new cluster may take to form, and then to grant locks. Generous, because startup is not under test.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// The nodes' monotonic clocks differ by up to a month.
+/// Maximum offset between the nodes' monotonic clocks: one month.
 const MONOTONIC_OFFSET_S_MAX: u64 = 30 * 86_400;
 
 /// A running cluster with its clients.

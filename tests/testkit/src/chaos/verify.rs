@@ -35,7 +35,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(90);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for clients and nodes to reconnect after a fault is healed. It counts as part of the outage.
 const RECOVERY_MARGIN_MS: u64 = 2_500;
-/// How late an expiry may be on a small machine. Scaled up under CPU contention.
+/// How long after its deadline a lease may expire, allowing for a slow machine. Scaled up under CPU contention.
 const EXPIRY_SLACK: Duration = Duration::from_secs(4);
 
 /// The final state of each node, by id.
@@ -48,9 +48,9 @@ pub(super) struct ChaosVerdict {
     pub(super) report: Report,
     /// Violations found outside the checker.
     pub(super) violations: Vec<String>,
-    /// Number of updates lost by the unguarded resources. Locks alone do not prevent such losses.
+    /// Number of updates lost by resources that do not check fencing tokens. Locks alone do not prevent such losses.
     pub(super) unfenced_lost_updates: usize,
-    /// The result of the client-side mutual exclusion check. Only set for the compete workload.
+    /// The result of the client-side mutual exclusion check. Only set for `WorkloadKind::Compete`.
     pub(super) mutual_exclusion: Option<ExclusionVerdict>,
     /// Time from healing the last fault until all nodes converged.
     pub(super) time_to_converge: Option<Duration>,
@@ -71,8 +71,8 @@ pub(super) async fn verify_run(
     let (has_converged, mut final_states) = wait_for_final_states(testbed, &deadline).await;
     let (converged_at, mut time_limit) = (Moment::now(), deadline.effective_timeout());
     if time_to_new_grants.is_none() || !has_converged {
-        // The wait timed out. Cap the limit so that the checker reports this even if contention has since extended the
-        // deadline.
+        // The wait timed out. CPU contention may have extended the deadline since then, so cap the limit below the
+        // elapsed time to ensure that the checker reports the timeout.
         time_limit =
             time_limit.min(converged_at.duration_since(deadline.started_at()).saturating_sub(Duration::from_millis(1)));
     }
@@ -135,7 +135,7 @@ pub fn recheck_run(dir: &Path) -> Result<Report> {
     Ok(check(&CheckerInput { history, node_logs, bounds: TimingBounds::default() }))
 }
 
-/// Runs the checker. For the compete workload, the checker sees only the logs, and the history goes through the
+/// Runs the checker. For `WorkloadKind::Compete`, the checker sees only the logs, and the history goes through the
 /// target-independent mutual exclusion check.
 fn check_workload(workload: WorkloadKind, input: &mut CheckerInput) -> (Report, Option<ExclusionVerdict>) {
     if workload != WorkloadKind::Compete {
@@ -209,8 +209,8 @@ fn outage_for_fault(fault: &CompletedFault) -> history::FaultRecord {
     }
 }
 
-/// Sets each node's final state from its log, at the last index that all nodes have reached. The leader may append
-/// another entry while the nodes are shutting down.
+/// Sets each node's final state from its log. Uses the last index that all nodes have reached, because the leader may
+/// append another entry while the nodes are shutting down.
 fn update_final_states_from_logs(final_states: &mut FinalStates, nodes: &[NodeLog]) {
     let common = nodes.iter().map(|log| log.last_committed_entry().map(|end| end.index)).min().flatten();
     for log in nodes {

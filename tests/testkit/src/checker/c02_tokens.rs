@@ -27,7 +27,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
     check_order(facts, report);
     let Some(log) = &facts.log else { return };
-    // Only newly issued grants have a known grant time: the response to a duplicate request returns an older token.
+    // Compare only newly issued grants. The response to a duplicate request repeats an older token, so its entry does
+    // not show when the grant was made.
     let mut grants: Vec<_> = log.newly_issued_grants().collect();
     grants.sort_by_key(|grant| (grant.token, grant.command.log_position()));
     grants.dedup_by_key(|grant| grant.token);

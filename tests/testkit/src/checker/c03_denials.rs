@@ -44,8 +44,9 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
             let delays = *may_delay && (acquire.lock_delay_ms > 0 || acquire.replaces.is_some());
             if delays { FOREVER } else { *end }
         }),
-        // A cancel does not undo a granted conversion, whose token no client received. The lease may also have expired
-        // before the cancel, which starts the lock delay.
+        // Without the log, a completed cancel marks the end of the request, except in two cases. A cancel does not undo
+        // a conversion that was already granted. And if the lease expired before the cancel, its lock delay still
+        // applies.
         _ if acquire.replaces.is_some() || acquire.lock_delay_ms > 0 => Some(FOREVER),
         (_, request) => request.and_then(|request| cancelled.get(&request).copied()).or(Some(FOREVER)),
     };
@@ -86,8 +87,8 @@ fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> M
     facts.calls_ending_grant(token_history).filter_map(ended).min().unwrap_or(FOREVER)
 }
 
-/// Returns, per token, the time by which the grant had definitely ended because a later conflicting grant had
-/// completed.
+/// Returns an upper bound on each grant's end time, by token: the earliest time at which a later exclusive grant of the
+/// same lock completed.
 fn grant_end_bounds(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     let mut earliest: BTreeMap<&str, Moment> = BTreeMap::new();
     let mut superseded = BTreeMap::new();
@@ -104,8 +105,9 @@ fn grant_end_bounds(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     superseded
 }
 
-/// Returns, per request, the time by which the log shows it neither waiting nor holding, and whether a lock delay may
-/// follow. A request that is missing from the map never blocked another. Returns `None` if there is no replayed log.
+/// Returns, for each request, a time by which it had stopped waiting for or holding the lock according to the log, and
+/// whether a lock delay may follow. A request that is missing from the map never blocked another. Returns `None` if
+/// there is no replayed log.
 fn request_end_times(facts: &Facts<'_>) -> Option<BTreeMap<RequestId, (Moment, bool)>> {
     let replay = facts.replay.as_ref()?;
     let apply_times = LatestApplyTimes::from_facts(facts);

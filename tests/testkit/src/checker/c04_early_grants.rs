@@ -1,6 +1,6 @@
-//! C4: a lease never expires early. Unless the holder gives up the lock, no conflicting grant is made until the TTL
-//! plus the lock delay has passed since the last successful acquire, session open or renewal was first sent. Clients
-//! and nodes in a run share one clock, so no allowance is made for drift.
+//! C4: a lease never expires early. The lease runs from when the last successful acquire, session open or renewal was
+//! first sent. Unless the holder gives up the lock, no conflicting grant is made until the TTL and then the lock delay
+//! have passed. Clients and nodes in a run share one clock, so no allowance is made for drift.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ fn is_downgrade(acquire: &Acquire) -> bool {
 struct LockGuarantees<'a> {
     /// The guarantee that ends last, per mode.
     longest_by_mode: BTreeMap<Mode, LeaseGuarantee<'a>>,
-    /// All guarantees in permits mode, ordered by end time.
+    /// The guarantees of all `Mode::Permits` grants, keyed by end time and token.
     permit_guarantees: BTreeMap<(Moment, u64), LeaseGuarantee<'a>>,
 }
 
@@ -87,7 +87,7 @@ impl<'a> LockGuarantees<'a> {
             });
         }
         let Mode::Permits { permits, limit } = next.acquire.mode else { return };
-        // Any grant whose guarantee outlasts this grant's response was still held when this grant was made.
+        // An earlier grant was still held when `next` was made if its guarantee ends after the client received `next`.
         let held = self.permit_guarantees.range((next.latest_grant_time, u64::MAX)..).map(|(_, guarantee)| guarantee);
         let taken = held.clone().map(|guarantee| permits_of(guarantee.mode)).sum::<u64>() + u64::from(permits);
         report.check(C4, taken <= limit.into(), || {
@@ -125,8 +125,8 @@ fn describe_early_grant(lock: &str, next: ObservedGrant<'_>, guarantee: &LeaseGu
     )
 }
 
-/// Returns how long a grant was guaranteed. Returns `None` if the grant was given up before then, or if the guarantee
-/// is unknown.
+/// Returns the guarantee that protects a grant from conflicting grants. Returns `None` if the grant was given up before
+/// its lease ran out, or if the guarantee is unknown.
 fn guarantee_of<'a>(
     facts: &Facts<'a>,
     record: &'a Record,
@@ -185,9 +185,8 @@ fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// Returns when the first force-release of a grant was invoked. If the holder never received the outcome of a
-/// conversion, it may hold the lock under a token that no client received, so a force-release of such a token counts
-/// too.
+/// Returns when the first force-release of a grant was invoked. A conversion whose response was lost may have replaced
+/// the grant with a token that no client received. A force-release of such a token counts too.
 fn force_release_time(facts: &Facts<'_>, token: u64, token_history: &TokenHistory<'_>) -> Option<Moment> {
     let is_force_release = |record: &&&Record| matches!(record.call, Call::ForceRelease(_));
     let own = token_history.release_calls.iter().filter(is_force_release);

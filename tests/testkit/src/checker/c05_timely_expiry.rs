@@ -28,8 +28,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             format!("{lease_end}, token {} was granted only at {granted}: later than {limit}", next.token)
         });
     }
-    // A waiter that arrives late is granted the lock quickly no matter how late the lease expired, so also check when
-    // the entry that expired it was applied.
+    // If the waiter arrived late, a prompt grant does not show that the lease expired on time. Therefore also check
+    // when the log entry that expired the lease was applied.
     let apply_times = EarliestApplyTimes::from_facts(facts);
     for expired in replay.grants.values() {
         let Some(end) = expired.end.filter(|end| end.reason == LossReason::Expired) else { continue };
@@ -60,8 +60,8 @@ struct ExpiryDeadline {
 }
 
 impl<'a> ExpiryDeadlines<'a> {
-    /// Returns the deadline for a grant that expired in the entry at `index`, observed at `applied_at`. The deadline is
-    /// never before `requested_at`. Returns `None` if it cannot be determined.
+    /// Returns the time by which the grant `expired` had to end. `index` is the log entry being timed, and `applied_at`
+    /// is when it took effect. The deadline is never before `requested_at`. Returns `None` if it cannot be determined.
     fn deadline_for(
         &mut self,
         expired: &ReplayedGrant,

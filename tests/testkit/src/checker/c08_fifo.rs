@@ -10,13 +10,13 @@ use leasehold_state_machine::{Acquire, CancelOutcome, LeaseRequest, Mode, Outcom
 use super::facts::{AppliedCommand, Facts, LogFacts, qualified_lock_name};
 use super::report::{Invariant::C8, Report};
 
-/// A client that sends the same attempt through two nodes does so within this window.
+/// Maximum time between two sends of the same attempt through different nodes.
 const DUPLICATE_SEND_WINDOW_MS: u64 = 5_000;
 
 /// The point at which a request joined a lock's queue or was granted immediately.
 struct QueueArrival<'a> {
     command: AppliedCommand<'a>,
-    /// The most recent wait deadline, or `None` if the request was granted immediately.
+    /// The latest wait deadline in log time, or `None` if the request was granted immediately.
     deadline: Option<u64>,
     mode: Mode,
 }
@@ -44,8 +44,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     }
 }
 
-/// Returns the token of each request and lock, from both logged outcomes and client responses. Requests with several
-/// grants of one lock are covered by C7.
+/// Returns the granted token for each pair of request and lock, from both logged outcomes and client responses.
+/// Requests with several grants of one lock are covered by C7.
 fn tokens_by_request(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<(RequestId, String), u64> {
     let logged = log.logged_grants().map(|grant| ((grant.request, grant.lock), grant.token));
     let observed = facts.observed_grants().map(|(request, token, record)| ((request, record.lock.to_string()), token));
@@ -82,7 +82,8 @@ fn check_order(mut grants: Vec<GrantWithArrival<'_>>, report: &mut Report) {
     }
 }
 
-/// Returns the arrival of a request, or `None` if it has none or the log does not show it.
+/// Returns when a request joined the queue or was granted immediately. Returns `None` for a conversion, or if the log
+/// does not show the arrival.
 fn arrival_of<'a>(
     facts: &Facts<'_>,
     log: &LogFacts<'a>,
@@ -232,7 +233,8 @@ mod tests {
         // Request 3 was first in the queue, but only its third attempt remains in the log.
         let first = || later(700, 20, 9, 1, 5_020);
         fixture_with([first(), later(701, 9_000, 2, 1, 14_000), later(702, 9_001, 3, 3, 14_001)]).assert_holds(C8);
-        // Alternatively, it was sent twice and only the duplicate remains.
+        // Request 3 was first in the queue and was sent twice. Its first send is among the oldest remaining entries, so
+        // an earlier duplicate may have been purged.
         fixture_with([later(700, 20, 3, 1, 14_020), later(701, 9_000, 2, 1, 14_000), later(702, 9_001, 3, 1, 14_001)])
             .assert_holds(C8);
         let late = fixture_with([first(), later(701, 9_000, 2, 1, 14_000), later(702, 9_001, 3, 1, 14_001)]);

@@ -50,8 +50,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 }
 
 /// Checks that every grant that a client received ended either by expiry or by a matching call invoked before the end:
-/// a release for `Released`, a cancel for `Cancelled`, and so on. A later or different call does not count, so that a
-/// node that cancels a grant on its own is detected.
+/// a release for `Released`, a cancel for `Cancelled`, and so on. Later calls and calls of another kind do not count.
+/// This detects a node that cancels a grant on its own.
 fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
     let apply_times = ApplyTimes::from_facts(facts);
@@ -110,8 +110,8 @@ fn grants_by_token(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, Grant
     tokens
 }
 
-/// Every command whose outcome reported a lease's deadline, in log order, each with the latest deadline reported so
-/// far.
+/// The commands whose outcomes reported a deadline for one lease, in log order. Each is paired with the latest deadline
+/// reported up to that point.
 type LeaseDeadlines<'a> = Vec<(AppliedCommand<'a>, u64)>;
 
 fn deadlines_by_lease<'a>(log: &LogFacts<'a>) -> BTreeMap<LeaseId, LeaseDeadlines<'a>> {

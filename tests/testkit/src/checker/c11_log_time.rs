@@ -1,6 +1,8 @@
-//! C11: log time is monotonic, advances by at most `max_step` per entry, is advanced only by stamps from the entry's
-//! own leader, and never runs ahead of real time. Between two entries, it advances no more than the client clock does
-//! from sending the first entry's request to receiving the second entry's response.
+//! C11: log time is monotonic, advances by at most `log_time_step_ms_max` per entry, and never runs ahead of real time.
+//! An entry advances log time only if its timestamp was assigned by the leader that appended it.
+//!
+//! Real time is measured on the client clock. Between two entries, log time may advance by at most the time from
+//! sending the first entry's request to receiving the second entry's response.
 
 use super::entry_times::{TimedEntry, timed_entries};
 use super::facts::Facts;

@@ -13,7 +13,7 @@ use crate::history::{Call, ObservedHolder, Record, Response};
 /// The completed writes that every later read must reflect.
 #[derive(Default)]
 struct CompletedWrites<'a> {
-    /// Highest log index of a completed write to any lock.
+    /// Highest log index reflected in a completed call on any lock.
     highest_index: u64,
     /// Highest token of a completed grant, per lock and mode.
     highest_tokens: BTreeMap<&'a str, BTreeMap<Mode, u64>>,

@@ -1,5 +1,5 @@
-//! C14: waiters are notified of their grant. Once a request is granted in the log, all of its calls must return: those
-//! of the granted attempt with the grant, and those of earlier attempts with a notice that they were superseded.
+//! C14: waiters are notified of their grant. Once a request is granted in the log, all of its calls must return. Calls
+//! of the granted attempt return the grant, and calls of earlier attempts report that they were superseded.
 //!
 //! The log contains no real time, so an entry counts as applied once a client has received its outcome or that of a
 //! later entry. The history does not show which node a call is waiting on, so the duration of every fault is added to
@@ -17,8 +17,9 @@ use super::replay::ReplayedGrant;
 use super::report::{Invariant::C14, Report};
 use crate::history::{Call, Response};
 
-/// How long a node without a leader holds a request (`leader-wait-max`). A node may still be joining after all faults
-/// have ended, and an attempt waiting there cannot be notified that a later attempt was granted through another node.
+/// How long a node without a leader keeps a request pending (`leader-wait-max`). A node may still be joining after all
+/// faults have ended. An attempt that is pending there cannot be notified that a later attempt was granted through
+/// another node.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {

@@ -55,7 +55,8 @@ impl LatestApplyTimes {
         Self(applied)
     }
 
-    /// Returns the earliest completion of a call that produced this entry or a later one.
+    /// Returns a time by which the entry at `index` had been applied: the earliest response to a call that produced
+    /// this entry or a later one.
     pub(super) fn upper_bound(&self, index: u64) -> Option<Moment> {
         let position = self.0.partition_point(|(other, _)| *other < index);
         Some(self.0.get(position)?.1)
@@ -75,7 +76,8 @@ impl EarliestApplyTimes {
         Self(times.collect())
     }
 
-    /// Returns the latest send time of a call that produced this entry or an earlier one.
+    /// Returns a time before which the entry at `index` cannot have been applied: the latest send of a call that
+    /// produced this entry or an earlier one.
     pub(super) fn lower_bound(&self, index: u64) -> Option<Moment> {
         let position = self.0.partition_point(|(other, _)| *other <= index);
         Some(self.0.get(position.checked_sub(1)?)?.1)

@@ -49,9 +49,9 @@ impl<'a> TokenHistory<'a> {
         self.acquires.first().copied()
     }
 
-    /// Returns the earliest call that may have performed the release that `release` reported. A call without a response
-    /// is retried, and if the leader changes in between, the retry reports the effect of the first call or of another
-    /// client's force-release.
+    /// Returns the earliest call that may have ended the grant, given that `release` reported success. A call without a
+    /// response is retried. If the leader changes in between, the retry may report success for the effect of the first
+    /// call, or of another client's force-release.
     pub(super) fn earliest_possible_release(&self, release: &'a Record) -> &'a Record {
         let same = |other: &&&'a Record| {
             discriminant(&other.call) == discriminant(&release.call)
@@ -93,7 +93,7 @@ pub(super) struct AppliedCommand<'a> {
 }
 
 impl AppliedCommand<'_> {
-    /// Returns the entry index and the ordinal.
+    /// Returns the entry's log index and the command's position within the entry.
     pub(super) fn log_position(&self) -> (u64, usize) {
         (self.entry.index, self.index_in_entry)
     }
@@ -161,7 +161,7 @@ impl<'a> Facts<'a> {
         acquires.filter_map(|record| Some((record.granted_request()?, record.as_grant()?.1, *record)))
     }
 
-    /// Returns, per request, the time by which its wait or grant had definitely ended because its cancel had completed.
+    /// Returns when each request's cancel completed. The request's wait or grant had definitely ended by then.
     pub(super) fn cancel_times(&self) -> BTreeMap<RequestId, Moment> {
         let cancel_time = |record: &Record| match (&record.call, &record.response) {
             (Call::Cancel(request), Response::Cancelled) => Some((*request, record.completed_at?)),
@@ -170,7 +170,8 @@ impl<'a> Facts<'a> {
         self.records.iter().filter_map(cancel_time).collect()
     }
 
-    /// Returns false only if the replayed log shows that the grant expired or never ended.
+    /// Returns whether a command may have ended the grant. This is false only if the replayed log shows that the grant
+    /// expired or never ended.
     pub(super) fn may_have_ended_by_command(&self, token: u64) -> bool {
         self.replay.as_ref().and_then(|replay| replay.grant(token)).is_none_or(|grant| grant.was_ended_by_command())
     }

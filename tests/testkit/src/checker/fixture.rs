@@ -1,4 +1,4 @@
-//! Builds histories and logs by hand for the checker's tests.
+//! Builds synthetic histories and logs for the checker's tests.
 
 use leasehold_state_machine::{
     Attempt, BootstrapCluster, CancelAcquire, CloseLease, CloseLeaseOutcome, ClusterId, Command, FencingToken,
@@ -178,7 +178,7 @@ impl Fixture {
         self.log_entry_as(None, now, operation, outcome)
     }
 
-    /// Like `entry`, but with the principal that submitted the command.
+    /// Like `log_entry`, but with the principal that submitted the command.
     pub(super) fn log_entry_as(self, by: Option<Principal>, now: u64, operation: Operation, outcome: Outcome) -> Self {
         let index = self.entries.len() as u64 + 1;
         let commands = vec![Command { principal: by.map(|by| by.to_text()), not_after: None, operation }];

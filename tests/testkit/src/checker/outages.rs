@@ -24,7 +24,8 @@ impl<'a> Outages<'a> {
         Self { running_max_ends: latest.collect(), faults }
     }
 
-    /// Returns the total duration of faults between two times, or `None` if an overlapping fault never ended.
+    /// Sums the time that each fault was active between `from` and `until`. Returns `None` if a fault in that range
+    /// never ended.
     pub(super) fn duration_between(&self, from: Moment, until: Moment) -> Option<Duration> {
         let begun = self.faults.partition_point(|fault| fault.begin <= until);
         let overlapping =

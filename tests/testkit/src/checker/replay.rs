@@ -20,7 +20,8 @@ pub(super) struct Replay {
     pub(super) match_count: usize,
     /// Every grant ever made, by token.
     pub(super) grants: BTreeMap<u64, ReplayedGrant>,
-    /// Log index at which each wait ended without a grant, or `None` if it is still queued at the end of the log.
+    /// For each request that was queued but not granted, the log index at which its wait ended, or `None` if it is
+    /// still queued at the end of the log.
     wait_end_indexes: BTreeMap<RequestId, Option<u64>>,
     /// Every wait that ended without a grant, with the log index at which it ended.
     ended_waits: BTreeSet<(RequestId, u64)>,
@@ -33,7 +34,7 @@ pub(super) struct ReplayedGrant {
     pub(super) lock: String,
     pub(super) mode: Mode,
     pub(super) request: RequestId,
-    /// The request's latest attempt at the time of the grant.
+    /// The request's latest attempt number at the time of the grant.
     pub(super) attempt: Attempt,
     /// Log index of the entry that made the grant.
     pub(super) index: u64,
@@ -53,9 +54,10 @@ pub(super) struct GrantEnd {
 /// The point at which a request stopped affecting its locks.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequestEnd {
-    /// Log index from which the request neither waits nor holds, or `None` if it still does at the end of the log.
+    /// Log index at which the request's last wait or grant ended, or `None` if one is still active at the end of the
+    /// log.
     pub(super) index: Option<u64>,
-    /// Whether a grant expired or was force-released, which starts its lock delay if it has one.
+    /// Whether one of the request's grants expired or was force-released, which starts the grant's lock delay, if any.
     pub(super) may_start_lock_delay: bool,
 }
 
@@ -163,7 +165,8 @@ impl Replay {
         ends
     }
 
-    /// Returns pairs of an expired grant and a conflicting grant that was made in the same entry.
+    /// Returns each expired grant paired with a conflicting grant of the same lock, if that grant was made by the log
+    /// entry that expired the first.
     pub(super) fn expired_and_next_grants(&self) -> Vec<(&ReplayedGrant, &ReplayedGrant)> {
         let mut expired: BTreeMap<(&str, u64), Vec<&ReplayedGrant>> = BTreeMap::new();
         for grant in self.grants.values() {

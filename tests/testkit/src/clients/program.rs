@@ -12,7 +12,7 @@ use crate::clock::Moment;
 
 /// Maximum number of stdout lines. A program that prints more fails.
 const STDOUT_LINES_MAX: usize = 200_000;
-/// Only this many leading bytes of stderr are kept.
+/// Maximum number of stderr bytes kept. The excess is discarded.
 const STDERR_BYTES_MAX: u64 = 64 << 10;
 /// Number of stdout lines included in an error.
 const TAIL_LINES: usize = 15;

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 const REPLY_BYTES_MAX: usize = 8 << 20;
 /// Maximum nesting depth of a reply.
 const NESTING_DEPTH_MAX: usize = 32;
-/// Longer than the time for which a node holds a request while there is no leader.
+/// Timeout for one reply. Exceeds the time that a node waits for a leader before it fails a request.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection to Redis or a Redis-compatible server.

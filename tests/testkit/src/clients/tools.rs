@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
 
-/// The variable that lists the tools that must be installed.
+/// Name of the environment variable that lists the tools that must be installed.
 pub const REQUIRED_TOOLS_ENV_VAR: &str = "LEASEHOLD_CLIENTS_REQUIRED";
 
 /// An interpreter or compiled program, with the environment that it needs.

@@ -48,7 +48,7 @@ pub struct ClusterOptions {
     pub redis: bool,
     /// Whether the nodes run the binary built with failpoints; see [`Node::failpoints`].
     pub failpoints: bool,
-    /// If set, each node gets its own disk of this size; see [`crate::disk`].
+    /// If set, each node gets its own disk of this many bytes; see [`crate::disk`].
     pub disk_bytes: Option<u64>,
     /// If set, connections are encrypted with the secret in this file.
     pub secret_file: Option<PathBuf>,
@@ -282,7 +282,7 @@ impl Cluster {
         Some(applied)
     }
 
-    /// Waits until all running nodes report the same leader and applied index.
+    /// Waits until all running nodes report the same leader and applied index. Returns the leader's id.
     ///
     /// Nodes are polled in turn, so under load they may never report the same index. After a tenth of the timeout, it
     /// is therefore enough for all nodes to have reached the highest index seen at the start.
@@ -398,7 +398,7 @@ impl Cluster {
         }
     }
 
-    /// Shuts down all nodes gracefully and reads their Raft logs, except that of `excluded`.
+    /// Shuts down all nodes gracefully and reads the Raft log of every node except `excluded`.
     pub fn stop_and_dump_logs(&mut self, excluded: Option<u64>) -> Result<Vec<NodeLog>> {
         for node in self.nodes.values_mut() {
             node.resume();

@@ -7,7 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, bail};
 use rand::Rng;
 
-/// Below Linux's ephemeral port range, so that an outgoing connection cannot take a node's port while the node is down.
+/// Ports to allocate from. They are below Linux's ephemeral range, so that an outgoing connection cannot take a node's
+/// port while the node is down.
 const PORT_RANGE: std::ops::Range<u16> = 12_000..32_000;
 const BIND_ATTEMPTS_MAX: usize = 1_000;
 

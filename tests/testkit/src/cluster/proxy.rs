@@ -22,7 +22,7 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 pub struct Proxy {
     address: SocketAddr,
     cut: watch::Sender<bool>,
-    /// Each open connection holds a receiver and closes at the next notification.
+    /// Signals all open connections to close. Each connection holds a receiver.
     disconnect: watch::Sender<()>,
     accept_task: JoinHandle<()>,
 }
@@ -70,7 +70,8 @@ impl Proxy {
         self.cut.send_replace(false);
     }
 
-    /// Closes all open connections at both ends, and discards the bytes in flight. Returns how many there were.
+    /// Closes all open connections at both ends and discards the bytes in flight. Returns the number of connections
+    /// closed.
     #[must_use]
     pub fn disconnect(&self) -> usize {
         let open = self.disconnect.receiver_count();

@@ -22,7 +22,7 @@ use anyhow::{Context, Result, ensure};
 use crate::clock::Moment;
 use tools::run_tool;
 
-/// Several times the space that a test needs for its log, checkpoint and snapshots.
+/// Default disk size: several times the space that a test needs for its log, checkpoint and snapshots.
 pub const DISK_BYTES_DEFAULT: u64 = 192 << 20;
 /// Name of the file with which [`Disk::fill`] consumes space.
 const FILLER_FILE: &str = "filling";
@@ -33,8 +33,8 @@ const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 /// by then.
 #[derive(Debug)]
 pub struct Disk {
-    /// Contains the image and the mount point. The name includes this process's pid, so that a later process can detect
-    /// leftovers.
+    /// The directory that contains the image and the mount point. Its name includes this process's pid, so that a later
+    /// process can detect leftovers.
     dir: PathBuf,
     is_mounted: bool,
 }

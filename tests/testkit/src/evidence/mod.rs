@@ -1,5 +1,5 @@
-//! Correctness tests that are too slow to run on every commit. Each of the [`long_tiers`] is divided into [`Slice`]s of
-//! a few minutes.
+//! Correctness tests that are too slow to run on every commit. They are grouped by kind into tiers ([`long_tiers`]),
+//! and each tier is divided into [`Slice`]s that take a few minutes each.
 //!
 //! CI runs one slice per commit ([`slice_for_commit`]). The `evidence` program runs all slices or a named subset. It
 //! stores the results for the current sources in [`SliceResults`], so that it can resume where it stopped.

@@ -1,5 +1,5 @@
-//! Defines the long tiers and their slices. A slice that runs in CI should take about a minute on two cores, or longer
-//! if it needs its own build.
+//! Defines the tiers (kinds of long-running test) and divides each into slices that can run separately. A slice that
+//! runs in CI should take about a minute on two cores, or longer if it needs its own build.
 
 use anyhow::Result;
 use leasehold_model_check::scenarios::{ScenarioSize, all_scenarios};
@@ -11,7 +11,7 @@ use crate::seeded::load_patches;
 pub struct LongTier {
     /// The name used on the command line.
     pub name: &'static str,
-    /// CI rotates through these, one per commit.
+    /// The separately runnable parts of the tier. CI rotates through them, one per commit.
     pub slices: Vec<Slice>,
 }
 
@@ -20,7 +20,7 @@ pub struct LongTier {
 pub struct Slice {
     /// The name in the form `tier/slice`.
     pub name: String,
-    /// Run in order until one fails.
+    /// The commands, which run in order until one fails.
     pub steps: Vec<SliceStep>,
     /// Whether the slice is part of the CI rotation. Other slices need too much time or memory for CI.
     pub runs_in_ci: bool,
@@ -40,7 +40,7 @@ pub enum SliceStep {
 /// Total number of simulation seeds. Each seed is run twice, and the two runs are compared.
 const SIM_SEED_COUNT: u64 = 2000;
 const SEEDS_PER_SLICE: u64 = 10;
-/// Number of slices of short chaos runs.
+/// Number of slices into which the short chaos runs are divided.
 const CHAOS_SLICES: u64 = 100;
 const CHAOS_RUNS_PER_SLICE: u64 = 4;
 const PATCHES_PER_SLICE: usize = 2;
@@ -79,7 +79,8 @@ fn new_slice(tier: &str, name: &str, steps: Vec<SliceStep>) -> Slice {
     Slice { name: format!("{tier}/{name}"), steps, runs_in_ci: true }
 }
 
-/// Builds with `--workspace`, like the tests, so that the compiled dependencies are shared.
+/// Returns a step that builds `programs`. It passes `--workspace`, as the tests do, so that the compiled dependencies
+/// are shared.
 fn build_step(programs: &str) -> SliceStep {
     SliceStep::Cargo(split_args(&format!("build --locked --workspace {programs}")))
 }

@@ -1,4 +1,5 @@
-//! Stores slice results in a file. They remain valid until the sources change.
+//! Stores the result of each slice (part of a long-running test) in a file. Results remain valid until the sources
+//! change.
 
 use std::collections::BTreeMap;
 use std::fs;

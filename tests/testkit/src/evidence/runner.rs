@@ -1,4 +1,4 @@
-//! Runs one slice and writes its output to a file.
+//! Runs one slice of a long-running test and writes its output to a file.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -10,7 +10,7 @@ use tokio::process::Command;
 use super::{Slice, SliceOutcome, SliceStep};
 use crate::child::{cargo_command, run_with_timeout};
 
-/// A step that takes longer is considered hung.
+/// Time after which a step is considered hung.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Runs the steps in order until one fails, writing their output to `log`. `bin_dir` is cargo's output directory for

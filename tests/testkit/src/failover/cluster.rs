@@ -1,4 +1,4 @@
-//! A three-node cluster of any target, on loopback.
+//! A three-node cluster of the system under test (Leasehold or etcd), on loopback.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub struct TargetCluster {
 }
 
 impl TargetCluster {
-    /// Starts the nodes with `timing`, or with the target's default timing, and waits until all have joined.
+    /// Starts the nodes with `election_timing`, or with the target's default timing, and waits until all have joined.
     pub async fn start(target: Arc<dyn Target>, election_timing: Option<ElectionTiming>) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("leasehold-failover-").tempdir()?;
         let specs = node_specs(dir.path(), &ChaosNetwork::loopback(), false, &[])?;

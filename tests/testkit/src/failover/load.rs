@@ -15,7 +15,7 @@ use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 
 /// Delay between a client's cycles, which leaves CPU time for the nodes.
 const THINK_TIME: Duration = Duration::from_millis(5);
-/// Longer than any measured gap.
+/// Lease TTL. Longer than any measured gap between grants.
 const TTL: Duration = Duration::from_secs(10);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -13,7 +13,7 @@ const CAMPAIGN_MESSAGES: [&str; 2] = ["the leader's process has exited", "trigge
 /// Logged when a node learns of a new leader.
 const LEADER_CHANGED_MESSAGE: &str = "leader changed";
 const MICROS_PER_DAY: u64 = 24 * 3600 * 1_000_000;
-/// Log lines outside this window belong to an earlier failover.
+/// Maximum duration of a failover. Log lines outside this window belong to an earlier failover.
 const FAILOVER_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// Durations measured from the failure of the leader.

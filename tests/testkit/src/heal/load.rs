@@ -15,7 +15,7 @@ use crate::failover::TargetCluster;
 
 /// Delay between a client's cycles, which leaves CPU time for the nodes.
 const THINK_TIME: Duration = Duration::from_millis(5);
-/// Longer than any expected outage.
+/// Lease TTL. Longer than any expected outage.
 const TTL: Duration = Duration::from_secs(30);
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
 

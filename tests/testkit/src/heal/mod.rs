@@ -14,7 +14,7 @@ use crate::clock::Moment;
 use crate::failover::TargetCluster;
 use load::{CallStats, HealLoad};
 
-/// Leasehold's limit on locks per request. etcd allows more.
+/// Number of locks acquired per preload request. This is Leasehold's limit; etcd allows more.
 const LOCKS_PER_REQUEST: usize = 64;
 const PRELOAD_CONCURRENCY: usize = 16;
 

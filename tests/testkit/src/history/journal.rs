@@ -18,9 +18,9 @@ const FRAME_REQUEST: u8 = 1;
 const FRAME_RESPONSE: u8 = 2;
 const FRAME_RECORD: u8 = 3;
 const FRAME_ABANDONED: u8 = 4;
-/// Kind, worker, sequence number and timestamp.
+/// Size of a frame header: kind, worker, sequence number and timestamp.
 const HEADER_BYTES: usize = 1 + 4 + 8 + 8;
-/// A frame with a larger length field is corrupt.
+/// Maximum size of a frame body. A frame with a larger length field is corrupt.
 const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// An append-only history file. Cheap to clone. A failed write panics, because an incomplete history is useless.

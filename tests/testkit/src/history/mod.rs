@@ -32,7 +32,7 @@ enum HistoryLine {
 }
 
 impl History {
-    /// Counts the records of each coverage kind. A kind with a count of 0 was not tested.
+    /// Counts the records of each of the `COVERAGE_KINDS`. A kind with a count of 0 was not tested.
     #[must_use]
     pub fn counts_by_kind(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::from(COVERAGE_KINDS.map(|kind| (kind, 0)));

@@ -54,7 +54,8 @@ impl Record {
         self.as_grant()?.0.request
     }
 
-    /// Returns the record of a client that assumed at `moment` that it held a lock in the default namespace.
+    /// Returns a `Call::AssumeHeld` record: at `moment`, the client assumed that it held the lock `name` in the default
+    /// namespace.
     pub(crate) fn assumed_held(worker: u32, name: &str, token: u64, moment: Moment) -> Self {
         let (lock, call, response) = (format!("default/{name}").into(), Call::AssumeHeld { token }, Response::Held);
         Self { worker, lock, invoked_at: moment, first_sent_at: None, completed_at: Some(moment), call, response }
@@ -81,7 +82,7 @@ pub const COVERAGE_KINDS: [&str; 15] = [
 ];
 
 impl Record {
-    /// Returns the coverage kinds that this record counts toward.
+    /// Returns the `COVERAGE_KINDS` that this record counts toward.
     pub(super) fn coverage_kinds(&self) -> Vec<&'static str> {
         match (&self.call, &self.response) {
             (Call::Acquire(acquire), Response::Granted { .. }) => acquire.coverage_kinds(),
@@ -132,19 +133,19 @@ pub enum Call {
     SetValue {
         /// The fencing token of the grant.
         token: u64,
-        /// The version to replace.
+        /// The version that the current value is expected to have.
         version: u64,
     },
     /// Cancel an acquire, or undo its grant. A granted conversion is not undone.
     Cancel(RequestId),
     /// Read the lock's holders.
     Get,
-    /// Not a separate call: records how long the client waited on one send of a blocking acquire. `completed_at` is
-    /// when the response arrived or the client stopped waiting.
+    /// Not a separate call: records how long the client waited after sending one attempt of a blocking acquire.
+    /// `completed_at` is when the response arrived or the client stopped waiting.
     Wait {
         /// The id of the acquire.
         request: RequestId,
-        /// The attempt number of this send.
+        /// The attempt number.
         attempt: Attempt,
     },
     /// Not a call: at this time, the client's guard reported from local state that it held the lock.
@@ -213,9 +214,9 @@ pub enum Response {
         token: u64,
         /// The lease id.
         lease: Arc<str>,
-        /// The reported TTL, measured from the first send. 0 if `needs_confirmation` is set.
+        /// The reported TTL, measured from when the request was first sent. 0 if `needs_confirmation` is set.
         left_ms: u64,
-        /// Whether the grant followed a wait, in which case the TTL cannot be measured from the send.
+        /// Whether the grant followed a wait. The TTL then cannot be measured from when the request was sent.
         needs_confirmation: bool,
     },
     /// A try-lock was denied.
@@ -224,7 +225,7 @@ pub enum Response {
     Deadlock,
     /// The session is open.
     Opened {
-        /// The remaining TTL, measured from the send.
+        /// The remaining TTL, measured from when the request was sent.
         left_ms: u64,
     },
     /// True if this call closed the lease or session, false if it did not exist.
@@ -243,7 +244,7 @@ pub enum Response {
     },
     /// The lease was renewed.
     Renewed {
-        /// The remaining TTL, measured from the send.
+        /// The remaining TTL, measured from when the request was sent.
         left_ms: u64,
     },
     /// The lease has ended.

@@ -28,21 +28,24 @@ impl ChildOutput {
 }
 
 impl ScratchWorkspace {
-    /// Runs cargo with the features of the whole product, so that all tiers share one build of each dependency.
+    /// Runs cargo with the dependency features of a workspace build, so that all test tiers share one build of each
+    /// dependency.
     pub(super) async fn run_cargo(&self, args: &[&str], log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
         let mut command = Command::from(child::cargo_command());
         command.args(&args[..1]).args(["-p", FEATURE_UNIFIER_PACKAGE]).args(&args[1..]);
         self.run(command, log_dir, limit).await
     }
 
-    /// Runs the most recently built simulation binary directly. `cargo run` accepts only one package and would rebuild it.
+    /// Runs the most recently built simulation binary directly. `cargo run` cannot also select
+    /// `FEATURE_UNIFIER_PACKAGE`, so it would rebuild the binary with different features.
     pub(super) async fn run_simulation(&self, args: &[&str], log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
         let mut command = Command::new(self.target_dir().join("debug/sim"));
         command.args(args);
         self.run(command, log_dir, limit).await
     }
 
-    /// Redirects the output to files in `log_dir`, because a test may print more than a pipe can buffer.
+    /// Runs `command` with its output redirected to files in `log_dir`, because a test may print more than a pipe can
+    /// buffer.
     async fn run(&self, mut command: Command, log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
         let (stdout, stderr) = (log_dir.join("stdout"), log_dir.join("stderr"));
         command

@@ -26,7 +26,7 @@ pub struct Patch {
     pub impact: String,
     /// The bug must be caught by this tier or an earlier one.
     pub tier: &'static Tier,
-    /// Tests to run before all others.
+    /// The tests expected to catch the bug. They run before all others.
     pub caught_by: Option<CatchingTests>,
     /// When `caught_by` was last confirmed to catch the bug.
     pub last_caught: Option<String>,

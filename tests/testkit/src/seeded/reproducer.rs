@@ -10,7 +10,8 @@ use super::report::{markdown_table, terminal_table};
 use super::{Patch, ScratchWorkspace, TestSelector, Tier, TierRunner};
 use crate::sim::SimFault;
 
-/// Number of seeds that CI runs. A bug that a simulation fault is meant to expose must be found within them.
+/// Number of simulation seeds that CI runs. If a simulation fault is meant to expose a bug, one of these seeds must
+/// find it.
 const SEED_COUNT: &str = "200";
 const FIRST_SEED: &str = "1";
 const SIM_STEPS: &str = "10000";
@@ -22,7 +23,7 @@ const PROBLEM_CHARS_MAX: usize = 60;
 pub struct Reproducer {
     /// The fault that is meant to expose the bug.
     pub fault: SimFault,
-    /// The first CI seed that found the bug.
+    /// The first of the seeds that CI runs to have exposed the bug.
     pub seed: u64,
 }
 

@@ -10,7 +10,7 @@ use super::{CatchingTests, Patch, ScratchWorkspace, TestSelector, Tier};
 use crate::clock::Moment;
 use crate::cluster::last_lines;
 
-/// A build that takes longer is considered hung.
+/// Time after which a build is considered hung.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Maximum number of failed test names shown in a report.
 const LISTED_TESTS_MAX: usize = 3;

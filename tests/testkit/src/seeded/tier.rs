@@ -14,7 +14,7 @@ pub struct Tier {
     /// Arguments of an additional cargo command that builds a binary for the tier. Empty if none is needed.
     extra_build_args: &'static [&'static str],
     kind: TierKind,
-    /// A run that takes longer is considered hung. About ten times the normal duration on two cores.
+    /// Time after which a run is considered hung. About ten times the normal duration on two cores.
     pub timeout: Duration,
 }
 
@@ -27,12 +27,12 @@ enum TierKind {
 }
 
 const SECONDS_PER_MINUTE: u64 = 60;
-/// Excludes doctests.
+/// Cargo arguments that select unit and integration tests, but not doctests.
 const LIB_AND_TEST_TARGETS: &[&str] = &["--lib", "--tests"];
 /// Number of simulation seeds. Each seed is an independent run, so more seeds find more bugs.
 const SIM_SEED_COUNT: &str = "20";
 const SIM_STEPS: &str = "10000";
-/// Fixed, so that a bug that was caught once is caught again.
+/// The first simulation seed. It is fixed, so that a bug that was caught once is caught again.
 const FIRST_SEED: &str = "1";
 
 /// All tiers, cheapest first.

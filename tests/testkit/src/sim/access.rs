@@ -26,7 +26,7 @@ use crate::access_changes::{change_access_with_retry, grant_access_change};
 
 /// Delay between changes, in ms.
 const CHANGE_INTERVAL_MS: Range<u64> = 50..1_200;
-/// How long the revocation probe uses a token before and after it is invalidated.
+/// How long the revocation probe keeps sending requests with a token, both before and after the token is invalidated.
 const REVOCATION_PROBE_MARGIN: Duration = Duration::from_millis(300);
 
 pub(super) const HOST_NAME: &str = "admin";

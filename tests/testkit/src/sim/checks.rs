@@ -16,14 +16,15 @@ use crate::checker::{CheckerInput, Recovery, TimingBounds, check, check_progress
 use crate::dump::NodeLog;
 use crate::history::History;
 
-/// A fault covers the lock phases that occur within this many ms of its start.
+/// For coverage, a fault counts as hitting every lock phase that occurs within this many ms after the fault starts.
 const COVERAGE_WINDOW_MS: u64 = 20;
-/// Maximum delay of a grant notification in runs with membership changes, in ms. Most clients wait longer than this.
+/// Maximum delay before a waiter is notified of its grant, in runs with membership changes. Most clients wait longer
+/// than this.
 const JOINING_NOTIFICATION_SLACK_MS: u64 = 4_000;
-/// One round trip to commit an expiry, and one for it to reach the waiter's node.
+/// Round trips needed to notify a waiter: one to commit an expiry, and one for the commit to reach the waiter's node.
 const ROUND_TRIPS_PER_NOTIFICATION: u64 = 2;
-/// Covers replicating the last entries, the transfer or pre-vote, the vote, and committing the new leader's first entry
-/// (RULES.md, M40).
+/// Round trips needed for a leader change: replicating the last entries, the transfer or pre-vote, the vote, and
+/// committing the new leader's first entry (RULES.md, M40).
 const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
 /// Fencing tokens are based on the Unix time in seconds multiplied by this factor (RULES.md, M58).
 const TOKENS_PER_SECOND: u64 = 1 << 20;
@@ -58,7 +59,8 @@ impl SimRun<'_> {
         Ok((history, logs))
     }
 
-    /// Returns the lock phases that each fault hit. The history lists faults in the same order as `injected_faults`.
+    /// Returns a pair for each fault and each lock phase during which it struck. The history lists faults in the same
+    /// order as `injected_faults`.
     pub(super) fn coverage_cells(&self, history: &History) -> Vec<(InjectedFault, Phase)> {
         let phases = PhaseTimeline::from_records(&history.records);
         let mut cells = Vec::new();
@@ -105,8 +107,9 @@ impl SimRun<'_> {
         }
     }
 
-    /// Checks that a single skewed clock does not advance fencing tokens (RULES.md, M100). This requires three clock
-    /// readings, which a node may lack after a restart.
+    /// Checks that one node's skewed wall clock does not push fencing tokens ahead of real time (RULES.md, M100). The
+    /// guarantee needs readings of three nodes' clocks, which a node may lack after a restart, so runs with restarts or
+    /// membership changes are skipped.
     pub(super) fn check_skewed_clock(&self) {
         let Some(skewed) = self.env.skewed_clock else { return };
         let changes = self.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default();

@@ -31,7 +31,8 @@ pub(super) fn unix_time() -> Duration {
     START_UNIX_TIME + elapsed()
 }
 
-/// Sets the true time, at the start of a simulation or after a step in which no host may have read it.
+/// Sets the true time. Called at the start of a simulation and after a step, because the cached time is otherwise
+/// updated only when a host reads it.
 pub(super) fn set_elapsed(now: Duration) {
     LAST_ELAPSED.set(now);
 }

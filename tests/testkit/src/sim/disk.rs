@@ -17,7 +17,7 @@ use leasehold_state_machine::storage::{Checkpoint, CheckpointError, RowBatch, Ro
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// How often a sync checks whether its disk is still paused.
+/// Interval at which a pending sync checks whether its disk is still paused.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The latency and durability of a disk.
@@ -109,7 +109,7 @@ impl DiskContents {
     }
 }
 
-/// A batch of row writes and deletes.
+/// A batch of row changes, as key and new value. `None` deletes the row.
 type RowChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 struct DiskState {

@@ -32,11 +32,13 @@ use crate::workload::{WireRecorder, WorkloadOptions};
 /// Number of nodes that bootstrap the cluster.
 pub(super) const INITIAL_NODES: u64 = 3;
 const STEP_DURATION: Duration = Duration::from_millis(1);
-/// Large enough that no stream fills up, because turmoil applies no backpressure.
+/// Buffer capacity of a simulated TCP stream. Large enough that no stream fills up, because turmoil applies no
+/// backpressure.
 const TCP_CAPACITY: usize = 1 << 20;
 /// Upper bound (exclusive) on the message latency without faults, in ms.
 const LATENCY_MS_MAX: u64 = 12;
-/// Range of the number of contended locks. With few locks clients mostly wait, and with many they mostly hold.
+/// Range of the number of locks that clients compete for. With few locks, clients spend most of their time waiting;
+/// with many, holding locks.
 const LOCK_COUNT_RANGE: RangeInclusive<u32> = 3..=10;
 
 /// The simulation's state for one node.
@@ -64,7 +66,7 @@ pub(super) struct SimEnv<'a> {
     pub(super) removed_nodes: BTreeMap<u64, SimNode>,
     /// The disk contents that each node lost when it was last wiped.
     wiped_disks: BTreeMap<u64, DiskContents>,
-    /// Older disk contents for the rollback scenario.
+    /// Saved disk contents by node, which the rollback scenario later restores.
     disk_backups: BTreeMap<u64, DiskContents>,
     pub(super) clients: BTreeMap<u32, SimClient>,
     pub(super) wire_recorders: Vec<Arc<WireRecorder>>,
@@ -259,7 +261,7 @@ impl SimEnv<'_> {
         client_options(random_clock(self.options.clock_ppm, random))
     }
 
-    /// Returns the members whose wiped data can be swapped back in.
+    /// Returns the members that were wiped earlier and whose old data can be swapped back in.
     pub(super) fn nodes_with_wiped_data(&self) -> Vec<u64> {
         self.wiped_disks.keys().copied().filter(|id| self.nodes.contains_key(id)).collect()
     }

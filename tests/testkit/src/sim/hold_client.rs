@@ -27,7 +27,7 @@ pub(super) const HOST_NAME: &str = "holder";
 
 const HOUR_MS: u64 = 3_600_000;
 const TTLS_MS: [u64; 3] = [300, 3_000, HOUR_MS];
-/// The longest time for which a queue position is guaranteed.
+/// The longest time for which a waiter is guaranteed to keep its queue position.
 const QUEUE_POSITION_TTL_MS_MAX: u64 = 30_000;
 /// After this long, the cluster no longer has a record of an ended hold.
 const ENDED_HOLD_RETENTION_MS: u64 = 65_000;
@@ -100,7 +100,8 @@ impl HoldClient {
         self.end_hold(&newest).await;
     }
 
-    /// Returns the requests of a hold in arrival order, and the request with the highest `send`.
+    /// Returns the requests of one hold, shuffled and with duplicates, in the order in which to send them. Also returns
+    /// the newest request: the one with the highest sequence number (`send`).
     fn random_requests(&mut self, lock: &str) -> (Vec<v1::HoldRequest>, v1::HoldRequest) {
         let hold = self.new_hold_request(lock, 0);
         let count = self.random.random_range(2..=4);

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::clock;
 
-/// Violations beyond this number appear only in the trace.
+/// Maximum number of violations listed. Further ones appear only in the trace.
 const VIOLATIONS_MAX: usize = 20;
 
 #[derive(Default)]

@@ -23,7 +23,7 @@ pub(super) enum OperatorCommand {
     TransferLeadership(Option<u64>),
 }
 
-/// Executes one command at a time, and holds it until it has completed. Cheap to clone.
+/// Executes one command at a time. The command stays in the shared slot until it has completed. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Operator(Arc<Mutex<Option<OperatorCommand>>>);
 

@@ -24,7 +24,7 @@ const HOST_NAME: &str = "auditor";
 const GRANTS_PER_PHASE: std::ops::Range<u64> = 1..30;
 /// How many steps the majority runs before the remaining nodes are started.
 const MAJORITY_ONLY_STEPS: std::ops::Range<u64> = 1..8_000;
-/// How long a rollback takes. This exceeds the error of the clocks.
+/// How many steps a node stays down for a rollback. This exceeds the error of the nodes' wall clocks.
 const DOWNTIME_STEPS: std::ops::Range<u64> = 100..3_000;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 

@@ -38,8 +38,8 @@ const FAULT_INTERVAL_STEPS: std::ops::Range<u64> = 300..2_500;
 const SLOW_NETWORK_LATENCY_MS_MAX: u64 = 200;
 /// Multiplier for the sync latency of a slow disk.
 const SLOW_DISK_FACTOR: std::ops::Range<u32> = 10..100;
-/// In half of all crashes, the affected disks become slow this many steps beforehand. With syncs of a few ms, a crash
-/// would otherwise rarely find unsynced data.
+/// Number of steps before a crash at which the affected disks become slow, in half of all crashes. With syncs of a few
+/// ms, a crash would otherwise rarely find unsynced data.
 const SLOW_DISK_BEFORE_CRASH_STEPS: std::ops::Range<u64> = 20..600;
 
 /// The parameters of a simulation.
@@ -79,7 +79,8 @@ impl SimOptions {
         self.seed.is_multiple_of(3)
     }
 
-    /// Half of the server's `drift-max`, so that no two clocks drift apart faster than that limit.
+    /// Default for `clock_ppm`: half of the server's `drift-max`, so that no two clocks drift apart faster than that
+    /// limit.
     pub const CLOCK_PPM_DEFAULT: u32 = 500;
 
     /// Creates options with the default clients, clocks and disks.
@@ -190,7 +191,7 @@ pub(super) struct SimRun<'a> {
     pub(super) env: SimEnv<'a>,
     random: StdRng,
     pub(super) step: u64,
-    /// Longer with distant sites, because a rejoining node needs dozens of round trips.
+    /// Time limit for recovery. It is longer with distant sites, because a rejoining node needs dozens of round trips.
     pub(super) heal_timeout: Duration,
     mean_fault_interval: u64,
     next_fault_step: u64,
@@ -259,7 +260,8 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     })
 }
 
-/// Creates the directory in memory if possible, because syncing a real disk would dominate the run time.
+/// Creates the run's temporary directory, in memory if possible, because syncing a real disk would dominate the run
+/// time.
 fn temp_dir() -> Result<tempfile::TempDir> {
     let memory = Path::new("/dev/shm");
     let mut builder = tempfile::Builder::new();

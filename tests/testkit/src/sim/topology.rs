@@ -13,9 +13,9 @@ use super::host::node_name;
 
 /// The longest round trip that default settings support.
 const ROUND_TRIP_MS_MAX: u64 = 300;
-/// The largest extra delay of a message, in percent of its base delay. Most messages get a fifth of it.
+/// Range of the maximum jitter, in percent of a message's base delay. A typical message gets a fifth of the maximum.
 const JITTER_PERCENT: Range<u32> = 0..50;
-/// Keeps these random choices independent of all others.
+/// Mixed into the seed so that the topology is independent of the run's other random choices.
 const SEED_SALT: u64 = 0x5173_5173_5173_5173;
 
 /// The placement of nodes at sites. Clients are close to every node.
@@ -49,8 +49,8 @@ impl Topology {
         u64::try_from(self.round_trip.as_millis()).unwrap_or(u64::MAX) * u64::from(100 + self.jitter_percent) / 100
     }
 
-    /// Scales a number of steps by up to 2 at the longest round-trip time. Otherwise most faults would hit a multi-site
-    /// cluster before it has bootstrapped or recovered.
+    /// Scales a number of steps by a factor that grows with the round-trip time, up to 2. Otherwise most faults would
+    /// hit a multi-site cluster before it has bootstrapped or recovered.
     pub(super) fn scale_steps(&self, steps: u64) -> u64 {
         steps + steps * u64::try_from(self.round_trip.as_millis()).unwrap_or(0) / ROUND_TRIP_MS_MAX
     }

@@ -1,4 +1,4 @@
-//! Combines all sends of one acquire into a single outcome.
+//! Combines all sends of one acquire (the first request, retries and duplicates) into a single outcome.
 
 use std::sync::Arc;
 
@@ -117,8 +117,9 @@ fn combine_outcomes(mut outcomes: Vec<SendOutcome>) -> (Option<Moment>, Response
     combined.unwrap_or((None, Response::Unknown))
 }
 
-/// Returns the outcome of an attempt that was sent more than once. A denial without a log entry is not recorded, so a
-/// duplicate may still be granted. If any duplicate got no response, the outcome is therefore unknown.
+/// Returns the outcome of an attempt that was sent more than once. The cluster keeps no record of a denial that did not
+/// go through the log, so it may still grant a duplicate. If any duplicate got no response, the outcome is therefore
+/// unknown.
 fn combine_duplicates(duplicates: &[SendOutcome]) -> &SendOutcome {
     let weight = |outcome: &&SendOutcome| match outcome.response {
         Response::Failed { .. } => (0, outcome.completed_at),
@@ -143,7 +144,7 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
                 left_ms: granted.ttl_ms,
                 needs_confirmation: granted.confirm,
             },
-            // The response to a duplicate, sent after this lock of the request had been released.
+            // This is the response to a duplicate request, and this lock had already been released by then.
             None => Response::Ended { reason: "no longer among the grants".into() },
         },
         AcquireResult::Held(_) => Response::Held,

@@ -57,7 +57,8 @@ pub struct WorkloadOptions {
     /// The seed for all random choices.
     pub seed: u64,
     /// Whether raw gRPC clients resend identical requests, including the attempt number. Below format level 3 the log
-    /// cannot distinguish such duplicates, so dropping one makes its node cancel the grant that another one delivered.
+    /// cannot distinguish such duplicates: if the client drops one, the node that was serving it cancels the grant that
+    /// the client received through another.
     pub sends_duplicates: bool,
     /// The resources that clients update while they hold an exclusive lock.
     pub external_resources: Option<Arc<dyn ExternalResources>>,
@@ -89,7 +90,8 @@ pub fn is_raw_grpc_client(index: u32) -> bool {
     index % RAW_GRPC_CLIENT_STRIDE == RAW_GRPC_CLIENT_STRIDE - 1
 }
 
-/// Makes every other client stay on a random node, so that followers also serve sessions and waits.
+/// Disables the leader preference of odd-numbered clients. They stay on a random node, so followers also serve sessions
+/// and waits.
 pub(crate) fn spread_over_nodes(options: ClientOptions, number: u32) -> ClientOptions {
     if number.is_multiple_of(2) { options } else { options.without_leader_preference() }
 }

@@ -31,7 +31,7 @@ struct SentOperation {
     abandoned_at: Option<Moment>,
 }
 
-/// A lease created by an acquire, as opposed to a session.
+/// A lease that an acquire created for itself, rather than one that belongs to a session.
 struct StandaloneLease {
     lock: Arc<str>,
     token: u64,
@@ -86,7 +86,7 @@ impl WireRecorder {
         }
     }
 
-    /// Returns the records so far. All sends of an acquire are merged into one record per lock.
+    /// Returns the records so far. An acquire and its retries are merged into one record per lock.
     pub fn records(&self) -> Vec<Record> {
         let sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);
         let mut acquires: BTreeMap<(u64, u64, usize), Vec<SentAcquire<'_>>> = BTreeMap::new();
@@ -94,7 +94,7 @@ impl WireRecorder {
         for (number, send) in (1..).zip(sends.iter()) {
             match &send.operation {
                 Operation::Acquire(request) => {
-                    // Without an id, each send is a separate request.
+                    // Without a request id, retries cannot be matched, so each message counts as a separate acquire.
                     let id = request.request_id.map_or((0, 0, number), |id| (id.client, id.counter, 0));
                     let sent = SentAcquire { request, sent_at: send.sent_at, response: send.response.as_ref() };
                     acquires.entry(id).or_default().push(sent);
@@ -191,8 +191,8 @@ impl IdLookup {
         lookup
     }
 
-    /// Returns the first lock under the lease and the `Renew` call, or `None` if this client did not create the lease
-    /// or session.
+    /// Returns the first lock under the lease (empty for a session) and the `Renew` call. Returns `None` if this client
+    /// did not create the lease or session.
     fn resolve_renewal(&self, requested: &v1::RenewLease) -> Option<(Arc<str>, Renew)> {
         let requested_or = |ttl_ms| if requested.ttl_ms == 0 { ttl_ms } else { requested.ttl_ms };
         let lease: Arc<str> = requested.lease.as_str().into();

@@ -226,8 +226,8 @@ impl Worker {
         self.release_or_drop(guard).await
     }
 
-    /// Like `hold_guard`, but also updates the external resources. It writes without checking that it still holds the lock,
-    /// because it could be paused between the check and the write anyway.
+    /// Like `hold_guard`, but also updates the external resources that the lock protects. The worker writes without
+    /// checking that it still holds the lock, because it could be paused between the check and the write anyway.
     async fn hold_exclusive(&mut self, guard: Guard, ttl: Duration) -> Result<(), Error> {
         let resources = self.options.external_resources.clone();
         let read = resources.as_ref().map(|resources| resources.read(self.number, guard.name(), guard.token().0));

@@ -1,4 +1,4 @@
-//! Checks the holds reported by the client programs in `tests/clients`.
+//! Checks the lock holds (periods from acquire to release) that the client programs in `tests/clients` report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::Program;
 use serde_json::Value;
 
-/// A hold as reported by a program. Times are `CLOCK_MONOTONIC` readings in nanoseconds.
+/// One period during which a program held a lock. Times are `CLOCK_MONOTONIC` readings in nanoseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hold {
     pub(crate) worker: String,
@@ -18,7 +18,7 @@ pub(crate) struct Hold {
     pub(crate) owner: String,
     /// A time just after the acquire's response arrived.
     pub(crate) acquired_at: u64,
-    /// The owner, fencing token and metadata that the native API reported no later than `observed_at`.
+    /// The holder's owner, fencing token and metadata according to the native API, read no later than `observed_at`.
     pub(crate) observed_holder: Option<(String, u64, String)>,
     pub(crate) observed_at: u64,
     /// The acquire's send time plus the TTL. After this, another client may hold the lock.
@@ -88,7 +88,8 @@ pub(crate) fn check_holds(holds: &[Hold], nodes: usize, api: &str) -> Result<()>
             {
                 anyhow::bail!("two hold one lock at once:\n{other:?}\n{hold:?}");
             }
-            // A late observation may show a later holder, and a node that was just killed reports none.
+            // Skip observations that prove nothing: one made after the expiry may show a later holder, and one sent to
+            // a node that was just killed is missing.
             let Some((owner, token, metadata)) =
                 hold.observed_holder.as_ref().filter(|_| hold.observed_at < hold.expires_at)
             else {

@@ -1,6 +1,6 @@
 //! Fixed command lines. `KEY` is replaced with one of the generated keys.
 
-/// Commands that cover every validation error, or that exceed a node's limits.
+/// Commands that trigger each validation error or exceed a node's limits.
 pub(crate) const INVALID_COMMANDS: &[&str] = &[
     "GET",
     "GET KEY KEY",

@@ -34,7 +34,7 @@ pub(crate) struct Command {
 
 const KEY_COUNT: usize = 4;
 const OWNERS: [&str; 7] = ["w1", "w2", "w3", "42", "3.0", "with a space", "ünï©ode"];
-/// Spaced far apart, so that the time elapsed during a run cannot change the result of comparing two TTLs.
+/// The values are far apart, so that the time elapsed during a run cannot change the result of comparing two TTLs.
 const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
 const EXPIRE_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
 const PIPELINE_DEPTH_MAX: usize = 6;

@@ -16,8 +16,8 @@ pub(crate) enum KnownDifference {
     ScriptError,
     /// Locks acquired by one command share a lease, so their TTL can only be set by a command that names all of them.
     AcquiredTogether,
-    /// A command or transaction either acquires, extends or releases locks, all with the same owner and TTL. Redis
-    /// allows any mix.
+    /// A command or transaction may do only one of acquiring, extending and releasing, and all its locks must have the
+    /// same owner and TTL. Redis allows any mix.
     MixedOperations,
     /// A transaction is aborted if one of its commands fails. Redis executes the remaining commands.
     AbortedTransaction,

@@ -40,11 +40,11 @@ async fn cron_job_runs_on_one_host_only() -> Result<()> {
     Ok(())
 }
 
-/// Commands that print the id of the process that they leave running.
+/// Shell commands that print the pid of a process that keeps running.
 const LONG_RUNNING_COMMAND: &str = "echo $$; exec sleep 1000";
 const FORKING_COMMAND: &str = "sleep 1000 >/dev/null 2>&1 & echo $!";
 
-/// A locking tool from the recipe's comparison table, with its own lock.
+/// A locking tool that the recipe compares (`leasehold lock` or `flock`), set up for one lock.
 struct LockTool<'a> {
     dev_node: &'a DevNode,
     dir: &'a Path,

@@ -43,7 +43,7 @@ fn leader_index(replicas: &[Host], token: u64) -> Result<usize> {
 }
 
 /// Pauses the leader and resumes it after another replica has taken over. Then writes with a higher token, as a future
-/// leader would. Returns the final leader's token.
+/// leader would, and waits for a leader to write again. Returns that leader's token.
 async fn exercise_failover(dev: &DevNode, replicas: &[Host], storage: &impl FencedStorage) -> Result<u64> {
     let first = wait_for_leader_write(dev, storage, 0).await?;
     wait_for_waiters(dev, LOCK_NAME, replicas.len() as u64 - 1).await?;

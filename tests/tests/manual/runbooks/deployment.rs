@@ -25,8 +25,8 @@ const MACHINE_COUNT: u64 = 4;
 const SYSTEM_DIRS: [&str; 3] = ["/var/lib/", "/etc/", "/usr/local/bin/"];
 /// Path of the release build, relative to the repository root.
 const RELEASE_BINARY: &str = "target/release/leasehold";
-/// A symlink in the work directory that replaces the release binary. It is needed because the real path may require
-/// quoting.
+/// Name of a symlink to the binary under test, which is substituted for `RELEASE_BINARY` in commands. A symlink is used
+/// because the real path may require quoting.
 const BINARY_SYMLINK: &str = "leasehold-under-test";
 /// The backup file name used in the documentation. The file must not be written into the repository.
 const BACKUP_FILE: &str = "leasehold.backup";
@@ -263,7 +263,7 @@ impl Deployment {
         self.wait_until_healthy_except(0).await
     }
 
-    /// Like `wait_until_healthy`, but expects `down` members to be unavailable.
+    /// Like `wait_until_healthy`, but `down` is the number of members that are expected to be unavailable.
     pub(crate) async fn wait_until_healthy_except(&self, down: usize) -> Result<u64> {
         let endpoints = self.endpoints();
         let nodes = endpoints.len() + down;

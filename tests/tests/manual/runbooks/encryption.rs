@@ -97,7 +97,7 @@ pub(crate) async fn rotate_secret(deployment: &mut Deployment, runbook: &mut Run
             fs::write(&file, lines.join("\n") + "\n")?;
             distribute_secret(deployment)?;
         }
-        // Poll, because each node queries the others for their secrets and a busy node may respond late.
+        // Poll, because the status is built by querying every node for its secrets, and a busy node may respond late.
         let is_last = round == "the third round";
         let is_done = |status_output: &String| {
             status_output.contains("nodes 1, 2, 3: secret ")

@@ -100,8 +100,8 @@ pub(crate) async fn recover_from_divergence(deployment: &mut Deployment, runbook
     deployment.run(2, START_COMMAND).await.map(drop)
 }
 
-/// Rolls back node 3 while node 1 is down. Those two then continue without node 2, which is the only node that has the
-/// last grant.
+/// Rolls back node 3's data directory while node 1 is down. Nodes 1 and 3 then form a quorum without node 2, the only
+/// node that has the last grant.
 pub(crate) async fn recover_from_rollback(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.machine(3).stop()?;
     deployment.run(3, "cp -a /var/lib/leasehold /var/lib/older").await?;
@@ -241,8 +241,8 @@ pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut R
             deployment.run(id, command).await?;
         }
     }
-    // Pass the flag instead of setting the variable in an editor. This test's holders have stopped, so
-    // `--holders-stopped` is safe.
+    // The runbook sets an environment variable with `systemctl edit`; pass the equivalent flag instead. This test's
+    // lock holders have stopped, so `--holders-stopped` is safe.
     runbook.expect_command("systemctl edit")?;
     let restore = "leasehold serve --config /etc/leasehold/leasehold.toml --restore leasehold.backup --holders-stopped";
     deployment.start_node(1, restore)?;

@@ -24,7 +24,7 @@ pub(crate) async fn upgrade_cluster(deployment: &mut Deployment, runbook: &mut R
         if deployment.wait_until_healthy().await? == id {
             deployment.run(id, &transfer).await?;
         }
-        // Drop `--wait`, which keeps each node queued for 15 s.
+        // Remove `--wait`, with which each node would stay in the queue of nodes to stop for 15 s.
         let can_stop = can_stop.replace("--wait 10m", "");
         let is_safe = || async { deployment.run_in_shell(id, &can_stop).await.ok() };
         eventually(CLUSTER_TIMEOUT, "the node can stop", is_safe).await?;

@@ -8,7 +8,8 @@ pub(crate) const DEPLOYMENT_PAGE: &str = "docs/run.md";
 pub(crate) const RUNBOOK_PAGE: &str = "docs/runbook.md";
 pub(crate) const SECURITY_PAGE: &str = "docs/security.md";
 
-/// Programs that identify inline code as a command. Commands in fenced blocks need not be listed.
+/// Inline code counts as a command if it starts with one of these programs. Commands in fenced blocks are recognized
+/// without being listed.
 const KNOWN_PROGRAMS: [&str; 22] = [
     "cp",
     "curl",

@@ -36,7 +36,8 @@ impl DefaultSession {
             match &*state {
                 DefaultSessionState::Open(core) if core.is_alive() => return Ok(core.clone()),
                 DefaultSessionState::ShutDown => return Err(Error::Closed),
-                // If the opening task was dropped with its runtime, the channel is closed and no result will arrive.
+                // Join the open that is in progress, unless its task was dropped with its runtime. In that case the
+                // channel is closed and no result will arrive.
                 DefaultSessionState::Opening(opening) if opening.has_changed().is_ok() => opening.clone(),
                 DefaultSessionState::Opening(_) | DefaultSessionState::Open(_) | DefaultSessionState::Closed => {
                     let (opened, opening) = watch::channel(None);

@@ -13,8 +13,8 @@ use crate::lease::held_lease::HeldLease;
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
 
-/// The maximum number of losses to keep for tokens that no guard has claimed yet. If a guard claims a token that may
-/// have been evicted, the session is read again.
+/// The maximum number of entries in `early_losses`. If a grant arrives whose loss may have been evicted, the session is
+/// read from the cluster again.
 const EARLY_LOSSES_MAX: usize = 4_096;
 
 /// The grants of a session, shared by the session and its watcher task.
@@ -30,8 +30,8 @@ pub(crate) struct GrantTracker {
 #[derive(Debug, Default)]
 struct TrackerState {
     live_grants: BTreeMap<Token, Arc<HeldGrants>>,
-    /// Grants that are being converted, whose end is therefore not a loss. The value is true if the grant is missing
-    /// and no conversion by this client has accounted for that yet.
+    /// Grants that this client is converting to another mode, so that their end is not a loss. The value is true if the
+    /// grant was reported as ended, but no response has confirmed yet that this conversion ended it.
     pending_conversions: BTreeMap<Token, bool>,
     /// The number of acquires and conversions that are awaiting a response.
     requests_in_flight: usize,
@@ -112,8 +112,8 @@ impl GrantTracker {
         }
     }
 
-    /// Records that a grant is missing from the session. If it is being converted, the conversion may be the cause, so
-    /// the session is read again afterward instead.
+    /// Records that a read of the session did not include a grant. If the grant is being converted, that may be the
+    /// cause. It is then not marked as lost, and the session is read again after the conversion.
     pub(crate) fn record_missing_grant(&self, token: Token, loss: Loss) {
         if let Some(missing) = self.state.lock().pending_conversions.get_mut(&token) {
             *missing = true;
@@ -154,7 +154,7 @@ impl GrantTracker {
             grants.mark_lost(token, loss);
         } else if state.requests_in_flight > 0 {
             state.early_losses.insert(token, loss);
-            // Evict the oldest token. Even a request that has waited a long time is granted a newer one.
+            // Evict the lowest token. A pending request, however long it has waited, will be granted a newer one.
             if state.early_losses.len() > EARLY_LOSSES_MAX {
                 state.max_evicted_token =
                     state.early_losses.pop_first().map(|(token, _)| token).max(state.max_evicted_token);
@@ -163,7 +163,8 @@ impl GrantTracker {
     }
 }
 
-/// A guard for an in-flight request. While it is alive, the tracker keeps losses of tokens that it does not track yet.
+/// Marks an acquire or conversion as in flight until dropped. Meanwhile, the tracker keeps loss events for unknown
+/// tokens, because they may belong to the grant that is about to arrive.
 #[derive(Debug)]
 pub(crate) struct InFlightRequest {
     tracker: Arc<GrantTracker>,

@@ -15,8 +15,8 @@ use crate::runtime::sleep;
 use crate::wire::backoff::jitter;
 use crate::wire::resumable_watch::{ResumableWatch, WatchItem};
 
-/// The initial backoff before retrying a rejected watch (nodes limit the number of watches). Reads substitute for the
-/// watch in the meantime.
+/// The initial backoff before retrying a rejected watch (nodes limit the number of watches). In the meantime, losses
+/// are detected by reading the session.
 const WATCH_BACKOFF_MIN: Duration = Duration::from_secs(1);
 const WATCH_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
@@ -50,7 +50,8 @@ async fn watch_loop(inner: &Arc<ClientInner>, tracker: &GrantTracker) {
             return;
         }
         tracing::debug!(session = %tracker.lease.id, %error, "request to watch a session was rejected");
-        // Renewals report force-releases, but not locks that were released by token.
+        // Without a watch, read the session: renewals report force-releases, but not that another client released a
+        // lock with its fencing token.
         reconcile_grants(inner, tracker).await;
         let mut backoff_timer = pin!(sleep(jitter(backoff)));
         loop {

@@ -356,7 +356,7 @@ impl ReceivedCall {
         self.reply(Answer::Cancel(v1::CancelAcquireResponse::default())).await;
     }
 
-    /// Replies to a cancellation that the conversion had already been granted.
+    /// Replies to a cancellation, reporting that the conversion had already been granted.
     pub(crate) async fn reply_already_converted(self, token: u64, mode: v1::Mode) {
         let kept = v1::CancelAcquireResponse { kept_token: token, kept_mode: mode.into(), ..Default::default() };
         self.reply(Answer::Cancel(kept)).await;

@@ -26,8 +26,8 @@ impl ClusterService for FakeClusterService {
     }
 
     async fn remove_node(&self, _: Request<v1::RemoveNodeRequest>) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        // A node with a leader simulates a removal whose response is lost. The other nodes then report that the node
-        // does not exist.
+        // A node whose status has a leader simulates a removal whose response is lost. Any other node reports that the
+        // node to remove does not exist, as a retry would find.
         let has_leader = self.0.lock().unwrap().leader.is_some();
         Err(if has_leader {
             Status::deadline_exceeded("timed out")

@@ -13,8 +13,8 @@ const UNDECIDED_ROUNDS_MAX: u32 = 2;
 /// State hashes by log index.
 pub(crate) type Hashes = BTreeMap<u64, u128>;
 
-/// An unresolved mismatch at one log index. Sometimes only a later index can resolve it, because a node that has
-/// restarted since then no longer has its hash for the first one.
+/// An unresolved mismatch at one log index. A node that has restarted no longer has its hash for that index, so
+/// sometimes only the hashes at a later index can resolve the mismatch.
 #[derive(Debug)]
 pub(crate) struct Mismatch {
     /// The first log index at which the hashes differ.

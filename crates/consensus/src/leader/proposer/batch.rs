@@ -1,9 +1,8 @@
 //! Selects the pending commands for the next entry. Every node applies an entry as a unit, and all other commands wait
 //! until it is done.
 //!
-//! Rejected optimizations, with their throughput relative to this code on two cores:
-//!
-//! - At most 32 to 192 commands per entry: 0.82 to 0.99.
+//! Limiting entries to between 32 and 192 commands was tried and rejected: on two cores, it gave 0.82 to 0.99 times the
+//! throughput of this code.
 
 use bytes::Bytes;
 use leasehold_state_machine::{LOG_TIME_STEP_MS_MAX, LogTime, codec};
@@ -15,23 +14,23 @@ pub(crate) const COMMANDS_PER_ENTRY_MAX: usize = 4_096;
 /// 64 locks, and an entry full of such commands takes about 40 ms to apply (see `largest/acquire` in the instruction
 /// count benchmarks).
 const ENTRY_BYTES_MAX: usize = 128 << 10;
-/// The maximum number of grants and waits that one entry may end by closing leases, unless a single lease has more.
-/// Each takes a few microseconds.
+/// The maximum close cost of one entry, unless a single lease exceeds it. The close cost is the number of grants and
+/// waits that are ended by closing leases. Each takes a few microseconds.
 const CLOSE_COST_PER_ENTRY_MAX: usize = 1_000;
-/// Ending up to this many grants and waits causes no noticeable delay.
+/// The close cost (grants and waits ended) up to which an entry causes no noticeable delay.
 const CHEAP_CLOSE_COST_MAX: usize = 16;
 /// A postponed command is rejected this long before its request times out, so that the rejection arrives in time.
 const OVERDUE_MARGIN_MS: u64 = 500;
-/// This many postponed commands at the head of the queue get their turn within `OVERDUE_MARGIN_MS`, and are not
-/// rejected.
+/// The number of postponed commands at the head of the queue that `reject_overdue` never rejects. They get their turn
+/// within `OVERDUE_MARGIN_MS`.
 const OVERDUE_EXEMPT_COUNT: usize = 4;
 
 /// Commands that are not in an entry yet.
 #[derive(Default)]
 pub(crate) struct PendingProposals {
     pub(crate) ready: Vec<Proposal>,
-    /// Commands that would have exceeded an entry's close cost budget. They never block other commands, however many
-    /// there are.
+    /// Commands that close leases and would have made an entry end too many grants and waits. They never block other
+    /// commands, however many there are.
     postponed: Vec<Proposal>,
 }
 
@@ -60,7 +59,7 @@ impl PendingProposals {
     /// Rejects postponed commands that would not be proposed before their deadline. A rejection guarantees that the
     /// command had no effect, so the client can retry. A timeout would leave the outcome unknown.
     pub(super) fn reject_overdue(&mut self, now: LogTime) {
-        // `not_after` is one step of log time after the request's deadline.
+        // A command's `not_after` is its request's deadline plus `LOG_TIME_STEP_MS_MAX`.
         let soon = now.plus_ms(LOG_TIME_STEP_MS_MAX + OVERDUE_MARGIN_MS);
         let is_overdue = |proposal: &mut Proposal| {
             codec::decode_command(&proposal.command).is_ok_and(|command| command.not_after.is_some_and(|at| at < soon))

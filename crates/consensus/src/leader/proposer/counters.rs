@@ -14,8 +14,8 @@ use crate::apply::published::PublishedState;
 use crate::leader::bootstrap_command::{counter_to_time, time_to_counter};
 use crate::transport::peer_clocks::PeerClocks;
 
-/// A larger jump of the wall clock may mean that the machine was reverted to a snapshot that includes its memory, and
-/// therefore this leader's state.
+/// The largest jump of the wall clock that is ignored. A larger one may mean that the machine was reverted to a VM
+/// snapshot that includes this leader's memory, so the counters are raised again.
 const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Tracks whether the current leader has raised the counters.

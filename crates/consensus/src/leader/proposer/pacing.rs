@@ -3,10 +3,10 @@
 //!
 //! An idle leader delays only commands that would just queue behind other waiters.
 //!
-//! Rejected optimizations, with their throughput relative to this code on two cores:
+//! Two alternatives were tried on two cores and rejected:
 //!
-//! - Delaying whenever one entry is in flight: 0.8 with 16 clients.
-//! - Delaying only while two entries are in flight: 0.8 with 64 connections.
+//! - Delaying whenever one entry is in flight gave 0.8 times the throughput of this code with 16 clients.
+//! - Delaying only while two entries are in flight gave 0.8 times the throughput with 64 connections.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,11 +18,12 @@ use crate::leader::queue::Proposal;
 
 /// The longest time that a command is delayed for batching.
 const DELAY_MAX: Duration = Duration::from_millis(3);
-/// At or above this round trip between nodes, a commit takes longer than any delay, so delaying would only add latency.
+/// The round trip between nodes at which pacing is turned off. A commit then takes longer than any pacing delay, so
+/// delaying would only add latency.
 pub(super) const ROUND_TRIP_THRESHOLD: Duration = Duration::from_millis(10);
 /// An entry with this many commands is not delayed.
 const FULL_BATCH_COMMANDS: usize = 128;
-/// The leader counts as busy with this many entries in flight, or this many commands.
+/// The leader counts as busy with this many entries in flight, or with `BUSY_COMMANDS_MIN` commands in flight.
 const BUSY_ENTRIES_MIN: usize = 2;
 const BUSY_COMMANDS_MIN: usize = 16;
 
@@ -31,7 +32,7 @@ const BUSY_COMMANDS_MIN: usize = 16;
 pub(super) struct Pacer {
     /// When the first command was delayed.
     delayed_since: Option<Duration>,
-    /// The number of commands at the front of `ready` that were already found to be deferrable.
+    /// The number of commands at the front of `ready` that `are_all_deferrable` has already accepted.
     deferrable_count: usize,
 }
 

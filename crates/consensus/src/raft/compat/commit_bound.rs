@@ -1,4 +1,5 @@
-//! Limits the commit index that a follower passes to openraft to the entries that it has from that leader.
+//! Clamps the commit index that a follower passes to openraft, so that it covers only entries known to match the
+//! leader's log.
 //!
 //! openraft keeps the highest commit index that it has received, even from a message that it rejects, and assumes that
 //! every later leader has that entry. After a data directory is rolled back, a later leader may lack it (RULES.md,

@@ -24,8 +24,9 @@ where
     heartbeats.then(move |heartbeat| handle_heartbeat(raft.clone(), heartbeat))
 }
 
-/// Responds to one heartbeat. openraft handles messages in order, so by the time it reports this node's vote, it has
-/// also handled the heartbeat and already returned any rejection.
+/// Responds to one heartbeat, as soon as openraft has either responded or reported that this node's vote equals the
+/// heartbeat's. No rejection can be missed: openraft handles messages in order, so it returns any rejection of the
+/// heartbeat before it reports the vote.
 ///
 /// The vote may not be on disk yet. That is safe: the leader concludes from the response only that this node had not
 /// voted for a later leader, and a vote for a candidate does not count until it is on disk.

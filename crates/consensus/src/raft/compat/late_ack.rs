@@ -23,16 +23,17 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use crate::raft::network::{AppendRpcResult, network_error};
 use crate::types::RaftId;
 
-/// The fences of all peers.
+/// One `AckFence` per peer.
 #[derive(Default)]
 pub(crate) struct AckFences(parking_lot::Mutex<BTreeMap<RaftId, AckFence>>);
 
-/// Counts one peer's heartbeat conflicts. It is locked while openraft handles an acknowledgement of that peer.
+/// A count of the conflict responses to one peer's heartbeats. Its mutex is held while openraft handles an
+/// acknowledgement from that peer.
 #[derive(Clone, Default)]
 pub(crate) struct AckFence(Arc<Mutex<u64>>);
 
-/// Filters the acknowledgements of one append stream. `conflict_count` is the fence's count from before the stream's first
-/// request.
+/// Filters the acknowledgements of one append stream. `conflict_count` is the peer's conflict count when the stream was
+/// opened. A higher count means that the stream's acknowledgements are stale.
 pub(crate) struct AckFilter {
     fence: AckFence,
     conflict_count: u64,

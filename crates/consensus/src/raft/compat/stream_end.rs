@@ -1,10 +1,11 @@
 //! Tracks the requests and responses of one append stream, so that a stream that ends early is reported as an error.
 //!
-//! openraft treats a stream that ends without an error as fully acknowledged, and shares one request source among all
-//! streams to a peer. [`AppendTracker::next_response`] describes the consequences.
+//! openraft treats a stream that ends without an error as fully acknowledged. [`AppendTracker::next_response`]
+//! describes the consequences. openraft also shares one request source among all streams to a peer, so an abandoned
+//! stream must be canceled.
 //!
-//! Tested by `peer_shutdown_mid_stream_returns_error`. Remove the early-end check when openraft
-//! restarts replication after a stream that ends with unacknowledged requests.
+//! Tested by `peer_shutdown_mid_stream_returns_error`. Remove the early-end check when openraft restarts replication
+//! after a stream that ends with unacknowledged requests.
 
 use std::future::ready;
 use std::pin::pin;
@@ -56,8 +57,8 @@ impl AppendTracker {
         Self { progress: Arc::default(), peer_stats, response_timeout, cancel, _cancel_guard: guard }
     }
 
-    /// Converts openraft's requests to their wire format, and counts them as they are sent. `network` supplies the
-    /// leader's status flags.
+    /// Converts openraft's requests to their wire format, and counts them as they are sent. Each request also carries
+    /// the quorum and memory status from `network`.
     pub(crate) fn track_requests<S>(
         &self,
         input: S,
@@ -82,7 +83,7 @@ impl AppendTracker {
         requests.chain(end).filter_map(ready).take_until(self.cancel.clone().cancelled_owned())
     }
 
-    /// Returns this node's leader id in the requests, or `None` before the first request.
+    /// Returns the leader id under which this node sends the requests, or `None` before the first request.
     pub(crate) fn leader(&self) -> Option<LeaderId> {
         self.progress.leader.get().copied()
     }

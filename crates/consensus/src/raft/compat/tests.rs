@@ -127,8 +127,8 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
         assert!(matches!(response, Some(Ok(Ok(_)))), "{response:?}");
         assert!(responses.next().await.is_none());
         drop(responses);
-        // Abandon a heartbeat that has been sent or is about to be. Its response would be a conflict, unlike the next
-        // one's.
+        // Abandon a heartbeat that has been sent or is about to be. Its response would be a conflict, so the next
+        // heartbeat would fail if it received that response by mistake.
         let mut abandoned = link.stream_append(heartbeat(round, missing), rpc_option());
         abandoned_count += u32::from(futures_util::poll!(&mut abandoned).is_pending());
     }

@@ -21,7 +21,7 @@ use super::record::{StoredLogId, StoredVote};
 /// Size of a slot. Two slots are written alternately, so that a torn write leaves one of them intact.
 pub(super) const SLOT_BYTES: usize = 64;
 const SLOTS: u64 = 2;
-/// Any bytes after the slots are ignored.
+/// The size of both slots. Any bytes after them are ignored.
 const FILE_BYTES_MAX: usize = SLOT_BYTES * SLOTS as usize;
 /// Size of the version, sequence number, presence flags, log id and vote. The CRC follows them.
 pub(super) const CONTENT_BYTES: usize = 1 + 8 + 1 + 24 + 24;

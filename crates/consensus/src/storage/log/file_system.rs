@@ -4,10 +4,10 @@ use std::path::Path;
 
 use rustix::fs::{FsWord, statfs};
 
-/// Local file systems whose kernel code is known to honor the flag, by magic number (statfs(2)). An overlay is assumed
-/// to be backed by one of the others.
+/// Local file systems whose kernel code is known to honor `RWF_DSYNC`, by magic number (statfs(2)). An overlay is
+/// assumed to be backed by one of the others.
 ///
-/// FUSE drops the flag, and the behavior of file servers is unknown.
+/// FUSE drops the flag, and the behavior of network file systems is unknown.
 const DSYNC_FILE_SYSTEMS: [(FsWord, &str); 8] = [
     (0xEF53, "ext4"),
     (0x5846_5342, "xfs"),

@@ -172,7 +172,8 @@ impl Flusher {
         let mut marker_state = self.marker_state.lock();
         let current = marker_state.file.get();
         debug_assert!(truncations <= marker_state.truncation_count, "the truncation count never decreases");
-        // If the log was truncated during this fsync, `durable.last` may have been removed and must not be recorded.
+        // If the log was truncated during this fsync, the entry at `durable.last_log_id` may have been removed and must
+        // not be recorded.
         let last_log_id =
             if truncations == marker_state.truncation_count { durable.last_log_id } else { current.last_log_id };
         let marker = DurabilityMarker { last_log_id, vote: durable.vote };

@@ -18,7 +18,7 @@ use crate::fuzzing::sample_entries;
 use crate::storage::Storage;
 use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
-/// More entries than any fuzzed log can contain.
+/// Maximum number of entries to read back. No fuzzed log can contain this many.
 const INDEX_MAX: u64 = 1 << 20;
 const READ_BYTES_MAX: usize = 1 << 20;
 

@@ -54,7 +54,7 @@ const FORMAT_FILE: &str = "format";
 const MARKER_FILE: &str = "mark";
 const FORMAT_MAGIC: [u8; 8] = *b"LHRAFTLG";
 const FORMAT_VERSION: u8 = 2;
-/// Maximum number of bytes per read, except that at least one entry is always returned. This is also the size of an
+/// Maximum number of bytes per read, except that at least one entry is always returned. This also limits the size of an
 /// append request, which must cross a slow link within [`crate::raft::network::APPEND_TIMEOUT`].
 const READ_BYTES_MAX: usize = 512 << 10;
 
@@ -188,8 +188,8 @@ impl LogStore {
 
     fn purge_unsynced(&self, id: StoredLogId) -> io::Result<()> {
         let mut log = self.wal.lock();
-        // A former leader may have left a last entry with a higher term but a lower index than the snapshot's `id`.
-        // Removing it is a truncation, so the marker must be lowered first.
+        // The last entry may come from a former leader, with a higher term but a lower index than `id`. The purge then
+        // lowers the last log id, as a truncation does, so the durability marker must be lowered first.
         if log.state().last_log_id.is_some_and(|last| last > id && last.index() < id.index()) {
             self.flusher.prepare_truncation(Some(id))?;
         }

@@ -52,7 +52,8 @@ struct RecordLocation {
 struct IndexedEntry {
     id: StoredLogId,
     location: RecordLocation,
-    /// The entry can be read from disk once this many bytes have been written.
+    /// The value of `appended_bytes` just after this entry. The entry can be read from disk once the writer has written
+    /// this many bytes.
     end_position: u64,
     /// `None` if the payload has been evicted and must be read from disk.
     payload: Option<StoredPayload>,
@@ -84,8 +85,8 @@ impl EntryIndex {
         })
     }
 
-    /// Appends an entry. If the cache is over its limits, evicts the oldest payloads that are already on disk according
-    /// to `written`.
+    /// Appends an entry. If the cache is over its limits, evicts the oldest payloads, but only those within the
+    /// `written` bytes that are already on disk.
     fn push(&mut self, id: StoredLogId, payload: StoredPayload, location: RecordLocation, end: u64, written: u64) {
         self.cached_bytes += payload.len();
         self.entries.push_back(IndexedEntry { id, location, end_position: end, payload: Some(payload) });

@@ -104,7 +104,7 @@ async fn log_purged_past_its_end_reopens() {
     assert_eq!((log.last_purged_id().unwrap().index, log.last_log_id().unwrap().index), (150, 150));
 }
 
-/// A corrupt record looks like the end of the log.
+/// A corrupt record looks like the end of the log, so only the durability marker can reveal the loss.
 #[tokio::test]
 async fn flipped_byte_never_silently_loses_acknowledged_entries() {
     let dir = filled_log_dir().await;
@@ -219,7 +219,7 @@ async fn reversed_range_reads_no_entries() {
     assert_eq!(log.read(7, 3, usize::MAX).unwrap(), []);
 }
 
-/// Deleting old segments immediately would make the file system discard each of their blocks, which would delay every
+/// Segments are recycled because deleting one makes the file system discard each of its blocks, which would delay every
 /// sync.
 #[tokio::test]
 async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {

@@ -172,7 +172,7 @@ impl SegmentFiles {
         let start = open.end_offset - open.tail.len() as u64;
         debug_assert!(start.is_multiple_of(BLOCK_BYTES as u64), "a write starts at a block boundary");
         let end = open.end_offset + part.bytes.len() as u64;
-        // Pad the write to a block boundary.
+        // `to` is the end of the write, padded to a block boundary.
         let mut to = end.next_multiple_of(BLOCK_BYTES as u64);
         if to > open.file_len && !part.starts_segment {
             // Preallocate by doubling the file, up to a maximum step, because most nodes write little.

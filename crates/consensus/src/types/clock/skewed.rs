@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 
 use super::{SystemTimeSource, TimeSource};
 
-/// A rate error of ±50 %, far beyond that of any real clock.
+/// Maximum rate error: ±50 %, far beyond that of any real clock.
 const RATE_PPM_MAX: i64 = 500_000;
-/// Ten years.
+/// Maximum wall-clock offset: ten years.
 const WALL_OFFSET_S_MAX: i64 = 315_360_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -8,7 +8,8 @@ use crate::auth::ClientContext;
 use crate::calls::{self, CallHandler, CallTimer, CallTiming, GuardedResponse};
 use crate::error::CallError;
 
-/// The response to a renewal of more leases than this counts as large.
+/// Maximum number of leases in a renewal whose response counts as small. A larger response counts against the limits on
+/// unread bytes.
 const SMALL_RENEWAL_LEASES_MAX: usize = 16;
 
 pub(super) fn metric_label(request: &Request) -> &'static str {
@@ -77,7 +78,7 @@ pub(super) fn finish_acquire(
         Ok(acquired) => call.finish_with_label(acquired.result_label()),
         Err(error) => call.fail(client, error),
     }
-    // A denial lists the holders or a deadlock cycle.
+    // A `Held` or `Deadlock` response may be large, because it lists the holders or the cycle.
     let may_be_large = acquired.as_ref().is_ok_and(GuardedResponse::is_denied);
     let parts = acquired.map(GuardedResponse::into_parts);
     let pending = PendingResponse::new(id, parts.map(|(response, guard)| (Body::Acquire(response), guard)));

@@ -21,7 +21,8 @@ const FAIR_SHARE_BYTES: usize = 64 << 10;
 pub(super) struct PendingResponse {
     pub(super) answer: v1::Answer,
     pub(super) cancel_guard: Option<CancelGuard>,
-    /// Whether the id belongs to another operation that is still in flight.
+    /// Whether this response's id duplicates that of another operation in flight. If so, sending the response must not
+    /// free the id.
     pub(super) has_duplicate_id: bool,
     /// Estimated memory use of a large response. Zero for responses that must always be sent, namely small ones and
     /// grants.

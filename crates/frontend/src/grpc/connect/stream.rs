@@ -27,7 +27,7 @@ use crate::calls::{CallHandler, CallTimer, CallTiming, CancelGuard, PendingRelea
 use crate::error::{CallError, status};
 use crate::metrics::Api;
 
-/// A batch of responses is sent once it reaches this size.
+/// Message size at which no further responses are added. The last response may take the message over this size.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of operations per client message. The smallest operation is a hundred times larger in memory than on
 /// the wire.
@@ -205,7 +205,7 @@ impl StreamTask {
             return self.reject(id, &CallError::invalid("operation", "missing"));
         };
         let may_wait = matches!(&request, Request::Acquire(acquire) if acquire.wait_ms.is_some());
-        // A retry supersedes the previous attempt's wait, which still counts against the limit if it arrived on this
+        // Retries get twice the limit, because the wait that a retry supersedes is still counted if it arrived on this
         // stream.
         let is_later_attempt = matches!(&request, Request::Acquire(acquire) if acquire.attempt > 1);
         let options = self.calls.options();
@@ -213,7 +213,7 @@ impl StreamTask {
         if may_wait && self.wait_count >= if is_later_attempt { 2 * max } else { max } {
             return self.reject(id, &CallError::LimitReached { limit: "stream_waits_max", max });
         }
-        // A waiting acquire is bounded by `wait_ms` instead.
+        // An acquire that may wait ignores `timeout_ms` and is bounded by `wait_ms`.
         let timeout = (operation.timeout_ms != 0 && !may_wait).then(|| Duration::from_millis(operation.timeout_ms));
         let time = CallTiming::start(timeout, options);
         let calls = Arc::clone(&self.calls);

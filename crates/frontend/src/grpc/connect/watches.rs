@@ -31,10 +31,11 @@ type UpdateFuture = Pin<Box<dyn Future<Output = Option<WatchUpdate>> + Send>>;
 
 #[derive(Default)]
 pub(super) struct StreamWatches {
-    /// The future of a stopped watch remains here until it is polled.
+    /// The futures that produce each watch's next update. The future of a stopped watch remains here until it is
+    /// polled.
     update_futures: FuturesUnordered<UpdateFuture>,
     unsent_updates: VecDeque<WatchUpdate>,
-    /// The active watches, by operation id.
+    /// The cancellation token of each active watch, by operation id.
     stop_tokens: BTreeMap<u64, CancellationToken>,
 }
 

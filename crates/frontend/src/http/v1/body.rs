@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::error::HttpError;
 use super::fields::{JsonFields, describe_type};
 
-/// Large enough for a request with 64 locks with long names.
+/// Maximum size of a request body. Large enough for 64 locks with long names.
 pub(super) const BODY_BYTES_MAX: usize = 256 * 1024;
 
 /// Reads a request body, which must be a JSON object or empty. `Content-Type` is ignored, because many clients send the

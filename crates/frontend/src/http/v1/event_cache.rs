@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 /// Capacity of the cache. It is direct-mapped, so a new event evicts the one in its slot.
 const SLOT_COUNT: u64 = 8_192;
-/// Longer encodings are not cached, which keeps the cache below 20 MiB.
+/// Maximum length of a cached encoding. Longer ones are not cached, which keeps the cache below 20 MiB.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 /// Recent events and their encodings. A lookup compares the whole event, because different subscribers may see

@@ -129,7 +129,7 @@ fn names_match(key: &str, name: &str) -> bool {
     }
 }
 
-/// Also accepts floats with an integer value, such as 15.0 and 1.5e1.
+/// Converts a JSON number to a `u64`. Also accepts floats with an integer value, such as 15.0 and 1.5e1.
 fn to_u64(number: &Number) -> Option<u64> {
     let float = || number.as_f64().filter(|float| float.fract() == 0.0 && (0.0..=SAFE_INTEGER_MAX).contains(float));
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "checked above")]

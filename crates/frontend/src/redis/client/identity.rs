@@ -105,8 +105,9 @@ fn wrong_password_reply() -> Reply {
     error_reply("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
-/// Returns whether the credential must be a valid token, even though the default user accepts any password when none is
-/// configured. This applies if it looks like a token, since it may be revoked, or if the cluster requires tokens.
+/// Returns whether `password` must be a valid access token. If no passwords are configured, the default user normally
+/// accepts any password. The exceptions are a password that looks like a token, because that token may have been
+/// revoked, and a cluster that requires tokens.
 fn requires_token(server: &RedisServer, password: &[u8]) -> bool {
     let is_required = || server.calls.node().state().is_token_required();
     server.accounts.default_account().is_some() && (has_token_prefix(password) || is_required())

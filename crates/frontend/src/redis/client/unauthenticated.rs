@@ -30,7 +30,8 @@ impl RedisClient {
         self.account.as_ref().map_or(QuotaClass::Unauthenticated, |account| account.quota_class(&server.calls))
     }
 
-    /// Reports the client's quota class to its listener. Returns whether the client is authenticated.
+    /// Stores the client's quota class in its connection slot, where the listener can see it. Returns whether the
+    /// client is authenticated.
     pub(super) fn update_quota_class(&self, server: &RedisServer) -> bool {
         let quota_class = self.quota_class(server);
         self.slot.set_quota_class(quota_class);
@@ -56,7 +57,8 @@ impl RedisClient {
         let is_allowed = match command {
             // These end a transaction that began earlier. `EXEC` is authorized when it runs.
             Command::Ping(_) | Command::Exec | Command::Discard => true,
-            // A pool sends these on a new connection, which an anonymous holder may need to renew its lock (M92).
+            // Connection pools send these on every new connection. A client that acquired a lock before tokens were
+            // required may need a new connection to renew it (M92).
             Command::Select | Command::Info(_) | Command::Role | Command::Client(_) | Command::CommandTable(_) => {
                 is_allowed_without_auth(command) || server.calls.node().state().anonymous_lease_count() > 0
             }

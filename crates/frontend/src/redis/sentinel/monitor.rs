@@ -16,9 +16,9 @@ use super::assignment::{NodeAddresses, SentinelClient};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a request waits for a new poll. Some clients time out after 100 ms.
 const POLL_TIMEOUT: Duration = Duration::from_millis(50);
-/// A node that returns itself as the master delays its reply, so that other nodes queried concurrently reply first.
-/// go-redis keeps using the first Sentinel that replies, and would miss the failover if that Sentinel froze together
-/// with its master.
+/// Delay before a node replies that it is itself the master, so that other nodes queried concurrently reply first.
+/// go-redis keeps using the first Sentinel that replies. If that Sentinel were also the master and froze, the client
+/// would miss the failover.
 const SELF_AS_MASTER_DELAY: Duration = Duration::from_millis(30);
 /// How long a request waits if there is no usable poll result. It covers a whole poll, so that all nodes return the
 /// same master.

@@ -14,8 +14,8 @@ async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {
     http_get(server.http_addr, "/metrics").await.body.contains(&line)
 }
 
-/// Without a leader, the call would block for several seconds. If it ends immediately, its handler was dropped, along
-/// with the guard that cancels the acquire.
+/// Without a leader, the call would block for several seconds. If the disconnect ends it immediately, the handler was
+/// dropped, and with it the guard that cancels the acquire.
 #[tokio::test]
 async fn http_disconnect_cancels_call() {
     let server = Server::start_without_quorum(default_options()).await;

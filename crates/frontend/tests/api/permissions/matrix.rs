@@ -64,7 +64,8 @@ fn permission_table_lists_every_call() {
     assert!(missing.is_empty(), "add {missing:?} to the table in docs/security.md, and to probes.rs");
 }
 
-/// Returns the cases in which a client's results differ from its column of the table.
+/// Makes every call as `client`, and returns the results that differ from `column` of the table. `other` holds the
+/// locks that must belong to another principal.
 async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
     let mut differences = Vec::new();
     for PermissionRow { operation, calls, cells } in permission_table() {

@@ -43,15 +43,14 @@ impl Api {
 /// One call by one client, on its own lock and session in the `default` namespace.
 pub(super) struct Probe<'a> {
     pub(super) client: &'a Client<'a>,
-    /// Candidates for setting up the lock or session that the call targets. The first one with permission is used.
+    /// Clients that may create the lock or session that the call targets. The first one that has permission is used.
     pub(super) setup_clients: &'a [&'a Client<'a>],
     pub(super) api: Api,
-    /// Whether limit calls target the cluster instead of the namespace.
+    /// Whether `GetLimits` and `SetLimits` target the cluster instead of the namespace.
     pub(super) is_cluster_wide: bool,
     pub(super) id: u64,
 }
 
-/// Returns a unique probe number.
 pub(super) fn next_probe_id() -> u64 {
     static NEXT_ID: AtomicU64 = AtomicU64::new(1);
     NEXT_ID.fetch_add(1, Ordering::Relaxed)
@@ -288,8 +287,8 @@ impl Probe<'_> {
         Some(self.client.call_http(&path, body).await?.contains(expected))
     }
 
-    /// Probes a Redis command. A token for another namespace operates in that namespace, which does not count as
-    /// success.
+    /// Probes a Redis command. With a token for another namespace, the command runs in that namespace instead of
+    /// `default`, which does not count as success.
     async fn call_redis(&self, call: &str) -> Option<bool> {
         let (client, name) = (self.client, self.lock_name());
         if !["PING", "SET"].contains(&call) {

@@ -38,7 +38,8 @@ async fn deadlock_cycle_hides_unreadable_namespaces_and_client_ids() {
     assert_eq!(steps(&send_hold(&narrow, 6, "ann", ("open", "y")).await), ["ann y", "(hidden) (hidden)", "cleo x"]);
     assert_eq!(steps(&send_hold(&wide, 7, "ann", ("open", "y")).await), ["ann y", "bob merger", "cleo x"]);
 
-    // Holders and waiters also have actors. A process has the same pseudonym everywhere.
+    // Lock reads also show the actors of holders and waiters. The process name is replaced by a pseudonym, which is the
+    // same in every response.
     let lock = async |client: &Client<'_>, namespace: &str, name: &str| {
         let get = v1::GetRequest { namespace: namespace.into(), name: name.into(), stale: false };
         client.call_grpc::<_, v1::GetResponse>("LockService/Get", get).await.unwrap().lock.unwrap()

@@ -78,8 +78,8 @@ pub(super) fn find_principal(entries: &[AccessEntry], name: &str) -> Result<Stri
     if names().any(|entries| entries == name) {
         return Ok(name.to_owned());
     }
-    // Suggest a name that differs only in case, but do not accept it: it may be a different principal, which would lose
-    // all its locks.
+    // Suggest a name that differs only in case, but do not accept it. It may be a different principal, and revoking
+    // that one by mistake would cost it all its locks.
     let wanted = name.to_lowercase();
     let distance = |entries: &&str| strsim::damerau_levenshtein(&entries.to_lowercase(), &wanted);
     let nearest = names().min_by_key(distance).filter(|entries| distance(entries) <= EDIT_DISTANCE_MAX);

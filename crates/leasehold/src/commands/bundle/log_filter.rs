@@ -12,7 +12,8 @@ const SAFE_LOG_TARGETS: [&str; 6] = [
     "leasehold_state_machine::",
     "openraft::",
 ];
-/// Substrings of systemd's messages and of the first line of a panic. The panic message itself is on the next line.
+/// Substrings that identify systemd's messages about the service, and the first line of a panic. The panic message
+/// itself is on the next line, so it is not matched.
 const PROCESS_EVENT_MARKERS: [&str; 3] = ["leasehold.service: ", "leasehold.service - ", " panicked at "];
 /// Lowercase names of settings and fields that identify a namespace or a client.
 const IDENTIFYING_FIELDS: [&str; 7] =
@@ -51,8 +52,8 @@ fn classify_line(line: &str, source: LogSource) -> Sensitivity {
     let words: Vec<&str> = line.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let has_word = |wanted: &[&str]| words.iter().any(|word| wanted.contains(word));
     let contains = |text: &str, parts: &[&str]| parts.iter().any(|part| text.contains(part));
-    // These levels log requests and Raft log entries. Match substrings rather than words, because a JSON-escaped color
-    // code can directly precede the level.
+    // Lines at these levels can contain requests and Raft log entries. Match substrings rather than words, because a
+    // JSON-escaped color code can directly precede the level.
     if contains(line, &["DEBUG", "TRACE"]) {
         return Sensitivity::MayContainSecrets;
     }

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use leasehold_platform::settings::contains_credential;
 
 const PLACEHOLDER: &str = "(removed)";
-/// Shorter secrets would also match harmless text, so they are not searched for. Settings that hold a secret are never
-/// copied anyway.
+/// The minimum length of a secret that is searched for. A shorter one would also match harmless text. Settings that
+/// hold a secret are never copied anyway.
 const SECRET_BYTES_MIN: usize = 4;
 
 pub(super) struct Redactor {

@@ -151,8 +151,8 @@ impl SettingsReport {
         let is_tuning = name.starts_with(TUNING_PREFIX) && is_quantity && !is_confidential(&name);
         // A URL can have a password before the @.
         let is_safe = (SAFE_SETTINGS.contains(&name.as_str()) || is_tuning) && !value.contains('@');
-        // Truncate the key after its first secret part: in a malformed config file, a key in a password table may
-        // itself be a password.
+        // Truncate the key after its first part that contains a secret keyword: in a malformed config file, a key in a
+        // password table may itself be a password.
         let parts: Vec<&str> = name.split('.').collect();
         let shown = parts.split_inclusive(|part| is_confidential(part)).next().unwrap_or_default().join(".");
         let _infallible = writeln!(self.text, "{shown} = {}", if is_safe { value } else { "(set)" });

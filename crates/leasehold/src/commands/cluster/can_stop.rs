@@ -22,7 +22,7 @@ pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quor
      remaining nodes are waiting to stop.";
 
 /// How long to keep waiting while there is no quorum or all nodes are stopping. This is long enough for an election to
-/// finish, and for the queue entries of restarted nodes to expire.
+/// finish, and for the stop queue entries of restarted nodes to expire.
 const STALL_TIMEOUT: Duration = stop_queue::TTL.saturating_add(Duration::from_secs(5));
 
 #[derive(Debug, clap::Args)]

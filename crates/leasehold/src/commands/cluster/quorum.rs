@@ -14,7 +14,7 @@ pub(super) const EXIT_TEMPFAIL: Exit = Exit::Custom(75);
 /// Returns the status, or the reason why no node responded. Fails if a retry cannot help.
 pub(super) async fn fetch_status(options: &ClientOptions) -> Result<Result<StatusResponse, String>, Failure> {
     match cluster_status(options).await {
-        // A client without a valid token receives no nodes, and advice on how to authenticate.
+        // For a client without a valid token, the response lists no nodes and has advice on how to authenticate.
         Ok(status) if status.nodes.is_empty() => Err(Failure::new(Exit::Rejected, status.advice)),
         Ok(status) => Ok(Ok(status)),
         Err(error) => match connectivity::diagnose_error(options, error).await {
@@ -34,7 +34,7 @@ pub(super) fn outage_reason(status: &StatusResponse) -> String {
 pub(super) struct Quorum<'a> {
     nodes: &'a [NodeStatus],
     pub(super) failures_tolerated: u32,
-    /// The failures tolerated once all voters are up and have caught up.
+    /// The number of failures that the cluster would tolerate if all voters were up and had caught up.
     failures_tolerated_max: usize,
     /// Voters with a lower applied index are lagging.
     applied_index_min: u64,
@@ -45,8 +45,8 @@ impl<'a> Quorum<'a> {
         let failures_tolerated = status.leader.and(status.failures_tolerated)?;
         let voters = || status.nodes.iter().filter(|node| node.catching_up.is_none());
         let majority = voters().count() / 2 + 1;
-        // The status does not mark lagging nodes, but `failures_tolerated` counts only those that have caught up, and
-        // they are the ones with the highest applied index.
+        // The status does not mark lagging nodes, so derive them. `majority + failures_tolerated` voters have caught
+        // up, and those are the ones with the highest applied indexes.
         let mut applied: Vec<u64> = voters().filter(|node| node.up).map(|node| node.applied).collect();
         applied.sort_unstable();
         let lagging = applied.len().saturating_sub(majority + failures_tolerated as usize);

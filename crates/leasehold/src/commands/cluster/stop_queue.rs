@@ -15,7 +15,7 @@ const LOCK_NAME: &str = "stopping";
 const OWNER_PREFIX: &str = "node ";
 /// How long a node counts as stopping after its command has exited.
 pub(super) const TTL: Duration = Duration::from_secs(15);
-/// Long enough for an election.
+/// The timeout for each operation on the queue, long enough to outlast an election.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ids of the nodes that are about to stop.

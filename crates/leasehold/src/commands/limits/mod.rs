@@ -13,8 +13,8 @@ use serde::Serialize;
 use self::text::{cli_name, humanize_error, value_text};
 use super::{diagnose, print_result};
 
-/// Selects the namespace for other subcommands. `limits set` ignores it, and applies to all namespaces unless
-/// `--namespace` is given.
+/// The variable that selects the namespace for other subcommands. `limits set` ignores it and changes all namespaces
+/// unless `--namespace` is given.
 const NAMESPACE_VARIABLE: &str = "LEASEHOLD_NAMESPACE";
 
 #[derive(Debug, clap::Args)]

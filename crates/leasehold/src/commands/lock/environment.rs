@@ -28,8 +28,8 @@ pub(super) fn command_env(guard: &MultiGuard, client: &ClientArgs) -> Environmen
     Environment(variables)
 }
 
-/// Returns the namespace variable. Also sets the verbatim variable if needed, so that clients started by the command
-/// use the same namespace even if its name contains quotes.
+/// Returns `LEASEHOLD_NAMESPACE` and, if needed, `LEASEHOLD_NAMESPACE_VERBATIM`. The latter stops clients started by
+/// the command from stripping quotes that are part of the name.
 fn namespace_variables(name: &str) -> [(&'static str, Option<String>); 2] {
     let is_clean = settings::clean(name).is_ok_and(|cleaned| cleaned.text == name);
     let verbatim = (!is_clean).then(|| name.to_owned());

@@ -27,7 +27,8 @@ mod terminal;
 
 use supervise::{CommandOutcome, HeldLocks, supervise};
 
-/// The maximum length of a single sleep, because timers do not advance while the machine is suspended.
+/// The maximum length of a single sleep. Timers do not advance while the machine is suspended, so a long sleep could
+/// overshoot its deadline.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The error reason returned if the cluster's format level is too low.
 const LEVEL_TOO_LOW: &str = "LEVEL_TOO_LOW";
@@ -147,7 +148,7 @@ async fn acquire_unless_nested(client: &Client, job: &mut LockJob) -> Result<Opt
     Ok(acquire_locks(client, job).await?)
 }
 
-/// Acquires the locks under a session, whose watch reports a loss immediately.
+/// Acquires the locks under a session, because a session watches for events and so detects a lost lock immediately.
 async fn acquire_locks(client: &Client, job: &mut LockJob) -> Result<Option<MultiGuard>, Error> {
     let locks = job.locks.clone();
     if let Some(id) = job.session {
@@ -242,7 +243,8 @@ async fn run_and_release(
     }
     let stop_signal = if is_stop_requested { None } else { hold_until(job, &guard, hold_deadline, signals).await };
     if !job.hold_time_min.is_zero() && guard.loss().is_some() {
-        // The command finished before the loss, which has already been reported.
+        // The command finished before the lock was lost, so its exit status stands. `hold_until` has already reported
+        // the loss.
         return Ok(exit);
     }
     if !release_locks(job, guard).await {

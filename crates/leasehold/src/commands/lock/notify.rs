@@ -17,7 +17,8 @@ use crate::systemd;
 
 /// The maximum message size that systemd reads.
 const MESSAGE_BYTES_MAX: usize = 4_096;
-/// Lines with this prefix change the main process, after which systemd would ignore this one.
+/// Lines with this prefix would make another process the service's main process, after which systemd would ignore the
+/// relay.
 const MAINPID_PREFIX: &[u8] = b"MAINPID";
 
 /// Starts the relay and returns the command's value for `NOTIFY_SOCKET`. Returns `None` if there is no systemd socket
@@ -49,8 +50,8 @@ fn spawn_relay(systemd_address: &SocketAddr) -> io::Result<String> {
     Ok(format!("@{name}"))
 }
 
-/// Returns whether the sender has the same uid or is a descendant of this process. The latter covers a command that
-/// runs as another user. The check is needed because other users can reach the abstract socket.
+/// Returns whether the sender has the same uid as this process or is one of its descendants. The descendant check
+/// covers a command that runs as another user. Senders must be checked because any user can reach an abstract socket.
 fn is_trusted_sender(sender: &UCred) -> bool {
     let is_descendant = || {
         let mut ancestors = std::iter::successors(Some(sender.pid), |pid: &Pid| parent_of(*pid));

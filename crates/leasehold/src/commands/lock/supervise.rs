@@ -1,4 +1,5 @@
-//! Supervises a command that runs under a lock, through its reaper.
+//! Supervises a command that runs under a lock. The command is started by the reaper, a helper process that kills it
+//! and its descendants before the lease expires.
 
 use std::ffi::OsString;
 use std::io;
@@ -23,7 +24,7 @@ use crate::reaper::{ReaperArgs, SignalMargins, descendants, detach_stdio};
 /// The delay between SIGTERM and SIGKILL after the cluster has reported the lock as lost. It is short because another
 /// client may already hold the lock.
 const LOCK_LOST_KILL_DELAY: Duration = Duration::from_millis(500);
-/// How often the lease deadline is sent to the reaper.
+/// How often the lease deadline is sent to the reaper. A short TTL shortens the interval.
 const DEADLINE_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long this process tries to kill the descendants itself if the reaper has failed to.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,8 +41,8 @@ pub(super) enum CommandOutcome {
     /// The command exited, or was killed by a signal (code 128 + the signal number). `is_stop_requested` is set if this
     /// process received a termination signal other than SIGHUP in the meantime.
     Exited { code: u8, is_stop_requested: bool },
-    /// The command was killed by a signal that was also meant for this process. `reached_wrapper` is false if only the
-    /// command received it, as happens with Ctrl-C while the command has the terminal.
+    /// The command was killed by a signal that was also meant for this process, its wrapper. `reached_wrapper` is false
+    /// if only the command received the signal, as happens with Ctrl-C while the command has the terminal.
     Signaled { signal: Signal, reached_wrapper: bool, is_stop_requested: bool },
     /// The command was terminated because a lock was lost or about to be lost.
     LockLost(String),
@@ -72,8 +73,8 @@ pub(super) async fn supervise(
             biased;
             report = reports.next() => match report {
                 Some(report) => {
-                    // The reaper has opened its ends. Close ours, so that the report pipe reaches EOF when the reaper
-                    // exits.
+                    // The first report shows that the reaper has opened its pipe ends. Close our copies of them, so
+                    // that the report pipe reaches EOF when the reaper exits.
                     reaper_pipes = None;
                     supervisor.handle_report(report);
                 }
@@ -128,7 +129,8 @@ struct Supervisor<'a> {
     loss_reason: Option<String>,
     /// Whether a lock has actually been lost.
     is_lock_lost: bool,
-    /// Whether the reaper was still running well after its SIGKILL was due, which suggests that the reaper is stopped.
+    /// Whether the reaper was still running well after it should have sent SIGKILL to the command. This suggests that
+    /// the reaper itself is suspended.
     is_reaper_overdue: bool,
 }
 
@@ -156,8 +158,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Must be called on the main thread: the reaper receives its parent-death signal when the spawning thread exits,
-    /// not when the process does.
+    /// Spawns the reaper. Must be called on the main thread: the reaper receives its parent-death signal when the
+    /// spawning thread exits, not when the process does.
     fn start_reaper(
         &mut self,
         reaper_ends: &ReaperPipes,
@@ -227,7 +229,7 @@ impl<'a> Supervisor<'a> {
 
     fn handle_forwarded_signal(&mut self, signal: Signal) {
         self.received_signals.push(signal);
-        // This job may be in the foreground again.
+        // After SIGCONT this job may be in the foreground again. If so, give the terminal back to the command.
         if signal == Signal::CONT
             && self.shares_terminal
             && let (Some(terminal), Some(group), None) = (&mut self.terminal, self.process_group, self.exit_code)

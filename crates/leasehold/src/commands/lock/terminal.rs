@@ -62,8 +62,8 @@ impl Terminal {
         }
     }
 
-    /// Moves our own group back to the foreground if the terminal was lent. `restore` also restores the saved terminal
-    /// settings, which a killed command cannot do itself.
+    /// Moves our own group back to the foreground if the command has the terminal. `restore` also restores the saved
+    /// terminal settings, which a killed command cannot do itself.
     pub(super) fn reclaim(&mut self, restore: bool) {
         if self.command_group.take().is_some() {
             make_foreground(&self.file, self.own_group, self.saved_settings.as_ref().filter(|_| restore));

@@ -17,7 +17,7 @@ pub(crate) mod certificates;
 pub(crate) mod processes;
 pub(crate) mod pty;
 
-/// Generous enough for a heavily loaded machine. A test that waits this long fails.
+/// The maximum time that a test waits before it fails. Generous enough for a heavily loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

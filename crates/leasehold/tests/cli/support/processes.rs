@@ -10,11 +10,11 @@ use rustix::process::setsid;
 
 use super::is_alive;
 
-/// Holds the path of the file to which a heartbeat process writes.
+/// The environment variable with the path of the file to which a heartbeat process writes.
 pub(crate) const HEARTBEAT_FILE_VARIABLE: &str = "LEASEHOLD_TEST_ALIVE";
 
-/// Returns the command, its descendants and the reaper, which all have `endpoint` and `token` in their environment. The
-/// token alone is not enough, because clusters bootstrapped in the same second issue the same tokens.
+/// Returns the pids of the command, its descendants and the reaper, which all have `endpoint` and `token` in their
+/// environment. The token alone is not enough, because clusters bootstrapped in the same second issue the same tokens.
 pub(crate) fn pids_under_lock(endpoint: &str, token: &str) -> Vec<i32> {
     let markers = [format!("LEASEHOLD_ENDPOINTS={endpoint}"), format!("LEASEHOLD_TOKEN={token}")];
     let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());

@@ -14,7 +14,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use super::eventually_with_message;
 
-/// Holds the path of the pty that the shell opens as its controlling terminal.
+/// The environment variable with the path of the pty that the shell opens as its controlling terminal.
 const TERMINAL_VARIABLE: &str = "LEASEHOLD_TEST_TERMINAL";
 const PROMPT: &str = "ready> ";
 

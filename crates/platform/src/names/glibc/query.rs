@@ -20,7 +20,7 @@ const EDNS_PAYLOAD_BYTES: u16 = 1_200;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum QueryOutcome {
-    /// The answer section has records. The list is empty if it contains only a CNAME.
+    /// The addresses in a non-empty answer section. The list is empty if the section contains only a CNAME.
     Records(Vec<IpAddr>),
     /// NXDOMAIN, or no record of this type.
     NoRecords,

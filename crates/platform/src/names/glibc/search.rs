@@ -73,7 +73,7 @@ fn candidate_names(conf: &ResolvConf, host: &str) -> Vec<Candidate> {
 
 fn parse_name(text: &str) -> Option<Name> {
     let text = text.strip_suffix('.').unwrap_or(text);
-    // Use raw labels, because the parser rejects underscores in some positions.
+    // Build ASCII names from raw labels, because hickory's name parser rejects underscores in some positions.
     let name =
         if text.is_ascii() { Name::from_labels(text.split('.').map(str::as_bytes)) } else { Name::from_utf8(text) };
     name.and_then(|name| name.append_domain(&Name::root())).ok()
@@ -122,8 +122,8 @@ fn merge_outcomes(outcomes: [QueryOutcome; 2]) -> QueryOutcome {
         [QueryOutcome::Records(v4), QueryOutcome::Records(v6)] => QueryOutcome::Records([v4, v6].concat()),
         [records @ QueryOutcome::Records(_), _] | [_, records @ QueryOutcome::Records(_)] => records,
         [QueryOutcome::NoRecords, _] => QueryOutcome::NoRecords,
-        // glibc moves on to the next search domain here. Another server may have an A record, so report a failure in
-        // order to try the remaining servers first.
+        // The A query failed, and there is no AAAA record. glibc moves on to the next search domain here, but another
+        // server may have an A record, so report a failure in order to try the remaining servers first.
         [_, QueryOutcome::NoRecords] => QueryOutcome::ServFail,
         [QueryOutcome::NoResponse, failure] | [failure, _] => failure,
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Returns one line with the checksum and name of each .proto file and each file in `src/generated`.
+/// Returns a manifest that lists each .proto file and each file in `src/generated` with its checksum, one per line.
 pub(crate) fn manifest(crate_dir: &Path) -> io::Result<String> {
     let mut files = list_files(&crate_dir.join("../../proto"))?;
     files.extend(generated_files(crate_dir)?);

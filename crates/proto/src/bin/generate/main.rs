@@ -1,7 +1,7 @@
 //! Generates `src/generated` from the .proto files: `cargo run -p leasehold-proto --features generate`.
 //!
-//! The protobuf compiler pulls in 40 crates, so its output is checked in and other builds do not need them. `protoc` is
-//! not required.
+//! The protobuf compiler pulls in 40 crates. The generated code is checked in so that normal builds do not need those
+//! crates. `protoc` is not required.
 
 mod checksums;
 

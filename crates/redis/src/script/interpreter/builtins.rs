@@ -70,7 +70,7 @@ impl Interpreter<'_> {
         };
         let mut text = text.clone();
         if field == "err" {
-            // An error must start with a code. A single word is treated as having none.
+            // An error must start with a code, such as `ERR`. A one-word message is assumed to lack one.
             let bytes = text.bytes.strip_prefix(b"-").unwrap_or(&text.bytes);
             let prefix = if bytes.contains(&b' ') { &b""[..] } else { b"ERR " };
             self.charge_memory(prefix.len() + bytes.len())?;

@@ -67,10 +67,10 @@ impl Interpreter<'_> {
         }
     }
 
-    /// Returns the rejection for a command that scripts cannot call. Even `pcall` does not catch it, because the script
-    /// relies on what the command would do.
+    /// Returns the rejection for a command that scripts cannot call. Even `redis.pcall` cannot catch it, because the
+    /// script would then continue without the effect that it expects from the command.
     fn command_not_allowed(&self, line: u32, name: &[u8]) -> Abort {
-        // The message starts like that of Redis, because libraries match on it.
+        // The message starts with the same text as in Redis, because libraries match on that text.
         let redis = match CommandSpec::find(name) {
             Some(_) => "This Redis command is not allowed from script",
             None => "Unknown Redis command called from script",

@@ -24,7 +24,7 @@ impl Interpreter<'_> {
                 Ok(Reply::Bulk(text.bytes.clone()))
             }
             Value::Table(table) => self.table_to_reply(*table, depth),
-            // As in Redis.
+            // Redis also converts a function to nil.
             Value::Function(_) | Value::Builtin(_) => Ok(Reply::Nil),
         }
     }

@@ -68,7 +68,7 @@ fn script_with_1000_keys_fits_budget() {
     assert_eq!(reply_and_effect(body, &["me", "5"], &entries).0, Reply::Integer(1000));
 }
 
-/// Half the stack size of the threads that run scripts.
+/// The stack size for these tests, which is half that of the threads that run scripts in production.
 const STACK_BYTES: usize = 1 << 20;
 
 fn run_with_small_stack(run: impl FnOnce() + Send + 'static) {

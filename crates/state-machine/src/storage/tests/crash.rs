@@ -15,9 +15,10 @@ use super::tables::{TestLog, assert_same_state};
 use super::*;
 
 const DIR_ENV_VAR: &str = "LEASEHOLD_CRASH_DIR";
-/// Number of writes after which the writer exits without closing sled.
+/// Environment variable with the number of writes after which the writer exits without closing sled.
 const WRITES_ENV_VAR: &str = "LEASEHOLD_CRASH_WRITES";
-/// Number of writes after which the writer is killed in the first rounds. Later rounds use random numbers.
+/// For each of the first rounds, the number of writes after which the writer is killed. Later rounds use random
+/// numbers.
 const FIRST_KILL_POINTS: [usize; 3] = [1, 2, 10];
 const ROUNDS: usize = 8;
 const ROW_COUNT: u32 = 400;

@@ -1,4 +1,5 @@
-//! Runs the tests that are too slow for every commit, either all or selected by name. Resumes where it last stopped.
+//! Runs the tests that are too slow for every commit, either all or selected by name. Each tier of tests is split into
+//! slices that run separately. Slices that have already passed on the same sources are skipped.
 //!
 //! `tests/run evidence` prints one line per slice and a summary table. The exit code is 1 if any slice failed.
 

@@ -11,11 +11,12 @@ use super::super::fault::ChaosFault;
 use super::super::net::{DnsServerMode, Host, PacketFault};
 use super::super::testbed::Testbed;
 
-/// Range of the packet loss rate.
+/// Range of the packet loss rate, per thousand packets.
 const LOSS_PER_MILLE: RangeInclusive<u32> = 20..=400;
-/// Range of the rate of packets that trigger a TCP reset. It is low because a connection carries thousands of packets.
+/// Range of how many packets per thousand trigger a TCP reset. The rate is low because a connection carries thousands
+/// of packets.
 const RESETS_PER_MILLE: RangeInclusive<u32> = 5..=30;
-/// Range of the rate of packets that are diverted to a slow queue, where later packets overtake them.
+/// Range of how many packets per thousand are diverted to a slow queue, so that later packets overtake them.
 const REORDER_PER_MILLE: RangeInclusive<u32> = 30..=300;
 const REORDER_QUEUE_KBIT: RangeInclusive<u32> = 64..=256;
 /// Range of the DNS response delay.

@@ -66,13 +66,13 @@ enum FaultState {
     },
     Wiped(WipedNode),
     RollingRestart(RollingRestart),
-    /// Number of ticks so far.
+    /// The fault acts periodically. Holds the number of ticks so far.
     Periodic(u64),
     /// Idle connections that are kept open.
     ConnectionFlood {
         _connections: Vec<TcpStream>,
     },
-    /// The original limit on open files.
+    /// The limit on open files is lowered. Holds the original limit.
     FileLimit(String),
 }
 
@@ -215,7 +215,7 @@ impl OngoingFault {
         }
         match (self.step.fault.scope(), self.victim) {
             (FaultScope::Network, _) => testbed.network.heal(),
-            // Do not restart the process: another fault may control it and may have cut its power.
+            // Do not restart the process: an overlapping fault, such as a power cut, may have stopped it on purpose.
             (FaultScope::Ports, _) => Ok(()),
             (FaultScope::Clocks, Victim::Node(id)) => testbed.set_clock(id, 0, 0),
             (_, Victim::Node(id)) => process::ensure_node_running(testbed, id, &mut self.notes),

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::super::node::describe_exit;
 use super::super::testbed::Testbed;
 
-/// A responsive node replies within this time.
+/// Timeout for a status request, and the delay between attempts to raise the format level.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long raising the format level may take once all nodes are running.
 const RAISE_LEVEL_TIMEOUT: Duration = Duration::from_secs(15);

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use super::super::node::{clear_dir, describe_exit, sync_file_system};
 use super::super::testbed::Testbed;
 
-/// A responsive node replies within this time.
+/// Timeout for a status request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
 
 /// A node that was restarted with an empty data directory.

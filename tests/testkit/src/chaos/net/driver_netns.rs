@@ -10,9 +10,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::super::shell::run;
 use crate::cpu::proc_stat_fields;
 
-/// Set when the process is running inside the driver's namespace.
+/// Environment variable that is set when the process is running inside the driver's namespace.
 const DRIVER_NETNS_ENV_VAR: &str = "LEASEHOLD_CHAOS_HUB";
-/// Prefix of all namespace names. It is followed by the owner's pid and start time.
+/// Prefix of all namespace names. It is followed by the pid and start time of the process that created the namespace.
 const NAMESPACE_PREFIX: &str = "lhchaos";
 
 /// Returns the prefix of this process's namespace names, to which the host name is appended.

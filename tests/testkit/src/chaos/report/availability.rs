@@ -10,7 +10,7 @@ use crate::clock::Moment;
 use crate::history::{Call, Record};
 use crate::percentiles::Percentiles;
 
-/// Shorter periods without a response are not reported as gaps.
+/// Minimum length of a period without responses that is reported as a gap.
 const GAP_MS_MIN: u64 = 250;
 
 /// A period in which no client received a response.

@@ -60,7 +60,7 @@ pub struct RunReport {
     /// Periods without any grant.
     pub grant_gaps: Vec<ServiceGap>,
     pub grant_gap_summary: GapSummary,
-    /// The result of the client-side mutual exclusion check. Only set for the compete workload.
+    /// The result of the client-side mutual exclusion check. Only set for `WorkloadKind::Compete`.
     #[serde(rename = "exclusion")]
     pub mutual_exclusion: Option<ExclusionVerdict>,
     /// Number of updates lost by resources that do not check fencing tokens (C10).
@@ -82,7 +82,7 @@ pub struct RunReport {
     /// Time from healing the last fault until all nodes had converged.
     #[serde(rename = "converged_ms")]
     pub time_to_converge_ms: Option<u64>,
-    /// The cells that were hit, with their hit counts.
+    /// The combinations of fault, role and phase that the run covered, with their hit counts.
     pub coverage: Vec<(CoverageCell, u64)>,
 }
 
@@ -108,7 +108,7 @@ pub struct InvariantRow {
     pub name: String,
     /// The statement of the invariant.
     pub rule: String,
-    /// Number of facts checked against the invariant.
+    /// Number of times that the invariant was checked.
     #[serde(rename = "checked")]
     pub check_count: usize,
     pub violated: bool,

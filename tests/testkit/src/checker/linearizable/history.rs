@@ -1,9 +1,9 @@
 //! Converts the client history of one lock into operations with time intervals.
 //!
-//! Expiry is modeled as an operation. A grant may end once the TTL has passed since the last successful acquire,
-//! session open or renewal, or once a call that would end it was invoked and its outcome is unknown. It must have ended
-//! by the time a conflicting grant completes. These cases all have the same effect, so they are represented by a single
-//! operation.
+//! A grant whose end no client observed is ended by a single `EndGrant` operation, because all possible causes have the
+//! same effect. That operation may take effect once the TTL has passed since the last successful acquire, session open
+//! or renewal, or once a call with an unknown outcome may have ended the grant. It must take effect before a
+//! conflicting grant completes.
 //!
 //! A grant that appears only in a read was made to a client that never received the response. Waiters and such
 //! unobserved holders are not modeled, so a denial that they could explain is skipped.
@@ -217,8 +217,8 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                 }
             }
             (Call::AssumeHeld { token }, _) => {
-                // Skip the assumption if a call that ends the grant had already started: the holder only finds out
-                // later.
+                // Skip the assumption if a call that ends the grant had already started, because the holder is only
+                // notified later.
                 let token_history = self.facts.tokens.get(token);
                 let release_calls =
                     token_history.into_iter().flat_map(|history| self.facts.calls_ending_grant(history));
@@ -251,8 +251,8 @@ fn unobserved_blockers(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&R
     for record in records {
         let Call::Acquire(acquire) = &record.call else { continue };
         let until = match &record.response {
-            // Until it was granted, the request was either waiting or not blocking at all. Its lock delay may
-            // follow the grant.
+            // The request may have blocked others while it was waiting. With a lock delay, it may also block them after
+            // its grant has ended.
             Response::Granted { .. } if acquire.lock_delay_ms > 0 => END_OF_TIME,
             Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(END_OF_TIME),
             Response::Granted { .. } => continue,

@@ -13,7 +13,7 @@ use crate::history::{Call, Record, Response};
 pub(super) struct LeaseFacts<'a> {
     /// Once created, the lease lives at least until this time.
     guaranteed_until: Option<Moment>,
-    /// The start of the earliest call that may have closed the lease without reporting so.
+    /// The start of the earliest close call that may have closed the lease although it did not report success.
     earliest_close: Option<Moment>,
     pub(super) successful_closes: Vec<&'a Record>,
     /// Renewals that reported the lease as gone.
@@ -43,7 +43,7 @@ impl<'a> LeaseIndex<'a> {
         self.get(lease).and_then(|lease| lease.guaranteed_until).unwrap_or(begin).max(begin)
     }
 
-    /// Returns the earliest time at which a call may have closed the lease without reporting so.
+    /// Returns the earliest time at which the lease may have been closed by a call that did not report success.
     pub(super) fn earliest_close(&self, lease: &str) -> Moment {
         self.get(lease).and_then(|lease| lease.earliest_close).unwrap_or(Moment(u64::MAX))
     }

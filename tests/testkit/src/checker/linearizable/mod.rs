@@ -27,7 +27,7 @@ const STATES_PER_OPERATION_MAX: usize = 64;
 const STATE_BUDGET_MIN: usize = 100_000;
 /// Upper bound on the state budget for a lock. Each state takes 16 bytes plus the overhead of the hash set.
 const STATE_BUDGET_MAX: usize = 4_000_000;
-/// Percentage of locks for which the search may exhaust its budget.
+/// Maximum percentage of locks for which the search may exhaust its state budget.
 const UNDECIDED_PERCENT_MAX: usize = 1;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {

@@ -5,7 +5,7 @@ use leasehold_state_machine::Mode;
 
 /// The index of a token among the observed tokens of its lock, in ascending order.
 pub(super) type TokenNumber = u32;
-/// Identifies a lease or session that held the lock.
+/// A small integer that identifies a lease or session within one lock's history.
 pub(super) type LeaseNumber = u32;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,8 +60,8 @@ impl Operation {
         }
     }
 
-    /// Returns whether `holder` may prevent this operation, or whether the operation would remove a holder that another
-    /// operation has to remove.
+    /// Returns whether `holder` may have to be removed before this operation can take effect. That includes operations
+    /// that would remove the holder themselves, because its own `Release` may have to come first.
     pub(super) fn is_blocked_by(&self, holder: &Holder) -> bool {
         match self {
             Self::Grant { mode, .. } => !matches!((mode, holder.mode), (Mode::Shared, Mode::Shared)),

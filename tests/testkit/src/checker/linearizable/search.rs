@@ -31,8 +31,8 @@ pub(super) struct TimedOperation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SearchResult {
     Linearizable,
-    /// No linearization exists. Contains the input index of the operation that no order gets past, and the tokens that
-    /// hold the lock at that point.
+    /// No linearization exists. `stuck_operation` is the input index of the operation at which the furthest attempt
+    /// failed, and `holders` are the tokens that held the lock at that point.
     NotLinearizable {
         stuck_operation: usize,
         holders: Vec<u32>,
@@ -81,7 +81,8 @@ struct SearchFrame {
 enum SearchPass {
     /// Operations that do not remove a holder.
     NonReleasing,
-    /// Operations that remove a holder that blocks an operation starting before `blocked_event` or ending at it.
+    /// Operations that remove a blocking holder. `blocked_event` is the index of the first pending end event, where the
+    /// `NonReleasing` pass stopped.
     Releasing { blocked_event: usize },
 }
 
@@ -202,7 +203,7 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Records the state that results from linearizing the operation. Returns whether that state is new.
+    /// Marks as visited the state that results from linearizing the operation. Returns whether that state is new.
     fn mark_visited(&mut self, operation: usize, next: &LockModel) -> bool {
         let holders = next.tokens().fold(0, |sum, token| sum ^ hash_set_element(token.into(), 1));
         self.visited_states.insert((self.linearized_hash ^ hash_set_element(operation as u64, 0)) ^ holders)

@@ -114,7 +114,7 @@ fn retried_release_may_take_effect_at_first_attempt() {
 #[test]
 fn grant_observed_only_by_read_is_checked() {
     let read = |done| Fixture::default().with_read("a", 0, 10, 0, &[(1, EXCLUSIVE)]).with_grant("a", 2, 20, done);
-    // The end of this grant is unknown.
+    // Token 1 is known only from the read, so its grant may end at any time.
     read(30).assert_holds(Linearizable);
     read(30).with_read("a", 31, 40, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
 }

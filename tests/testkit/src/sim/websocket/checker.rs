@@ -1,6 +1,7 @@
-//! Checks the responses that all WebSocket clients receive, in true time.
+//! Checks the responses that all WebSocket clients receive, against the simulation's true time.
 //!
-//! Until the TTL in a response has passed, or the client starts to release:
+//! A hold is one client's claim on a lock, from queuing to release. Until the TTL in a response has passed, or the
+//! client starts to release:
 //!
 //! - after `held`, no other hold gets the lock;
 //! - after `waiting`, no hold that began later gets the lock;
@@ -23,7 +24,7 @@ use crate::sim::monitor::Monitor;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum WebSocketEvent {
-    /// A grant in response to the long poll that followed a first `waiting`.
+    /// A grant in response to a hold's second request: the long poll that follows an initial `waiting` response.
     GrantedInFirstLongPoll,
     /// Any other grant.
     Granted,

@@ -28,7 +28,7 @@ use crate::sim::net::SimNetwork;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
-/// tungstenite clears its buffer before every read, which is slow with the default size.
+/// Size of the read buffer. tungstenite clears the buffer before every read, which is slow with the default size.
 const READ_BUFFER_BYTES: usize = 4_096;
 
 type Socket = WebSocketStream<BufReader<Box<dyn ByteStream>>>;

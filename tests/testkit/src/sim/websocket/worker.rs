@@ -73,7 +73,8 @@ impl<'a> HoldWorker<'a> {
                     self.checker.record_waiting(&id, sent.plus_ms(left_ms));
                     match self.random.random_range(0..40) {
                         0 => return self.checker.record_event(WebSocketEvent::Abandoned),
-                        // The later the long poll is sent, the more the node must deduct from the TTL.
+                        // Delay the next long poll. The later it is sent, the more time the node must deduct from the
+                        // TTL that it reports.
                         1..10 => self.sleep_random(0..ttl_ms / 4).await,
                         _ => {}
                     }

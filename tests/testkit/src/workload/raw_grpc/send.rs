@@ -1,4 +1,4 @@
-//! A single send of an acquire.
+//! Sends an acquire request once, as its first attempt, a retry or a duplicate.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(super) enum ResponseHandling {
     Wait,
     /// The client cancels the call, or closes the whole stream, after this duration.
     CancelAfter(Duration),
-    /// The request carries this timeout, so the node is aware of it.
+    /// The client sets this timeout on the request itself, so the node is aware of it.
     TimeoutAfter(Duration),
     /// The client discards the response.
     Discard,

@@ -109,8 +109,8 @@ impl ClientTask {
         }
     }
 
-    /// Returns a request with an id for one or two of the contended locks. Only the first half of the locks is used,
-    /// because a request with an unknown outcome can explain every later denial of its locks.
+    /// Returns an acquire request, with a request id, for one or two of the contended locks. Only the first half of the
+    /// locks is used: once a request has an unknown outcome, the checker must accept every later denial of its locks.
     fn random_request(&mut self) -> v1::AcquireRequest {
         let names = self.options.lock_count.div_ceil(2);
         let first = self.random.random_range(0..names);

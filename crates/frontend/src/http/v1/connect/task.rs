@@ -34,7 +34,7 @@ use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
 use crate::quota::SharePermit;
 
-/// tungstenite zeroes this buffer before every read, so a large one is slow.
+/// Size of the read buffer. tungstenite zeroes it before every read, so a large one is slow.
 const READ_BUFFER_BYTES: usize = 2 * 1024;
 /// A client that blocks a write for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,10 +42,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connection may have this many unread bytes even when the node has reached `unread_bytes_max`.
 const FAIR_SHARE_BYTES: usize = 64 * 1024;
-/// Above this many long polls on a connection, new ones are shortened by a random amount. Otherwise thousands that
-/// started together would also be repeated together and delay lock handovers.
+/// Number of long polls on a connection above which new ones are shortened by a random amount. Otherwise thousands of
+/// polls that started together would also time out and be resent together, which would delay lock handovers.
 const LONG_POLL_JITTER_THRESHOLD: usize = 100;
-/// RFC 6455 limits the payload of a close frame, which starts with the code, to 125 bytes.
+/// Maximum length of a close reason. RFC 6455 limits the payload of a close frame to 125 bytes, of which the close code
+/// takes 2.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
 
 type Transport = hyper_util::rt::TokioIo<hyper::upgrade::Upgraded>;
@@ -147,7 +148,7 @@ impl WebSocketTask {
         }
     }
 
-    /// Returns `None` if the connection is broken or the client is not reading.
+    /// Sends the oldest batch of responses. Returns `None` if the connection is broken or the client is not reading.
     async fn send_next_message(&mut self, socket: &mut WebSocketStream<Transport>) -> Option<()> {
         let bytes = self.responses.size_bytes();
         let is_leader = *self.leader.borrow() == Some(self.calls.node().id());
@@ -251,8 +252,8 @@ impl WebSocketTask {
         }));
     }
 
-    /// Applies the limits on long polls. A holder's renewal is never rejected. If a limit is reached, it returns
-    /// without waiting.
+    /// Applies the limits on long polls. At a limit, a waiter's request is rejected, whereas a holder's renewal is
+    /// changed to return without waiting.
     fn admit_long_poll(&self, message: &mut v1::HoldRequest) -> Result<Option<SharePermit>, CallError> {
         if message.wait_ms() == 0 {
             return Ok(None);
