@@ -324,6 +324,7 @@ async fn connection_fails_once_peer_secret_is_no_longer_trusted() {
     std::fs::write(&file, new.line()).unwrap();
     tokio::time::timeout(TEST_TIMEOUT, read(&[new.name()])).await.unwrap();
     assert!(is_denied(stream.write_all(b"G").await));
+    assert!(is_denied(stream.write_all(b"G").await), "a retry must not succeed");
 }
 
 #[tokio::test]

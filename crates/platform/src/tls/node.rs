@@ -176,11 +176,12 @@ impl NodeTls {
     /// Returns whether a verified chain is still trusted. This is cheap unless the configuration has changed.
     pub(crate) fn is_still_trusted(&self, chain: &mut VerifiedChain) -> bool {
         let generation = self.0.generation.load(Ordering::Acquire);
-        if chain.generation != generation {
+        if chain.generation != generation
+            && self.0.config.lock().configs.node_verifier.is_node_chain(&chain.certificates)
+        {
             chain.generation = generation;
-            return self.0.config.lock().configs.node_verifier.is_node_chain(&chain.certificates);
         }
-        true
+        chain.generation == generation
     }
 
     /// Checks that other nodes and clients will accept the certificate in the files. The error describes how to fix it.
