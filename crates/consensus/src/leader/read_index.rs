@@ -40,7 +40,7 @@ pub(crate) struct ReadPoint {
 #[derive(Clone)]
 pub(crate) struct ReadIndexHandle {
     waiters: mpsc::Sender<oneshot::Sender<Option<ReadPoint>>>,
-    request_count: Arc<AtomicU64>,
+    received_count: Arc<AtomicU64>,
 }
 
 impl ReadIndexHandle {
@@ -62,19 +62,18 @@ impl ReadIndexHandle {
                 }
             }
         });
-        Self { waiters: sender, request_count: Arc::default() }
+        Self { waiters: sender, received_count: Arc::default() }
     }
 
-    pub(crate) fn request_count(&self) -> u64 {
-        self.request_count.load(Ordering::Relaxed)
+    pub(crate) fn received_count(&self) -> u64 {
+        self.received_count.load(Ordering::Relaxed)
     }
 
     /// Returns the read point for a read that starts now, or `None` if no leader confirmed one.
     pub(crate) async fn read_point(&self) -> Option<ReadPoint> {
-        self.request_count.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         self.waiters.try_send(sender).ok()?;
-        receiver.await.ok().flatten()
+        receiver.await.ok().flatten().inspect(|_| _ = self.received_count.fetch_add(1, Ordering::Relaxed))
     }
 }
 

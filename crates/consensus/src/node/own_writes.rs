@@ -37,9 +37,9 @@ impl Node {
         }
     }
 
-    /// Returns the number of read indexes that this node's read barriers have requested.
+    /// Returns the number of read indexes that this node's read barriers have received.
     #[must_use]
     pub fn read_index_count(&self) -> u64 {
-        self.instance().read_index.request_count()
+        self.instance().read_index.received_count()
     }
 }

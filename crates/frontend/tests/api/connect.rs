@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
-use crate::health::http_get;
 use crate::server::{
-    Server, acquire_request, eventually, expect_granted, release_request, renew_request, request_id, with_timeout,
+    Server, acquire_request, eventually, expect_granted, http_get, release_request, renew_request, request_id,
+    with_timeout,
 };
 use crate::stream::ConnectStream;
 

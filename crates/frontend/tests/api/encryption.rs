@@ -17,8 +17,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::transport::Endpoint;
 
-use crate::health::http_get;
-use crate::server::{Server, acquire_request, expect_granted, with_timeout};
+use crate::server::{Server, acquire_request, expect_granted, http_get, with_timeout};
 
 /// Starts a node that accepts only TLS. Also returns the cluster secret that clients need to connect.
 async fn start_tls_server() -> (Server, [ClusterSecret; 1]) {

@@ -12,11 +12,7 @@ use tonic_health::pb::health_check_response::ServingStatus as PbStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::server::{Server, eventually, with_timeout};
-
-pub(crate) async fn http_get(address: SocketAddr, path: &str) -> String {
-    round_trip(address, &format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")).await
-}
+use crate::server::{Server, eventually, http_get, with_timeout};
 
 async fn round_trip(address: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();

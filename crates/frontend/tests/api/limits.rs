@@ -6,9 +6,8 @@ use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_state_machine::Limits;
 use tonic::{Code, Status};
 
-use crate::health::http_get;
 use crate::server::{
-    Server, acquire_request, code_and_reason, expect_granted, invalid_field, release_request, renew_request,
+    Server, acquire_request, code_and_reason, expect_granted, http_get, invalid_field, release_request, renew_request,
     with_timeout,
 };
 

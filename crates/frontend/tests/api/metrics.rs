@@ -9,8 +9,9 @@ use leasehold_proto::v1;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::health::http_get;
-use crate::server::{Server, acquire_request, expect_granted, open_session_request, spawn_waiter, with_timeout};
+use crate::server::{
+    Server, acquire_request, expect_granted, http_get, open_session_request, spawn_waiter, with_timeout,
+};
 
 /// Returns the value of the sample with this name and these labels.
 fn sample_value(text: &str, series: &str) -> Option<f64> {

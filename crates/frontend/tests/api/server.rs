@@ -15,7 +15,8 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_state_machine::{ChangeAccess, LEVEL_MAX, Operation, Outcome, Principal, Role, TokenHash};
 use tempfile::TempDir;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
@@ -336,4 +337,13 @@ pub(crate) fn invalid_field<T: std::fmt::Debug>(result: Result<T, Status>) -> St
     let status = result.expect_err("should fail");
     assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
     status.get_details_bad_request().expect("a BadRequest").field_violations[0].field.clone()
+}
+
+pub(crate) async fn http_get(address: SocketAddr, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
+    response
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use leasehold_consensus::{Readiness, Tuning};
+use leasehold_consensus::Tuning;
 use leasehold_frontend::FrontendOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::server::{Server, ServerConfig, eventually};
+use crate::server::{Server, ServerConfig, eventually, http_get, with_timeout};
 
 /// The fault that a proxy injects into inbound peer connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,18 @@ impl ThreeNodeCluster {
             let setup = ServerConfig { options: options.clone(), tuning, ..ServerConfig::default() };
             members.push(Member { server: setup.launch_member(id, listener, peers.clone()).await, link });
         }
-        eventually("ready", || members.iter().all(|member| member.server.node.readiness() == Readiness::Ready)).await;
+        for Member { server, .. } in &members {
+            // The frontend polls the node's readiness, so it may reject calls for a moment after the node is ready.
+            let is_ready = async || http_get(server.http_addr, "/readyz").await.starts_with("HTTP/1.1 200");
+            with_timeout(async {
+                while !is_ready().await {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            })
+            .await;
+            // Every frontend performs one read barrier at startup, which must not be attributed to a test's calls.
+            eventually("the startup read barrier", || server.node.read_index_count() > 0).await;
+        }
         members.sort_by_key(|member| *member.server.node.watch_leader().borrow() != Some(member.server.node.id()));
         let Ok([leader, follower, other]) = <[Member; 3]>::try_from(members) else { unreachable!() };
         Self { leader, follower, _second_follower: other }

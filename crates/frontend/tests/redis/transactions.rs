@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_frontend::FrontendOptions;
 
 use crate::resp::{RespClient, Value, bulk, encode_line, ok, start_and_connect};
-use crate::server::Server;
+use crate::server::{Server, http_get};
 
 fn queued_reply() -> Value {
     Value::Status("QUEUED".into())

@@ -8,15 +8,6 @@ use tokio::net::TcpStream;
 use crate::resp::{RespClient, Value, bulk, encode_line, encode_request, ok, start_and_connect};
 use crate::server::with_timeout;
 
-pub(crate) async fn http_get(address: SocketAddr, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
-    response
-}
-
 #[tokio::test]
 async fn large_pipeline_gets_replies_in_order() {
     let (_server, mut client) = start_and_connect().await;
