@@ -209,25 +209,25 @@ proptest! {
             let words: Vec<_> = line.split(' ').collect();
             let request = Request { argv: words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect() };
             let Ok(Command::Keyspace(command)) = parse(&request) else { panic!("{line} is not understood") };
-            let looked: Vec<_> = command.keys().iter().map(|key| entries[key].clone()).collect();
+            let key_entries: Vec<_> = command.keys().iter().map(|key| entries[key].clone()).collect();
             let before = model.clone();
-            let (reply, beyond) = model.execute(&words);
-            match command.evaluate(&looked) {
+            let (reply, unsupported) = model.execute(&words);
+            match command.evaluate(&key_entries) {
                 Ok(evaluated) => {
-                    prop_assert_eq!(&beyond, &UnsupportedBehavior::None, "{} was carried out", line);
+                    prop_assert_eq!(&unsupported, &UnsupportedBehavior::None, "{} was carried out", line);
                     prop_assert_eq!(&evaluated.reply, &reply, "{}", line);
-                    check_invariants(&evaluated, looked.len());
+                    check_invariants(&evaluated, key_entries.len());
                     apply_effect(&evaluated.effect, command.keys(), &mut entries);
                     model.0.values_mut().for_each(|(_, left)| *left = left.or(Some(POLICY_TTL_MS)));
                 }
-                Err(refused) => {
-                    let kind = match beyond {
+                Err(rejection) => {
+                    let kind = match unsupported {
                         UnsupportedBehavior::None => "none",
                         UnsupportedBehavior::ChangesOwner => "changes_owner",
                         UnsupportedBehavior::RemovesTtl => "removes_ttl",
                         UnsupportedBehavior::DifferentValues => "different_values",
                     };
-                    prop_assert_eq!(refused.kind, kind, "{}", line);
+                    prop_assert_eq!(rejection.kind, kind, "{}", line);
                     model = before;
                 }
             }

@@ -104,7 +104,7 @@ proptest! {
                 // Evaluation is deterministic.
                 prop_assert_eq!(script.evaluate(&keys, &args, &entries), Ok(evaluated));
             }
-            Err(refused) => prop_assert!(refused.message.starts_with("ERR "), "{}", refused.message),
+            Err(rejection) => prop_assert!(rejection.message.starts_with("ERR "), "{}", rejection.message),
         }
     }
 

@@ -16,7 +16,7 @@ pub mod state_machine;
 use std::alloc::System;
 
 use cap::Cap;
-use replay::Target;
+use replay::FuzzTarget;
 
 /// Heap limit for one input. Larger than any valid message, snapshot row or log entry, but far smaller than the size
 /// that a corrupt length field can specify.
@@ -27,7 +27,7 @@ const HEAP_BYTES_MAX: usize = 256 << 20;
 static HEAP: Cap<System> = Cap::new(System, HEAP_BYTES_MAX);
 
 /// Returns the targets of all crates.
-pub fn targets() -> Vec<Target> {
+pub fn targets() -> Vec<FuzzTarget> {
     let lists = [
         state_machine::TARGETS,
         redis::TARGETS,
@@ -47,7 +47,7 @@ pub fn targets() -> Vec<Target> {
 ///
 /// Panics if there is no such target.
 #[must_use]
-pub const fn entry_point(targets: &[Target], name: &str) -> fn(&[u8]) -> bool {
+pub const fn entry_point(targets: &[FuzzTarget], name: &str) -> fn(&[u8]) -> bool {
     let mut index = 0;
     while index < targets.len() {
         if bytes_eq(targets[index].0.as_bytes(), name.as_bytes()) {

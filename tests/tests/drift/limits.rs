@@ -152,7 +152,7 @@ fn fixed_limits_table() -> Result<String> {
                 product_sources(&CHECKOUT).find_map(|text| constant_value_and_doc(text, &name.to_uppercase()))
             }),
         };
-        let [value, doc] = found.with_context(|| format!("no value was found for {name}: add it to RENAMED"))?;
+        let [value, doc] = found.with_context(|| format!("no value was found for {name}: add it to ALIASED_LIMITS"))?;
         Ok([code_span(name), value, doc])
     };
     let is_fixed = |name: &&str| Limit::ALL.iter().all(|limit| limit.name() != *name);

@@ -16,7 +16,7 @@
 //!
 //! ```text
 //! bytes ─> Decoder ─> parse ─> command or script ─┐
-//! tables of this node ─> Entry of each key ───────┴─> evaluate ─> reply, one Effect
+//! local state ─> Entry of each key ───────────────┴─> evaluate ─> reply, one Effect
 //!                                                                    │
 //!   no effect:  read barrier, evaluate again, send the reply <───────┤
 //!   an effect:  one command of the log, then send the reply  <───────┘

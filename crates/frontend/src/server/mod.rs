@@ -259,7 +259,7 @@ impl Frontend {
 async fn monitor_leader(
     mut leader: watch::Receiver<Option<u64>>,
     on_contact_change: impl Fn(bool),
-    leaderless_max: Duration,
+    no_leader_timeout: Duration,
     stop: CancellationToken,
 ) {
     let monitor_loop = async {
@@ -267,7 +267,7 @@ async fn monitor_leader(
             if leader.wait_for(Option::is_none).await.is_err() {
                 return;
             }
-            while tokio::time::timeout(leaderless_max, leader.wait_for(Option::is_some)).await.is_err() {
+            while tokio::time::timeout(no_leader_timeout, leader.wait_for(Option::is_some)).await.is_err() {
                 on_contact_change(false);
             }
             on_contact_change(true);
@@ -290,20 +290,20 @@ mod tests {
         let waits = WaitRegistry::new(10);
         let (leader, leader_rx) = watch::channel(Some(1));
         let stop = CancellationToken::new();
-        let leaderless_max = Duration::from_millis(200);
+        let no_leader_timeout = Duration::from_millis(200);
         let registry = Arc::clone(&waits);
         let on_contact_change = move |has_contact: bool| {
             if !has_contact {
                 registry.notify_all(&WaitEnd::NoLeader);
             }
         };
-        runtime::spawn(monitor_leader(leader_rx, on_contact_change, leaderless_max, stop));
+        runtime::spawn(monitor_leader(leader_rx, on_contact_change, no_leader_timeout, stop));
         let mut wait = waits.register(RequestId { client: 1, counter: 1 }, 1).unwrap();
 
         leader.send(None).unwrap();
         tokio::task::yield_now().await;
         leader.send(Some(2)).unwrap();
-        let early_end = tokio::time::timeout(leaderless_max * 2, wait.wait_for_end()).await;
+        let early_end = tokio::time::timeout(no_leader_timeout * 2, wait.wait_for_end()).await;
         assert!(early_end.is_err(), "a new leader was elected in time");
 
         leader.send(None).unwrap();

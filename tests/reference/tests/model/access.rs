@@ -129,7 +129,7 @@ pub fn compare_access(machine: &StateMachine, model: &Model, leases: &[LeaseId])
 
 pub fn denial_label(denied: &DenialReason) -> String {
     match denied {
-        DenialReason::MissingRole { needed, .. } => format!("Denied Role {needed}"),
+        DenialReason::MissingRole { needed, .. } => format!("Denied MissingRole {needed}"),
         other => format!("Denied {other:?}"),
     }
 }

@@ -132,7 +132,7 @@ impl CallTracker {
 fn cancel_label(cancelled: &CancelOutcome) -> &'static str {
     match cancelled {
         CancelOutcome::LeftQueue => "LeftQueue",
-        CancelOutcome::GrantReleased => "UndidGrant",
+        CancelOutcome::GrantReleased => "GrantReleased",
         CancelOutcome::Kept { .. } => "Kept",
         CancelOutcome::Superseded => "Superseded",
         CancelOutcome::NotFound => "NotFound",

@@ -108,7 +108,7 @@ impl Node {
     ///
     /// Panics if the cluster was started without disks.
     pub fn disk_mut(&mut self) -> &mut Disk {
-        self.disk.as_mut().expect("ClusterOptions.disks must be set")
+        self.disk.as_mut().expect("ClusterOptions.disk_bytes must be set")
     }
 
     /// Returns a client for the node's failpoints. The cluster must use the binary built with failpoints.
