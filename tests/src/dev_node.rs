@@ -58,7 +58,7 @@ impl DevNode {
         DEFAULT_ADDRESSES
             .iter()
             .zip(&self.addresses)
-            .fold(text.to_owned(), |lines, (page, actual)| lines.replace(page, actual))
+            .fold(text.to_owned(), |replaced, (page, actual)| replaced.replace(page, actual))
     }
 
     /// Sets environment variables that point `program` at this node and put `leasehold` in its `PATH`.
@@ -70,9 +70,9 @@ impl DevNode {
     }
 
     /// Runs a shell script and returns its standard output. Returns an error if the script fails.
-    pub fn run_shell(&self, lines: &str) -> Result<String> {
-        self.run_program(Command::new("sh").args(["-c", &self.substitute_addresses(lines)]))
-            .with_context(|| lines.to_owned())
+    pub fn run_shell(&self, script: &str) -> Result<String> {
+        self.run_program(Command::new("sh").args(["-c", &self.substitute_addresses(script)]))
+            .with_context(|| script.to_owned())
     }
 
     /// Runs a program and returns its standard output. Returns an error if the program fails.

@@ -47,9 +47,9 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     let Some((workload, load_args)) = command.workload() else {
         return Err(Failure::internal("unknown workload"));
     };
-    let has_callers = !matches!(workload, Workload::Sessions { .. });
+    let uses_concurrency = !matches!(workload, Workload::Sessions { .. });
     let connections =
-        if has_callers { load_args.connections.min(load_args.concurrency) } else { load_args.connections };
+        if uses_concurrency { load_args.connections.min(load_args.concurrency) } else { load_args.connections };
     options::validate_args(&workload, load_args, connections)?;
     let stop = StopFlag::default();
     if !load_args.start {
@@ -90,7 +90,7 @@ async fn run_workload(
         ttl: load_args.ttl(&workload),
         workload,
         clients: load_args.concurrency,
-        preload_locks: load_args.held,
+        preload_count: load_args.held,
         preload_ttl: load_args.held_for,
         connections,
         addresses,

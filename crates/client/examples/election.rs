@@ -10,14 +10,14 @@ use leasehold_client::{Client, ClientOptions, Error, Token};
 use tokio::sync::watch;
 
 /// The latest token and version that the observer has seen.
-type LastLeader = Option<(Token, u64)>;
+type TokenAndVersion = Option<(Token, u64)>;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let options = ClientOptions::from_env()?;
     let observer = Client::connect(options.clone()).await?;
     let mut leaders = observer.election("example/office").observe();
-    let (observed_tx, observed_rx) = watch::channel(LastLeader::None);
+    let (observed_tx, observed_rx) = watch::channel(TokenAndVersion::None);
 
     // Each candidate has its own client, and therefore its own session, as if it were a separate process.
     let run = |name: &'static str| tokio::spawn(run_candidate(name, options.clone(), observed_rx.clone()));
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn run_candidate(
     name: &str,
     options: ClientOptions,
-    mut observed_rx: watch::Receiver<LastLeader>,
+    mut observed_rx: watch::Receiver<TokenAndVersion>,
 ) -> Result<(), Error> {
     let client = Client::connect(ClientOptions { owner: name.to_owned(), ..options }).await?;
     let mut leadership = client.election("example/office").campaign("hello").await?;

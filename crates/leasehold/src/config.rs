@@ -165,12 +165,14 @@ impl Settings {
         let memory_max = file.tuning.memory_max()?;
         let dapr = file.dapr.resolve(args.dapr_store.or(file.dapr_store), &mut warnings)?;
         let dapr_addresses = dapr.listeners.iter().flat_map(|listener| listener.grpc.iter().chain(&listener.http));
-        let ports = [&listen, &peer_listen, &http_listen].into_iter().chain(&redis_listen).chain(dapr_addresses);
-        let ports: Vec<&String> = ports.collect();
+        let listen_addresses =
+            [&listen, &peer_listen, &http_listen].into_iter().chain(&redis_listen).chain(dapr_addresses);
+        let listen_addresses: Vec<&String> = listen_addresses.collect();
         let allows_plaintext = args.encryption.insecure.or(file_encryption.insecure).unwrap_or_default();
         let redis_address = file.redis.advertise.as_deref();
-        let security = args.encryption.resolve(file_encryption, &data_dir, &ports, redis_address, &mut warnings)?;
-        let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &ports);
+        let security =
+            args.encryption.resolve(file_encryption, &data_dir, &listen_addresses, redis_address, &mut warnings)?;
+        let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &listen_addresses);
         let node = NodeOptions {
             node_id,
             data_dir,

@@ -114,7 +114,7 @@ async fn bind_with_fallback(field: &str, default_address: &str, port: Option<u16
     }
 }
 
-fn banner(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], password: &str) -> String {
+fn banner(state: &str, is_port_explicit: bool, addresses: [SocketAddr; 3], password: &str) -> String {
     let [client, http, redis] = addresses;
     let defaults = [LISTEN_DEFAULT, HTTP_LISTEN_DEFAULT, REDIS_LISTEN_DEV_DEFAULT].into_iter().zip(addresses);
     let moved = defaults.filter(|(default, actual)| actual.to_string() != *default);
@@ -123,7 +123,7 @@ fn banner(state: &str, is_port_chosen: bool, addresses: [SocketAddr; 3], passwor
     if !moved.is_empty() {
         export = format!("  export LEASEHOLD_ENDPOINTS={client} LEASEHOLD_HTTP={http}\n");
     }
-    if !moved.is_empty() && !is_port_chosen {
+    if !moved.is_empty() && !is_port_explicit {
         warning = format!(
             "Warning: another process, perhaps a demo or another node, is listening on {}.\n\
              Clients and examples that use those default addresses will reach that process. Use the addresses above.\n\n",

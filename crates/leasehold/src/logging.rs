@@ -143,10 +143,10 @@ fn has_invalid_separator(part: &str) -> bool {
 fn parse_filter(text: &str) -> Result<EnvFilter, String> {
     let mut parts: Vec<String> = text.split(',').map(|part| part.trim().to_owned()).collect();
     for part in &mut parts {
-        let level = part.rfind('=').map_or(0, |at| at + 1);
-        let level_name = part[level..].trim().to_lowercase();
+        let level_start = part.rfind('=').map_or(0, |at| at + 1);
+        let level_name = part[level_start..].trim().to_lowercase();
         if let Some((_, canonical)) = LEVEL_ALIASES.iter().find(|(other, _)| *other == level_name) {
-            part.replace_range(level.., canonical);
+            part.replace_range(level_start.., canonical);
         }
     }
     if let Some(part) = parts.iter().find(|part| !part.contains('[') && has_invalid_separator(part)) {

@@ -9,8 +9,8 @@ pub(crate) fn to_printable(arg: &[u8]) -> String {
     arg.iter().take(DISPLAYED_BYTES_MAX).map(to_char).collect()
 }
 
-/// Like `to_printable`, but in lower case. Truncation does not affect matching, because all known names are shorter than
-/// the limit.
+/// Like `to_printable`, but in lower case. Truncation does not affect matching, because all known names are shorter
+/// than the limit.
 pub(crate) fn to_printable_lowercase(arg: &[u8]) -> String {
     to_printable(arg).to_ascii_lowercase()
 }

@@ -76,7 +76,8 @@ pub enum Operation {
     /// renewed since the node read it.
     #[serde(rename = "RenewSeen")]
     ConditionalRenew(ConditionalRenew),
-    /// Bootstraps a cluster that replaces a lost one. As with [`Self::Bootstrap`], only the first bootstrap takes effect.
+    /// Bootstraps a cluster that replaces a lost one. As with [`Self::Bootstrap`], only the first bootstrap takes
+    /// effect.
     #[serde(rename = "Refound")]
     Restore(RestoreCluster),
     /// Ends the grace period started by [`Self::Restore`].
@@ -275,8 +276,8 @@ pub enum LeaseRequest {
         /// The token of the grant to convert.
         token: FencingToken,
     },
-    /// Like [`Self::Dedicated`], but the lease ends as soon as any of its locks ends. See [`Hold`]. An actor name identifies
-    /// the same actor across all holds.
+    /// Like [`Self::Dedicated`], but the lease ends as soon as any of its locks ends. See [`Hold`]. An actor name
+    /// identifies the same actor across all holds.
     Hold {
         /// Time to live, in ms of log time.
         ttl_ms: u64,

@@ -208,7 +208,9 @@ mod tests {
     /// A release must be able to name any lock that was ever acquired.
     #[test]
     fn byte_limits_cannot_exceed_their_defaults() {
-        let texts = Limit::ALL.into_iter().filter(|limit| limit.unit() == LimitUnit::Bytes);
-        assert!(texts.clone().count() == 6 && texts.clone().all(|l| l.range().max == l.get(&Limits::default())));
+        let byte_limits = Limit::ALL.into_iter().filter(|limit| limit.unit() == LimitUnit::Bytes);
+        assert!(
+            byte_limits.clone().count() == 6 && byte_limits.clone().all(|l| l.range().max == l.get(&Limits::default()))
+        );
     }
 }

@@ -110,7 +110,7 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
         AcquirePhase::InFlight { last_call, .. } => {
             // A client never retries a request ID that has been idle for longer than the maximum call duration.
             let is_within_call_limit = scenario.steps_to_ms(state.now - last_call.sent_at) <= CALL_MS_MAX;
-            if is_within_call_limit && plan.sends_per_attempt > 0 {
+            if is_within_call_limit && plan.sends_per_attempt_max > 0 {
                 push_resend_actions(state, client, task, task_state.request_counter, plan, out);
             } else if last_call.id.attempt < plan.attempts_max && is_within_call_limit && may_send_current() {
                 out.push(Action::Retry { client, task, after_abort: false });
@@ -125,7 +125,7 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
                 if call.response.is_some() {
                     out.push(Action::ReceiveResponse { client, task, call: call.id });
                 }
-                if plan.sends_per_attempt > 0 {
+                if plan.sends_per_attempt_max > 0 {
                     out.push(Action::AbortCall { client, task, call: call.id });
                 }
             }
@@ -147,7 +147,7 @@ fn push_task_actions(scenario: &Scenario, state: &State, client: u8, task: u8, o
 /// Adds the two ways to resend: a duplicate of the current attempt, as a proxy would send, and the next attempt.
 fn push_resend_actions(state: &State, client: u8, task: u8, counter: u8, plan: &AcquirePlan, out: &mut Vec<Action>) {
     let CallId { attempt, duplicate_index } = last_sent_call(&state.sent_messages, (client, counter));
-    if duplicate_index + 1 < plan.sends_per_attempt {
+    if duplicate_index + 1 < plan.sends_per_attempt_max {
         out.push(Action::Resend { client, task, call: CallId { attempt, duplicate_index: duplicate_index + 1 } });
     }
     if attempt < plan.attempts_max {

@@ -21,7 +21,7 @@ pub struct Report {
     /// Number of states visited, including duplicates.
     pub state_count: usize,
     /// Number of distinct states.
-    pub unique_states: usize,
+    pub unique_state_count: usize,
     /// Maximum depth of the breadth-first search.
     pub depth: usize,
     /// Duration of the search.
@@ -70,29 +70,29 @@ impl Model for ScenarioModel {
 #[expect(clippy::disallowed_methods, reason = "the elapsed time is only reported")]
 pub fn check(scenario: Scenario, threads: usize) -> Report {
     let started = Instant::now();
-    let run = Arc::new(Context::new(scenario));
-    let model = ScenarioModel(Arc::clone(&run));
+    let context = Arc::new(Context::new(scenario));
+    let model = ScenarioModel(Arc::clone(&context));
     let checker = model.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-    let violation = checker.discoveries().into_iter().next().map(|(_, path)| counterexample(&run, path));
-    let required = run.scenario.required_coverage.iter().copied();
+    let violation = checker.discoveries().into_iter().next().map(|(_, path)| counterexample(&context, path));
+    let required = context.scenario.required_coverage.iter().copied();
     Report {
-        name: run.scenario.name,
+        name: context.scenario.name,
         state_count: checker.state_count(),
-        unique_states: checker.unique_state_count(),
+        unique_state_count: checker.unique_state_count(),
         depth: checker.max_depth(),
         elapsed_secs: started.elapsed().as_secs_f64(),
         violation,
-        missing_coverage: required.filter(|point| !run.coverage.contains(*point)).collect(),
+        missing_coverage: required.filter(|point| !context.coverage.contains(*point)).collect(),
     }
 }
 
-fn counterexample(run: &Context, path: Path<State, Action>) -> (Violation, String) {
+fn counterexample(context: &Context, path: Path<State, Action>) -> (Violation, String) {
     let last = path.last_state().clone();
     let violation = last.violation.clone().unwrap_or_else(|| Violation {
         invariant: Invariant::EverythingEventuallyExpires,
-        message: last.machine_state.liveness_violation(&run.scenario).unwrap_or_default().to_owned(),
+        message: last.machine_state.liveness_violation(&context.scenario).unwrap_or_default().to_owned(),
     });
-    (violation, trace::format_trace(run, &path.into_actions()))
+    (violation, trace::format_trace(context, &path.into_actions()))
 }
 
 impl Report {
@@ -105,9 +105,9 @@ impl Report {
     /// Returns a line of statistics, followed by any failures.
     #[must_use]
     pub fn summary(&self) -> String {
-        let Self { name, state_count, unique_states, depth, elapsed_secs, .. } = self;
+        let Self { name, state_count, unique_state_count, depth, elapsed_secs, .. } = self;
         let mut text = format!(
-            "{name:28} states {state_count:>10}  unique {unique_states:>9}  depth {depth:>3}  seconds {elapsed_secs:>7.1}"
+            "{name:28} states {state_count:>10}  unique {unique_state_count:>9}  depth {depth:>3}  seconds {elapsed_secs:>7.1}"
         );
         if let Some((violation, trace_text)) = &self.violation {
             text += &format!("\n  BROKEN: {}: {}\n{trace_text}", violation.invariant.name(), violation.message);

@@ -122,8 +122,8 @@ fn has_waiting_call(state: &State, key: RequestKey, attempt: u32) -> bool {
 }
 
 /// Checks the state machine's invariants after an entry. `old_view` is the view before the entry.
-pub(super) fn check_machine_invariants(run: &Context, state: &mut State, old_view: &MachineView, events: &[Event]) {
-    let scenario = &run.scenario;
+pub(super) fn check_machine_invariants(context: &Context, state: &mut State, old_view: &MachineView, events: &[Event]) {
+    let scenario = &context.scenario;
     let machine_state = Arc::clone(&state.machine_state);
     let view = &machine_state.view;
     for (name, lock) in LOCK_NAMES.iter().zip(&view.locks) {
@@ -183,7 +183,7 @@ struct QueueChanges {
     /// Requests whose waits ended without a grant. If such a request waits again, it joins the back of the queue.
     dequeued_requests: Vec<RequestKey>,
     /// Tokens issued by conversions.
-    converted_tokens: Vec<u64>,
+    new_conversion_tokens: Vec<u64>,
 }
 
 impl QueueChanges {
@@ -193,7 +193,7 @@ impl QueueChanges {
             match &event.kind {
                 EventKind::Granted { request, .. } => changes.granted_requests.push(request_key(*request)),
                 EventKind::WaitEnded { request, .. } => changes.dequeued_requests.push(request_key(*request)),
-                EventKind::Converted { token, .. } => changes.converted_tokens.push(token.0),
+                EventKind::Converted { token, .. } => changes.new_conversion_tokens.push(token.0),
                 _ => {}
             }
         }
@@ -211,7 +211,7 @@ fn find_overtaken_waiter(
 ) -> Option<RequestKey> {
     let Some(RequestStatus::Granted { tokens, .. }) = view.request_status(request) else { return None };
     for (lock, before) in view.locks.iter().zip(&old_view.locks) {
-        let is_new_token = |token: u64| tokens.contains(&token) && !changes.converted_tokens.contains(&token);
+        let is_new_token = |token: u64| tokens.contains(&token) && !changes.new_conversion_tokens.contains(&token);
         let Some(holder) = lock.holders.iter().find(|holder| is_new_token(holder.token)) else { continue };
         let position = before.waiters.iter().position(|waiter| waiter.request == request);
         let ahead = &before.waiters[..position.unwrap_or(before.waiters.len())];
@@ -241,7 +241,7 @@ fn find_expiry_violation(scenario: &Scenario, view: &MachineView) -> Option<Stri
 /// Checks that no attempt reported as unsuccessful is holding or waiting for a lock.
 fn check_rejection_is_final(state: &mut State) {
     for (key, history) in &state.ghost.requests {
-        let (status, rejected) = (state.machine_state.view.request_status(*key), history.rejected_attempt);
+        let (status, rejected) = (state.machine_state.view.request_status(*key), history.highest_rejected_attempt);
         if let Some(RequestStatus::Waiting { attempt } | RequestStatus::Granted { attempt, .. }) = status
             && *attempt <= rejected
         {
@@ -319,7 +319,7 @@ mod tests {
             "the writer left the queue and rejoined"
         );
         changes.dequeued_requests.clear();
-        changes.converted_tokens.push(9);
+        changes.new_conversion_tokens.push(9);
         assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), None, "a conversion has priority");
     }
 

@@ -78,7 +78,7 @@ pub(super) struct CallId {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Response {
     /// The grants, their local deadline, and the lease's force-release count.
-    Granted { lease: u128, grants: Vec<(LockIndex, Mode, u64)>, local_deadline: Option<u8>, forced_releases: u64 },
+    Granted { lease: u128, grants: Vec<(LockIndex, Mode, u64)>, local_deadline: Option<u8>, force_release_count: u64 },
     /// The acquire failed. For a conversion, `grant_lost` means that the grant being converted has ended too.
     NotGranted { grant_lost: bool },
 }
@@ -164,15 +164,20 @@ impl Client {
     /// Handles a force-release count reported for `lease`. If the count has increased, drops the lease's grants that
     /// are not in `live_tokens`. Returns whether the count differs from the one that the client had recorded, in which
     /// case the client must recheck its grants.
-    pub(super) fn reconcile_force_releases(&mut self, lease: u128, forced_releases: u64, live_tokens: &[u64]) -> bool {
+    pub(super) fn reconcile_force_releases(
+        &mut self,
+        lease: u128,
+        force_release_count: u64,
+        live_tokens: &[u64],
+    ) -> bool {
         let known = self.force_release_counts.get(&lease).copied().unwrap_or(0);
-        if forced_releases > known {
-            self.force_release_counts.insert(lease, forced_releases);
+        if force_release_count > known {
+            self.force_release_counts.insert(lease, force_release_count);
             for task in &mut self.tasks {
                 task.held_grants.retain(|held| held.lease != lease || live_tokens.contains(&held.token));
             }
         }
-        forced_releases != known
+        force_release_count != known
     }
 
     /// Records a successful renewal.
@@ -218,15 +223,15 @@ impl AcquirePhase {
         earlier_calls.iter_mut().chain(last_call)
     }
 
-    /// Closes a call. If no other call is open, the acquire finishes without a grant after `attempts` attempts.
-    pub(super) fn remove_call(&mut self, id: CallId, attempts: u8) {
+    /// Closes a call. If no other call is open, the acquire finishes without a grant after `attempt_count` attempts.
+    pub(super) fn remove_call(&mut self, id: CallId, attempt_count: u8) {
         let Self::InFlight { last_call, earlier_calls } = self else { return };
         if last_call.id != id {
             earlier_calls.retain(|call| call.id != id);
         } else if let Some(before) = earlier_calls.pop() {
             *last_call = before;
         } else {
-            *self = Self::Finished { attempt: attempts, was_granted: false };
+            *self = Self::Finished { attempt: attempt_count, was_granted: false };
         }
     }
 }

@@ -62,24 +62,29 @@ fn is_reachable(edges: &[WaitEdge], from: TaskId, to: TaskId) -> bool {
 
 /// Verifies a newly reported deadlock against the previous state: the request must close a cycle, and the reported
 /// cycle must exist.
-pub(super) fn check_reported_deadlock(run: &Context, state: &mut State, delivery: Delivery<'_>, deadlock: &Deadlock) {
+pub(super) fn check_reported_deadlock(
+    context: &Context,
+    state: &mut State,
+    delivery: Delivery<'_>,
+    deadlock: &Deadlock,
+) {
     let Delivery { message, time_steps, before } = delivery;
     let MessageKind::Acquire { client, task, acquire_index, converted_token, .. } = message.kind else { return };
-    let scenario = &run.scenario;
+    let scenario = &context.scenario;
     // Time advances before the entry's command is applied.
-    let advanced = before.next_state(run, None, time_steps);
+    let advanced = before.next_state(context, None, time_steps);
     let Ok((machine_state, _)) = &*advanced else { return };
     let view = &machine_state.view;
     let has_pending_upgrade =
         |lock: &&(u8, Mode)| view.locks[usize::from(lock.0)].waiters.iter().any(|w| w.converted_token.is_some());
     let plan = scenario.acquire_plan(client, task, acquire_index);
     if converted_token.is_some() && plan.locks.iter().any(|lock| has_pending_upgrade(&lock)) {
-        return run.coverage.record(CoveragePoint::SecondUpgradeRejected);
+        return context.coverage.record(CoveragePoint::SecondUpgradeRejected);
     }
     let mut edges = wait_edges(state, view);
     add_request_edges(state, view, (client, task), &plan.locks, converted_token, &mut edges);
     let point = if deadlock.cycle.len() > 2 { CoveragePoint::ThreeWayDeadlock } else { CoveragePoint::Deadlock };
-    run.coverage.record(point);
+    context.coverage.record(point);
     if !is_reachable(&edges, (client, task), (client, task)) {
         let message = format!("{:?} is answered {:?}, and closes no cycle of {edges:?}", message.kind, deadlock.cycle);
         return state.record_violation(Invariant::NoFalseDeadlocks, message);

@@ -86,7 +86,7 @@ fn respond_to_waiting_calls(run: &Context, state: &mut State, key: RequestKey, a
     let scenario = &run.scenario;
     let Some(plan) = plan_of(scenario, state, key).filter(|plan| plan.wait_steps > 0) else { return };
     let response = grant_response(scenario, state, key, granted);
-    let respond_to_all = plan.sends_per_attempt == 0 || scenario.seeded_bug == Some(SeededBug::RespondsBeforeApply);
+    let respond_to_all = plan.sends_per_attempt_max == 0 || scenario.seeded_bug == Some(SeededBug::RespondsBeforeApply);
     let applied = state.ghost.requests.get(&key).map(|history| history.abandonable_calls.clone()).unwrap_or_default();
     let is_recipient = |call: CallId| u32::from(call.attempt) == attempt && (respond_to_all || applied.contains(&call));
     respond_to_calls(state, key, is_recipient, &response);
@@ -239,7 +239,7 @@ pub(super) fn grant_response(scenario: &Scenario, state: &State, key: RequestKey
         }
         _ => None,
     };
-    Response::Granted { lease: granted.lease.0, grants, local_deadline, forced_releases: granted.forced }
+    Response::Granted { lease: granted.lease.0, grants, local_deadline, force_release_count: granted.forced }
 }
 
 /// Queues a response for the selected calls. Only open calls without a response receive it.

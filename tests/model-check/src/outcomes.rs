@@ -126,8 +126,8 @@ fn is_current_attempt(state: &State, (client, counter): RequestKey, attempt_numb
 }
 
 fn record_applied_attempt(state: &mut State, key: RequestKey, attempt: u32) {
-    if state.ghost.requests.get(&key).is_none_or(|history| history.applied_attempt < attempt) {
-        state.request_history_mut(key).applied_attempt = attempt;
+    if state.ghost.requests.get(&key).is_none_or(|history| history.highest_applied_attempt < attempt) {
+        state.request_history_mut(key).highest_applied_attempt = attempt;
     }
 }
 
@@ -152,7 +152,7 @@ fn handle_acquire_outcome(run: &Context, state: &mut State, delivery: Delivery<'
     let MessageKind::Acquire { client, counter, call, .. } = delivery.message.kind else { return };
     let key = (client, counter);
     let attempt = u32::from(call.attempt);
-    let is_new_attempt = state.ghost.requests.get(&key).is_none_or(|history| history.applied_attempt < attempt);
+    let is_new_attempt = state.ghost.requests.get(&key).is_none_or(|history| history.highest_applied_attempt < attempt);
     record_applied_attempt(state, key, attempt);
     record_abandonable_call(&run.scenario, state, key, call, outcome);
     let response = match outcome {
@@ -201,7 +201,7 @@ fn record_cancel_outcome(run: &Context, state: &mut State, key: RequestKey, atte
     if is_final {
         record_applied_attempt(state, key, attempt);
         let history = state.request_history_mut(key);
-        history.rejected_attempt = history.rejected_attempt.max(attempt);
+        history.highest_rejected_attempt = history.highest_rejected_attempt.max(attempt);
     }
 }
 

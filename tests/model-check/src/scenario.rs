@@ -188,7 +188,7 @@ pub struct AcquirePlan {
     /// How many times the client may send each attempt, as hedging clients and retrying proxies do. If nonzero, it may
     /// also send the next attempt before getting a response. It accepts a response on any of these calls, and any of
     /// them may be aborted. With 0, only one call is open at a time.
-    pub sends_per_attempt: u8,
+    pub sends_per_attempt_max: u8,
     pub may_release: bool,
     pub requires_held_lock: bool,
 }
@@ -259,7 +259,7 @@ impl AcquirePlan {
             lock_delay_steps: 0,
             may_cancel: false,
             may_abort: false,
-            sends_per_attempt: 0,
+            sends_per_attempt_max: 0,
             may_release: false,
             requires_held_lock: false,
         }
@@ -267,7 +267,7 @@ impl AcquirePlan {
 
     /// Returns whether a call for this acquire can be aborted.
     pub(super) fn is_abortable(&self) -> bool {
-        self.may_abort || self.sends_per_attempt > 0
+        self.may_abort || self.sends_per_attempt_max > 0
     }
 
     #[must_use]
@@ -308,7 +308,7 @@ impl AcquirePlan {
 
     #[must_use]
     pub fn with_sends_per_attempt(self, sends: u8) -> Self {
-        Self { sends_per_attempt: sends, ..self }
+        Self { sends_per_attempt_max: sends, ..self }
     }
 
     #[must_use]

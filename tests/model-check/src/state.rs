@@ -43,9 +43,9 @@ pub(super) struct GhostState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct RequestHistory {
     /// The highest attempt that was applied or canceled.
-    pub(super) applied_attempt: u32,
+    pub(super) highest_applied_attempt: u32,
     /// The highest attempt that was reported as unsuccessful.
-    pub(super) rejected_attempt: u32,
+    pub(super) highest_rejected_attempt: u32,
     /// The deadline of the request's wait, in steps.
     pub(super) wait_deadline: Option<u8>,
     pub(super) granted_attempt: Option<u32>,

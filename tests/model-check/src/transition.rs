@@ -165,7 +165,7 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
     let (counter, plan) = (task_state.request_counter, scenario.acquire_plan(client, task, task_state.acquire_index));
     let open_call = task_state.phase.calls().find(|open| open.id == call);
     let Some(response) = open_call.and_then(|open| open.response.clone()) else { return };
-    let attempts = if plan.sends_per_attempt > 0 {
+    let attempts = if plan.sends_per_attempt_max > 0 {
         last_sent_call(&state.sent_messages, (client, counter)).attempt
     } else {
         call.attempt
@@ -184,13 +184,13 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
             let is_grant_lost = grant_lost && plan.lease == LeasePlan::Convert;
             task_state.held_grants.retain(|held| !is_grant_lost || held.lock != converted);
             let history = state.request_history_mut((client, counter));
-            history.rejected_attempt = history.rejected_attempt.max(u32::from(call.attempt));
+            history.highest_rejected_attempt = history.highest_rejected_attempt.max(u32::from(call.attempt));
         }
-        Response::Granted { lease, mut grants, local_deadline, forced_releases } => {
-            let local_deadline = apply_deadline_bug(scenario, plan, state.now, local_deadline);
+        Response::Granted { lease, mut grants, local_deadline, force_release_count } => {
+            let local_deadline = deadline_with_seeded_bug(scenario, plan, state.now, local_deadline);
             let live_tokens = state.live_tokens();
             let client_state = state.client_mut(client);
-            let must_recheck = client_state.reconcile_force_releases(lease, forced_releases, &live_tokens)
+            let must_recheck = client_state.reconcile_force_releases(lease, force_release_count, &live_tokens)
                 && scenario.seeded_bug != Some(SeededBug::IgnoresForceRelease);
             grants.retain(|grant| !must_recheck || live_tokens.contains(&grant.2));
             let has_session_ended = plan.lease == LeasePlan::Session && !client_state.has_session();
@@ -208,7 +208,7 @@ fn receive_response(scenario: &Scenario, state: &mut State, client: u8, task: u8
 }
 
 /// Returns the local deadline of a grant, as altered by the seeded bug, if any.
-fn apply_deadline_bug(scenario: &Scenario, plan: &AcquirePlan, now: u8, deadline: Option<u8>) -> Option<u8> {
+fn deadline_with_seeded_bug(scenario: &Scenario, plan: &AcquirePlan, now: u8, deadline: Option<u8>) -> Option<u8> {
     let LeasePlan::Dedicated(ttl) = plan.lease else { return deadline };
     match scenario.seeded_bug {
         Some(SeededBug::MeasuresLeaseFromResponse) if deadline.is_some() => Some(now + ttl),

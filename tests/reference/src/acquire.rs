@@ -79,7 +79,7 @@ impl Model {
             match acquire.wait {
                 Wait::Try => {
                     self.end_wait(waiter_id, LossReason::Cancelled, false);
-                    self.grant_freed_locks();
+                    self.grant_unblocked_waiters();
                     return self.deny_try_lock(acquire);
                 }
                 Wait::For { wait_ms } if is_invalid_wait(wait_ms, self.limits_of(&acquire.namespace)) => {
@@ -120,12 +120,12 @@ impl Model {
         }
         if let LeaseRequest::Session { session } = acquire.lease {
             self.expire_lease_if_due(session);
-            self.grant_freed_locks();
+            self.grant_unblocked_waiters();
         }
         for lock in &acquire.locks {
             self.expire_overdue_on_lock(&(acquire.namespace.clone(), lock.name.clone()), lock.mode);
         }
-        self.grant_freed_locks();
+        self.grant_unblocked_waiters();
         if let Some(rejection) = self.check_request_capacity(acquire.request) {
             return rejection;
         }

@@ -129,6 +129,6 @@ impl Model {
                 }
             }
         }
-        self.grant_freed_locks();
+        self.grant_unblocked_waiters();
     }
 }

@@ -15,7 +15,7 @@ impl Model {
         let LeaseRequest::Hold { ttl_ms } = acquire.lease else { return invalid_field("lease") };
         let id = acquire.request;
         self.expire_request_if_due(id);
-        self.grant_freed_locks();
+        self.grant_unblocked_waiters();
         let existing = self.tables.requests.get(&id).cloned();
         if let Some(record) = &existing {
             if self.is_body_mismatch(record, acquire) {
@@ -83,7 +83,7 @@ impl Model {
                 .set_waiter_deadline(waiter_id, self.tables.waiters[&waiter_id].deadline.max(self.now + wait_ms));
         } else if is_latest_send {
             self.end_wait(waiter_id, LossReason::Cancelled, false);
-            self.grant_freed_locks();
+            self.grant_unblocked_waiters();
             let held = self.deny_try_lock(&newest);
             self.tables.requests.get_mut(&acquire.request).expect("the request exists").body.clone_from(&record.body);
             return held;
@@ -113,7 +113,7 @@ impl Model {
             return invalid_field("request_id.counter");
         }
         self.expire_request_if_due(id);
-        self.grant_freed_locks();
+        self.grant_unblocked_waiters();
         let existing = self.tables.requests.get(&id).cloned();
         let mut ended = EndedOutcome { reason: LossReason::Released, token: None };
         match existing.as_ref().map(|record| &record.state) {

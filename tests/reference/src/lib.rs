@@ -116,12 +116,12 @@ impl Model {
             self.apply_command(first);
         }
         self.expire_overdue(&batch.commands);
-        self.grant_freed_locks();
+        self.grant_unblocked_waiters();
         let mut outcomes = Vec::new();
         for (index, command) in batch.commands.iter().enumerate() {
             self.observed_outcome = observed.get(index).cloned();
             outcomes.push(self.apply_command(command));
-            self.grant_freed_locks();
+            self.grant_unblocked_waiters();
         }
         ModelEffects { outcomes, events: std::mem::take(&mut self.events) }
     }

@@ -79,17 +79,17 @@ impl Model {
     }
 
     /// Grants all grantable waiters in log order. Overdue waiters expire instead.
-    pub(crate) fn grant_freed_locks(&mut self) {
+    pub(crate) fn grant_unblocked_waiters(&mut self) {
         let mut freed_locks = BTreeSet::new();
-        while !self.tables.freed_locks.is_empty() {
-            freed_locks.append(&mut self.tables.freed_locks);
+        while !self.tables.locks_to_recheck.is_empty() {
+            freed_locks.append(&mut self.tables.locks_to_recheck);
             for waiter_id in self.grantable_waiters(&freed_locks) {
                 if self.side_effect_budget == 0 {
                     self.postpone_grant(waiter_id);
                     continue;
                 }
                 self.expire_waiter_if_due(waiter_id);
-                if !self.tables.freed_locks.is_empty() {
+                if !self.tables.locks_to_recheck.is_empty() {
                     // The expiry may have unblocked waiters that precede the remaining ones.
                     break;
                 }
@@ -103,7 +103,7 @@ impl Model {
                 self.grant_claim(&waiter.claim, Some(waiter.deadline), waiter.acquired_by);
                 // The other waiters already had to be compatible with this one, so removing it from the queue unblocks
                 // none of them.
-                self.tables.freed_locks.clear();
+                self.tables.locks_to_recheck.clear();
             }
         }
     }

@@ -28,7 +28,7 @@ pub(crate) struct Tables {
     pub(crate) contended_locks: BTreeSet<LockKey>,
     /// Locks that lost a holder, waiter or lock delay since waiters were last granted. Only their waiters can have
     /// become grantable.
-    pub(crate) freed_locks: BTreeSet<LockKey>,
+    pub(crate) locks_to_recheck: BTreeSet<LockKey>,
     /// Number of leases per namespace, including waiters that will create one.
     lease_counts: BTreeMap<String, u64>,
     /// Number of grants and queued lock requests that have a lock delay configured.
@@ -85,7 +85,7 @@ impl Tables {
         self.leases.get_mut(&grant.lease).expect("the grant's lease exists").grants.remove(&token);
         self.potential_lock_delays -= usize::from(grant.lock_delay_ms > 0);
         self.clean_up_lock(&grant.lock);
-        self.freed_locks.insert(grant.lock.clone());
+        self.locks_to_recheck.insert(grant.lock.clone());
         Some(grant)
     }
 
@@ -145,7 +145,7 @@ impl Tables {
         for key in waiter.claim.lock_keys() {
             self.locks.get_mut(&key).expect("a contended lock exists").queue.retain(|other| *other != waiter_id);
             self.clean_up_lock(&key);
-            self.freed_locks.insert(key);
+            self.locks_to_recheck.insert(key);
         }
         match waiter.claim.lease() {
             Some(lease) => {
@@ -214,7 +214,7 @@ impl Tables {
     pub(crate) fn end_lock_delay(&mut self, key: &LockKey) {
         if let Some(LockDelay { ends_at, sequence }) = self.lock_delays.remove(key) {
             self.deadlines.remove(&(ends_at, ExpiryItem::LockDelay(sequence, key.clone())));
-            self.freed_locks.insert(key.clone());
+            self.locks_to_recheck.insert(key.clone());
         }
     }
 

@@ -74,7 +74,7 @@ async fn force_release_notifies_guard_with_reason() -> Result<()> {
     let (anna, admin) = (connect_as(&cluster, "anna").await?, connect_as(&cluster, "admin").await?);
     let lost = anna.lock("a").lock_delay(Duration::from_secs(2)).acquire().await?;
     let several = anna.locks(["b", "c"]).acquire().await?;
-    let with_own_lease = anna.locks(["d", "e"]).own_lease().ttl(Duration::from_secs(3)).acquire().await?;
+    let own_lease_guard = anna.locks(["d", "e"]).own_lease().ttl(Duration::from_secs(3)).acquire().await?;
     let still_held = anna.lock("f").acquire().await?;
 
     ensure!(admin.force_release("a", lost.token(), "host is gone").await?.released, "was not held");
@@ -92,11 +92,11 @@ async fn force_release_notifies_guard_with_reason() -> Result<()> {
     let checked = admin.check_token("b", several.token_of("b").context("no token for b")?).await?;
     ensure!(checked.current, "{checked:?}");
 
-    let token = with_own_lease.token_of("e").context("no token for e")?;
+    let token = own_lease_guard.token_of("e").context("no token for e")?;
     admin.force_release("e", token, "without a session").await?;
-    let loss = with_timeout("so does one without a session", with_own_lease.lost()).await?;
+    let loss = with_timeout("so does one without a session", own_lease_guard.lost()).await?;
     ensure!(matches!(&loss, Loss::Ended { note, .. } if note == "without a session"), "{loss:?}");
-    ensure!(with_own_lease.lost_locks().len() == 1, "{:?}", with_own_lease.lost_locks());
+    ensure!(own_lease_guard.lost_locks().len() == 1, "{:?}", own_lease_guard.lost_locks());
     ensure!(still_held.is_held(), "the session was lost: {:?}", still_held.loss());
     Ok(())
 }

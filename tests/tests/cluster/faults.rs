@@ -15,7 +15,7 @@ use leasehold_tests::{TestRun, acquire_cluster_permit, test_seed};
 const PAUSE_DURATION: Duration = Duration::from_millis(2_500);
 /// Range for the number of grants in a fault-free run. The run must be long enough to include the rarest outcome, a
 /// deadlock, which occurs about once per 180 grants.
-const FAULT_FREE_GRANTS: Range<u64> = 200..3_000;
+const FAULT_FREE_GRANT_RANGE: Range<u64> = 200..3_000;
 
 /// Takes longer than 5 s: the workload runs across several leader kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,9 +145,9 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_under_load_without_faults() -> Result<()> {
     let run = TestRun::start("faults", "invariants_hold_under_load_without_faults").await?;
-    while run.workload.grant_count() < FAULT_FREE_GRANTS.start || !run.workload.missing_coverage().is_empty() {
+    while run.workload.grant_count() < FAULT_FREE_GRANT_RANGE.start || !run.workload.missing_coverage().is_empty() {
         ensure!(
-            run.workload.grant_count() < FAULT_FREE_GRANTS.end,
+            run.workload.grant_count() < FAULT_FREE_GRANT_RANGE.end,
             "never occurred: {:?}",
             run.workload.missing_coverage()
         );

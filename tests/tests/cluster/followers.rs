@@ -126,7 +126,7 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
 
 /// Returns `Some` once this is the only connection to the node's HTTP port. Connections are counted, not requests,
 /// because the node may notice a disconnect before it starts on that connection's request.
-async fn poll_connections_closed(http: &str) -> Option<()> {
+async fn check_connections_closed(http: &str) -> Option<()> {
     let mut stream = TcpStream::connect(http).await.ok()?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").await.ok()?;
     let mut metrics = String::new();
@@ -160,7 +160,7 @@ async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
     drop(via_follower);
     eventually(CLUSTER_TIMEOUT, "the first hold runs out", || try_lock(60)).await?;
     cluster.node_mut(follower).resume();
-    eventually(CLUSTER_TIMEOUT, "the node has done with the unlock", || poll_connections_closed(&http)).await?;
+    eventually(CLUSTER_TIMEOUT, "the node has done with the unlock", || check_connections_closed(&http)).await?;
     let lock = Client::connect(ClientOptions::new([address])).await?.get("lock||default||k").await?;
     ensure!(lock.holders.len() == 1, "the next hold was released: {lock:?}");
     Ok(())

@@ -48,7 +48,7 @@ async fn garbage_on_any_port_closes_connection_without_crashing_node() -> Result
             }
         }
     }
-    ensure!(cluster.node_mut(1).exit_status().is_none(), "node 1 ended:\n{}", cluster.node(1).log_tail());
+    ensure!(cluster.node_mut(1).poll_exit().is_none(), "node 1 ended:\n{}", cluster.node(1).log_tail());
     ensure!(!cluster.node(1).log_text().contains("panicked"), "{}", cluster.node(1).log_tail());
     cluster.wait_until_all_applied().await?;
     let mut service = connect(&cluster).await?;

@@ -82,7 +82,7 @@ async fn node_out_of_file_descriptors_survives_and_snapshots_later() -> Result<(
             .then_some(())
     };
     eventually(CLUSTER_TIMEOUT, "the snapshot is written", has_written).await?;
-    ensure!(run.cluster.node_mut(victim).exit_status().is_none(), "the node exited");
+    ensure!(run.cluster.node_mut(victim).poll_exit().is_none(), "the node exited");
     run.end_fault(fault);
     run.finish(&[C1, C2, C4, C11]).await
 }
@@ -137,13 +137,13 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
         .find(|file| file.file_name().to_string_lossy().contains("identity"))
         .context("no identity file")?
         .path();
-    for (what, file, site) in [
+    for (what, file, position) in [
         ("a bit of the snapshot", &snapshot, BytePosition::Middle),
         ("the version of the snapshot", &snapshot, BytePosition::FormatVersion),
         ("a bit of the log", &log, BytePosition::Middle),
         ("a bit of the identity", &identity, BytePosition::Middle),
     ] {
-        corrupt_byte(file, site)?;
+        corrupt_byte(file, position)?;
         // Remove the checkpoint to force the node to load the snapshot.
         fs::remove_dir_all(data.join("checkpoint"))?;
         let log_offset = cluster.node(victim).log_text().len();
@@ -152,7 +152,7 @@ async fn corrupt_file_stops_node_with_its_path_in_error() -> Result<()> {
         let start = leasehold_testkit::clock::Moment::now();
         while exit_status.is_none() && start.elapsed() < CLUSTER_TIMEOUT {
             client.lock("a").acquire().await?.release().await?;
-            exit_status = cluster.node_mut(victim).exit_status();
+            exit_status = cluster.node_mut(victim).poll_exit();
         }
         let log_text = cluster.node(victim).log_text()[log_offset..].to_owned();
         let status = exit_status.with_context(|| format!("{what} was flipped, and the node runs:\n{log_text}"))?;
@@ -211,9 +211,9 @@ enum BytePosition {
     FormatVersion,
 }
 
-fn corrupt_byte(file: &Path, site: BytePosition) -> Result<()> {
+fn corrupt_byte(file: &Path, position: BytePosition) -> Result<()> {
     let mut bytes = fs::read(file)?;
-    let offset = match site {
+    let offset = match position {
         BytePosition::Middle => bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) / 2,
         BytePosition::FormatVersion => 8,
     };

@@ -61,7 +61,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
         ExitOrCondition::ConditionMet(()) => "went on".to_owned(),
     };
     // The node may have exited shortly after the check above.
-    cluster.node_mut(id).exit_status();
+    cluster.node_mut(id).poll_exit();
     cluster.node_mut(id).clear_startup_failpoints();
     if !cluster.node(id).is_responsive() {
         cluster.node_mut(id).start()?;
@@ -81,7 +81,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
     Ok(outcome)
 }
 
-async fn run_alternate_cases(first: usize) -> Result<()> {
+async fn run_every_second_case(first: usize) -> Result<()> {
     let _permit = acquire_cluster_permit().await?;
     let mut rng = StdRng::seed_from_u64(leasehold_tests::test_seed("survives_faults_in_new_cluster"));
     for (point, id, skipped_hits) in CASES.iter().skip(first).step_by(2) {
@@ -96,12 +96,12 @@ async fn run_alternate_cases(first: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_in_new_cluster_odd_cases() -> Result<()> {
-    run_alternate_cases(0).await
+    run_every_second_case(0).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_in_new_cluster_even_cases() -> Result<()> {
-    run_alternate_cases(1).await
+    run_every_second_case(1).await
 }
 
 /// Failpoints hit while restoring a cluster, each with the number of hits to skip. The `apply` cases skip two entries

@@ -212,7 +212,7 @@ impl Harness {
             ExitOrCondition::ConditionMet(_) => {
                 ensure!(effect != FailpointEffect::Abort, "the process should have been killed");
                 self.run.wait_for_progress().await?;
-                match self.run.cluster.node_mut(id).exit_status() {
+                match self.run.cluster.node_mut(id).poll_exit() {
                     Some(status) => self.check_exit(id, status, effect),
                     None => Ok("went on".into()),
                 }

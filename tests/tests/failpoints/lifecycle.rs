@@ -81,8 +81,9 @@ impl Harness {
         let snapshots = || async { failpoints.hits("snapshot::build::after").await.ok() };
         let before = eventually(CLUSTER_TIMEOUT, "it answers", snapshots).await?;
         // Wait for two snapshots, because one may have already been in progress.
-        let enough = || async { snapshots().await.filter(|now| *now >= before + 2) };
-        eventually(CLUSTER_TIMEOUT, "a snapshot is written that the log does not reach", enough).await?;
+        let has_two_more_snapshots = || async { snapshots().await.filter(|now| *now >= before + 2) };
+        eventually(CLUSTER_TIMEOUT, "a snapshot is written that the log does not reach", has_two_more_snapshots)
+            .await?;
         self.run.cluster.node_mut(victim).kill()?;
         Ok(victim)
     }

@@ -105,7 +105,7 @@ async fn cut_all_power_and_check(harness: &mut Harness) -> Result<Report> {
 
 /// Returns the node's final error message if it exited with a fatal error.
 fn fatal_error(node: &mut Node) -> Option<String> {
-    node.exit_status().filter(|status| status.code() == Some(EXIT_INTERNAL))?;
+    node.poll_exit().filter(|status| status.code() == Some(EXIT_INTERNAL))?;
     node.log_text().lines().last().filter(|line| line.starts_with("leasehold: ")).map(ToOwned::to_owned)
 }
 

@@ -65,7 +65,7 @@ pub(crate) const CASES: &[(&str, TargetNodes)] = &[
 ];
 
 /// Runs every second case, starting at `first`, on one cluster.
-async fn run_alternate_cases(test: &str, first: usize) -> Result<()> {
+async fn run_every_second_case(test: &str, first: usize) -> Result<()> {
     let mut harness = Harness::start(test, frequent_snapshot_options(10_000_000)).await?;
     for (point, target) in CASES.iter().skip(first).step_by(2) {
         for effect in choose_effects(point, &mut harness.rng) {
@@ -93,10 +93,10 @@ async fn run_alternate_cases(test: &str, first: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_on_serving_node_odd_cases() -> Result<()> {
-    run_alternate_cases("survives_faults_on_serving_node_odd_cases", 0).await
+    run_every_second_case("survives_faults_on_serving_node_odd_cases", 0).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_on_serving_node_even_cases() -> Result<()> {
-    run_alternate_cases("survives_faults_on_serving_node_even_cases", 1).await
+    run_every_second_case("survives_faults_on_serving_node_even_cases", 1).await
 }

@@ -24,7 +24,7 @@ const RETRY_TIMEOUT_WHEN_UPDATING: Duration = Duration::from_secs(3);
 /// Maximum time to wait for the next line of output.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The base port in the documentation. All other ports are offsets from it.
-const DOCUMENTED_PORT: u16 = 7400;
+const DOCUMENTED_BASE_PORT: u16 = 7400;
 
 fn repo_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -133,12 +133,12 @@ impl PageRunner {
     }
 
     fn rewrite_commands(&self, commands: &str) -> String {
-        self.translate_ports(&self.ids.to_run_ids(commands), DOCUMENTED_PORT, self.port)
+        self.translate_ports(&self.ids.to_run_ids(commands), DOCUMENTED_BASE_PORT, self.port)
     }
 
     /// Compares the actual output with the page, or records it in update mode.
     fn compare_or_record(&mut self, expected: &str, printed: &str, at: Option<(usize, usize)>) -> Result<()> {
-        let printed = self.translate_ports(printed, self.port, DOCUMENTED_PORT);
+        let printed = self.translate_ports(printed, self.port, DOCUMENTED_BASE_PORT);
         if let Some(updates) = &mut self.page_updates {
             self.ids.record_pairs(expected, &printed);
             if let Some(at) = at {
@@ -150,7 +150,7 @@ impl PageRunner {
     }
 
     fn output_matches(&self, expected: &str, printed: &str) -> bool {
-        self.ids.clone().compare(expected, &self.translate_ports(printed, self.port, DOCUMENTED_PORT)).is_ok()
+        self.ids.clone().compare(expected, &self.translate_ports(printed, self.port, DOCUMENTED_BASE_PORT)).is_ok()
     }
 
     fn run_block(&mut self, block: &Block, next: Option<&Block>) -> Result<()> {
@@ -242,15 +242,15 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
 /// Returns `page` with the contents of its output blocks replaced by `updates`.
 fn rewrite_page(page: &str, updates: &[((usize, usize), String)]) -> String {
     let mut text = String::new();
-    let mut inside = None;
+    let mut skip_until_line = None;
     for (number, line) in (1..).zip(page.lines()) {
-        if inside.is_some_and(|end| number < end) {
+        if skip_until_line.is_some_and(|end| number < end) {
             continue;
         }
         text.push_str(line);
         text.push('\n');
         if let Some(((_, end), output)) = updates.iter().find(|((start, _), _)| *start == number) {
-            inside = Some(*end);
+            skip_until_line = Some(*end);
             text.push_str(output);
         }
     }

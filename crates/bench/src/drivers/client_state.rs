@@ -92,13 +92,13 @@ impl ClientState {
             (Reply::Acquired, workload) => {
                 stats.record_latency(LatencyKind::Acquire, latency, now);
                 let JobState { contended_locks, time_origin, .. } = &*self.job_state;
-                let handover =
+                let handoff =
                     self.contended_lock_index.and_then(|lock| contended_locks[lock].record_handoff(*time_origin, now));
                 match workload {
                     CompareWorkload::Uncontended => {}
                     CompareWorkload::Contended => {
                         stats.record_completed(1, now);
-                        if let Some(latency) = handover {
+                        if let Some(latency) = handoff {
                             stats.record_latency(LatencyKind::LockHandoff, latency, now);
                         }
                     }

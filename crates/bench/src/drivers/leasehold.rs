@@ -79,7 +79,7 @@ pub(crate) async fn run_job(
     let plan = RunPlan {
         workload: job.to_workload(),
         clients: job.clients,
-        preload_locks: 0,
+        preload_count: 0,
         preload_ttl: None,
         connections: job.connections,
         addresses,

@@ -79,7 +79,7 @@ impl Zookeeper {
             processes.start(&format!("zookeeper-{id}"), dir, &mut command)?;
         }
         let addresses: Vec<String> = clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        processes.wait_until("a zookeeper leader", || is_leader_by_node(&addresses)).await?;
+        processes.wait_until("a zookeeper leader", || fetch_leader_flags(&addresses)).await?;
         let report = four_letter_command(&addresses[0], "srvr").await.unwrap_or_default();
         let version = report.split(": ").nth(1).and_then(|rest| rest.split('-').next()).unwrap_or("").to_owned();
         Ok(Self { processes, addresses, version })
@@ -99,7 +99,7 @@ impl Zookeeper {
             return Ok(self.addresses.clone());
         }
         let modes =
-            is_leader_by_node(&self.addresses).await.ok_or_else(|| Failure::unavailable("zookeeper has no leader"))?;
+            fetch_leader_flags(&self.addresses).await.ok_or_else(|| Failure::unavailable("zookeeper has no leader"))?;
         let wanted = |is_leader: bool| is_leader == (target == Target::Leader);
         let found = self.addresses.iter().zip(modes).filter(|(_, is_leader)| wanted(*is_leader));
         Ok(found.map(|(address, _)| address.clone()).collect())
@@ -134,7 +134,7 @@ impl Zookeeper {
 }
 
 /// Returns whether each node is the leader, or `None` unless all nodes are serving and exactly one is the leader.
-async fn is_leader_by_node(addresses: &[String]) -> Option<Vec<bool>> {
+async fn fetch_leader_flags(addresses: &[String]) -> Option<Vec<bool>> {
     let mut is_leader = Vec::new();
     for address in addresses {
         let text = four_letter_command(address, "srvr").await.ok()?;

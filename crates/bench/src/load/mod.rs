@@ -91,7 +91,7 @@ pub(crate) struct RunPlan {
     pub(crate) workload: Workload,
     pub(crate) clients: usize,
     /// Number of locks that are acquired before the run and held throughout it (`--held`).
-    pub(crate) preload_locks: usize,
+    pub(crate) preload_count: usize,
     /// Time from the start of the run until the preloaded locks expire.
     pub(crate) preload_ttl: Option<Duration>,
     pub(crate) connections: usize,
@@ -144,7 +144,7 @@ pub(crate) async fn run(plan: &RunPlan, stop: &StopFlag) -> Result<RunResult, Fa
 
 /// Returns the time allowed for acquiring or releasing the preloaded locks.
 fn preload_timeout(plan: &RunPlan) -> Duration {
-    Duration::from_secs((plan.preload_locks / PRELOAD_LOCKS_PER_SECOND) as u64)
+    Duration::from_secs((plan.preload_count / PRELOAD_LOCKS_PER_SECOND) as u64)
 }
 
 fn append_error_counts(problem: &str, stats: &Stats) -> String {
@@ -208,12 +208,12 @@ fn create_clients(plan: &RunPlan, now: Moment) -> Vec<Box<dyn VirtualClient>> {
             (0..batch_count).map(batch).collect()
         }
     };
-    let extra_holders = plan.preload_locks.min(PRELOADERS_MAX);
+    let preloader_count = plan.preload_count.min(PRELOADERS_MAX);
     let expires_at = plan.preload_ttl.map(|duration| now.after(duration));
     let lock_count =
-        |index: usize| plan.preload_locks / extra_holders + usize::from(index < plan.preload_locks % extra_holders);
-    let extra_holder = |index| boxed(LockPreloader::new(shared, index, lock_count(index), expires_at));
-    clients.extend((0..extra_holders).map(extra_holder));
+        |index: usize| plan.preload_count / preloader_count + usize::from(index < plan.preload_count % preloader_count);
+    let preloader = |index| boxed(LockPreloader::new(shared, index, lock_count(index), expires_at));
+    clients.extend((0..preloader_count).map(preloader));
     clients
 }
 

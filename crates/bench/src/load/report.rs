@@ -94,7 +94,7 @@ pub(crate) fn print_report(plan: &RunPlan, outcome: &RunResult, format: Format) 
                 transport: if plan.unary { "unary" } else { "stream" },
                 callers: plan.clients,
                 connections: plan.connections,
-                held: plan.preload_locks,
+                held: plan.preload_count,
                 endpoints: &plan.addresses,
                 seconds: plan.duration.as_secs_f64(),
                 unit: plan.workload.unit(),

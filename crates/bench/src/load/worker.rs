@@ -110,14 +110,14 @@ impl Worker {
     }
 
     fn choose_acquire_kind(&mut self) -> Option<AcquireKind> {
-        let (busy, contended) = (self.run.held_locks.len().max(1), self.run.contended_locks.len().max(1));
+        let (held_count, contended) = (self.run.held_locks.len().max(1), self.run.contended_locks.len().max(1));
         match self.mode {
             WorkerMode::Uncontended | WorkerMode::Background => Some(AcquireKind::Uncontended),
             WorkerMode::Contended => Some(AcquireKind::Contended(self.index % contended)),
-            WorkerMode::TryLockHeld => Some(AcquireKind::TryLockHeld(self.index % busy)),
+            WorkerMode::TryLockHeld => Some(AcquireKind::TryLockHeld(self.index % held_count)),
             WorkerMode::Mixed => match self.rng.random_range(0..100) {
                 0..70 => Some(AcquireKind::Uncontended),
-                70..85 => Some(AcquireKind::TryLockHeld(self.rng.random_range(0..busy))),
+                70..85 => Some(AcquireKind::TryLockHeld(self.rng.random_range(0..held_count))),
                 85..95 => Some(AcquireKind::Contended(self.rng.random_range(0..contended))),
                 _ => None,
             },

@@ -35,10 +35,10 @@ const WAIT_TIMEOUT_SLACK: Duration = Duration::from_millis(100);
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an attempt must have been in flight for a broken stream to reset the retry state. If the stream lasted this
 /// long, the node must have been responding to pings.
-const RETRY_RESET_AFTER_DISCONNECT: Duration = Duration::from_secs(3);
-/// Like `RETRY_RESET_AFTER_DISCONNECT`, but for an attempt that failed with `Unavailable`. Exceeds the time for which a
+const DISCONNECT_RESET_THRESHOLD: Duration = Duration::from_secs(3);
+/// Like `DISCONNECT_RESET_THRESHOLD`, but for an attempt that failed with `Unavailable`. Exceeds the time for which a
 /// leaderless node delays a request before failing it.
-const RETRY_RESET_AFTER_UNAVAILABLE: Duration = Duration::from_secs(10);
+const UNAVAILABLE_RESET_THRESHOLD: Duration = Duration::from_secs(10);
 /// Reasons of an `Unavailable` error that guarantee that the request never reached the log. With any other reason the
 /// request may still be queued: a node that shuts down or loses its leader fails its pending waits without dequeuing
 /// them.
@@ -114,27 +114,27 @@ impl<'a> AcquireCall<'a> {
                 };
             }
             let stream = self.wait_for_stream(now).await?;
-            let sent = self.inner.clock.now();
-            let wait_ms = self.wait_ms(sent);
+            let sent_at = self.inner.clock.now();
+            let wait_ms = self.wait_ms(sent_at);
             let operation = request.next_attempt(self.spec, wait_ms);
             self.has_sent_attempt = true;
-            let timeout = self.attempt_timeout(sent, resend_timeout);
+            let timeout = self.attempt_timeout(sent_at, resend_timeout);
             // Pass the timeout to the node, so that the node fails the attempt before the client retries elsewhere. The
             // client then receives a definite error instead of being left with an unknown outcome.
             let timeout_ms = match self.wait {
                 Wait::Try => ceil_millis(timeout),
-                _ => ceil_millis(self.outage_deadline().since(sent)),
+                _ => ceil_millis(self.outage_deadline().since(sent_at)),
             };
             let pause = match with_timeout(timeout, stream.call(operation, timeout_ms)).await {
-                Some(Ok(answer)) => match self.handle_response(answer, stream.endpoint, sent)? {
+                Some(Ok(answer)) => match self.handle_response(answer, stream.endpoint, sent_at)? {
                     NextStep::Done(outcome) => return Ok(outcome),
                     NextStep::RetryAfter(pause) => {
-                        resend_timeout = next_attempt_timeout(resend_timeout, self.inner.clock.now().since(sent));
+                        resend_timeout = next_attempt_timeout(resend_timeout, self.inner.clock.now().since(sent_at));
                         pause
                     }
                 },
                 Some(Err(stream_error)) => {
-                    self.record_failure(sent, RETRY_RESET_AFTER_DISCONNECT);
+                    self.record_failure(sent_at, DISCONNECT_RESET_THRESHOLD);
                     let text = self.inner.connection_lost_message(stream.endpoint);
                     self.retry_state.record_failure(stream.endpoint, stream_error == StreamError::Closed, text)
                 }
@@ -186,42 +186,42 @@ impl<'a> AcquireCall<'a> {
 
     /// Returns the queue wait to request in this attempt. It is rounded up, so it is zero only if the caller passed
     /// zero.
-    fn wait_ms(&self, sent: Moment) -> Option<u64> {
+    fn wait_ms(&self, sent_at: Moment) -> Option<u64> {
         match (self.wait, self.wait_deadline) {
             (Wait::Try, _) => None,
             (Wait::For(Duration::ZERO), _) => Some(0),
             (_, None) => Some(ceil_millis(ATTEMPT_WAIT_MAX)),
-            (_, Some(end)) => Some(ceil_millis(end.since(sent).min(ATTEMPT_WAIT_MAX))),
+            (_, Some(end)) => Some(ceil_millis(end.since(sent_at).min(ATTEMPT_WAIT_MAX))),
         }
     }
 
-    fn attempt_timeout(&self, sent: Moment, resend_timeout: Duration) -> Duration {
+    fn attempt_timeout(&self, sent_at: Moment, resend_timeout: Duration) -> Duration {
         match (self.wait, self.retry_deadline) {
-            (Wait::Try, _) => resend_timeout.min(self.outage_deadline().since(sent)),
-            (_, Some(end)) if end.since(sent) <= ATTEMPT_WAIT_MAX => end.since(sent) + WAIT_TIMEOUT_SLACK,
+            (Wait::Try, _) => resend_timeout.min(self.outage_deadline().since(sent_at)),
+            (_, Some(end)) if end.since(sent_at) <= ATTEMPT_WAIT_MAX => end.since(sent_at) + WAIT_TIMEOUT_SLACK,
             _ => WAIT_REFRESH_INTERVAL,
         }
     }
 
     /// Updates `outage_started_at` after a failed attempt. If the attempt was in flight for at least `reset_threshold`,
     /// also resets the retry state.
-    fn record_failure(&mut self, sent: Moment, reset_threshold: Duration) {
+    fn record_failure(&mut self, sent_at: Moment, reset_threshold: Duration) {
         let now = self.inner.clock.now();
         if self.wait == Wait::Try {
             return;
         }
-        if now.since(sent) >= reset_threshold {
+        if now.since(sent_at) >= reset_threshold {
             self.retry_state.reset();
             self.outage_started_at = now;
         } else if self.retry_state.last_failed_endpoint.is_none() {
-            self.outage_started_at = sent;
+            self.outage_started_at = sent_at;
         }
     }
 
-    fn handle_response(&mut self, answer: Answer, endpoint: usize, sent: Moment) -> Result<NextStep, Error> {
+    fn handle_response(&mut self, answer: Answer, endpoint: usize, sent_at: Moment) -> Result<NextStep, Error> {
         let result = match answer {
             Answer::Acquire(v1::AcquireResponse { result: Some(result) }) => result,
-            Answer::Error(error) => return self.handle_error(error, endpoint, sent),
+            Answer::Error(error) => return self.handle_error(error, endpoint, sent_at),
             other => return Err(Error::unexpected_response(&other)),
         };
         self.retry_state.reset();
@@ -246,12 +246,12 @@ impl<'a> AcquireCall<'a> {
         Ok(NextStep::Done(RequestOutcome::NotGranted(outcome)))
     }
 
-    fn handle_error(&mut self, error: v1::Error, endpoint: usize, sent: Moment) -> Result<NextStep, Error> {
+    fn handle_error(&mut self, error: v1::Error, endpoint: usize, sent_at: Moment) -> Result<NextStep, Error> {
         let may_be_queued = self.wait != Wait::Try && !NOT_PROPOSED_REASONS.contains(&error.reason.as_str());
         match RetryDecision::from(error) {
             RetryDecision::Fail(rejection) => Err(self.retry_state.attempts.rejection_error(rejection)),
             RetryDecision::Retry(mut retry) => {
-                self.record_failure(sent, RETRY_RESET_AFTER_UNAVAILABLE);
+                self.record_failure(sent_at, UNAVAILABLE_RESET_THRESHOLD);
                 self.inner.endpoints.demote(endpoint);
                 retry.outcome_unknown |= may_be_queued;
                 Ok(NextStep::RetryAfter(self.retry_state.record_retryable_error(self.inner, endpoint, retry)))
@@ -262,13 +262,13 @@ impl<'a> AcquireCall<'a> {
     /// Cancels the request after the caller's deadline has passed. If the request is a conversion (an upgrade or
     /// downgrade) that was already granted, the new grant is kept and returned.
     pub(crate) async fn cancel_after_timeout(&self, request: AcquireHandle) -> Result<AcquireOutcome, Error> {
-        let sent = request.first_sent_at();
+        let sent_at = request.first_sent_at();
         let unconfirmed = |error| follow_up_error("could not confirm that the wait was cancelled", &error);
         let cancelled = request.cancel(CANCEL_TIMEOUT).await.map_err(unconfirmed)?;
         match (cancelled, self.spec.locks.first()) {
             (CancelOutcome::AlreadyConverted(token), Some(lock)) => {
                 let grant = GrantInfo { name: lock.name.clone(), mode: lock.mode, token };
-                let deadline = sent.unwrap_or_else(|| self.inner.clock.now());
+                let deadline = sent_at.unwrap_or_else(|| self.inner.clock.now());
                 // The cancel response does not include the lease or its remaining TTL.
                 let lease = LeaseId(String::new());
                 Ok(AcquireOutcome::Acquired(Acquired::new(vec![grant], lease, Duration::ZERO, deadline)))
@@ -292,8 +292,8 @@ impl<'a> AcquireCall<'a> {
         }
         let lease = LeaseId(granted.lease.clone());
         let mut ttl = Duration::from_millis(granted.ttl_ms);
-        let sent = request.first_sent_at().unwrap_or_else(|| inner.clock.now());
-        let mut deadline = sent.after(inner.options.minus_drift(ttl));
+        let sent_at = request.first_sent_at().unwrap_or_else(|| inner.clock.now());
+        let mut deadline = sent_at.after(inner.options.minus_drift(ttl));
         // The local deadline is measured from the first attempt, so a slow response may leave too little of the TTL.
         // For a grant that was made after queueing, the send time gives no usable deadline at all, and the node sets
         // `confirm`. In both cases, renew the lease first.

@@ -181,7 +181,7 @@ impl Client {
         let sessions = self.core.take_opened_sessions();
         let sessions = sessions.iter().filter_map(Weak::upgrade);
         let closing = sessions.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
-        let own_leases = inner.renewer.take_dedicated_leases();
+        let own_leases = inner.renewer.take_own_leases();
         let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
         let all = with_timeout(inner.time_until(deadline), join(join_all(closing), join_all(closing_own))).await;
         let settled = self.settle(inner.time_until(deadline)).await;

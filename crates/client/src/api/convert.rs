@@ -158,13 +158,13 @@ struct Conversion {
     /// Cancellations are retried as long as this receiver exists.
     cancel_rx: watch::Receiver<CancelState>,
     /// Set from the first attempt on. Prevents the conversion event from being treated as a loss of the grant.
-    request_guard: Option<InFlightRequest>,
+    in_flight_request: Option<InFlightRequest>,
 }
 
 impl Conversion {
     fn new(core: GuardCore, target_mode: LockMode) -> Self {
         let (cancel_tx, cancel_rx) = watch::channel(CancelState::Idle);
-        Self { guard_core: Some(core), target_mode, cancel_tx: Arc::new(cancel_tx), cancel_rx, request_guard: None }
+        Self { guard_core: Some(core), target_mode, cancel_tx: Arc::new(cancel_tx), cancel_rx, in_flight_request: None }
     }
 
     fn is_lost(&self) -> bool {
@@ -183,8 +183,8 @@ impl Conversion {
         if let Some(loss) = core.loss() {
             return Err(UpgradeFailure::Lost(loss));
         }
-        if self.request_guard.is_none() {
-            self.request_guard = core.begin_conversion();
+        if self.in_flight_request.is_none() {
+            self.in_flight_request = core.begin_conversion();
         }
         let spec = self.spec(core);
         let wait_deadline = deadline_for_wait(&core.inner, wait);
@@ -223,7 +223,7 @@ impl Conversion {
         let name = core.grants.first_grant().name.clone();
         let converted = core.into_converted(GrantInfo { name, mode: self.target_mode, token });
         // Clear this only after the new grant is tracked, because the event that ends it may already have arrived.
-        self.request_guard = None;
+        self.in_flight_request = None;
         self.cancel_tx.send_replace(CancelState::Idle);
         Some(converted)
     }
@@ -251,7 +251,7 @@ impl Conversion {
 
     /// Returns the lock under its current grant. No request may be in flight, unless the lock is lost.
     fn take_core(&mut self) -> Option<GuardCore> {
-        let (core, in_flight) = (self.guard_core.take()?, self.request_guard.take());
+        let (core, in_flight) = (self.guard_core.take()?, self.in_flight_request.take());
         let cancel_state = *self.cancel_tx.borrow();
         if !matches!(cancel_state, CancelState::Idle | CancelState::Cancelled(CancelOutcome::Cancelled)) {
             // The lock is lost locally, but the cluster may still have converted it if another client keeps the session
@@ -299,7 +299,8 @@ impl Drop for Conversion {
         let Some(mut core) = self.guard_core.take() else { return };
         // The lock must be released, whichever token it ends up being held under.
         core.detach();
-        let (inner, mut cancel_rx, in_flight) = (core.inner.clone(), self.cancel_rx.clone(), self.request_guard.take());
+        let (inner, mut cancel_rx, in_flight) =
+            (core.inner.clone(), self.cancel_rx.clone(), self.in_flight_request.take());
         inner.spawner.clone().spawn_tracked(async move {
             let _in_flight = in_flight;
             let (mut grant, parent_lease) = (core.grants.first_grant().clone(), core.parent_lease());

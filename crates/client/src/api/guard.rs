@@ -85,7 +85,7 @@ impl<M> Guard<M> {
     /// Returns how long you can rely on the lock if no further renewal succeeds, or zero once it is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
-        self.core.deadline_left()
+        self.core.time_remaining()
     }
 
     /// Returns why the lock was lost, if it was.

@@ -59,7 +59,7 @@ impl MultiGuard {
     /// Returns how long you can rely on the locks if no further renewal succeeds, or zero once any is lost.
     #[must_use]
     pub fn deadline_left(&self) -> Duration {
-        self.core.deadline_left()
+        self.core.time_remaining()
     }
 
     /// Returns the reason for the first loss, if any.

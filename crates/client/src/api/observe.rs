@@ -28,8 +28,8 @@ impl Observe {
         let inner = client.inner().clone();
         let namespace = inner.options.namespace.clone();
         let target = WatchTarget::Lock(name.to_owned()).to_wire();
-        let feed = ResumableWatch::new(inner.connection.clone(), namespace, target, None);
-        let watch = LeaderWatch { watch: feed, name: name.to_owned(), last_leader: None, needs_read: false };
+        let events = ResumableWatch::new(inner.connection.clone(), namespace, target, None);
+        let watch = LeaderWatch { watch: events, name: name.to_owned(), last_leader: None, needs_read: false };
         let leaders = unfold(Some((inner, watch)), |state| async {
             let (inner, mut watch) = state?;
             Some(match watch.next(&inner).await {

@@ -54,8 +54,8 @@ impl Watch {
             let mut feed = feed?;
             Some(match feed.next().await {
                 Ok(item) => {
-                    let complete = revision_of(&item).filter(|revision| !feed.has_more_events_at(*revision));
-                    (Ok((item, complete)), Some(feed))
+                    let completed_revision = revision_of(&item).filter(|revision| !feed.has_more_events_at(*revision));
+                    (Ok((item, completed_revision)), Some(feed))
                 }
                 Err(error) => (Err(error), None),
             })
@@ -79,8 +79,8 @@ impl futures_util::Stream for Watch {
     type Item = Result<WatchItem, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.items.poll_next_unpin(cx).map_ok(|(item, complete)| {
-            self.revision = complete.or(self.revision);
+        self.items.poll_next_unpin(cx).map_ok(|(item, completed_revision)| {
+            self.revision = completed_revision.or(self.revision);
             item
         })
     }

@@ -92,7 +92,7 @@ impl GuardCore {
         self.grants.loss(&self.inner.clock)
     }
 
-    pub(crate) fn deadline_left(&self) -> Duration {
+    pub(crate) fn time_remaining(&self) -> Duration {
         if self.is_held() { self.inner.time_until(self.grants.lease.deadline()) } else { Duration::ZERO }
     }
 

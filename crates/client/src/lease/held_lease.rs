@@ -81,7 +81,7 @@ impl HeldLease {
 
     /// Extends the local deadline. Responses can arrive in any order, so the deadline never moves backward (RULES.md,
     /// M49).
-    pub(crate) fn extend(&self, deadline: Moment) {
+    pub(crate) fn extend_deadline(&self, deadline: Moment) {
         let mut state = self.state.lock();
         state.deadline = state.deadline.max(deadline);
     }
@@ -201,7 +201,7 @@ mod tests {
         time.0.store(1_000, Ordering::Relaxed);
         assert!(!lease.is_held(&clock));
         assert!(lease.loss_token().is_cancelled());
-        lease.extend(clock.now().after(Duration::from_secs(5)));
+        lease.extend_deadline(clock.now().after(Duration::from_secs(5)));
         assert!(!lease.is_held(&clock), "a late response must not revive it");
         assert_eq!(lease.loss(), Some(Loss::Expired));
     }
@@ -210,8 +210,8 @@ mod tests {
     fn stale_response_does_not_shorten_deadline() {
         let (lease, clock, time) = one_second_lease(LeaseKind::OwnLease);
         let start = clock.now();
-        lease.extend(start.after(Duration::from_millis(1_500)));
-        lease.extend(start.after(Duration::from_millis(1_200)));
+        lease.extend_deadline(start.after(Duration::from_millis(1_500)));
+        lease.extend_deadline(start.after(Duration::from_millis(1_200)));
         time.0.store(1_400, Ordering::Relaxed);
         assert!(lease.is_held(&clock));
         assert_eq!(lease.deadline(), start.after(Duration::from_millis(1_500)));

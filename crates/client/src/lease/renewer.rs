@@ -116,7 +116,7 @@ impl Renewer {
     }
 
     /// Removes and returns all leases that are not sessions, and marks them as lost. The caller must close them.
-    pub(crate) fn take_dedicated_leases(&self) -> Vec<Arc<HeldLease>> {
+    pub(crate) fn take_own_leases(&self) -> Vec<Arc<HeldLease>> {
         let mut table = self.table.lock();
         let own = table.entries.iter().filter(|(_, entry)| entry.lease.kind == LeaseKind::OwnLease);
         let own: Vec<_> = own.map(|(key, entry)| (*key, entry.lease.clone())).collect();
@@ -199,7 +199,7 @@ impl Renewer {
                 tracing::debug!(lease = %lease.id, error = error.message, "a renewal was rejected");
             } else if result.alive {
                 lease.record_force_release_count(result.forced);
-                lease.extend(sent.after(self.options.minus_drift(Duration::from_millis(result.ttl_ms))));
+                lease.extend_deadline(sent.after(self.options.minus_drift(Duration::from_millis(result.ttl_ms))));
                 table.schedule_renewal(*key, sent.after(lease.ttl / 3));
             } else {
                 lease.mark_ended(result.reason());

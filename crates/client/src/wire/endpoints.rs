@@ -233,7 +233,7 @@ impl Endpoints {
 
     /// Reserves a slot for one IP address of `address`, until [`Endpoints::free_slot`] is called. Returns `None` if the
     /// IP address already has a slot, or if no slot is free.
-    pub(crate) fn pin_ip(&self, address: &str, ip: IpAddr) -> Option<usize> {
+    pub(crate) fn reserve_ip_slot(&self, address: &str, ip: IpAddr) -> Option<usize> {
         let mut slots: Vec<_> =
             self.slots[self.configured_count..self.first_discovered_slot].iter().map(|slot| slot.0.lock()).collect();
         if slots.iter().any(|slot| slot.ip == Some(ip) && slot.address == address) {

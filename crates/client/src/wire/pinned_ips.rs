@@ -22,7 +22,7 @@ use crate::wire::stream::Stream;
 use crate::wire::{stream_task, transport};
 
 /// How long the first connection to a name may take before its other addresses are tried.
-const FIRST_CONNECT_DELAY: Duration = Duration::from_millis(250);
+const FIRST_CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 /// If a lookup takes longer than this, the cached addresses are used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// How often to check whether a stream is still used.
@@ -54,7 +54,7 @@ impl PinnedIpConnector {
     /// Connects to all addresses whenever no configured endpoint is available, until the client stops.
     pub(crate) async fn connect_on_failure(self) {
         let connecting = async {
-            with_timeout(FIRST_CONNECT_DELAY, self.endpoints.wait_until(Endpoints::has_tried_all_configured)).await;
+            with_timeout(FIRST_CONNECT_TIMEOUT, self.endpoints.wait_until(Endpoints::has_tried_all_configured)).await;
             let mut backoff = Backoff::new();
             loop {
                 if self.endpoints.is_any_configured_up() {
@@ -83,7 +83,7 @@ impl PinnedIpConnector {
             let ips = known.get(&host_of(address).to_ascii_lowercase()).filter(|ips| ips.len() > 1);
             for ip in ips.into_iter().flatten() {
                 if let Some(dialer) = self.options.dialer.with_resolver(Arc::new(FixedResolver(*ip)))
-                    && let Some(index) = self.endpoints.pin_ip(address, *ip)
+                    && let Some(index) = self.endpoints.reserve_ip_slot(address, *ip)
                 {
                     let connector = self.clone();
                     self.spawner.spawn(async move {

@@ -22,7 +22,7 @@ use crate::wire::error_messages::{self, HttpStatusChannel, WRONG_PORT_MESSAGE, d
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a response. A page of locks with long queues can be large.
-const DECODE_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const FRAME_OPERATIONS_MAX: usize = 256;
 /// The maximum size of a frame, unless it contains only one operation.
 const FRAME_BYTES_MAX: usize = 256 << 10;
@@ -55,7 +55,7 @@ pub(crate) async fn open_stream(
     let (channel, diagnosis) = dial(dialer, address, &bearer, timeout).await?;
     let opening = async {
         let mut client =
-            LockServiceClient::new(HttpStatusChannel(channel.clone())).max_decoding_message_size(DECODE_BYTES_MAX);
+            LockServiceClient::new(HttpStatusChannel(channel.clone())).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let response = client.connect(batch_into_frames(operations)).await;
         let response = response.map_err(|status| diagnose_status(&status, &diagnosis))?;
         // A plain web server also responds, so check the content type.

@@ -81,8 +81,8 @@ impl Applier {
         let mut clock = self.published.log_clock.leader_clock.lock();
         if clock.leader() != Some(entry.leader) {
             let now = self.published.state.read().now();
-            let unwritten = self.published.log_clock.unlogged_time.elapsed();
-            clock.start(entry.leader, now, unwritten, self.published.clock.monotonic());
+            let unlogged = self.published.log_clock.unlogged_time.elapsed();
+            clock.start(entry.leader, now, unlogged, self.published.clock.monotonic());
             self.published.log_clock.proposer_notify.notify_one();
         }
     }
@@ -124,7 +124,7 @@ impl Applier {
 
     /// Slows down applying if a snapshot build has pinned the checkpoint for too long. Changed rows accumulate in
     /// memory while it is pinned.
-    async fn yield_to_snapshot(&self) -> io::Result<()> {
+    async fn throttle_for_snapshot(&self) -> io::Result<()> {
         let checkpoint = self.checkpointer.checkpoint();
         // The checkpoint is rarely pinned, so check that first to avoid locking the state for every entry.
         if checkpoint.is_pinned() && checkpoint.is_pin_limit_exceeded(self.published.state.read().changed_row_count()) {
@@ -194,7 +194,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             if self.state_ahead.check_already_applied(entry_id(entry.log_id))? {
                 continue;
             }
-            self.yield_to_snapshot().await?;
+            self.throttle_for_snapshot().await?;
             failpoint!("apply::entry::before")?;
             let outcomes = self.apply_entry(entry.log_id, &entry.payload)?;
             failpoint!("apply::entry::after")?;
@@ -293,7 +293,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Applier {
                 }
                 // Retry: the disk is fine and nothing is waiting for the snapshot, whereas an error would make openraft
                 // stop the node.
-                Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::is_exhausted(source) => {
+                Err(ref error @ SnapshotError::Io { ref source, .. }) if descriptors::is_fd_exhaustion(source) => {
                     tracing::warn!(%error, "snapshot delayed: this node is waiting for a free file descriptor");
                     tokio::time::sleep(descriptors::RETRY_DELAY).await;
                 }

@@ -94,7 +94,7 @@ impl DeferralFixture {
         self.checkpointer.checkpoint().header().unwrap().unwrap().state_hash
     }
 
-    async fn snapshot(&mut self) -> SnapshotFile {
+    async fn build_snapshot(&mut self) -> SnapshotFile {
         let file = self.applier.build_snapshot().await.unwrap().snapshot;
         assert_eq!(file.load().unwrap().state_hash(), self.state_hash());
         file
@@ -124,7 +124,7 @@ async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     assert_eq!(node.hash_on_disk(), before, "consecutive requests are written at once");
 
     node.end_holds(2, 1_000, 1 << 20);
-    node.snapshot().await;
+    node.build_snapshot().await;
     node.end_holds(3, 1, 1);
     node.checkpointer.checkpoint_now().await.unwrap();
     assert_eq!(node.hash_on_disk(), before);
@@ -165,13 +165,13 @@ async fn corrupt_base_snapshot_is_replaced_from_memory() {
     let dir = TempDir::new().unwrap();
     let mut node = DeferralFixture::bootstrap(dir.path()).await;
     node.end_holds(1, 1_000, 1 << 20);
-    let base = node.snapshot().await;
+    let base = node.build_snapshot().await;
     let mut bytes = std::fs::read(&base.path).unwrap();
     bytes[5_000] ^= 1;
     std::fs::write(&base.path, bytes).unwrap();
     for client in [2, 3] {
         node.end_holds(client, 10, 1);
-        node.snapshot().await;
+        node.build_snapshot().await;
     }
 }
 

@@ -57,9 +57,9 @@ impl LeaderClock {
     /// Starts the clock at log time `applied` plus `unlogged`, the time that has passed since the previous entry.
     /// Called once the leader has applied its first entry. Does nothing if the clock is already running for this leader
     /// id.
-    pub(crate) fn start(&mut self, leader: LeaderStamp, applied: LogTime, unwritten: Duration, real_time: Duration) {
+    pub(crate) fn start(&mut self, leader: LeaderStamp, applied: LogTime, unlogged: Duration, real_time: Duration) {
         if self.leader() != Some(leader) {
-            let base_micros = (applied.0 * MICROS_PER_MS).saturating_add(self.to_log_micros(unwritten));
+            let base_micros = (applied.0 * MICROS_PER_MS).saturating_add(self.to_log_micros(unlogged));
             self.running_clock =
                 Some(RunningClock { leader, base_micros, base_real_time: real_time, last_quorum_contact: real_time });
         }

@@ -85,7 +85,7 @@ impl PublishedState {
     }
 
     /// Returns the index of the last applied entry and the state hash, or `None` if no entry has been applied.
-    pub(crate) fn current_hash(&self) -> Option<(u64, StateHash)> {
+    pub(crate) fn current_state_hash(&self) -> Option<(u64, StateHash)> {
         let mut state = self.state.write();
         let entry = state.last_applied()?;
         Some((entry.index, StateHash { leader: entry.leader, hash: state.state_hash() }))

@@ -31,10 +31,10 @@ impl UnloggedTime {
 
     /// Records that a leader with a quorum existed at `real_time`.
     pub(crate) fn record_leader_contact(&self, real_time: Duration) {
-        let mut unwritten = self.0.lock();
-        let silence = real_time.saturating_sub(unwritten.counted_until);
-        unwritten.elapsed += silence.min(QUORUM_SILENCE_MAX);
-        unwritten.counted_until = unwritten.counted_until.max(real_time);
+        let mut state = self.0.lock();
+        let silence = real_time.saturating_sub(state.counted_until);
+        state.elapsed += silence.min(QUORUM_SILENCE_MAX);
+        state.counted_until = state.counted_until.max(real_time);
     }
 
     pub(crate) fn elapsed(&self) -> Duration {

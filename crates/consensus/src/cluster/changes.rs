@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn promotion_removes_other_members_with_same_node_number() {
-        let (earlier, new) = (RaftId::joined(3, 1 << 30), RaftId::joined(3, 2 << 30));
+        let (earlier, new) = (RaftId::for_joining_node(3, 1 << 30), RaftId::for_joining_node(3, 2 << 30));
         let nodes: BTreeMap<RaftId, Member> =
             [RaftId(1), RaftId(2), RaftId(3), earlier, new].map(|id| (id, Member::default())).into();
         let membership = Membership::new(vec![BTreeSet::from([RaftId(1), RaftId(2), RaftId(3)])], nodes).unwrap();

@@ -51,8 +51,9 @@ impl Bootstrap {
             match update.state() {
                 State::CatchingUp => {
                     let pb::JoinProgress { matched, last, .. } = update;
-                    let share = percent_applied(matched, last);
-                    let text = format!("joining the cluster: {share}% of the log received (entry {matched} of {last})");
+                    let percent = percent_applied(matched, last);
+                    let text =
+                        format!("joining the cluster: {percent}% of the log received (entry {matched} of {last})");
                     if update_count.is_multiple_of(UPDATES_PER_LOG_LINE) {
                         tracing::info!(node_id = self.options.node_id, "{text}");
                     }
@@ -79,13 +80,13 @@ impl Bootstrap {
 /// and one existing member is enough to join it.
 pub(super) fn reason_to_delay_join(
     cluster: &str,
-    peers: usize,
+    peer_count: usize,
     responses: &PeerResponses,
     unreachable: &[String],
 ) -> Option<String> {
     let agreeing = responses.values().filter(|response| response.cluster_id.is_some()).count();
-    let summary = format!("{agreeing} of {peers} listed peers belong to cluster {cluster}");
-    match (2 * agreeing > peers, responses.len() == peers) {
+    let summary = format!("{agreeing} of {peer_count} listed peers belong to cluster {cluster}");
+    match (2 * agreeing > peer_count, responses.len() == peer_count) {
         (true, _) => None,
         (false, true) if find_leader(responses).is_some() => None,
         (false, true) => Some(format!("{summary}, which has no leader, and the others are new. {CHECK_NODES_ADVICE}")),

@@ -64,7 +64,7 @@ mod tests {
     /// The node was killed just after its promotion, and another directory replaced it before it restarted.
     #[test]
     fn joined_node_is_unconfirmed_until_promotion_commits() {
-        let own = RaftId::joined(3, 1 << 40);
+        let own = RaftId::for_joining_node(3, 1 << 40);
         let before = membership(&[&[RaftId(1), RaftId(2), RaftId(3)]], own);
         let joint = membership(&[&[RaftId(1), RaftId(2), RaftId(3)], &[RaftId(1), RaftId(2), own]], own);
         let after = membership(&[&[RaftId(1), RaftId(2), own]], own);

@@ -99,7 +99,7 @@ impl Integrity {
             latest_ack: responses.iter().filter_map(|response| PeerAck::from_pb(response.promise?).ok()).max(),
             peers_last_log_id: responses.iter().filter_map(|response| log_id_from_pb(response.last?).ok()).max(),
             all_responded: responses.len() == members.len(),
-            own_log: self.log.vote_and_last_id(),
+            own_vote_and_last_id: self.log.vote_and_last_id(),
             has_leader: leadership.known_leader().borrow().is_some(),
         })
     }

@@ -31,7 +31,7 @@ pub(super) struct AckReports {
     pub(super) has_leader: bool,
     /// This node's vote and last entry. They must be read after the responses have arrived, so that they include
     /// anything that this node acknowledged in the meantime.
-    pub(super) own_log: (Option<LeaderId>, Option<LogId>),
+    pub(super) own_vote_and_last_id: (Option<LeaderId>, Option<LogId>),
 }
 
 impl RollbackCheck {
@@ -45,7 +45,7 @@ impl RollbackCheck {
     }
 
     pub(super) fn on_acks(&mut self, reports: &AckReports) -> Vec<Action> {
-        let (vote, last) = reports.own_log;
+        let (vote, last) = reports.own_vote_and_last_id;
         if !matches!(self, Self::RolledBack(_)) {
             // Compare the votes first. If this node's vote is higher than the acknowledged one, a shorter log is not a
             // rollback, because a later leader may have truncated it.

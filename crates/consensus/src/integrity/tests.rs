@@ -55,7 +55,7 @@ fn ack_reports(vote_term: u64, last_log_id: Option<LogId>) -> AckReports {
         peers_last_log_id: entry(5, 100),
         all_responded: true,
         has_leader: false,
-        own_log: (Some(leader(vote_term, 2)), last_log_id),
+        own_vote_and_last_id: (Some(leader(vote_term, 2)), last_log_id),
     }
 }
 
@@ -67,7 +67,7 @@ fn rollback_is_detected_from_older_vote_or_shorter_log() {
         (ack_reports(5, entry(5, 100)), "campaign"),
         (ack_reports(5, entry(5, 99)), ROLLED_BACK),
         (ack_reports(4, entry(4, 200)), ROLLED_BACK),
-        (AckReports { own_log: (None, None), ..ack_reports(0, None) }, ROLLED_BACK),
+        (AckReports { own_vote_and_last_id: (None, None), ..ack_reports(0, None) }, ROLLED_BACK),
         // A later leader has truncated the log.
         (ack_reports(6, entry(4, 89)), "campaign"),
         (AckReports { latest_ack: None, ..ack_reports(1, None) }, "campaign"),

@@ -121,7 +121,7 @@ impl LeaderMonitor {
     /// Takes turns campaigning with the other followers until this node's vote changes, whether to itself or to another
     /// candidate.
     async fn campaign(&self, old_leader: RaftId, vote: Vote) {
-        let (position, followers) = self.campaign_position(old_leader);
+        let (position, follower_count) = self.campaign_position(old_leader);
         if !self.is_voter() || self.leadership.apply_lag() > APPLY_LAG_MAX {
             return;
         }
@@ -132,7 +132,7 @@ impl LeaderMonitor {
         let mut waited = Duration::ZERO;
         for round in 0..CAMPAIGN_ROUNDS_MAX {
             for offset in offsets {
-                let until = turn * (round * followers + position) + offset;
+                let until = turn * (round * follower_count + position) + offset;
                 tokio::time::sleep(until - waited).await;
                 waited = until;
                 if current_vote(&self.raft) != vote || self.raft.trigger().elect(true).await.is_err() {

@@ -70,13 +70,13 @@ impl KnownLeader {
 
 /// A leadership that no quorum has acknowledged yet. The leader may have been partitioned before the first
 /// acknowledgement.
-struct UnconfirmedLeader {
+struct UnconfirmedLeadership {
     term: u64,
     /// The monotonic time at which this leadership was first observed.
     since: Duration,
 }
 
-impl UnconfirmedLeader {
+impl UnconfirmedLeadership {
     /// Returns the time since the first call for this term.
     fn track_elapsed(state: &mut Option<Self>, term: u64, now: Duration) -> Duration {
         state.take_if(|state| state.term != term);
@@ -124,7 +124,7 @@ impl Leadership {
         this
     }
 
-    fn refresh_known_leader(&self, unconfirmed: &mut Option<UnconfirmedLeader>) {
+    fn refresh_known_leader(&self, unconfirmed: &mut Option<UnconfirmedLeadership>) {
         let leader =
             self.has_recent_contact(unconfirmed).then(|| self.current_leader().map(|(leader, _)| leader)).flatten();
         let was_known = self.known_leader.raft_id.borrow().is_some();
@@ -138,17 +138,17 @@ impl Leadership {
 
     /// Returns whether this node has had recent contact with a quorum if it is the leader, or with the leader
     /// otherwise.
-    fn has_recent_contact(&self, unconfirmed: &mut Option<UnconfirmedLeader>) -> bool {
+    fn has_recent_contact(&self, unconfirmed: &mut Option<UnconfirmedLeadership>) -> bool {
         let contact_timeout = self.network.transport.timing.scale_timeout(self.contact_timeout);
         if let Ok(leader) = self.raft.as_leader() {
             // A sole voter receives no responses, so its last quorum acknowledgement would age while it is idle.
-            if is_only_voter(&self.raft) {
+            if has_single_voter(&self.raft) {
                 self.network.has_lost_quorum.store(false, Ordering::Relaxed);
                 return true;
             }
             let age = leader.last_quorum_acked().map(|acked| acked.elapsed());
             let age = age.unwrap_or_else(|| {
-                UnconfirmedLeader::track_elapsed(unconfirmed, self.term(), self.published.clock.monotonic())
+                UnconfirmedLeadership::track_elapsed(unconfirmed, self.term(), self.published.clock.monotonic())
             });
             // Appends carry this flag to the followers that this node can still reach.
             self.network.has_lost_quorum.store(age > contact_timeout, Ordering::Relaxed);
@@ -239,7 +239,7 @@ impl Leadership {
 }
 
 /// Returns whether the cluster has exactly one voter. A leader then forms a quorum by itself.
-pub(crate) fn is_only_voter(raft: &Raft) -> bool {
+pub(crate) fn has_single_voter(raft: &Raft) -> bool {
     let metrics = raft.server_metrics();
     metrics.borrow_watched().membership_config.membership().voter_ids().count() == 1
 }

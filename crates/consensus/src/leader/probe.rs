@@ -42,13 +42,13 @@ impl Prober {
     /// Runs until the future is dropped.
     pub(crate) async fn run(&self) {
         let (mut running, mut probed) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut reported_skew = false;
+        let mut is_skew_logged = false;
         loop {
             let peers = probe_targets(&self.raft, &self.published, &self.transport);
             self.transport.peer_clocks.mark_unreachable(|node| peers.iter().all(|(id, _)| id.number() != node));
             self.transport.links.set_peers(&peers.iter().map(|(id, _)| *id).collect::<Vec<_>>());
             self.update_timing();
-            self.log_clock_skew(&mut reported_skew);
+            self.log_clock_skew(&mut is_skew_logged);
             for (id, address) in peers.into_iter().filter(|(id, _)| probed.insert(*id)) {
                 running.push(async move {
                     self.probe(id, &address).await;
@@ -82,14 +82,14 @@ impl Prober {
         // Use one connection for all requests, even if a call with a shorter timeout makes the transport replace it.
         let client = self.transport.client(address, ConnectionPurpose::Control).ok()?;
         let mut report = None;
-        for number in 0..PROBE_REQUESTS_MAX {
+        for attempt in 0..PROBE_REQUESTS_MAX {
             let (required_index, sent) = (self.leadership.catch_up_index(), histogram::now());
             let response = self.identify(client.clone()).await;
             record_clock(&self.transport, id, response.as_ref());
             let response = response?;
             let sample = sent.elapsed();
             report = self.build_report(id, &response, sample, required_index);
-            if number > 0 || !links.is_outlier(id, sample) {
+            if attempt > 0 || !links.is_outlier(id, sample) {
                 links.add_sample(id, sample);
                 self.update_timing();
                 if !links.is_outlier(id, sample) {
@@ -120,14 +120,14 @@ impl Prober {
         let own_ms = i64::try_from(self.published.clock.unix_time().saturating_sub(round_trip / 2).as_millis()).ok();
         let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
         let voters = membership::voter_node_numbers(&self.raft);
-        let reached = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
+        let reachable_voter_count = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
         let has_same_leader =
             response.leader.is_some() && response.leader.map(RaftId) == *self.leadership.known_leader().borrow();
         let has_caught_up = required_index.is_some_and(|required_index| response.applied >= required_index);
         Some(ProbeReport {
             clock_offset_ms: peer_ms.zip(own_ms).map(|(peer, own)| peer - own),
             leader_priority: response.leader_priority,
-            can_lead: is_voter && has_caught_up && has_same_leader && 2 * reached > voters.len(),
+            can_lead: is_voter && has_caught_up && has_same_leader && 2 * reachable_voter_count > voters.len(),
         })
     }
 

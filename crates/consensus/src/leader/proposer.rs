@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::apply::published::PublishedState;
 use crate::leader::bootstrap_command::BootstrapCommand;
-use crate::leader::leadership::{Leadership, is_only_voter};
+use crate::leader::leadership::{Leadership, has_single_voter};
 use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
 use crate::raft::membership;
 use crate::storage::identity::IdentityFile;
@@ -242,7 +242,7 @@ impl Proposer {
         }
         let raft = &self.leadership.raft;
         let acked = || Some(monotonic.saturating_sub(raft.as_leader().ok()?.last_quorum_acked()?.elapsed()));
-        let contact_at = if is_only_voter(raft) { Some(monotonic) } else { acked() };
+        let contact_at = if has_single_voter(raft) { Some(monotonic) } else { acked() };
         if let Some(contact_at) = contact_at.filter(|contact_at| *contact_at > self.last_quorum_contact_at) {
             self.last_quorum_contact_at = contact_at;
             self.published.log_clock.leader_clock.lock().record_quorum_contact(
@@ -263,7 +263,7 @@ impl Proposer {
         }
         let deadline = self.published.earliest_deadline()?;
         self.update_quorum_contact(monotonic);
-        let idle = (self.last_entry_at + TICK_INTERVAL)
+        let until_periodic_tick = (self.last_entry_at + TICK_INTERVAL)
             .min(self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL)
             .saturating_sub(monotonic);
         let mut due = self.published.log_clock.leader_clock.lock().time_until_deadline(deadline, monotonic)?;
@@ -274,10 +274,10 @@ impl Proposer {
         }
         // An entry in flight may already cover the deadline, so do not write a second one for it.
         if due.is_zero() && self.in_flight.entries.load(Ordering::Acquire) > 0 {
-            Some(idle)
+            Some(until_periodic_tick)
         } else {
             // If openraft has just rejected an entry, it would reject an immediate retry too.
-            Some(idle.min(due.max((self.last_entry_at + RETRY_DELAY_MIN).saturating_sub(monotonic))))
+            Some(until_periodic_tick.min(due.max((self.last_entry_at + RETRY_DELAY_MIN).saturating_sub(monotonic))))
         }
     }
 
@@ -378,7 +378,7 @@ impl Proposer {
         // counts.
         let (proposed_at, leadership) = (histogram::now(), Arc::clone(&self.leadership));
         let entry =
-            EntryInFlight { in_flight, commands: commands.len(), is_expensive, replies, proposed_at, leadership };
+            EntryInFlight { in_flight, command_count: commands.len(), is_expensive, replies, proposed_at, leadership };
         let callback = Callback(Box::new(move |result| entry.complete(result)));
         let request = self.leadership.raft.write(BatchBytes(bytes)).with_leader(leader_id(leader));
         request.responder(callback).await.map_err(|error| {

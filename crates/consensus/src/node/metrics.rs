@@ -98,12 +98,12 @@ impl RaftInstance {
         if self.leadership.role() != Role::Leader {
             return None;
         }
-        let matching = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
+        let match_log_ids = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
         let peers = self.network.peer_stats.peers();
         let contact_timeout = self.transport.timing.scale_timeout(self.options.tuning.election_max * 2);
         let required_index = self.leadership.catch_up_index();
         let is_healthy = |id: &RaftId| {
-            let is_caught_up = || matching.get(id).copied().flatten().map(|last| last.index) >= required_index;
+            let is_caught_up = || match_log_ids.get(id).copied().flatten().map(|last| last.index) >= required_index;
             *id == *self.raft.node_id()
                 || peers.get(id).is_some_and(|peer| peer.has_responded_within(contact_timeout)) && is_caught_up()
         };
@@ -114,8 +114,8 @@ impl RaftInstance {
 }
 
 /// Returns the number of healthy voters in excess of a majority.
-fn spare_voters(voters: usize, healthy: usize) -> usize {
-    healthy.saturating_sub(voters / 2 + 1)
+fn spare_voters(voter_count: usize, healthy: usize) -> usize {
+    healthy.saturating_sub(voter_count / 2 + 1)
 }
 
 #[cfg(test)]

@@ -407,7 +407,7 @@ impl RaftInstance {
             hash_agreement: None,
             is_up: true,
             version: crate::types::build_id::full_version(),
-            encryption: self.transport.encryption().to_owned(),
+            encryption: self.transport.tls_mode().to_owned(),
             secrets: self.transport.secret_names(),
             link_stats: self.transport.links.stats(),
             leader_priority: self.options.leader_priority,
@@ -495,7 +495,7 @@ mod tests {
 
     /// A new leader resumes log time from its last contact with the previous one.
     #[tokio::test]
-    async fn leader_contact_advances_unwritten_time() {
+    async fn leader_contact_advances_unlogged_time() {
         let dir = TempDir::new().unwrap();
         let (node, _) = testing::start_node(dir.path()).await;
         let instance = node.instance();

@@ -104,13 +104,13 @@ impl PeerService {
         let Some(cluster) = parse_cluster_header(metadata)? else {
             return Err(Status::failed_precondition("the sender does not belong to a cluster yet"));
         };
-        let joined = match own.cluster {
-            Some(joined) => joined,
+        let own_cluster = match own.cluster {
+            Some(own_cluster) => own_cluster,
             None => self.identity.record_cluster(cluster).map_err(|error| Status::internal(error.to_string()))?,
         };
-        if joined != cluster {
+        if own_cluster != cluster {
             return Err(Status::failed_precondition(format!(
-                "the message is from cluster {cluster}, but this node belongs to cluster {joined}"
+                "the message is from cluster {cluster}, but this node belongs to cluster {own_cluster}"
             )));
         }
         self.record_sender_address(metadata);
@@ -252,7 +252,7 @@ impl Peer for PeerService {
             founds_anew: pending_cluster.is_some(),
             awaited,
             replaced,
-            encryption: self.transport.encryption().to_owned(),
+            encryption: self.transport.tls_mode().to_owned(),
             secrets: self.transport.secret_names(),
             redis_address: book.redis_address(),
             promise,

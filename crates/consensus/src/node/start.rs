@@ -200,7 +200,7 @@ impl RaftInstance {
 /// because older builds would show those bits to users as part of the term.
 fn term_clock(published: Arc<PublishedState>, transport: Arc<Transport>) -> term::TermClock {
     Arc::new(move |last| {
-        let applies = published.current_level() >= LEVEL_RAISE_COUNTERS;
-        applies.then(|| transport.peer_clocks.estimate_now(last.max(EARLIEST_VALID_TIME))).flatten()
+        let is_enabled = published.current_level() >= LEVEL_RAISE_COUNTERS;
+        is_enabled.then(|| transport.peer_clocks.estimate_now(last.max(EARLIEST_VALID_TIME))).flatten()
     })
 }

@@ -57,7 +57,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// Minimum number of responses on an append stream before it may be aborted to send a snapshot to a lagging peer. This
 /// guarantees that the peer makes some progress, even if the log is no longer retained for it.
-const STREAM_RESPONSES_MIN: u64 = 1_000;
+const RESPONSES_BEFORE_ABORT_MIN: u64 = 1_000;
 
 pub(crate) type RaftResult<T> = Result<T, RPCError<TypeConfig>>;
 pub(crate) type AppendRpcResult = RaftResult<StreamAppendResult<TypeConfig>>;
@@ -148,7 +148,7 @@ impl PeerLink {
 
     /// Verifies the local copy of a snapshot that a peer reported as corrupt, and triggers a new snapshot if the copy
     /// is corrupt too. Without this, every transfer would fail until the next regular snapshot.
-    async fn verify_snapshot(&self, path: PathBuf) {
+    async fn rebuild_snapshot_if_corrupt(&self, path: PathBuf) {
         let opened = spawn_blocking(move || SnapshotFile::open(&path)).await;
         let Ok(Err(error)) = opened else { return };
         let is_corrupt = match &error {
@@ -308,7 +308,7 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
                     }
                     let transfers = &this.network.snapshots.transfers;
                     transfers.record_match_index(this.target, matching.index);
-                    let may_abort = response_count >= STREAM_RESPONSES_MIN;
+                    let may_abort = response_count >= RESPONSES_BEFORE_ABORT_MIN;
                     if may_abort && transfers.needs_snapshot(this.target, matching.index) {
                         let node = this.target.number();
                         let text = format!("node {node} cannot keep up with the log: it needs a snapshot");
@@ -384,7 +384,7 @@ impl NetSnapshot<TypeConfig> for PeerLink {
             let sending = send_chunks(file, header, sender);
             let (sent, rpc_result) = tokio::join!(sending, client.install_snapshot(request));
             if rpc_result.as_ref().is_err_and(|status| status.code() == Code::DataLoss) {
-                self.verify_snapshot(path).await;
+                self.rebuild_snapshot_if_corrupt(path).await;
             }
             let response = rpc_result.map_err(|status| unreachable_error(&status))?.into_inner();
             sent?;

@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn latency_is_merged_across_raft_ids_of_same_node() {
         let stats = PeerStatsMap::default();
-        for id in [RaftId(3), RaftId::joined(3, 1 << 40), RaftId(2)] {
+        for id in [RaftId(3), RaftId::for_joining_node(3, 1 << 40), RaftId(2)] {
             stats.for_peer(id).latency.record(Duration::from_millis(1));
         }
         let summary: Vec<_> =

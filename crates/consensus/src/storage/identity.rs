@@ -161,7 +161,7 @@ impl IdentityFile {
     pub(crate) fn assign_joined_id(&self, now: Duration) -> Result<(), RecordError> {
         let mut current = self.current.lock();
         if current.cluster.is_none() {
-            let node_id = RaftId::joined(current.node_id.number(), current.incarnation);
+            let node_id = RaftId::for_joining_node(current.node_id.number(), current.incarnation);
             let updated = Identity { node_id, incarnation: embed_date(current.incarnation, now), ..*current };
             let io = |source| RecordError::Io { path: self.path.clone(), source };
             failpoint!("identity::rename::before").map_err(io)?;

@@ -36,7 +36,11 @@ mod tests {
         let random = 0xfedc_ba98_7654_3210;
         let incarnation = embed_date(random, at);
         assert_eq!(extract_date(incarnation, at).as_deref(), Some("2027-01-15"));
-        assert_eq!(RaftId::joined(3, incarnation), RaftId::joined(3, random), "the id is unchanged");
+        assert_eq!(
+            RaftId::for_joining_node(3, incarnation),
+            RaftId::for_joining_node(3, random),
+            "the id is unchanged"
+        );
     }
 
     #[test]

@@ -262,7 +262,7 @@ mod tests {
     fn candidates_order_verified_address_first_and_membership_last() {
         let book = AddressBook::new("here:1".to_owned(), BTreeMap::from([(3, "listed:1".to_owned())]), Vec::new());
         let member = Member { peer_address: "recorded:1".to_owned(), ..Member::default() };
-        let joined = crate::types::RaftId::joined(3, 1 << 40);
+        let joined = crate::types::RaftId::for_joining_node(3, 1 << 40);
         assert_eq!(book.address(joined, &member), "listed:1", "configured addresses are by node number");
         assert_eq!(book.address(RaftId(4), &member), "recorded:1");
         book.set_advertised_address(RaftId(4), Some("said:1"));

@@ -104,7 +104,7 @@ impl Transport {
     }
 
     /// Returns this node's TLS mode: `none`, `optional` or `required`.
-    pub(crate) fn encryption(&self) -> &'static str {
+    pub(crate) fn tls_mode(&self) -> &'static str {
         self.dialer.encryption()
     }
 

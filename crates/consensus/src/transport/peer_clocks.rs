@@ -80,7 +80,7 @@ impl PeerClocks {
         if unix_ms == 0 {
             return;
         }
-        let (mut readings, own) = self.lock();
+        let (mut readings, own) = self.lock_and_read_clock();
         let reading = ClockReading { unix_time: Duration::from_millis(unix_ms), ..own };
         if reading.is_ahead_of(readings.peers.remove(&id.number()).unwrap_or(own)) {
             self.invalidate(&mut readings);
@@ -120,7 +120,7 @@ impl PeerClocks {
     /// Returns the Unix time to use for tokens and terms, or `None` if no clock is credible. The result is never much
     /// earlier than `last_known`, the time of the latest token or term. Call [`Self::wait_for_readings`] first.
     pub(crate) fn estimate_now(&self, last_known: Duration) -> Option<Duration> {
-        let (mut readings, own) = self.lock();
+        let (mut readings, own) = self.lock_and_read_clock();
         let times = readings.sorted_times(own);
         let skew = times[times.len() - 1] - times[0];
         let is_undecidable = times.len() < MEDIAN_READINGS_MIN && skew > SKEW_TOLERANCE && !readings.needs_reread(own);
@@ -139,7 +139,7 @@ impl PeerClocks {
     /// otherwise no later than this node's clock. Call [`Self::wait_for_readings`] first.
     pub(crate) fn median_time(&self) -> Duration {
         let has_median = {
-            let (readings, own) = self.lock();
+            let (readings, own) = self.lock_and_read_clock();
             readings.sorted_times(own).len() >= MEDIAN_READINGS_MIN
         };
         match self.estimate_now(EARLIEST_VALID_TIME) {
@@ -150,13 +150,13 @@ impl PeerClocks {
     }
 
     fn needs_reread(&self) -> bool {
-        let (readings, own) = self.lock();
+        let (readings, own) = self.lock_and_read_clock();
         readings.needs_reread(own)
     }
 
     /// Locks the readings and reads this node's clock. Invalidates the peers' readings if that clock has stepped
     /// forward.
-    fn lock(&self) -> (MutexGuard<'_, ClockReadings>, ClockReading) {
+    fn lock_and_read_clock(&self) -> (MutexGuard<'_, ClockReadings>, ClockReading) {
         let mut readings = self.readings.lock();
         let (unix_time, received_at) = (self.clock.unix_time(), self.clock.monotonic());
         let own = ClockReading { unix_time, received_at, is_valid: true, is_reachable: true };
@@ -375,7 +375,7 @@ mod tests {
     #[tokio::test]
     async fn replaced_data_directory_does_not_count_twice() {
         let fixture = ClockFixture::new([1_025, 1_000]);
-        fixture.record_reading(RaftId::joined(2, 1 << 40), 1_025);
+        fixture.record_reading(RaftId::for_joining_node(2, 1 << 40), 1_025);
         assert_eq!(fixture.estimated_day(), Some(1_000));
     }
 }

@@ -26,7 +26,7 @@ const INCARNATION_BITS: u32 = 42;
 
 impl RaftId {
     /// Returns the Raft id of a data directory that joins an existing cluster under this node number.
-    pub(crate) fn joined(number: NodeNumber, incarnation: u64) -> Self {
+    pub(crate) fn for_joining_node(number: NodeNumber, incarnation: u64) -> Self {
         assert!((1..=NODE_NUMBER_MAX).contains(&number), "node number {number} does not fit in a Raft id");
         Self(JOINED_FLAG | (incarnation >> (u64::BITS - INCARNATION_BITS)) << NODE_NUMBER_BITS | number)
     }
@@ -38,7 +38,7 @@ impl RaftId {
 
     /// Returns whether this is the id that a data directory with this incarnation gets when it joins.
     pub(crate) fn matches_incarnation(self, incarnation: u64) -> bool {
-        self.is_joined() && self.number() > 0 && self == Self::joined(self.number(), incarnation)
+        self.is_joined() && self.number() > 0 && self == Self::for_joining_node(self.number(), incarnation)
     }
 
     pub(crate) fn number(self) -> NodeNumber {
@@ -85,7 +85,7 @@ mod tests {
     fn joined_id_encodes_node_number_and_fits_json_number() {
         for number in [1, 3, NODE_NUMBER_MAX] {
             for incarnation in [0, 1 << 22, 0x1234_5678_9abc_def0, u64::MAX] {
-                let id = RaftId::joined(number, incarnation);
+                let id = RaftId::for_joining_node(number, incarnation);
                 assert!(id.is_joined() && id.number() == number && id.0 < 1 << 53, "{id}");
                 assert!(id.matches_incarnation(incarnation) && !id.matches_incarnation(incarnation ^ 1 << 40));
             }
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn different_incarnations_get_different_ids() {
-        assert_ne!(RaftId::joined(3, 1 << 22), RaftId::joined(3, 2 << 22));
-        assert_ne!(RaftId::joined(3, 1 << 22), RaftId(3));
+        assert_ne!(RaftId::for_joining_node(3, 1 << 22), RaftId::for_joining_node(3, 2 << 22));
+        assert_ne!(RaftId::for_joining_node(3, 1 << 22), RaftId(3));
     }
 }

@@ -23,11 +23,11 @@ pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 /// Round trips allowed for one call: the TCP and TLS 1.2 handshakes, and the request itself.
 const ROUND_TRIPS_PER_CALL: u32 = 4;
 /// Round trips that `election-min` must cover. A pre-vote and a vote take one each.
-const ROUND_TRIPS_PER_ELECTION_MIN: u32 = 2;
+const ELECTION_MIN_ROUND_TRIPS: u32 = 2;
 /// Round trips that `election-max` must cover, because it is also the leader's lease. A heartbeat waits for the
 /// response to the previous one, so the last acknowledged heartbeat is up to two round trips old. Two more round trips
 /// are the margin for jitter.
-const ROUND_TRIPS_PER_ELECTION_MAX: u32 = 4;
+const ELECTION_MAX_ROUND_TRIPS: u32 = 4;
 
 tokio::task_local! {
     static CURRENT: Arc<AdaptiveTiming>;
@@ -81,8 +81,8 @@ impl AdaptiveTiming {
         election_max: Duration,
     ) {
         let round_trip = round_trip.min(ROUND_TRIP_MAX);
-        let for_min = (round_trip * ROUND_TRIPS_PER_ELECTION_MIN).div_duration_f64(election_min);
-        let for_max = (round_trip * ROUND_TRIPS_PER_ELECTION_MAX).div_duration_f64(election_max);
+        let for_min = (round_trip * ELECTION_MIN_ROUND_TRIPS).div_duration_f64(election_min);
+        let for_max = (round_trip * ELECTION_MAX_ROUND_TRIPS).div_duration_f64(election_max);
         let mut state = self.0.lock();
         let anchor = state.to_raft_instant(histogram::now());
         *state = TimingState { round_trip, is_measuring, slowdown: for_min.max(for_max).max(1.0), anchor };

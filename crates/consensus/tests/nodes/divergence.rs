@@ -177,8 +177,8 @@ async fn run_workload(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>
     }
 }
 
-/// Waits until every running node has made `extra_count` further comparisons, and asserts that none differed. Returns the
-/// total number of comparisons.
+/// Waits until every running node has made `extra_count` further comparisons, and asserts that none differed. Returns
+/// the total number of comparisons.
 async fn wait_for_comparisons(cluster: &Cluster, extra_count: u64) -> u64 {
     let mut total = 0;
     for (id, node) in &cluster.nodes {

@@ -62,8 +62,8 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
 
     let leader = commit_tick(&cluster).await;
     let lost = before - remaining_ttl(&cluster.nodes[&leader], "held");
-    let served = (silent_since - started_at) + (clock.monotonic() - healed_at);
-    assert!(lost <= served + TTL_LOSS_MAX, "the lease lost {lost:?} in {served:?} of uptime");
+    let uptime = (silent_since - started_at) + (clock.monotonic() - healed_at);
+    assert!(lost <= uptime + TTL_LOSS_MAX, "the lease lost {lost:?} in {uptime:?} of uptime");
 }
 
 /// How long the disks stall. It is longer than a leader keeps its leadership without responses from its followers.
@@ -88,7 +88,7 @@ async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
 
     disks.pause((1..=3).filter(|id| *id != leader));
     let operation = cluster.acquire_operation("during");
-    let stored = tokio::spawn({
+    let pending_write = tokio::spawn({
         let node = node.clone();
         async move { node.submit(operation, deadline_after(TIMEOUT)).await }
     });
@@ -96,12 +96,12 @@ async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
     let paused = clock.monotonic();
     while clock.monotonic() < paused + STALL_DURATION {
         node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();
-        assert!(!stored.is_finished(), "committed without a quorum");
+        assert!(!pending_write.is_finished(), "committed without a quorum");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     disks.pause([]);
 
-    let outcome = stored.await.unwrap();
+    let outcome = pending_write.await.unwrap();
     assert!(matches!(outcome, Ok(Outcome::Granted(_))), "{outcome:?}");
     assert!(!leader_watch.has_changed().unwrap(), "the leader changed");
     assert_eq!((cluster.wait_for_leader().await, node.status().await.term), (leader, term));

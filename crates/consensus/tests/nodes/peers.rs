@@ -125,14 +125,14 @@ async fn node_can_lead_after_log_conflict_is_repaired() {
     for needs_vote_of_3 in [false, true] {
         cluster.acquire(2, &format!("before {needs_vote_of_3}")).await;
         cluster.wait_for_catch_up().await;
-        let reverted = FakePeer::dial(&cluster, 2).await.target_identity;
+        let rolled_back = FakePeer::dial(&cluster, 2).await.target_identity;
         cluster.stop(2).await;
         let leader = Some(LeaderId { term: u64::MAX / 2, node: 2 });
         let vote = Some(Vote { leader, committed: true });
         // After the conflict, even a heartbeat without a previous log id is rejected in that term.
         for prev in [Some(LogId { leader, index: 1 }), None] {
             let message = stream::iter([AppendRequest { vote, prev, ..Default::default() }]);
-            if let Ok(mut responses) = FakePeer::dial(&cluster, 3).await.append(&reverted, message).await {
+            if let Ok(mut responses) = FakePeer::dial(&cluster, 3).await.append(&rolled_back, message).await {
                 assert_eq!(responses.message().await.unwrap(), None);
             }
         }

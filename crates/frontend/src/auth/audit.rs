@@ -70,7 +70,7 @@ impl AuditGuard {
     fn write_failure(&self, result: &str, why: &str, is_denied: bool) {
         if self.is_admin && !is_denied {
             self.write(result, Some(why), None);
-        } else if let Some(left_out) = check_line_limit() {
+        } else if let Some(left_out) = admit_failure_line() {
             self.write(result, Some(why), left_out);
         }
     }
@@ -151,7 +151,7 @@ fn access_change_fields(change: &ChangeAccess) -> (&'static str, Option<&str>, O
 /// Logs and counts a call that was denied for lack of permission.
 pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallError) {
     crate::metrics::DENIED_CALLS.increment(caller.api);
-    let Some(left_out) = check_line_limit() else { return };
+    let Some(left_out) = admit_failure_line() else { return };
     let (api, peer, result) = (caller.api.name(), caller.address.map(display), status::reason(why));
     let denial = if let CallError::Denied(denial) = why { Some(denial) } else { None };
     let caller = denial.and_then(|denial| denial.principal.as_deref());
@@ -162,7 +162,7 @@ pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallE
 
 /// Returns `None` if the rate limit suppresses this line. Otherwise returns the number of lines suppressed before it,
 /// if any.
-fn check_line_limit() -> Option<Option<u64>> {
+fn admit_failure_line() -> Option<Option<u64>> {
     LINE_LIMITER.lock().admit(Clock::system().monotonic()).map(|left_out| (left_out > 0).then_some(left_out))
 }
 

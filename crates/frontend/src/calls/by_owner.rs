@@ -16,7 +16,7 @@ use leasehold_state_machine::{
 };
 
 use super::lease::renewal_results;
-use super::read::clock_lag_ms;
+use super::read::state_lag_ms;
 use super::release::{ReleaseTargets, resolve_ambiguous_release};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
@@ -69,7 +69,7 @@ impl CallHandler {
         clock: Option<LogTime>,
     ) -> Vec<HolderSummary> {
         let state = self.node.state();
-        let elapsed = clock_lag_ms(&state, clock);
+        let elapsed = state_lag_ms(&state, clock);
         names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(elapsed)).collect()
     }
 

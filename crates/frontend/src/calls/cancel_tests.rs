@@ -127,29 +127,29 @@ async fn without_resend_tracking_wait_is_canceled_but_grant_is_kept() {
         fixture(0).abort_after_outcome(2, LEVEL_WITHOUT_RESEND_TRACKING, queued_outcome()).await,
         [cancel_operation(2)]
     );
-    let mut bench = fixture(0);
-    let mut guard = bench.queue.new_guard(REQUEST, 1, LEVEL_WITHOUT_RESEND_TRACKING, None);
+    let mut setup = fixture(0);
+    let mut guard = setup.queue.new_guard(REQUEST, 1, LEVEL_WITHOUT_RESEND_TRACKING, None);
     guard.record_outcome(&Ok(queued_outcome()));
     guard.record_grant();
     drop(guard);
-    assert_eq!(bench.drain_operations().await, [], "the wait is over");
+    assert_eq!(setup.drain_operations().await, [], "the wait is over");
 }
 
 #[tokio::test]
 async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
-    let mut bench = fixture(0);
-    let mut guard = bench.queue.new_guard(REQUEST, 2, LEVEL_RESEND_TRACKING, None);
+    let mut setup = fixture(0);
+    let mut guard = setup.queue.new_guard(REQUEST, 2, LEVEL_RESEND_TRACKING, None);
     let deadline = deadline_after(Duration::from_secs(20));
-    assert!(guard.submit(&bench.node, None, Operation::Tick, deadline).now_or_never().is_none());
+    assert!(guard.submit(&setup.node, None, Operation::Tick, deadline).now_or_never().is_none());
     drop(guard);
-    assert!(bench.operations.recv().now_or_never().is_none());
-    bench.outcome.send_replace(Some(granted_outcome()));
-    assert_eq!(next_operation(&mut bench.operations).await, Some(abandon_operation(2)));
+    assert!(setup.operations.recv().now_or_never().is_none());
+    setup.outcome.send_replace(Some(granted_outcome()));
+    assert_eq!(next_operation(&mut setup.operations).await, Some(abandon_operation(2)));
 
-    let mut guard = bench.queue.new_guard(REQUEST, 3, LEVEL_RESEND_TRACKING, None);
-    guard.submit(&bench.node, None, Operation::Tick, deadline).await.unwrap();
+    let mut guard = setup.queue.new_guard(REQUEST, 3, LEVEL_RESEND_TRACKING, None);
+    guard.submit(&setup.node, None, Operation::Tick, deadline).await.unwrap();
     guard.disarm();
-    assert_eq!(bench.drain_operations().await, [], "the response was delivered");
+    assert_eq!(setup.drain_operations().await, [], "the response was delivered");
 }
 
 /// The total timeout is zero, so it has expired by the time the first attempt fails.

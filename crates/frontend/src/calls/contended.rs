@@ -4,7 +4,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{ContendedLock, LISTED_MAX, Role, StateMachine};
 
 use super::pages::{self, Page};
-use super::read::{LOCKS_PER_CHUNK, applied_index, clock_lag_ms};
+use super::read::{LOCKS_PER_CHUNK, applied_index, state_lag_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::CallResult;
@@ -35,7 +35,7 @@ impl CallHandler {
                 let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
                 let views =
                     readable.filter_map(|lock| state.get_lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
-                (views.collect::<Vec<_>>(), clock_lag_ms(&state, clock), applied_index(&state))
+                (views.collect::<Vec<_>>(), state_lag_ms(&state, clock), applied_index(&state))
             };
             // The last waiter may have left since the scan.
             let contended = views.into_iter().filter(|view| view.waiter_count > 0);
@@ -63,19 +63,19 @@ impl CallHandler {
     ) -> CallResult<Vec<ContendedLock>> {
         let mut longest = Vec::new();
         // Once `limit` locks have been found, locks whose first waiter arrived later can be skipped.
-        let mut waiter_max = u64::MAX;
+        let mut waiter_id_max = u64::MAX;
         for chunk_index in 0.. {
             let found = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
                 let includes = |namespace: &str| scope.includes(&state, namespace);
-                state.contended_locks_in_chunk(includes, prefix, after, waiter_max, chunk_index)
+                state.contended_locks_in_chunk(includes, prefix, after, waiter_id_max, chunk_index)
             };
             let Some(found) = found else { break };
             longest.extend(found);
             if longest.len() >= 2 * limit {
                 dedup_and_truncate(&mut longest, limit);
-                waiter_max = longest.get(limit - 1).map_or(waiter_max, |last| last.oldest_waiter_id);
+                waiter_id_max = longest.get(limit - 1).map_or(waiter_id_max, |last| last.oldest_waiter_id);
             }
             tokio::task::consume_budget().await;
         }

@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::LISTED_MAX;
 
-use super::read::{applied_index, clock_lag_ms};
+use super::read::{applied_index, state_lag_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -25,7 +25,7 @@ impl CallHandler {
             let state = self.authorized_state(&client, &namespace)?;
             let lock = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let lock = lock.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
-            (lock.advanced_by(clock_lag_ms(&state, clock)), applied_index(&state))
+            (lock.advanced_by(state_lag_ms(&state, clock)), applied_index(&state))
         };
         // An entry becomes visible in the state just before its events reach the event bus, so wait for the bus.
         self.node.watch_applied().wait_for(|applied| *applied >= read_index).await.map_err(|_| CallError::Stopping)?;

@@ -110,7 +110,7 @@ impl CallHandler {
     ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
         if validated.appears_held
-            && let Some(denied) = Box::pin(self.deny_if_busy(&validated.hold, time, &client)).await?
+            && let Some(denied) = Box::pin(self.deny_if_held(&validated.hold, time, &client)).await?
         {
             return Ok(denied);
         }
@@ -123,7 +123,7 @@ impl CallHandler {
     }
 
     /// Denies a try-lock without a log entry if `Held` is its only possible outcome (M23).
-    async fn deny_if_busy(&self, hold: &Hold, time: CallTiming, client: &ClientContext) -> CallResult<Option<State>> {
+    async fn deny_if_held(&self, hold: &Hold, time: CallTiming, client: &ClientContext) -> CallResult<Option<State>> {
         if !self.is_still_held(&hold.acquire, time).await {
             return Ok(None);
         }

@@ -52,7 +52,7 @@ struct HighWatermark {
 
 impl RowLimit {
     /// Updates the limit from the current memory usage, and returns whether `row_count` has reached it.
-    fn is_reached(&mut self, used_bytes: u64, bytes_max: u64, row_count: usize) -> bool {
+    fn update_and_check(&mut self, used_bytes: u64, bytes_max: u64, row_count: usize) -> bool {
         if used_bytes < bytes_max / 10 * 9 {
             self.0 = None;
         } else if used_bytes > bytes_max
@@ -66,7 +66,8 @@ impl RowLimit {
 }
 
 impl MemoryLimit {
-    /// Monitors memory usage until `stop` is canceled. `bytes_max` defaults to [`DEFAULT_LIMIT_PERCENT`] of the total memory.
+    /// Monitors memory usage until `stop` is canceled. `bytes_max` defaults to [`DEFAULT_LIMIT_PERCENT`] of the total
+    /// memory.
     pub(crate) fn start(node: Node, bytes_max: Option<u64>, stop: CancellationToken) -> Arc<Self> {
         let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_LIMIT_PERCENT);
         let limit = Arc::new(Self::new(bytes_max.unwrap_or_else(default)));
@@ -80,7 +81,7 @@ impl MemoryLimit {
             while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
                 let Some(used) = memory::used_bytes() else { return };
                 let count = node.state().table_sizes().grant_and_wait_count();
-                let is_full = row_limit.is_reached(used, shared.bytes_max, count);
+                let is_full = row_limit.update_and_check(used, shared.bytes_max, count);
                 if shared.is_full.swap(is_full, Ordering::Relaxed) != is_full {
                     let (used, max) = (used >> 20, shared.bytes_max >> 20);
                     if is_full {
@@ -139,7 +140,7 @@ mod tests {
     #[test]
     fn released_locks_free_capacity_although_memory_usage_stays_high() {
         let mut limit = RowLimit::default();
-        let mut is_full = |used, count| limit.is_reached(used, 1_000, count);
+        let mut is_full = |used, count| limit.update_and_check(used, 1_000, count);
         assert!(!is_full(1_100, 50), "few locks are held");
         assert!(!is_full(950, 100_000));
         assert!(is_full(1_001, 100_000));

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn restricted_node_rejects_only_new_locks() {
+    fn no_new_grants_state_rejects_only_acquires() {
         let mut monitor = HealthMonitor::new();
         for _ in 0..=LAGGING_POLLS_THRESHOLD {
             monitor.record_readiness(Readiness::NoNewGrants("node 2 belongs to another cluster".into()), true);

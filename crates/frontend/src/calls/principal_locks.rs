@@ -4,7 +4,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::FencingToken;
 
 use super::pages::{self, Page};
-use super::read::{LOCKS_PER_CHUNK, clock_lag_ms};
+use super::read::{LOCKS_PER_CHUNK, state_lag_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -26,7 +26,7 @@ impl CallHandler {
         if !self.node.state().access_entries().any(|entry| entry.name == message.principal) {
             return Err(CallError::UnknownPrincipal(format!("unknown principal {:?}", message.principal)));
         }
-        let tokens = self.lowest_tokens_of(&message.principal, after, size + 1).await;
+        let tokens = self.lowest_fencing_tokens(&message.principal, after, size + 1).await;
         let mut page = Page::new(size);
         let mut remaining = tokens.as_slice();
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
@@ -34,7 +34,7 @@ impl CallHandler {
             {
                 let state = self.node.state();
                 let grants = chunk.iter().filter_map(|token| state.grant_view(*token));
-                let locks = grants.map(|grant| convert::principal_lock(grant, clock_lag_ms(&state, clock)));
+                let locks = grants.map(|grant| convert::principal_lock(grant, state_lag_ms(&state, clock)));
                 page.fill(locks, !rest.is_empty());
             }
             remaining = rest;
@@ -51,7 +51,12 @@ impl CallHandler {
     }
 
     /// Returns the lowest `limit` fencing tokens of a principal that are greater than `after`.
-    async fn lowest_tokens_of(&self, principal: &str, after: Option<FencingToken>, limit: usize) -> Vec<FencingToken> {
+    async fn lowest_fencing_tokens(
+        &self,
+        principal: &str,
+        after: Option<FencingToken>,
+        limit: usize,
+    ) -> Vec<FencingToken> {
         let mut lowest = Vec::new();
         for chunk_index in 0.. {
             let Some(found) = self.node.state().principal_tokens_in_chunk(principal, chunk_index) else { break };

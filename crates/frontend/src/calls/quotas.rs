@@ -12,7 +12,7 @@ use crate::quota::{FairShares, RateLimiter, Reservation};
 use crate::watch::WatchThrottles;
 
 /// Request rate limit for all unauthenticated clients combined.
-const UNAUTHENTICATED_PER_SECOND: usize = 200;
+const UNAUTHENTICATED_REQUESTS_PER_SECOND: usize = 200;
 /// Additional requests per second for each anonymously acquired lease, because its holder may still renew it (M92).
 const UNAUTHENTICATED_RATE_PER_LEASE: usize = 2;
 const UNAUTHENTICATED_BURST: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ impl CallHandler {
     /// Reserves capacity for `requests` requests in the rate limiter for unauthenticated clients.
     pub(crate) fn reserve_unauthenticated(&self, requests: usize) -> Reservation {
         let leases = self.node.state().anonymous_lease_count();
-        let rate = UNAUTHENTICATED_PER_SECOND + UNAUTHENTICATED_RATE_PER_LEASE * leases;
+        let rate = UNAUTHENTICATED_REQUESTS_PER_SECOND + UNAUTHENTICATED_RATE_PER_LEASE * leases;
         self.quotas.unauthenticated_limiter.reserve(Duration::from_secs_f64(requests as f64 / rate as f64))
     }
 }

@@ -28,7 +28,7 @@ impl CallHandler {
         let (view, elapsed, revision) = {
             let state = self.authorized_state(&client, &namespace)?;
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
-            (view, clock_lag_ms(&state, clock), applied_index(&state))
+            (view, state_lag_ms(&state, clock), applied_index(&state))
         };
         let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
         let mut lock = [convert::lock_info(view.advanced_by(elapsed), revision)];
@@ -60,7 +60,7 @@ impl CallHandler {
                 let state = self.authorized_state(&client, &namespace)?;
                 // Fetch one extra lock to detect whether more follow.
                 let views = state.list_locks(&namespace, &message.prefix, after.as_deref(), chunk_size + 1);
-                (views, clock_lag_ms(&state, clock), applied_index(&state))
+                (views, state_lag_ms(&state, clock), applied_index(&state))
             };
             let more = views.len() > chunk_size;
             after = views.iter().take(chunk_size).next_back().map(|view| view.name.clone()).or(after);
@@ -86,7 +86,7 @@ impl CallHandler {
         let token = validate::fencing_token("token", message.token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let state = self.authorized_state(&client, &namespace)?;
-        let view = state.check_token(&namespace, &message.name, token).advanced_by(clock_lag_ms(&state, clock));
+        let view = state.check_token(&namespace, &message.name, token).advanced_by(state_lag_ms(&state, clock));
         Ok(convert::check_token_response(view, applied_index(&state)))
     }
 
@@ -125,7 +125,7 @@ impl CallHandler {
 
 /// Returns how many milliseconds the leader's clock is ahead of the last applied entry. Views subtract this from
 /// remaining TTLs, so that clients never rely on time that has already passed.
-pub(super) fn clock_lag_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
+pub(super) fn state_lag_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
     clock.map_or(0, |clock| state.now().ms_until(clock))
 }
 

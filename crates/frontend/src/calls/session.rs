@@ -5,7 +5,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{LeaseId, OpenSession, Operation, Outcome, Rejection, Role};
 
 use super::pages::{self, Page};
-use super::read::{applied_index, clock_lag_ms};
+use super::read::{applied_index, state_lag_ms};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -51,7 +51,7 @@ impl CallHandler {
         let clock = if stale { None } else { self.read_barrier(time).await? };
         let (view, end_reason, revision) = {
             let state = self.node.state();
-            let view = state.get_session(id).map(|view| view.advanced_by(clock_lag_ms(&state, clock)));
+            let view = state.get_session(id).map(|view| view.advanced_by(state_lag_ms(&state, clock)));
             match &view {
                 Some(view) => client.check_role(&state, Role::Read, &view.namespace)?,
                 None => client.check_authenticated(&state)?,
@@ -78,7 +78,7 @@ impl CallHandler {
             // Fetch one extra session to detect whether more follow.
             let (views, elapsed) = {
                 let state = self.authorized_state(&client, &namespace)?;
-                (state.list_sessions(&namespace, after, chunk_size + 1), clock_lag_ms(&state, clock))
+                (state.list_sessions(&namespace, after, chunk_size + 1), state_lag_ms(&state, clock))
             };
             let more = views.len() > chunk_size;
             after = views.iter().take(chunk_size).next_back().map(|view| view.session).or(after);

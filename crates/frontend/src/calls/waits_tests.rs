@@ -117,8 +117,8 @@ fn leader_loss_ends_waits_but_accepts_new_ones() {
     assert!(waits.register(REQUEST_ID, 2).is_ok());
 }
 
-/// Returns a state machine as if restored from a snapshot: `REQUEST_ID` holds a lock, but no event was delivered for the
-/// grant.
+/// Returns a state machine as if restored from a snapshot: `REQUEST_ID` holds a lock, but no event was delivered for
+/// the grant.
 fn snapshot_with_grant() -> StateMachine {
     let command = |operation| Command { principal: None, not_after: None, operation };
     let bootstrap =

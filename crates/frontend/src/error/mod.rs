@@ -49,8 +49,8 @@ pub enum CallError {
     /// until its deadline.
     #[error("lost contact with the leader while waiting; the request stays queued until its deadline")]
     LeaderLostStillQueued,
-    /// Like `LeaderLostStillQueued`, but for a call without a request id. The client cannot resume the wait, so the request is
-    /// removed from the queue.
+    /// Like `LeaderLostStillQueued`, but for a call without a request id. The client cannot resume the wait, so the
+    /// request is removed from the queue.
     #[error(
         "lost contact with the leader while waiting; the request is being removed from the queue because it has no \
          request id"

@@ -35,7 +35,7 @@ async fn longest_wait(node: &Node) -> Duration {
 pub(crate) fn render_tls_metrics(security: Option<&TlsPolicy>, is_exposed: bool) -> String {
     let mut output = MetricsText::default();
     let help = "Plaintext connections to a node that has TLS enabled, by API";
-    let counts = security.iter().flat_map(|security| security.plaintext_connections());
+    let counts = security.iter().flat_map(|security| security.plaintext_connection_counts());
     output.counter_by_api("leasehold_plaintext_connections_total", help, counts);
     let help = "1 if other machines can connect without TLS and the settings do not explicitly allow it";
     output.gauge("leasehold_plaintext_exposed", help, u8::from(is_exposed));

@@ -265,7 +265,7 @@ impl RedisClient {
     }
 
     async fn handle_watch(&mut self, server: &RedisServer, account: &Account, keys: &[Bytes]) -> Result<Reply> {
-        let keys = match self.transactions.new_watch_keys(keys) {
+        let keys = match self.transactions.keys_to_watch(keys) {
             Ok(keys) => keys,
             Err(reply) => return Ok(reply),
         };

@@ -36,7 +36,7 @@ const READ_BUFFER_BYTES: usize = 8 * 1024;
 /// time.
 const IDLE_BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// Replies to pipelined commands are batched, and flushed once they reach this size.
-const REPLY_BYTES_MAX: usize = 64 * 1024;
+const FLUSH_THRESHOLD_BYTES: usize = 64 * 1024;
 /// Batched replies are flushed once the oldest has waited this long.
 const REPLY_DELAY_MAX: Duration = Duration::from_millis(5);
 /// Batched replies are flushed once this many of them report a grant.
@@ -253,7 +253,7 @@ impl RedisConnection {
         self.unsent_grants
             .extend(cancel_guard.map(|cancel_guard| UnsentGrant { guard: cancel_guard, reply_end: self.output.len() }));
         let deadline = *self.flush_deadline.get_or_insert_with(|| deadline_after(REPLY_DELAY_MAX));
-        let full = self.output.len() >= REPLY_BYTES_MAX || self.unsent_grants.len() >= UNSENT_GRANTS_MAX;
+        let full = self.output.len() >= FLUSH_THRESHOLD_BYTES || self.unsent_grants.len() >= UNSENT_GRANTS_MAX;
         if full || time_until(deadline).is_zero() {
             self.flush().await?;
         }

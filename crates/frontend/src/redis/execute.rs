@@ -139,14 +139,14 @@ pub(super) async fn execute(
     let mut is_expensive = false;
     // The client's previous command may not be applied here yet. Waiting for it can let a write skip the read barrier.
     let is_read = matches!(program, Program::Command(command) if command.is_read_only());
-    let mut lags_own_writes = !is_fresh && !is_read && server.calls.node().has_unapplied_writes();
+    let mut has_unapplied_writes = !is_fresh && !is_read && server.calls.node().has_unapplied_writes();
     for _ in 0..=READ_ATTEMPTS_MAX {
         if is_fresh || is_expensive {
             turn.wait().await;
         }
         if is_expensive {
             server.throttle_expensive_script(timing).await?;
-        } else if is_fresh && std::mem::take(&mut lags_own_writes) {
+        } else if is_fresh && std::mem::take(&mut has_unapplied_writes) {
             Box::pin(server.calls.wait_for_own_writes(timing)).await;
             is_fresh = false;
         }
@@ -203,7 +203,7 @@ pub(super) async fn execute(
         }
         // An extension fails if this node has not yet applied the previous extension, so wait for that first. Skip the
         // wait in a pipeline, where it would reorder commands.
-        if std::mem::take(&mut lags_own_writes)
+        if std::mem::take(&mut has_unapplied_writes)
             && matches!(evaluation.effect, Effect::Extend { .. })
             && turn.is_immediate()
         {
@@ -466,8 +466,8 @@ impl Execution<'_> {
     }
 }
 
-fn to_effect_outcome(compared: CasOutcome) -> EffectOutcome {
-    match compared {
+fn to_effect_outcome(outcome: CasOutcome) -> EffectOutcome {
+    match outcome {
         CasOutcome::Applied => EffectOutcome::Applied(None),
         CasOutcome::Conflict => EffectOutcome::Conflict,
     }

@@ -142,7 +142,7 @@ impl Drop for TrackedConnection {
 pub(crate) async fn serve(
     listener: TcpListener,
     calls: Arc<CallHandler>,
-    contact: Arc<ClusterConnectivity>,
+    connectivity: Arc<ClusterConnectivity>,
     stop: CancellationToken,
     abort: CancellationToken,
 ) {
@@ -185,7 +185,7 @@ pub(crate) async fn serve(
             let _sent = stream.try_write(MAX_CLIENTS_REPLY);
             continue;
         };
-        let Some(disconnect) = contact.disconnect_token() else {
+        let Some(disconnect) = connectivity.disconnect_token() else {
             server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, "rejected a connection: no leader is known");
             let _sent = stream.try_write(NO_LEADER_REPLY);

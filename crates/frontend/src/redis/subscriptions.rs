@@ -31,7 +31,7 @@ const UNPREFIXED_SENTINEL_CHANNELS: [&[u8]; 3] = [b"fix-slave-config", b"failove
 pub(super) struct Subscriptions {
     channels: Vec<Channel>,
     /// Watches the client's namespace while it is subscribed to releases.
-    watcher: Option<AuthorizedWatch>,
+    release_watch: Option<AuthorizedWatch>,
     /// Watches the client's master while it is subscribed to master changes.
     master_watcher: Option<MasterWatcher>,
 }
@@ -70,9 +70,9 @@ impl Subscriptions {
         namespace: &str,
         time: CallTiming,
     ) -> Result<()> {
-        if self.watcher.is_none() {
+        if self.release_watch.is_none() {
             let request = WatchRequest { namespace: namespace.to_owned(), ..Default::default() };
-            self.watcher = Some(server.calls.watch(request, time, client).await?);
+            self.release_watch = Some(server.calls.watch(request, time, client).await?);
         }
         Ok(())
     }
@@ -102,7 +102,7 @@ impl Subscriptions {
             self.master_watcher = Some(MasterWatcher::new(&server.sentinel, client).await);
         }
         if self.channels.is_empty() {
-            self.watcher = None;
+            self.release_watch = None;
         }
         Reply::Multiple(replies)
     }
@@ -122,10 +122,10 @@ impl Subscriptions {
     ///
     /// An error means that releases may have been missed, and the client must resubscribe.
     pub(super) async fn next_message(&mut self) -> Result<Reply, CallError> {
-        let Self { channels, watcher, master_watcher } = self;
+        let Self { channels, release_watch, master_watcher } = self;
         loop {
             let messages: Vec<Reply> = tokio::select! {
-                freed = next_freed_locks(watcher) => {
+                freed = next_freed_locks(release_watch) => {
                     let freed = freed?;
                     freed.iter().flat_map(|lock| channels.iter().filter_map(|channel| channel.release_message(lock))).collect()
                 }

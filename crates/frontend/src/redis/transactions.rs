@@ -146,7 +146,7 @@ impl TransactionState {
     }
 
     /// Returns the keys of a `WATCH` command that are not already watched.
-    pub(super) fn new_watch_keys(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
+    pub(super) fn keys_to_watch(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
         if self.queue.is_some() {
             return Err(Reply::Error("ERR WATCH inside MULTI is not allowed".into()));
         }

@@ -27,7 +27,7 @@ pub(crate) struct EventBus {
     ring: Mutex<EventRing>,
     /// Wakes the task that notifies the watches.
     new_events: Notify,
-    index: Mutex<WatchIndex>,
+    watch_index: Mutex<WatchIndex>,
     /// Number of registered watches. While it is 0, apply does not wake the task that notifies them.
     watch_count: AtomicUsize,
     watches_max: usize,
@@ -59,7 +59,7 @@ impl EventBus {
         Arc::new(Self {
             ring: Mutex::new(EventRing::new(bounds)),
             new_events: Notify::new(),
-            index: Mutex::default(),
+            watch_index: Mutex::default(),
             watch_count: AtomicUsize::new(0),
             watches_max: options.watches_max,
             notified_up_to: AtomicU64::new(0),
@@ -91,14 +91,14 @@ impl EventBus {
     fn notify_watches(&self, cursor: &mut Revision) -> bool {
         let more = match self.events_after(*cursor) {
             Ok(chunk) => {
-                let index = self.index.lock();
+                let index = self.watch_index.lock();
                 let entries = chunk.entries.iter().flat_map(|events| events.iter());
                 entries.filter(|event| event.revision > *cursor).for_each(|event| index.notify(event));
                 *cursor = chunk.end_revision;
                 chunk.has_more
             }
             Err(gap) => {
-                self.index.lock().notify_all(*cursor);
+                self.watch_index.lock().notify_all(*cursor);
                 *cursor = gap.oldest_revision;
                 true
             }
@@ -141,7 +141,7 @@ impl EventBus {
         if self.stop.is_cancelled() {
             return Err(CallError::Stopping);
         }
-        let mut index = self.index.lock();
+        let mut index = self.watch_index.lock();
         if index.len() >= self.watches_max {
             return Err(CallError::LimitReached { limit: "watches_max", max: self.watches_max });
         }
@@ -169,7 +169,7 @@ impl EventBus {
 
     #[cfg(test)]
     pub(crate) fn watch_count(&self) -> usize {
-        self.index.lock().len()
+        self.watch_index.lock().len()
     }
 
     /// Returns whether the notification task has been woken since the last call.
@@ -196,7 +196,7 @@ impl ApplyObserver for EventBus {
 
     fn reset(&self, state: &StateMachine) {
         self.update_access_version(state);
-        self.ring.lock().reset_after(state.last_applied().map_or(0, |entry| entry.index), state.newest_event());
+        self.ring.lock().reset_after(state.last_applied().map_or(0, |entry| entry.index), state.event_revision_bound());
         *self.wall_clock_map.lock() = WallClockMap::starting_after(state.last_applied().map_or(0, |entry| entry.index));
         self.new_events.notify_one();
     }
@@ -204,7 +204,7 @@ impl ApplyObserver for EventBus {
 
 impl Drop for WatchRegistration {
     fn drop(&mut self) {
-        let mut index = self.event_bus.index.lock();
+        let mut index = self.event_bus.watch_index.lock();
         index.remove(&self.filter, self.key);
         self.event_bus.watch_count.store(index.len(), Ordering::SeqCst);
     }

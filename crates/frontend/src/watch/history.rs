@@ -12,8 +12,8 @@ use super::ring::last_revision_of;
 use crate::convert::{history_entry, loss_reason};
 
 impl EventBus {
-    /// Returns the history of `lock`, which was read at log index `through`. The event bus must already have received that
-    /// entry.
+    /// Returns the history of `lock`, which was read at log index `through`. The event bus must already have received
+    /// that entry.
     pub(crate) async fn history(&self, lock: &LockView, through: u64, limit: usize) -> v1::HistoryResponse {
         let _scan_guard = self.history_scan_lock.lock().await;
         let (after_index, mut since) = self.wall_clock_map.lock().history_start();

@@ -18,7 +18,7 @@ const MESSAGE_COST_IN_EVENTS: usize = 16;
 /// Number of events that a watch accumulates before they are charged to the rate limiters.
 const CHARGE_BATCH_EVENTS: usize = 256;
 /// The node's rate limit, as a multiple of the per-principal limit.
-const PRINCIPALS_AT_FULL_RATE: u32 = 2;
+const NODE_RATE_MULTIPLIER: u32 = 2;
 const BURST_WINDOW: Duration = Duration::from_millis(20);
 
 /// The event rate limiters of a node and of its principals.
@@ -72,6 +72,6 @@ impl WatchThrottle {
         }
         let cost =
             Duration::from_secs_f64(std::mem::take(&mut self.uncharged_events) as f64 / self.events_per_second as f64);
-        Some(self.principal_limiter.charge(cost).max(self.node_limiter.charge(cost / PRINCIPALS_AT_FULL_RATE)))
+        Some(self.principal_limiter.charge(cost).max(self.node_limiter.charge(cost / NODE_RATE_MULTIPLIER)))
     }
 }

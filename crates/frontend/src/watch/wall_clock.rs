@@ -37,10 +37,10 @@ pub(super) struct WallClockMap {
 impl WallClockMap {
     /// Starts recording after the given log index.
     pub(super) fn starting_after(start_after_index: u64) -> Self {
-        let mut times =
+        let mut clock_map =
             Self { clock: Clock::system(), offsets: VecDeque::new(), start_after_index, started_unix_ms: None };
-        times.started_unix_ms = Some(times.now_unix_ms());
-        times
+        clock_map.started_unix_ms = Some(clock_map.now_unix_ms());
+        clock_map
     }
 
     pub(super) fn now_unix_ms(&self) -> u64 {
@@ -94,26 +94,26 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn map_with_offsets(offsets: impl IntoIterator<Item = u64>) -> WallClockMap {
-        let mut times = WallClockMap::starting_after(0);
-        (1..).zip(offsets).for_each(|(index, ms)| times.record_offset(index, ms));
-        times
+        let mut clock_map = WallClockMap::starting_after(0);
+        (1..).zip(offsets).for_each(|(index, ms)| clock_map.record_offset(index, ms));
+        clock_map
     }
 
     #[test]
     fn idle_period_does_not_shift_earlier_events() {
-        let times = map_with_offsets([1_000, 1_000 + OFFSET_TOLERANCE_MS, 6 * HOUR_MS]);
-        assert_eq!([1, 2, 3].map(|index| times.offset_ms(index)), [1_000, 1_000, 6 * HOUR_MS]);
+        let clock_map = map_with_offsets([1_000, 1_000 + OFFSET_TOLERANCE_MS, 6 * HOUR_MS]);
+        assert_eq!([1, 2, 3].map(|index| clock_map.offset_ms(index)), [1_000, 1_000, 6 * HOUR_MS]);
     }
 
     #[test]
     fn late_applied_entries_are_backdated() {
-        let times = map_with_offsets([1_000, 90_000, 60_000, 5_000]);
-        assert_eq!([1, 2, 3, 4].map(|index| times.offset_ms(index)), [1_000, 5_000, 5_000, 5_000]);
+        let clock_map = map_with_offsets([1_000, 90_000, 60_000, 5_000]);
+        assert_eq!([1, 2, 3, 4].map(|index| clock_map.offset_ms(index)), [1_000, 5_000, 5_000, 5_000]);
     }
 
     #[test]
     fn history_start_advances_when_offsets_are_evicted() {
-        let times = map_with_offsets((0..).step_by(1_000).take(OFFSETS_MAX + 2));
-        assert_eq!((times.offsets.len(), times.history_start()), (OFFSETS_MAX, (2, None)));
+        let clock_map = map_with_offsets((0..).step_by(1_000).take(OFFSETS_MAX + 2));
+        assert_eq!((clock_map.offsets.len(), clock_map.history_start()), (OFFSETS_MAX, (2, None)));
     }
 }

@@ -194,7 +194,7 @@ async fn watch_from_past_revision_skips_unrelated_events() {
 }
 
 #[tokio::test]
-async fn apply_does_not_wake_hub_without_watches() {
+async fn apply_does_not_wake_event_bus_without_watches() {
     let mut node = FakeNode::new(100);
     node.apply_losses(&["a"]);
     // The event bus's task cannot run until this task yields.

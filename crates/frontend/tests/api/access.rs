@@ -15,7 +15,7 @@ use tonic::{Code, Request, Status};
 
 use crate::server::{
     Server, acquire_request, code_and_reason, eventually, expect_granted, open_session_request, release_request,
-    renew_request, request_id, session_id, session_request, with_timeout,
+    renew_request, request_id, session_acquire_request, session_id, with_timeout,
 };
 
 /// An interceptor that adds a bearer token to each call.
@@ -140,7 +140,10 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
         needed,
         "must not reveal that the lock is held"
     );
-    assert_eq!(code_and_reason(anonymous.acquire(session_request(1, "free", v1::Mode::Exclusive, None)).await), needed);
+    assert_eq!(
+        code_and_reason(anonymous.acquire(session_acquire_request(1, "free", v1::Mode::Exclusive, None)).await),
+        needed
+    );
     assert_eq!(code_and_reason(anonymous.get(get_request("", "old")).await), needed);
     assert_eq!(code_and_reason(anonymous.list_sessions(v1::ListSessionsRequest::default()).await), needed);
     assert_eq!(code_and_reason(anonymous.watch(v1::WatchRequest::default()).await), needed);

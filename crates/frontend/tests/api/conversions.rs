@@ -6,8 +6,8 @@ use leasehold_state_machine::{RequestId, RequestView};
 use tonic::Code;
 
 use crate::server::{
-    Server, code_and_reason, eventually, expect_granted, release_request, request_id, session_request, spawn_waiter,
-    with_timeout,
+    Server, code_and_reason, eventually, expect_granted, release_request, request_id, session_acquire_request,
+    spawn_waiter, with_timeout,
 };
 
 fn conversion_request(token: u64, mode: v1::Mode, wait_ms: Option<u64>) -> v1::AcquireRequest {
@@ -26,9 +26,9 @@ async fn start_with_shared_lock() -> (Server, v1::Grant, v1::Grant) {
     for session in [1, 2] {
         server.open_session(session).await;
     }
-    let first = v1::AcquireRequest { value: vec![7], ..session_request(1, "a", v1::Mode::Shared, None) };
+    let first = v1::AcquireRequest { value: vec![7], ..session_acquire_request(1, "a", v1::Mode::Shared, None) };
     let first = server.acquire_now(first).await;
-    let second = server.acquire_now(session_request(2, "a", v1::Mode::Shared, None)).await;
+    let second = server.acquire_now(session_acquire_request(2, "a", v1::Mode::Shared, None)).await;
     (server, first, second)
 }
 
@@ -54,13 +54,13 @@ async fn upgrade_requires_sole_holder_and_downgrade_is_immediate() {
     let down = v1::AcquireRequest { request_id: request_id(2), ..conversion_request(up.token, v1::Mode::Shared, None) };
     let down = server.acquire_now(down).await;
     assert!(down.token > up.token);
-    server.acquire_now(session_request(2, "a", v1::Mode::Shared, None)).await;
+    server.acquire_now(session_acquire_request(2, "a", v1::Mode::Shared, None)).await;
 }
 
 #[tokio::test]
 async fn upgrade_has_priority_and_second_upgrade_deadlocks() {
     let (server, first, second) = start_with_shared_lock().await;
-    let waiter = spawn_waiter(&server, session_request(2, "a", v1::Mode::Exclusive, Some(30_000))).await;
+    let waiter = spawn_waiter(&server, session_acquire_request(2, "a", v1::Mode::Exclusive, Some(30_000))).await;
     let upgrade = spawn_waiter(&server, conversion_request(first.token, v1::Mode::Exclusive, Some(30_000))).await;
     assert_eq!(server.get_lock("a").await.waiters[0].converts, first.token);
     let rival = v1::AcquireRequest {

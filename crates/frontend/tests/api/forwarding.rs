@@ -50,8 +50,8 @@ async fn run_dapr_calls(follower: &Server) {
 
 #[tokio::test]
 async fn call_after_own_write_needs_no_read_barrier() {
-    let stores = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
-    let nodes = ThreeNodeCluster::start(FrontendOptions { dapr: stores, ..FrontendOptions::default() }).await;
+    let dapr_options = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
+    let nodes = ThreeNodeCluster::start(FrontendOptions { dapr: dapr_options, ..FrontendOptions::default() }).await;
     let follower = &nodes.follower.server;
     nodes.assert_no_read_barriers("locks", Box::pin(run_lock_calls(follower))).await;
     nodes.assert_no_read_barriers("holds", Box::pin(run_hold_calls(follower))).await;

@@ -3,7 +3,7 @@
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1::{self, LossReason, Mode};
 
-use crate::server::{Server, acquire_request, expect_granted, invalid_field, session_request, spawn_waiter};
+use crate::server::{Server, acquire_request, expect_granted, invalid_field, session_acquire_request, spawn_waiter};
 
 fn history_request(limit: u32) -> v1::HistoryRequest {
     v1::HistoryRequest { name: "job".into(), limit, ..Default::default() }
@@ -58,7 +58,7 @@ async fn holders_and_failed_waits_are_listed_newest_first() {
 async fn conversion_ends_one_grant_and_starts_another() {
     let server = Server::start().await;
     server.open_session(1).await;
-    let replaces = server.acquire_now(session_request(1, "job", Mode::Shared, None)).await.token;
+    let replaces = server.acquire_now(session_acquire_request(1, "job", Mode::Shared, None)).await.token;
     server.acquire_now(v1::AcquireRequest { replaces, ttl_ms: 0, ..acquire_with_owner("", None) }).await;
     let actual: Vec<_> =
         get_history(&server, 0).await.entries.iter().map(|entry| (entry.mode(), entry.reason())).collect();

@@ -6,7 +6,8 @@ use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN};
 use tonic::Code;
 
 use crate::server::{
-    Server, ServerConfig, acquire_request, code_and_reason, open_session_request, renew_request, session_request,
+    Server, ServerConfig, acquire_request, code_and_reason, open_session_request, renew_request,
+    session_acquire_request,
 };
 
 async fn cluster_status(server: &Server) -> v1::StatusResponse {
@@ -29,7 +30,7 @@ async fn higher_level_features_are_rejected_until_level_is_raised() {
     assert!(rejected.message().contains("level 2") && rejected.message().contains("at level 1"), "{rejected:?}");
     assert_eq!(code_and_reason::<()>(Err(rejected)), too_low);
     assert_eq!(
-        code_and_reason(server.lock_client().acquire(session_request(1, "a", v1::Mode::Shared, None)).await),
+        code_and_reason(server.lock_client().acquire(session_acquire_request(1, "a", v1::Mode::Shared, None)).await),
         too_low
     );
     let delayed = v1::AcquireRequest { lock_delay_ms: 5, ..acquire_request("a", None) };

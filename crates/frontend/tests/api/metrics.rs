@@ -81,12 +81,12 @@ async fn metrics_report_cluster_and_lock_state() {
         assert!(sample_value(&text, series).is_some_and(|value| value > 0.0), "{series} in {text}");
     }
     // Log time advances while a waiter is queued.
-    let has_waited = async {
+    let wait_for_nonzero_gauge = async {
         while sample_value(&http_get(server.http_addr, "/metrics").await, "leasehold_longest_wait_seconds").unwrap()
             <= 0.0
         {}
     };
-    with_timeout(has_waited).await;
+    with_timeout(wait_for_nonzero_gauge).await;
     let info = format!(r#"leasehold_build_info{{version="{}",level="#, env!("CARGO_PKG_VERSION"));
     assert!(text.contains(&info), "{text}");
 

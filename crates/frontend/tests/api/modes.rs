@@ -5,8 +5,8 @@ use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use tonic::Code;
 
 use crate::server::{
-    Server, acquire_request, code_and_reason, eventually, expect_granted, release_request, request_id, session_id,
-    session_request, spawn_waiter, with_timeout,
+    Server, acquire_request, code_and_reason, eventually, expect_granted, release_request, request_id,
+    session_acquire_request, session_id, spawn_waiter, with_timeout,
 };
 
 fn permits_request(name: &str, permits: u32, limit: u32) -> v1::AcquireRequest {
@@ -29,11 +29,11 @@ async fn readers_share_lock_and_cannot_overtake_queued_writer() {
     for session in 1..=3 {
         server.open_session(session).await;
     }
-    let first = server.acquire_now(session_request(1, "a", v1::Mode::Shared, None)).await;
-    let second = server.acquire_now(session_request(2, "a", v1::Mode::Shared, None)).await;
+    let first = server.acquire_now(session_acquire_request(1, "a", v1::Mode::Shared, None)).await;
+    let second = server.acquire_now(session_acquire_request(2, "a", v1::Mode::Shared, None)).await;
     assert_eq!(first.mode(), v1::Mode::Shared);
-    let writer = spawn_waiter(&server, session_request(3, "a", v1::Mode::Exclusive, Some(30_000))).await;
-    let late = expect_busy(&server, session_request(1, "a", v1::Mode::Shared, None)).await;
+    let writer = spawn_waiter(&server, session_acquire_request(3, "a", v1::Mode::Exclusive, Some(30_000))).await;
+    let late = expect_busy(&server, session_acquire_request(1, "a", v1::Mode::Shared, None)).await;
     assert_eq!((late.holders.len(), late.waiters, late.by_self), (2, 1, true), "no barging past a writer");
     assert!(!expect_busy(&server, acquire_request("a", None)).await.by_self);
     server.release("a", first.token).await;
@@ -99,7 +99,7 @@ async fn wait_that_would_deadlock_returns_cycle() {
     let server = Server::start().await;
     let with_actor = |session, name: &str, wait_ms| v1::AcquireRequest {
         actor: format!("task {session}"),
-        ..session_request(session, name, v1::Mode::Exclusive, wait_ms)
+        ..session_acquire_request(session, name, v1::Mode::Exclusive, wait_ms)
     };
     for session in [1, 2] {
         server.open_session(session).await;
@@ -152,7 +152,7 @@ async fn get_returns_holder_and_waiter_metadata() {
         metadata: "build 9".into(),
         value: b"phase 1".to_vec(),
         owner: "another name".into(),
-        ..session_request(1, "a", v1::Mode::Exclusive, None)
+        ..session_acquire_request(1, "a", v1::Mode::Exclusive, None)
     };
     server.acquire_now(request).await;
     let holder = server.get_lock("a").await.holders.remove(0);

@@ -9,9 +9,9 @@ use tonic_types::StatusExt;
 
 use crate::server::{Server, acquire_request, code_and_reason, release_request, with_timeout};
 
-fn with_deadline<T>(message: T, time: Duration) -> Request<T> {
+fn with_deadline<T>(message: T, timeout: Duration) -> Request<T> {
     let mut request = Request::new(message);
-    request.set_timeout(time);
+    request.set_timeout(timeout);
     request
 }
 
@@ -30,18 +30,18 @@ async fn writes_and_reads_return_unavailable_before_client_deadline() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
     // Long enough for the node to respond on a busy machine. Once the deadline passes, tonic returns its own error
     // instead of the node's.
-    let time = Duration::from_secs(3);
+    let timeout = Duration::from_secs(3);
     let to_release = release_request("a", 1);
     let get = v1::GetRequest { name: "a".into(), ..Default::default() };
     let mut locks = [(); 5].map(|()| server.lock_client());
     let [one, two, three, four, five] = &mut locks;
     let (tried, waited, released, got, listed) = with_timeout(Box::pin(async {
         tokio::join!(
-            one.acquire(with_deadline(acquire_request("a", None), time)),
-            two.acquire(with_deadline(acquire_request("a", Some(30_000)), time)),
-            three.release(with_deadline(to_release, time)),
-            four.get(with_deadline(get, time)),
-            five.list(with_deadline(v1::ListRequest::default(), time)),
+            one.acquire(with_deadline(acquire_request("a", None), timeout)),
+            two.acquire(with_deadline(acquire_request("a", Some(30_000)), timeout)),
+            three.release(with_deadline(to_release, timeout)),
+            four.get(with_deadline(get, timeout)),
+            five.list(with_deadline(v1::ListRequest::default(), timeout)),
         )
     }))
     .await;

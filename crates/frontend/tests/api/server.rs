@@ -304,7 +304,12 @@ pub(crate) fn open_session_request(number: u64) -> v1::OpenSessionRequest {
 }
 
 /// Builds an acquire request that uses a test session and inherits its owner.
-pub(crate) fn session_request(session: u64, name: &str, mode: v1::Mode, wait_ms: Option<u64>) -> v1::AcquireRequest {
+pub(crate) fn session_acquire_request(
+    session: u64,
+    name: &str,
+    mode: v1::Mode,
+    wait_ms: Option<u64>,
+) -> v1::AcquireRequest {
     v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: name.into(), mode: mode.into(), ..Default::default() }],
         session: session_id(session),

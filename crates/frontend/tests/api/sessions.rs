@@ -11,7 +11,7 @@ use tonic::{Code, Request};
 
 use crate::server::{
     Server, acquire_request, code_and_reason, eventually, expect_granted, invalid_field, open_session_request,
-    renew_request, request_id, session_id, session_request, spawn_waiter, with_timeout,
+    renew_request, request_id, session_acquire_request, session_id, spawn_waiter, with_timeout,
 };
 use crate::stream::ConnectStream;
 
@@ -24,7 +24,7 @@ fn get_session_request(session: u64) -> v1::GetSessionRequest {
 
 /// Builds a waiting acquire for `name` under session 1, with a request id so that it can be retried.
 fn waiting_acquire(name: &str) -> v1::AcquireRequest {
-    v1::AcquireRequest { request_id: request_id(1), ..session_request(1, name, EXCLUSIVE, Some(30_000)) }
+    v1::AcquireRequest { request_id: request_id(1), ..session_acquire_request(1, name, EXCLUSIVE, Some(30_000)) }
 }
 
 #[tokio::test]
@@ -53,11 +53,11 @@ async fn session_reports_its_grants_and_waits_and_close_ends_them() {
     open.metadata = "host a, pid 7".into();
     server.lock_client().open_session(open).await.unwrap();
     let first = expect_granted(
-        server.lock_client().acquire(session_request(1, "a", EXCLUSIVE, None)).await.unwrap().into_inner(),
+        server.lock_client().acquire(session_acquire_request(1, "a", EXCLUSIVE, None)).await.unwrap().into_inner(),
     );
     assert_eq!((first.lease.as_str(), first.confirm), (session_id(1).as_str(), false));
     assert!((1..=60_000).contains(&first.ttl_ms));
-    let shared = server.acquire_now(session_request(1, "b", v1::Mode::Shared, None)).await;
+    let shared = server.acquire_now(session_acquire_request(1, "b", v1::Mode::Shared, None)).await;
     server.hold_lock("held").await;
     let waiter = spawn_waiter(&server, waiting_acquire("held")).await;
 
@@ -88,13 +88,13 @@ async fn session_reports_its_grants_and_waits_and_close_ends_them() {
 #[tokio::test]
 async fn unknown_or_closed_session_returns_not_found() {
     let server = Server::start().await;
-    let missing = server.lock_client().acquire(session_request(7, "a", EXCLUSIVE, None)).await;
+    let missing = server.lock_client().acquire(session_acquire_request(7, "a", EXCLUSIVE, None)).await;
     assert_eq!(code_and_reason(missing), (Code::NotFound, "NO_SESSION".into()));
     server.open_session(1).await;
     server.lock_client().close_lease(v1::CloseLeaseRequest { lease: session_id(1) }).await.unwrap();
     let reopened = server.lock_client().open_session(open_session_request(1)).await;
     assert_eq!(code_and_reason(reopened), (Code::NotFound, "NO_SESSION".into()));
-    let other = v1::AcquireRequest { namespace: "other".into(), ..session_request(1, "a", EXCLUSIVE, None) };
+    let other = v1::AcquireRequest { namespace: "other".into(), ..session_acquire_request(1, "a", EXCLUSIVE, None) };
     assert!(server.lock_client().acquire(other).await.is_err(), "a session belongs to one namespace");
 }
 
@@ -196,7 +196,7 @@ async fn session_list_is_paginated_per_namespace() {
     }
     let foreign = v1::OpenSessionRequest { namespace: "other".into(), ..open_session_request(9) };
     server.lock_client().open_session(foreign).await.unwrap();
-    server.acquire_now(session_request(3, "a", EXCLUSIVE, None)).await;
+    server.acquire_now(session_acquire_request(3, "a", EXCLUSIVE, None)).await;
     let (mut sessions, mut page_token, mut pages) = (Vec::new(), String::new(), 0);
     loop {
         let request = v1::ListSessionsRequest { page_size: 2, page_token, ..Default::default() };
@@ -226,7 +226,7 @@ async fn session_operations_work_over_stream() {
     let operations = vec![
         (2, OperationKind::GetSession(get_session_request(1))),
         (3, OperationKind::ListSessions(v1::ListSessionsRequest::default())),
-        (4, OperationKind::Acquire(session_request(1, "a", EXCLUSIVE, None))),
+        (4, OperationKind::Acquire(session_acquire_request(1, "a", EXCLUSIVE, None))),
         (5, OperationKind::OpenSession(v1::OpenSessionRequest { session: "x".into(), ..open_session_request(2) })),
         (6, OperationKind::GetSession(v1::GetSessionRequest { session: "0000000000000001".into(), stale: false })),
     ];

@@ -94,23 +94,23 @@ async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver
     let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
     // Forwarded commands use their own connection. Recognize it by the namespace `default`, which appears in an
     // acquire.
-    let mut forwards = false;
+    let mut is_forwarding_connection = false;
     loop {
         tokio::select! {
             read = from.read(&mut request) => {
                 let bytes @ [_, ..] = &request[..read?] else { return Ok(()) };
-                forwards |= bytes.windows(7).any(|word| word == b"default");
+                is_forwarding_connection |= bytes.windows(7).any(|word| word == b"default");
                 if *link.borrow() == LinkState::Slow {
                     tokio::time::sleep(SLOW_LINK_DELAY).await;
                 }
                 to.write_all(bytes).await?;
             }
-            read = to.read(&mut response), if !(forwards && *link.borrow() == LinkState::DropsOutcomes) => {
+            read = to.read(&mut response), if !(is_forwarding_connection && *link.borrow() == LinkState::DropsOutcomes) => {
                 let bytes @ [_, ..] = &response[..read?] else { return Ok(()) };
                 from.write_all(bytes).await?;
             }
             Ok(()) = link.changed() => {
-                if forwards && *link.borrow() == LinkState::Healthy {
+                if is_forwarding_connection && *link.borrow() == LinkState::Healthy {
                     return Ok(());
                 }
             }

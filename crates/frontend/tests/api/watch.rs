@@ -12,7 +12,8 @@ use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt;
 
 use crate::server::{
-    Server, ServerConfig, acquire_request, code_and_reason, session_id, session_request, spawn_waiter, with_timeout,
+    Server, ServerConfig, acquire_request, code_and_reason, session_acquire_request, session_id, spawn_waiter,
+    with_timeout,
 };
 
 /// A watch stream that is read one event at a time.
@@ -22,16 +23,16 @@ struct Watch {
     events: Vec<v1::WatchEvent>,
 }
 
-fn watch_all() -> v1::WatchRequest {
+fn watch_all_request() -> v1::WatchRequest {
     v1::WatchRequest::default()
 }
 
-fn watch_target(target: Target) -> v1::WatchRequest {
-    v1::WatchRequest { target: Some(target), ..watch_all() }
+fn watch_target_request(target: Target) -> v1::WatchRequest {
+    v1::WatchRequest { target: Some(target), ..watch_all_request() }
 }
 
-fn watch_lock(name: &str) -> v1::WatchRequest {
-    watch_target(Target::Name(name.into()))
+fn watch_lock_request(name: &str) -> v1::WatchRequest {
+    watch_target_request(Target::Name(name.into()))
 }
 
 fn resume_after(revision: v1::Revision, request: v1::WatchRequest) -> v1::WatchRequest {
@@ -82,8 +83,8 @@ fn event_summary(kind: Type, name: &str, token: u64) -> (Type, String, u64) {
 async fn events_arrive_in_order_with_all_fields() {
     let server = Server::start().await;
     server.open_session(1).await;
-    let mut watch = Watch::open(&server, watch_all()).await;
-    let shared = server.acquire_now(session_request(1, "a", v1::Mode::Shared, None)).await;
+    let mut watch = Watch::open(&server, watch_all_request()).await;
+    let shared = server.acquire_now(session_acquire_request(1, "a", v1::Mode::Shared, None)).await;
     let convert = v1::AcquireRequest {
         locks: vec![v1::LockRequest { name: "a".into(), ..Default::default() }],
         replaces: shared.token,
@@ -138,20 +139,20 @@ async fn watch_filters_by_name_prefix_session_and_namespace() {
     for session in [1, 2] {
         server.open_session(session).await;
     }
-    let session = watch_target(Target::Session(session_id(1)));
-    let prefix = watch_target(Target::Prefix("jobs/".into()));
-    let elsewhere = v1::WatchRequest { namespace: "elsewhere".into(), ..watch_all() };
-    let mut by_name = Watch::open(&server, watch_lock("jobs/1")).await;
+    let session = watch_target_request(Target::Session(session_id(1)));
+    let prefix = watch_target_request(Target::Prefix("jobs/".into()));
+    let elsewhere = v1::WatchRequest { namespace: "elsewhere".into(), ..watch_all_request() };
+    let mut by_name = Watch::open(&server, watch_lock_request("jobs/1")).await;
     let mut by_prefix = Watch::open(&server, prefix).await;
     let mut by_session = Watch::open(&server, session).await;
     let mut in_namespace = Watch::open(&server, elsewhere).await;
 
-    let mut several = session_request(1, "jobs/1", v1::Mode::Exclusive, None);
+    let mut several = session_acquire_request(1, "jobs/1", v1::Mode::Exclusive, None);
     several.locks.push(v1::LockRequest { name: "other".into(), ..Default::default() });
     several.locks.push(v1::LockRequest { name: "jobs/2".into(), ..Default::default() });
     let grants =
         crate::server::expect_granted(server.lock_client().acquire(several).await.unwrap().into_inner()).grants;
-    let second = server.acquire_now(session_request(2, "jobs/3", v1::Mode::Exclusive, None)).await;
+    let second = server.acquire_now(session_acquire_request(2, "jobs/3", v1::Mode::Exclusive, None)).await;
     let foreign = v1::AcquireRequest { namespace: "elsewhere".into(), ..acquire_request("jobs/1", None) };
     let foreign = server.acquire_now(foreign).await;
     server.release("jobs/1", grants[0].token).await;
@@ -168,7 +169,7 @@ async fn watch_filters_by_name_prefix_session_and_namespace() {
 #[tokio::test]
 async fn watch_resumes_from_event_or_read_revision() {
     let server = Server::start().await;
-    let mut watch = Watch::open(&server, watch_all()).await;
+    let mut watch = Watch::open(&server, watch_all_request()).await;
     let mut tokens = Vec::new();
     for name in ["a", "b", "c"] {
         tokens.push(server.hold_lock(name).await.0.token);
@@ -177,7 +178,7 @@ async fn watch_resumes_from_event_or_read_revision() {
     let second = watch.next().await;
     drop(watch);
     server.release("a", tokens[0]).await;
-    let mut resumed = Watch::open(&server, resume_after(second.revision.unwrap(), watch_all())).await;
+    let mut resumed = Watch::open(&server, resume_after(second.revision.unwrap(), watch_all_request())).await;
     assert_eq!(resumed.start_revision, second.revision.unwrap());
     assert_eq!(
         resumed.read_events(2).await,
@@ -188,7 +189,7 @@ async fn watch_resumes_from_event_or_read_revision() {
     let read = server.get_lock("b").await;
     server.release("b", tokens[1]).await;
     let then = v1::Revision { index: read.revision, ordinal: u32::MAX };
-    let mut following = Watch::open(&server, resume_after(then, watch_lock("b"))).await;
+    let mut following = Watch::open(&server, resume_after(then, watch_lock_request("b"))).await;
     assert_eq!(following.read_events(1).await, [event_summary(Type::Released, "b", tokens[1])]);
 }
 
@@ -198,7 +199,7 @@ async fn watch_from_future_revision_is_rejected() {
     let server = Server::start().await;
     let applied = server.node.state().last_applied().unwrap().index;
     let far = v1::Revision { index: applied + 1_000_000, ordinal: 0 };
-    let status = Watch::try_open(&server, resume_after(far, watch_all())).await.map(drop).unwrap_err();
+    let status = Watch::try_open(&server, resume_after(far, watch_all_request())).await.map(drop).unwrap_err();
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::OutOfRange, "REVISION_AHEAD".into()));
 }
 
@@ -206,18 +207,19 @@ async fn watch_from_future_revision_is_rejected() {
 async fn watch_from_evicted_revision_returns_out_of_range() {
     let options = FrontendOptions { watch_events_max: 4, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let watch = Watch::open(&server, watch_all()).await;
+    let watch = Watch::open(&server, watch_all_request()).await;
     for i in 0..10 {
         server.hold_lock(&format!("lock-{i}")).await;
     }
-    let status = Watch::try_open(&server, resume_after(watch.start_revision, watch_all())).await.map(drop).unwrap_err();
+    let status =
+        Watch::try_open(&server, resume_after(watch.start_revision, watch_all_request())).await.map(drop).unwrap_err();
     assert_eq!(status.code(), Code::OutOfRange);
     let info = status.get_details_error_info().unwrap();
     assert_eq!(info.reason, "REVISION_GONE");
     let (index, ordinal) = (info.metadata["revision_index"].parse(), info.metadata["revision_ordinal"].parse());
     let oldest = v1::Revision { index: index.unwrap(), ordinal: ordinal.unwrap() };
     assert!(status.message().contains(&oldest.index.to_string()), "{status:?}");
-    let mut rest = Watch::open(&server, resume_after(oldest, watch_all())).await;
+    let mut rest = Watch::open(&server, resume_after(oldest, watch_all_request())).await;
     let names: Vec<String> = rest.read_events(4).await.into_iter().map(|(_, name, _)| name).collect();
     assert_eq!(names, ["lock-6", "lock-7", "lock-8", "lock-9"], "nothing is missing after the oldest");
 }
@@ -238,8 +240,8 @@ async fn slow_watcher_is_disconnected_without_affecting_others() {
     let narrow = Endpoint::from_shared(format!("http://{}", server.grpc_addr)).unwrap();
     let narrow = narrow.initial_stream_window_size(65_535).initial_connection_window_size(65_535);
     let mut locks = v1::lock_service_client::LockServiceClient::new(narrow.connect().await.unwrap());
-    let mut slow = locks.watch(watch_lock("a")).await.unwrap().into_inner();
-    let mut quick = Watch::open(&server, watch_lock("a")).await;
+    let mut slow = locks.watch(watch_lock_request("a")).await.unwrap().into_inner();
+    let mut quick = Watch::open(&server, watch_lock_request("a")).await;
     for version in 0..600 {
         set_large_value(&server, grant.token, version).await;
         assert_eq!(quick.next().await.version, version + 1);
@@ -271,7 +273,7 @@ async fn slow_watcher_is_disconnected_without_affecting_others() {
 async fn idle_watch_receives_progress_notifications() {
     let options = FrontendOptions { progress_interval: Duration::from_millis(50), ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let mut watch = Watch::open(&server, watch_lock("quiet")).await;
+    let mut watch = Watch::open(&server, watch_lock_request("quiet")).await;
     server.hold_lock("busy").await;
     let applied = server.node.state().last_applied().unwrap().index;
     let progress_revision = loop {
@@ -282,7 +284,7 @@ async fn idle_watch_receives_progress_notifications() {
             break progress;
         }
     };
-    let mut resumed = Watch::open(&server, resume_after(progress_revision, watch_lock("quiet"))).await;
+    let mut resumed = Watch::open(&server, resume_after(progress_revision, watch_lock_request("quiet"))).await;
     let (grant, _) = server.hold_lock("quiet").await;
     assert_eq!(resumed.read_events(1).await, [event_summary(Type::Granted, "quiet", grant.token)]);
 }
@@ -291,13 +293,13 @@ async fn idle_watch_receives_progress_notifications() {
 async fn watch_limit_is_enforced_and_slots_are_reused() {
     let options = FrontendOptions { watches_max: 2, ..FrontendOptions::default() };
     let server = Server::start_with(options).await;
-    let first = Watch::open(&server, watch_all()).await;
-    let _second = Watch::open(&server, watch_lock("a")).await;
-    let rejected = Watch::try_open(&server, watch_all()).await.map(drop);
+    let first = Watch::open(&server, watch_all_request()).await;
+    let _second = Watch::open(&server, watch_lock_request("a")).await;
+    let rejected = Watch::try_open(&server, watch_all_request()).await.map(drop);
     assert_eq!(code_and_reason(rejected), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
     drop(first);
     let again = async {
-        while Watch::try_open(&server, watch_all()).await.is_err() {
+        while Watch::try_open(&server, watch_all_request()).await.is_err() {
             tokio::task::yield_now().await;
         }
     };
@@ -307,7 +309,7 @@ async fn watch_limit_is_enforced_and_slots_are_reused() {
 #[tokio::test]
 async fn shutdown_ends_watches() {
     let mut server = Server::start().await;
-    let mut watch = Watch::open(&server, watch_all()).await;
+    let mut watch = Watch::open(&server, watch_all_request()).await;
     server.stop_frontend().await;
     let status = watch.try_next().await.unwrap_err();
     assert!(status.get_details_retry_info().is_some(), "{status:?}");
@@ -319,7 +321,7 @@ async fn watch_resumes_after_crash() {
     // No checkpoint is written, so the events exist only in the log, like those just before a crash.
     let tuning = Tuning { checkpoint_interval: Duration::from_secs(3_600), ..Tuning::default() };
     let server = ServerConfig { tuning: tuning.clone(), ..ServerConfig::default() }.start().await;
-    let mut watch = Watch::open(&server, watch_all()).await;
+    let mut watch = Watch::open(&server, watch_all_request()).await;
     let (first, _) = server.hold_lock("a").await;
     let seen = watch.next().await;
     let mut rest = Vec::new();
@@ -334,7 +336,7 @@ async fn watch_resumes_after_crash() {
     drop(server.shut_down().await);
 
     let server = ServerConfig { temp_dir: dir, tuning, ..ServerConfig::default() }.start().await;
-    let mut resumed = Watch::open(&server, resume_after(seen.revision.unwrap(), watch_all())).await;
+    let mut resumed = Watch::open(&server, resume_after(seen.revision.unwrap(), watch_all_request())).await;
     for expected in rest {
         assert_eq!(resumed.next().await, expected, "the same events with the same revisions");
     }
@@ -346,16 +348,16 @@ async fn watch_resumes_after_crash() {
 #[tokio::test]
 async fn up_to_date_watch_resumes_after_restarts() {
     let mut server = Server::start().await;
-    let mut watch = Watch::open(&server, watch_all()).await;
+    let mut watch = Watch::open(&server, watch_all_request()).await;
     server.hold_lock("a").await;
     let newest = watch.next().await.revision.unwrap();
     for _ in 0..2 {
         // The node writes a checkpoint when it stops.
         let dir = server.shut_down().await;
         server = ServerConfig { temp_dir: dir, ..ServerConfig::default() }.start().await;
-        Watch::open(&server, resume_after(newest, watch_all())).await;
+        Watch::open(&server, resume_after(newest, watch_all_request())).await;
     }
-    let mut resumed = Watch::open(&server, resume_after(newest, watch_all())).await;
+    let mut resumed = Watch::open(&server, resume_after(newest, watch_all_request())).await;
     let (grant, _) = server.hold_lock("b").await;
     assert_eq!(resumed.read_events(1).await, [event_summary(Type::Granted, "b", grant.token)]);
 }
@@ -363,16 +365,18 @@ async fn up_to_date_watch_resumes_after_restarts() {
 #[tokio::test]
 async fn revision_before_checkpoint_is_out_of_range_after_restart() {
     let server = Server::start().await;
-    let watch = Watch::open(&server, watch_all()).await;
+    let watch = Watch::open(&server, watch_all_request()).await;
     server.hold_lock("a").await;
     // The node writes a checkpoint when it stops.
     let dir = server.shut_down().await;
     let server = ServerConfig { temp_dir: dir, ..ServerConfig::default() }.start().await;
-    let status = Watch::try_open(&server, resume_after(watch.start_revision, watch_all())).await.map(drop).unwrap_err();
+    let status =
+        Watch::try_open(&server, resume_after(watch.start_revision, watch_all_request())).await.map(drop).unwrap_err();
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::OutOfRange, "REVISION_GONE".into()));
     let applied = server.get_lock("a").await.revision;
     let mut reopened =
-        Watch::open(&server, resume_after(v1::Revision { index: applied, ordinal: u32::MAX }, watch_all())).await;
+        Watch::open(&server, resume_after(v1::Revision { index: applied, ordinal: u32::MAX }, watch_all_request()))
+            .await;
     let (grant, _) = server.hold_lock("b").await;
     assert_eq!(reopened.read_events(1).await, [event_summary(Type::Granted, "b", grant.token)]);
 }
@@ -380,7 +384,7 @@ async fn revision_before_checkpoint_is_out_of_range_after_restart() {
 #[tokio::test]
 async fn leaderless_node_rejects_new_watch() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
-    let mut request = tonic::Request::new(watch_all());
+    let mut request = tonic::Request::new(watch_all_request());
     request.set_timeout(Duration::from_secs(3));
     let status = with_timeout(server.lock_client().watch(request)).await.map(drop).unwrap_err();
     assert_eq!(code_and_reason::<()>(Err(status)), (Code::Unavailable, "NO_LEADER".into()));

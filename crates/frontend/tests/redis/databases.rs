@@ -2,6 +2,7 @@
 //! commands for another database are therefore rejected, instead of sharing the locks of database 0.
 
 use crate::resp::{RespClient, Value, encode_line, ok, start_and_connect};
+use crate::server::http_get;
 
 const WRONG_DATABASE_ERROR: &str = "ERR this connection selected database 3, but only database 0 exists";
 
@@ -35,7 +36,7 @@ async fn lock_commands_are_rejected_after_failed_select() {
     assert!(client.call("EXISTS k").await.expect_error().contains("database -1"));
     assert_eq!(client.call("RESET").await, Value::Status("RESET".into()));
     assert_eq!(client.call("EXISTS k").await, Value::Integer(1));
-    let metrics = crate::wire::http_get(server.http_addr, "/metrics").await;
+    let metrics = http_get(server.http_addr, "/metrics").await;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"another_database\"}"), "{metrics}");
 }
 

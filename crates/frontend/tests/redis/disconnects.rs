@@ -22,7 +22,8 @@ struct ApplyBlocker {
 impl ApplyBlocker {
     /// Waits until the state satisfies `condition`, then starts blocking.
     fn block_when(node: &Node, condition: impl Fn(&StateMachine) -> bool + Send + 'static) -> Self {
-        let (node, (unblock_tx, released), (blocked_tx, blocked_rx)) = (node.clone(), mpsc::channel(), mpsc::channel());
+        let (node, (unblock_tx, unblock_rx), (blocked_tx, blocked_rx)) =
+            (node.clone(), mpsc::channel(), mpsc::channel());
         let runtime = tokio::runtime::Handle::current();
         let thread = std::thread::spawn(move || {
             let _state = loop {
@@ -36,11 +37,11 @@ impl ApplyBlocker {
             blocked_tx.send(()).unwrap();
             // A worker that blocks on the state may be the one that polls the sockets. Spawning a task wakes another
             // worker.
-            let is_released = |_| {
+            let is_unblocked = |_| {
                 drop(runtime.spawn(async {}));
-                released.recv_timeout(Duration::from_millis(10)).is_ok()
+                unblock_rx.recv_timeout(Duration::from_millis(10)).is_ok()
             };
-            assert!((0..3_000).any(is_released), "the lock was never released");
+            assert!((0..3_000).any(is_unblocked), "the lock was never released");
         });
         blocked_rx.recv().unwrap();
         Self { unblock_tx, thread }
@@ -80,10 +81,10 @@ async fn commands_processed(client: &mut RespClient) -> u64 {
 
 /// Waits until the node has read a command from another client. `before` is the last result of `commands_processed`.
 async fn wait_until_command_read(client: &mut RespClient, before: u64) {
-    let mut own = 1;
-    while commands_processed(client).await == before + own {
-        own += 1;
-        assert!(own < 100_000, "the command was never read");
+    let mut own_commands = 1;
+    while commands_processed(client).await == before + own_commands {
+        own_commands += 1;
+        assert!(own_commands < 100_000, "the command was never read");
         tokio::task::yield_now().await;
     }
 }

@@ -3,7 +3,7 @@
 use leasehold_proto::v1;
 
 use crate::resp::{RespClient, Value, bulk, ok, start_and_connect};
-use crate::server::{Server, acquire_request, eventually, session_id, session_request, spawn_waiter};
+use crate::server::{Server, acquire_request, eventually, session_acquire_request, session_id, spawn_waiter};
 
 #[tokio::test]
 async fn key_maps_to_lock_and_value_to_owner() {
@@ -159,7 +159,7 @@ async fn polling_a_held_lock_writes_no_log_entry() {
 async fn pexpire_on_session_lock_is_rejected() {
     let (server, mut client) = start_and_connect().await;
     server.open_session(1).await;
-    server.acquire_now(session_request(1, "k", v1::Mode::Exclusive, None)).await;
+    server.acquire_now(session_acquire_request(1, "k", v1::Mode::Exclusive, None)).await;
     let owner = "session 1";
     assert_eq!(client.call("GET k").await, bulk(owner));
     let rejected = client.call("PEXPIRE k 3600000").await;

@@ -3,6 +3,7 @@
 use leasehold_frontend::RedisOptions;
 
 use crate::resp::{RespClient, Value, bulk, ok, start_and_connect, start_server};
+use crate::server::http_get;
 
 const RELEASE_SCRIPT: &str =
     "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end";
@@ -11,20 +12,20 @@ const RELEASE_SCRIPT: &str =
 async fn evalsha_returns_noscript_until_script_is_cached() {
     let (server, mut client) = start_and_connect().await;
     client.call("SET k me NX PX 60000").await;
-    let name = leasehold_redis::sha1(RELEASE_SCRIPT.as_bytes()).to_string();
-    let evalsha = format!("EVALSHA {name} 1 k me");
+    let digest = leasehold_redis::sha1(RELEASE_SCRIPT.as_bytes()).to_string();
+    let evalsha = format!("EVALSHA {digest} 1 k me");
     assert_eq!(client.call(&evalsha).await.expect_error(), "NOSCRIPT No matching script. Please use EVAL.");
-    assert_eq!(client.call(&format!("SCRIPT EXISTS {name}")).await, Value::Array(vec![Value::Integer(0)]));
+    assert_eq!(client.call(&format!("SCRIPT EXISTS {digest}")).await, Value::Array(vec![Value::Integer(0)]));
     assert_eq!(client.eval(RELEASE_SCRIPT, &["k"], &["you"]).await, Value::Integer(0));
     // The script is now cached for all connections, and its digest is case-insensitive.
     let mut other = RespClient::connect_to(&server).await;
-    assert_eq!(other.call(&evalsha.replace(&name, &name.to_uppercase())).await, Value::Integer(1));
+    assert_eq!(other.call(&evalsha.replace(&digest, &digest.to_uppercase())).await, Value::Integer(1));
     assert_eq!(client.call("GET k").await, Value::Nil);
     assert_eq!(client.call("SCRIPT FLUSH").await, ok());
     assert!(client.call(&evalsha).await.expect_error().starts_with("NOSCRIPT"));
-    assert_eq!(client.call_args(&[b"SCRIPT", b"LOAD", RELEASE_SCRIPT.as_bytes()]).await, bulk(&name));
+    assert_eq!(client.call_args(&[b"SCRIPT", b"LOAD", RELEASE_SCRIPT.as_bytes()]).await, bulk(&digest));
     assert_eq!(
-        client.call(&format!("SCRIPT EXISTS {name} nonsense")).await,
+        client.call(&format!("SCRIPT EXISTS {digest} nonsense")).await,
         Value::Array(vec![Value::Integer(1), Value::Integer(0)])
     );
     assert_eq!(client.call(&evalsha).await, Value::Integer(0));
@@ -77,13 +78,13 @@ async fn unsupported_script_is_rejected_without_side_effects() {
     let (server, mut client) = start_and_connect().await;
     let body =
         "redis.call('set', KEYS[1], ARGV[1], 'PX', 60000) redis.call('hset', KEYS[1], 'field', 'hello') return 1";
-    let name = leasehold_redis::sha1(body.as_bytes()).to_string();
+    let digest = leasehold_redis::sha1(body.as_bytes()).to_string();
     let rejected = client.eval(body, &["k"], &["me"]).await;
-    assert!(rejected.expect_error().starts_with("ERR") && rejected.expect_error().contains(&name), "{rejected:?}");
+    assert!(rejected.expect_error().starts_with("ERR") && rejected.expect_error().contains(&digest), "{rejected:?}");
     let loaded = client.call_args(&[b"SCRIPT", b"LOAD", b"this is no program"]).await;
     assert!(loaded.expect_error().contains(&leasehold_redis::sha1(b"this is no program").to_string()), "{loaded:?}");
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
-    let metrics = crate::wire::http_get(server.http_addr, "/metrics").await;
+    let metrics = http_get(server.http_addr, "/metrics").await;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"not_understood\"}"), "{metrics}");
     let series = r#"leasehold_calls_total{door="redis",call="script",result="refused",api="redis"}"#;
     assert!(metrics.contains(series), "{metrics}");
@@ -93,14 +94,14 @@ async fn unsupported_script_is_rejected_without_side_effects() {
 async fn script_cache_evicts_least_recently_used() {
     let server = start_server(RedisOptions { scripts_max: 2, ..RedisOptions::default() }).await;
     let mut client = RespClient::connect_to(&server).await;
-    let mut names = Vec::new();
+    let mut digests = Vec::new();
     for number in 0..2 {
         let body = format!("return {number}");
-        names.push(client.call_args(&[b"SCRIPT", b"LOAD", body.as_bytes()]).await.expect_text());
+        digests.push(client.call_args(&[b"SCRIPT", b"LOAD", body.as_bytes()]).await.expect_text());
     }
-    assert_eq!(client.call(&format!("EVALSHA {} 0", names[0])).await, Value::Integer(0));
-    names.push(client.call_args(&[b"SCRIPT", b"LOAD", b"return 2"]).await.expect_text());
-    let exists = client.call(&format!("SCRIPT EXISTS {}", names.join(" "))).await;
+    assert_eq!(client.call(&format!("EVALSHA {} 0", digests[0])).await, Value::Integer(0));
+    digests.push(client.call_args(&[b"SCRIPT", b"LOAD", b"return 2"]).await.expect_text());
+    let exists = client.call(&format!("SCRIPT EXISTS {}", digests.join(" "))).await;
     assert_eq!(exists, Value::Array(vec![Value::Integer(1), Value::Integer(0), Value::Integer(1)]));
     assert!(client.call("INFO").await.expect_text().contains("number_of_cached_scripts:2\r\n"));
 }

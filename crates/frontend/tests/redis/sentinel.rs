@@ -83,7 +83,7 @@ async fn leaderless_node_disconnects_clients() {
 
 /// If the connection stayed open, the client's pool would reuse it, and the next command would time out too.
 #[tokio::test]
-async fn connection_closes_after_no_leader_timeout() {
+async fn connection_closes_after_command_times_out_without_leader() {
     let options = FrontendOptions { default_timeout: Duration::from_millis(1_500), ..FrontendOptions::default() };
     let server = Server::start_without_quorum(options).await;
     let mut client = RespClient::connect_to(&server).await;

@@ -1,12 +1,8 @@
 //! Wire-level behavior: pipelining, half-closed sockets and malformed requests.
 
-use std::net::SocketAddr;
-
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::AsyncWriteExt;
 
 use crate::resp::{RespClient, Value, bulk, encode_line, encode_request, ok, start_and_connect};
-use crate::server::with_timeout;
 
 #[tokio::test]
 async fn large_pipeline_gets_replies_in_order() {

@@ -24,33 +24,33 @@ pub(crate) struct AcquireArgs {
 }
 
 pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
-    let AcquireArgs { names, request: take, client, output } = args;
+    let AcquireArgs { names, request: request_args, client, output } = args;
     let client = connectivity::connect(&client).await?;
-    let mut request = client.raw(take.lock_specs(&names));
-    request = match take.session {
+    let mut request = client.raw(request_args.lock_specs(&names));
+    request = match request_args.session {
         Some(session) => request.session(session),
-        None => request.ttl(take.ttl()),
+        None => request.ttl(request_args.ttl()),
     };
-    if let Some(actor) = &take.actor {
+    if let Some(actor) = &request_args.actor {
         request = request.actor(actor.as_str());
     }
-    if let Some(owner) = &take.holder.owner {
+    if let Some(owner) = &request_args.holder.owner {
         request = request.owner(owner);
     }
-    if let Some(metadata) = &take.holder.metadata {
+    if let Some(metadata) = &request_args.holder.metadata {
         request = request.metadata(metadata);
     }
-    if let Some(value) = &take.holder.value {
+    if let Some(value) = &request_args.holder.value {
         request = request.value(value.as_bytes());
     }
-    if let Some(delay) = take.lock_delay {
+    if let Some(delay) = request_args.lock_delay {
         request = request.lock_delay(delay);
     }
-    let (locks, is_quiet) = (take.lock_specs(&names), take.wait.quiet);
-    let owner = take.holder.owner.as_deref().unwrap_or(&client.options().owner);
+    let (locks, is_quiet) = (request_args.lock_specs(&names), request_args.wait.quiet);
+    let owner = request_args.holder.owner.as_deref().unwrap_or(&client.options().owner);
     let reporter = WaitReporter { client: &client, locks: &locks, owner, is_quiet };
     let acquiring = async {
-        let wait = take.wait.wait();
+        let wait = request_args.wait.wait();
         if wait != Wait::Try {
             reporter.check_not_held_by_parent().await?;
         }

@@ -53,7 +53,7 @@ pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
                 args.prefix
             ));
         }
-        if !printer.print(&page.locks, is_last)? || is_last {
+        if !printer.print_page(&page.locks, is_last)? || is_last {
             return Ok(Exit::Ok);
         }
     }
@@ -88,7 +88,7 @@ impl Printer {
     }
 
     /// Returns whether stdout still has a reader.
-    fn print(&mut self, locks: &[LockInfo], is_last: bool) -> Result<bool, Failure> {
+    fn print_page(&mut self, locks: &[LockInfo], is_last: bool) -> Result<bool, Failure> {
         let has_printed_lock = match self {
             Self::Table { table, visible_columns } => {
                 if locks.iter().flat_map(|lock| &lock.holders).all(|holder| holder.principal.is_empty()) {

@@ -162,7 +162,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
         SignalMargins { sigterm: Duration::from_millis(args.term_ms), sigkill: Duration::from_millis(args.kill_ms) };
     let deadline = control::moment_from_nanos(args.until);
     let mut reaper =
-        Reaper { command_pid, has_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
+        Reaper { command_pid, has_command_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
     // Tracked separately from `getppid`: a dying parent closes its pipes first, and under load `getppid` can still
     // return its pid after all descendants have been killed.
     let mut is_control_pipe_closed = false;
@@ -214,7 +214,7 @@ fn report_exec_failure(program: &OsStr, error: &std::io::Error) -> u8 {
 struct Reaper {
     /// The command's pid, which is also its process group id.
     command_pid: Pid,
-    has_exited: bool,
+    has_command_exited: bool,
     deadline: Moment,
     margins: SignalMargins,
     phase: Phase,
@@ -254,7 +254,7 @@ impl Reaper {
             }
             return;
         }
-        self.has_exited = true;
+        self.has_command_exited = true;
         let signal = status.terminating_signal().and_then(Signal::from_named_raw);
         self.reports.send(&signal.map_or_else(|| Report::Exited(exit_code(status)), Report::Killed));
         if matches!(self.phase, Phase::Running) {
@@ -266,7 +266,7 @@ impl Reaper {
         match instruction {
             Instruction::Deadline(deadline) => self.deadline = deadline,
             // The pid cannot be reused until the command has been reaped.
-            Instruction::Signal(signal) if !self.has_exited => {
+            Instruction::Signal(signal) if !self.has_command_exited => {
                 // This fails harmlessly if the group no longer exists.
                 let _ = kill_process_group(self.command_pid, signal);
             }
@@ -312,7 +312,7 @@ impl Reaper {
             self.kill();
         }
         if let Phase::Killing { rounds_done, .. } = &mut self.phase {
-            if !self.has_exited {
+            if !self.has_command_exited {
                 // Kill at least the command's process group, in case `/proc` cannot be read.
                 let _ = kill_process_group(self.command_pid, Signal::KILL);
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, search_path};
+use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, path_with_binary};
 
 /// Prints "ready", then runs until it is signaled, at which point it prints "told" and exits with 7.
 const SIGNAL_TRAP_SCRIPT: &str = "trap 'echo told; exit 7' TERM INT HUP; echo ready; while :; do sleep 0.02; done";
@@ -132,7 +132,7 @@ fn ignored_signals_stay_ignored_in_wrapper_and_command() {
     let mut shell = std::process::Command::new("sh");
     shell
         .args(["-c", wrapper])
-        .env("PATH", search_path())
+        .env("PATH", path_with_binary())
         .env("SCRIPT", script)
         .env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
     let mut process = BackgroundProcess::start(shell.stdin(Stdio::piped()));
@@ -152,7 +152,7 @@ fn stdin_is_passed_through_unbuffered() {
     std::fs::write(&lines, "one\ntwo\n").unwrap();
     let script = "leasehold lock a -- sh -c 'read x; echo 1=$x'; read y; echo 2=$y";
     let mut shell = std::process::Command::new("sh");
-    shell.args(["-c", script]).env("PATH", search_path()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
+    shell.args(["-c", script]).env("PATH", path_with_binary()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
     shell.stdin(std::fs::File::open(lines).unwrap());
     let run = crate::support::run(&mut shell);
     assert_eq!(run.stdout, "1=one\n2=two\n", "{run:?}");

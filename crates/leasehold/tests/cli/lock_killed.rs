@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use crate::support::certificates::CertificateAuthority;
 use crate::support::processes::child_pids;
-use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, run, search_path};
+use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, path_with_binary, run};
 
 /// The start of each test script. The TTL exceeds the test's timeout, so only a release frees the lock.
 const LOCK_COMMAND: &str = "exec leasehold lock a --ttl 10m";
@@ -26,7 +26,7 @@ fn assert_released_after_kill(
     let mut shell = Command::new("bash");
     shell.args(["-c", &format!("{script} -- sh -c 'echo started; exec sleep 600'")]).current_dir(directory);
     let mut wrapper =
-        BackgroundProcess::start(shell.env("PATH", search_path()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints));
+        BackgroundProcess::start(shell.env("PATH", path_with_binary()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints));
     assert_eq!(wrapper.read_line(), "started", "{script}");
     for child in child_pids(wrapper.pid()) {
         let arguments = fs::read_to_string(format!("/proc/{child}/cmdline")).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::{BackgroundProcess, Cluster, eventually, search_path};
+use crate::support::{BackgroundProcess, Cluster, eventually, path_with_binary};
 
 #[test]
 fn multiple_locks_are_acquired_together_and_exported_one_per_line() {
@@ -12,7 +12,7 @@ fn multiple_locks_are_acquired_together_and_exported_one_per_line() {
     let script = "echo \"$LEASEHOLD_LOCK\" ${LEASEHOLD_TOKEN-none}; \
                   echo \"$LEASEHOLD_TOKENS\" | while read -r token name; do leasehold check \"$name\" $token; done";
     let mut command = cluster.command(["lock", "b", "a c", "--", "sh", "-c", script]);
-    let run = crate::support::run(command.env("PATH", search_path()).env("LEASEHOLD_TOKEN", "inherited"));
+    let run = crate::support::run(command.env("PATH", path_with_binary()).env("LEASEHOLD_TOKEN", "inherited"));
     assert_eq!(run.code, 0, "{run:?}");
     let lines: Vec<&str> = run.stdout.lines().collect();
     assert_eq!(lines[..2], ["b", "a c none"], "{run:?}");

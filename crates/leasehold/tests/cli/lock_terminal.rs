@@ -1,7 +1,7 @@
 //! Tests for `leasehold lock` on a terminal with a real shell: input, keyboard signals and job control.
 
 use crate::support::pty::{Terminal, exec_shell_if_requested};
-use crate::support::{Cluster, eventually, search_path};
+use crate::support::{Cluster, eventually, path_with_binary};
 
 #[test]
 fn shell() {
@@ -9,7 +9,7 @@ fn shell() {
 }
 
 fn open_terminal(cluster: &Cluster) -> Terminal {
-    Terminal::open(&[("LEASEHOLD_ENDPOINTS", &cluster.endpoints), ("PATH", &search_path())])
+    Terminal::open(&[("LEASEHOLD_ENDPOINTS", &cluster.endpoints), ("PATH", &path_with_binary())])
 }
 
 /// Asserts that the shell reads and runs a command. The arithmetic distinguishes the output from the echoed input.

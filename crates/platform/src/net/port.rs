@@ -89,12 +89,12 @@ impl TlsPolicy {
     #[must_use]
     pub fn port(&self, protocol: Protocol, api: &'static str) -> TlsPort {
         self.plaintext_counts.lock().entry(api).or_default();
-        TlsPort { security: self.clone(), protocol, api }
+        TlsPort { policy: self.clone(), protocol, api }
     }
 
     /// Returns the number of plaintext connections received, per API.
     #[must_use]
-    pub fn plaintext_connections(&self) -> Vec<(&'static str, u64)> {
+    pub fn plaintext_connection_counts(&self) -> Vec<(&'static str, u64)> {
         self.plaintext_counts.lock().iter().map(|(api, count)| (*api, *count)).collect()
     }
 }
@@ -102,7 +102,7 @@ impl TlsPolicy {
 /// The TLS settings of one port.
 #[derive(Debug, Clone)]
 pub struct TlsPort {
-    security: TlsPolicy,
+    policy: TlsPolicy,
     protocol: Protocol,
     api: &'static str,
 }
@@ -127,12 +127,12 @@ impl TlsPort {
         let is_eof = tcp.peek(&mut first).await? == 0;
         if !is_eof && first == [TLS_HANDSHAKE_BYTE] {
             let address = tcp.local_addr().ok().map(|address| address.ip());
-            let config = self.security.tls.configs().server_config(self.protocol, address);
+            let config = self.policy.tls.configs().server_config(self.protocol, address);
             let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(transport(tcp))).await??;
             return Ok(Socket::Encrypted(Box::new(stream)));
         }
         if !is_eof {
-            *self.security.plaintext_counts.lock().entry(self.api).or_default() += 1;
+            *self.policy.plaintext_counts.lock().entry(self.api).or_default() += 1;
         }
         // Probes and metrics scrapers have no certificates, so the HTTP port always accepts plaintext connections.
         // Whether plaintext is allowed is then decided per request.
@@ -153,8 +153,8 @@ impl TlsPort {
     fn allows_plaintext(&self) -> bool {
         match self.protocol {
             Protocol::Http => true,
-            Protocol::Peers => self.security.allows_plaintext_peers(),
-            Protocol::Grpc | Protocol::Redis => self.security.plaintext == PlaintextMode::Allowed,
+            Protocol::Peers => self.policy.allows_plaintext_peers(),
+            Protocol::Grpc | Protocol::Redis => self.policy.plaintext == PlaintextMode::Allowed,
         }
     }
 
@@ -166,7 +166,7 @@ impl TlsPort {
 
     fn verified_chain<S>(&self, socket: &Socket<S>) -> Option<VerifiedChain> {
         let Socket::Encrypted(stream) = socket else { return None };
-        self.security.tls.verify_node_chain(stream.get_ref().1.peer_certificates().unwrap_or_default())
+        self.policy.tls.verify_node_chain(stream.get_ref().1.peer_certificates().unwrap_or_default())
     }
 }
 
@@ -355,7 +355,7 @@ impl LazySocket {
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::PermissionDenied, TLS_REQUIRED_MESSAGE)))
             }
             HandshakeState::Done(stream, verified_chain) => {
-                ensure_still_trusted(&self.port.security.tls, verified_chain.as_mut())?;
+                ensure_still_trusted(&self.port.policy.tls, verified_chain.as_mut())?;
                 Poll::Ready(Ok(Pin::new(stream)))
             }
             HandshakeState::InProgress(_) => Poll::Pending,

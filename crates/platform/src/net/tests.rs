@@ -175,7 +175,7 @@ async fn plaintext_is_accepted_if_allowed_else_rejected_with_reason() {
         send_plaintext(start_echo_server(Some(open.port(Protocol::Redis, "redis"))).await).await.as_bytes(),
         message
     );
-    assert_eq!(open.plaintext_connections(), [("redis", 1)]);
+    assert_eq!(open.plaintext_connection_counts(), [("redis", 1)]);
 
     let closed = tls_policy(&ours, PlaintextMode::Rejected);
     for protocol in [Protocol::Grpc, Protocol::Peers, Protocol::Redis] {

@@ -38,7 +38,7 @@ impl Dialer {
     pub fn between_peers(security: &TlsPolicy) -> Self {
         let hosts = AddressCache::default();
         let dial = PeerDial {
-            security: security.clone(),
+            policy: security.clone(),
             address_cache: hosts.clone(),
             secret_names: security.tls.secret_names(),
         };
@@ -89,14 +89,14 @@ impl Dial for FailingDial {
 
 /// Dials peers on behalf of a node.
 struct PeerDial {
-    security: TlsPolicy,
+    policy: TlsPolicy,
     address_cache: AddressCache,
     secret_names: Vec<String>,
 }
 
 impl Dial for PeerDial {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let (security, hosts) = (self.security.clone(), self.address_cache.clone());
+        let (security, hosts) = (self.policy.clone(), self.address_cache.clone());
         async move {
             match handshake(Arc::clone(&security.tls.configs().peer_client), &hosts, &address).await? {
                 Err(error) if security.allows_plaintext_peers() && is_non_tls_server(&error) => {
@@ -110,7 +110,7 @@ impl Dial for PeerDial {
     }
 
     fn encryption(&self) -> &'static str {
-        match self.security.plaintext {
+        match self.policy.plaintext {
             PlaintextMode::Allowed => "optional",
             PlaintextMode::Rejected => "required",
         }
@@ -121,7 +121,7 @@ impl Dial for PeerDial {
     }
 
     fn present_secrets(&self) -> Vec<String> {
-        self.security.tls.secret_names()
+        self.policy.tls.secret_names()
     }
 }
 

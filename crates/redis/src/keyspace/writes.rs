@@ -75,7 +75,7 @@ impl Keyspace<'_> {
                 self.extend(key, Some(ttl_ms));
                 Ok(())
             }
-            _ => Err(self.read_only_rejection(key)),
+            _ => Err(self.unmodifiable_rejection(key)),
         }
     }
 
@@ -107,7 +107,7 @@ impl Keyspace<'_> {
         let remaining_ms = match self.observe(key) {
             KeyView::Absent => return Ok(Reply::Integer(0)),
             KeyView::String { remaining_ms, .. } => remaining_ms,
-            KeyView::WrongType => return Err(self.read_only_rejection(key)),
+            KeyView::WrongType => return Err(self.unmodifiable_rejection(key)),
         };
         self.depends_on_ttl |= condition.if_longer || condition.if_shorter;
         // A key without a TTL is treated as having an infinite one.
@@ -142,7 +142,7 @@ impl Keyspace<'_> {
         match (&mut slot.change, slot.entry) {
             (Change::Acquired { ttl_ms, .. }, _) => *ttl_ms = remaining_ms,
             (_, Entry::Held(_)) => self.extend(key, remaining_ms),
-            _ => return Err(self.read_only_rejection(key)),
+            _ => return Err(self.unmodifiable_rejection(key)),
         }
         Ok(())
     }
@@ -169,12 +169,12 @@ impl Keyspace<'_> {
             // The key was acquired earlier in this evaluation, so the two changes cancel out.
             (Change::Acquired { .. }, _) => Change::Unchanged,
             (_, Entry::Held(_)) => Change::Released { skips_owner_check: !slot.is_owner_checked },
-            _ => return Err(self.read_only_rejection(key)),
+            _ => return Err(self.unmodifiable_rejection(key)),
         };
         Ok(())
     }
 
-    fn read_only_rejection(&self, key: usize) -> CommandRejection {
+    fn unmodifiable_rejection(&self, key: usize) -> CommandRejection {
         let slot = &self.slots[key];
         let (kind, text) = match slot.entry {
             Entry::InLockDelay { .. } => ("lock_delay", "cannot be changed or deleted until its lock delay ends"),

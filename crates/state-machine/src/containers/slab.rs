@@ -152,9 +152,9 @@ mod tests {
     #[test]
     fn slots_are_reused_and_empty_chunks_are_freed() {
         let mut slots = Slab::default();
-        let numbers: Vec<SlotId> = (0..10 * SLOTS_PER_CHUNK).map(|row| slots.insert(row)).collect();
-        assert!(numbers.iter().zip(0..).all(|(slot, row)| *slots.get(*slot) == row));
-        for (row, slot) in (0..).zip(&numbers) {
+        let slot_ids: Vec<SlotId> = (0..10 * SLOTS_PER_CHUNK).map(|row| slots.insert(row)).collect();
+        assert!(slot_ids.iter().zip(0..).all(|(slot, row)| *slots.get(*slot) == row));
+        for (row, slot) in (0..).zip(&slot_ids) {
             assert_eq!(slots.remove(*slot), row);
         }
         let capacity: usize = slots.chunks.iter().map(|chunk| chunk.slots.capacity()).sum();

@@ -31,8 +31,8 @@ static HASH_SEED: OnceLock<HashSeed> = OnceLock::new();
 /// The seed used by tests and simulations.
 const DEFAULT_SEED: [u64; 2] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344];
 
-fn expand_seed([first, factors]: [u64; 2]) -> HashSeed {
-    (first, SharedSeed::from_u64(factors))
+fn expand_seed([first, multipliers]: [u64; 2]) -> HashSeed {
+    (first, SharedSeed::from_u64(multipliers))
 }
 
 /// Sets the process-wide hash seed, which should be secret. Has no effect once a key has been hashed. Tests do not need
@@ -47,8 +47,8 @@ impl<K: Clone + Ord + Hash + fmt::Debug> Key for K {}
 
 /// Hashes a key with the process-wide seed.
 pub(crate) fn hash(key: &(impl Hash + ?Sized)) -> u32 {
-    let (first, factors) = HASH_SEED.get_or_init(|| expand_seed(DEFAULT_SEED));
-    let mut hasher = FoldHasher::with_seed(*first, factors);
+    let (first, multipliers) = HASH_SEED.get_or_init(|| expand_seed(DEFAULT_SEED));
+    let mut hasher = FoldHasher::with_seed(*first, multipliers);
     key.hash(&mut hasher);
     hasher.finish() as u32
 }

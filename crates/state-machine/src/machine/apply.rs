@@ -47,7 +47,7 @@ impl StateMachine {
         self.deadlock_steps_left = DEADLOCK_STEPS_PER_ENTRY_MAX;
         self.holder_list_bytes_left = HOLDER_LIST_BYTES_PER_ENTRY_MAX;
         self.side_effects_left = self.bounds.side_effects_per_entry_max;
-        self.apply_leading_raise_counters(&batch.commands);
+        self.raise_counters_if_first(&batch.commands);
         self.expire_due_items(&batch.commands);
         self.grant_freed_locks();
         // Most commands cause one or two events.
@@ -57,7 +57,7 @@ impl StateMachine {
         self.tables.first_due_item(self.now());
         self.tables.hash_dirty_rows_if_needed();
         self.is_applying = false;
-        self.newest_event = self.events.last().map_or(self.newest_event, |event| event.revision);
+        self.event_revision_bound = self.events.last().map_or(self.event_revision_bound, |event| event.revision);
         ApplyEffects { outcomes, events: std::mem::take(&mut self.events) }
     }
 
@@ -130,7 +130,7 @@ impl StateMachine {
 
     /// Raises the counters if that is the entry's first command. This must precede everything else in the entry,
     /// because even an expiry can grant a lock to a waiter and issue a new token.
-    fn apply_leading_raise_counters(&mut self, commands: &[Command]) {
+    fn raise_counters_if_first(&mut self, commands: &[Command]) {
         if let Some(first) = commands.first()
             && let Operation::RaiseCounters(raise) = &first.operation
             && self.check_command(first).is_ok()

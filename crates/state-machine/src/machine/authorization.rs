@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The result of an authorization check.
-type Verdict = Result<(), DenialReason>;
+type Decision = Result<(), DenialReason>;
 
 /// An action on an existing lease, grant or wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(super) enum OwnerAction {
 impl StateMachine {
     /// Checks that a client currently has a role in a namespace, where `*` means the whole cluster. Unless access
     /// tokens are required, an anonymous client may do everything except manage access.
-    pub fn check_access(&self, principal: Option<&Principal>, needed: Role, namespace: &str) -> Verdict {
+    pub fn check_access(&self, principal: Option<&Principal>, needed: Role, namespace: &str) -> Decision {
         self.check_role(self.identify_client(principal)?, needed, namespace)
     }
 
@@ -98,7 +98,7 @@ impl StateMachine {
         Ok(self.check_operation(self.identity, &command.operation)?)
     }
 
-    pub(super) fn check_operation(&self, identity: ClientIdentity, operation: &Operation) -> Verdict {
+    pub(super) fn check_operation(&self, identity: ClientIdentity, operation: &Operation) -> Decision {
         match operation {
             Operation::Acquire(acquire) => {
                 self.check_role(identity, Role::Use, &acquire.namespace)?;
@@ -139,7 +139,7 @@ impl StateMachine {
         }
     }
 
-    fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Verdict {
+    fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Decision {
         let principal_id = match identity {
             ClientIdentity::Anonymous | ClientIdentity::ClusterSecret => return Ok(()),
             ClientIdentity::Unauthenticated => return Err(DenialReason::TokenRequired),
@@ -159,7 +159,7 @@ impl StateMachine {
         owner: Option<PrincipalId>,
         namespace: &str,
         action: OwnerAction,
-    ) -> Verdict {
+    ) -> Decision {
         match (identity, owner) {
             (ClientIdentity::Unauthenticated, None) if action == OwnerAction::RenewOrRelease => Ok(()),
             (ClientIdentity::Principal(identity), Some(owner)) if identity == owner => Ok(()),
@@ -172,7 +172,7 @@ impl StateMachine {
 
     /// Checks that the client may perform `action` on a lease. Succeeds if the lease does not exist, as there is
     /// nothing to protect.
-    pub(super) fn check_lease_owner(&self, identity: ClientIdentity, lease: LeaseId, action: OwnerAction) -> Verdict {
+    pub(super) fn check_lease_owner(&self, identity: ClientIdentity, lease: LeaseId, action: OwnerAction) -> Decision {
         let Some(found) = self.tables.leases().get(&lease) else { return Ok(()) };
         self.check_owner(identity, self.tables.owners().lease_owner(lease), self.tables.namespace_of(found), action)
     }
@@ -182,7 +182,7 @@ impl StateMachine {
         identity: ClientIdentity,
         token: FencingToken,
         action: OwnerAction,
-    ) -> Verdict {
+    ) -> Decision {
         let Some(grant) = self.tables.grants().get(&token) else { return Ok(()) };
         self.check_lease_owner(identity, self.tables.lease_of(grant).key, action)
     }
@@ -193,7 +193,7 @@ impl StateMachine {
             || self.check_lease_owner(self.identity, lease, OwnerAction::RenewOrRelease).is_ok()
     }
 
-    fn check_release(&self, identity: ClientIdentity, release: &Release) -> Verdict {
+    fn check_release(&self, identity: ClientIdentity, release: &Release) -> Decision {
         if identity != ClientIdentity::Unauthenticated {
             self.check_role(identity, Role::Use, &release.namespace)?;
         }
@@ -203,7 +203,7 @@ impl StateMachine {
     }
 
     /// Authorizes a cancel. A cancel without a principal comes from a node that is cleaning up after an aborted call.
-    fn check_cancel(&self, identity: ClientIdentity, request: RequestId) -> Verdict {
+    fn check_cancel(&self, identity: ClientIdentity, request: RequestId) -> Decision {
         let ClientIdentity::Principal(principal_id) = identity else { return Ok(()) };
         if let Some(lease) = self.lease_of_request(request) {
             return self.check_lease_owner(identity, lease, OwnerAction::RenewOrRelease);
@@ -221,7 +221,7 @@ impl StateMachine {
     }
 
     /// Checks that a principal may acquire locks in at least one namespace.
-    pub(super) fn check_may_acquire_any(&self, principal_id: PrincipalId) -> Verdict {
+    pub(super) fn check_may_acquire_any(&self, principal_id: PrincipalId) -> Decision {
         let pattern = self.tables.access().expect_entry(principal_id).namespaces.first().map_or("*", String::as_str);
         self.check_role(ClientIdentity::Principal(principal_id), Role::Use, pattern)
     }

@@ -17,17 +17,17 @@ impl StateMachine {
 
     /// Returns the locks that the requests in this chunk are waiting for. A lock is included only if `wanted` accepts
     /// its namespace, its name starts with `prefix`, and it sorts after `after`. It can appear in several chunks, and
-    /// more than once in a chunk. Waiters with an id above `waiter_max` are skipped at almost no cost.
+    /// more than once in a chunk. Waiters with an id above `waiter_id_max` are skipped at almost no cost.
     #[must_use]
     pub fn contended_locks_in_chunk(
         &self,
         wanted: impl Fn(&str) -> bool,
         prefix: &str,
         after: Option<&ContendedLock>,
-        waiter_max: u64,
+        waiter_id_max: u64,
         chunk_index: usize,
     ) -> Option<Vec<ContendedLock>> {
-        let waiter_ids = after.map_or(0, |after| after.oldest_waiter_id)..=waiter_max;
+        let waiter_ids = after.map_or(0, |after| after.oldest_waiter_id)..=waiter_id_max;
         let waiters = self.tables.waiters().iter_chunk(chunk_index)?.filter(|(id, _)| waiter_ids.contains(&id.0));
         let claims = waiters.map(|(_, waiter)| &waiter.claim).filter(|claim| wanted(&claim.namespace));
         let locks = claims.flat_map(|claim| claim.locks.iter().map(|wanted| (&claim.namespace, &wanted.lock)));

@@ -221,8 +221,8 @@ impl Tables {
     }
 
     /// Returns the actor of a waiter ahead in the queue if that waiter blocks a request in `mode`.
-    fn blocking_waiter_actor(&self, waiter: WaiterId, ahead: Mode, mode: Mode) -> Option<ActorRef<'_>> {
-        if ahead.is_compatible_with(mode) {
+    fn blocking_waiter_actor(&self, waiter: WaiterId, ahead_mode: Mode, mode: Mode) -> Option<ActorRef<'_>> {
+        if ahead_mode.is_compatible_with(mode) {
             return None;
         }
         let claim = &self.live_waiter(waiter)?.claim;

@@ -82,13 +82,13 @@ impl StateMachine {
         self.tables.upsert_granted_request(claim.request, Request::new(attempt, hash, state), &claim.details)
     }
 
-    /// Creates a lease for the grants of one request. Its initial deadline is capped at `latest`.
-    fn create_lease(&mut self, claim: &Claim, ttl_ms: u64, latest: Option<LogTime>, renewal: RenewalState) -> SlotId {
+    /// Creates a lease for the grants of one request. Its initial deadline is at most `cap`.
+    fn create_lease(&mut self, claim: &Claim, ttl_ms: u64, cap: Option<LogTime>, renewal: RenewalState) -> SlotId {
         let deadline = self.now().plus_ms(ttl_ms);
         let id = LeaseId(u128::from(self.tables.header().next_lease));
         self.tables.header_mut().next_lease += 1;
         let namespace = self.tables.find_or_insert_namespace(&claim.namespace);
-        let deadline = latest.map_or(deadline, |latest| latest.min(deadline));
+        let deadline = cap.map_or(deadline, |cap| cap.min(deadline));
         self.tables.insert_lease(id, Lease::new(namespace, ttl_ms, deadline, renewal))
     }
 

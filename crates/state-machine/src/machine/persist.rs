@@ -23,8 +23,8 @@ pub struct Changes {
     pub rows: Vec<RowChange>,
     /// The last applied entry reflected in these rows.
     pub last_applied: Option<EntryId>,
-    /// See [`StateMachine::newest_event`].
-    pub newest_event: Revision,
+    /// See [`StateMachine::event_revision_bound`].
+    pub event_revision_bound: Revision,
     /// See [`StateMachine::stored_bytes`].
     pub stored_bytes: u64,
 }
@@ -45,7 +45,7 @@ pub struct UnsortedChanges {
     header: Vec<u8>,
     rows: ChangedRows,
     last_applied: Option<EntryId>,
-    newest_event: Revision,
+    event_revision_bound: Revision,
     stored_bytes: u64,
 }
 
@@ -56,8 +56,8 @@ impl UnsortedChanges {
         let header = RowChange { key: HEADER_KEY.to_vec(), value: Some(self.header) };
         let rows = self.rows.into_rows().map(|(key, value)| RowChange { key, value });
         let rows = std::iter::once(header).chain(rows).collect();
-        let Self { last_applied, newest_event, stored_bytes, .. } = self;
-        Changes { rows, last_applied, newest_event, stored_bytes }
+        let Self { last_applied, event_revision_bound, stored_bytes, .. } = self;
+        Changes { rows, last_applied, event_revision_bound, stored_bytes }
     }
 }
 
@@ -76,7 +76,7 @@ impl StateMachine {
             header,
             rows,
             last_applied: self.last_applied(),
-            newest_event: self.newest_event,
+            event_revision_bound: self.event_revision_bound,
             stored_bytes,
         }
     }
@@ -110,12 +110,12 @@ impl StateMachine {
     pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Self, RestoreError> {
         let tables = Tables::from_rows(rows)?;
         let last_revision_of = |entry: EntryId| Revision { index: entry.index, ordinal: u32::MAX };
-        let newest_event = tables.header().last_applied.map(last_revision_of).unwrap_or_default();
-        Ok(Self { tables, newest_event, ..Self::default() })
+        let event_revision_bound = tables.header().last_applied.map(last_revision_of).unwrap_or_default();
+        Ok(Self { tables, event_revision_bound, ..Self::default() })
     }
 
     /// Restores the newest event revision, which a checkpoint stores separately from the rows.
-    pub(crate) fn set_newest_event(&mut self, newest: Revision) {
-        self.newest_event = newest;
+    pub(crate) fn set_event_revision_bound(&mut self, newest: Revision) {
+        self.event_revision_bound = newest;
     }
 }

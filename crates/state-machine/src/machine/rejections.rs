@@ -42,10 +42,10 @@ impl StateMachine {
     /// Returns a rejection for the first lock that is in use with a different permit limit.
     pub(super) fn permit_limit_conflict(&self, requested: &[RequestedLock]) -> Option<Rejection> {
         requested.iter().find_map(|requested| {
-            let asked = requested.mode.permit_limit()?;
+            let requested_limit = requested.mode.permit_limit()?;
             let limit = self.tables.locks().get(&requested.lock)?.conflicting_permit_limit(requested.mode)?;
             let name = requested.lock.name().to_owned();
-            Some(Rejection::PermitLimitConflict { name, limit, requested: asked })
+            Some(Rejection::PermitLimitConflict { name, limit, requested: requested_limit })
         })
     }
 

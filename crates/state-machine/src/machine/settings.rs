@@ -51,9 +51,9 @@ impl StateMachine {
             }
         }
         self.tables.bump_limits_version();
-        let now = self.limits_of(change.namespace.as_deref());
+        let after = self.limits_of(change.namespace.as_deref());
         let changed =
-            |limit: Limit| LimitChangeOutcome { limit, old_value: limit.get(&before), new_value: limit.get(&now) };
+            |limit: Limit| LimitChangeOutcome { limit, old_value: limit.get(&before), new_value: limit.get(&after) };
         Ok(Outcome::LimitsChanged(change.changes.iter().map(|requested| changed(requested.limit)).collect()))
     }
 

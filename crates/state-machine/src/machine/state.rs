@@ -42,9 +42,9 @@ pub struct StateMachine {
     pub(super) is_applying: bool,
     /// Used only for metrics.
     pub(super) stats: ApplyStats,
-    /// See [`Self::newest_event`]. Not part of the replicated state, because a node that installed a snapshot has only
-    /// an upper bound.
-    pub(super) newest_event: Revision,
+    /// See [`Self::event_revision_bound`]. Not part of the replicated state, because a node that installed a snapshot
+    /// has only an upper bound.
+    pub(super) event_revision_bound: Revision,
 }
 
 impl StateMachine {
@@ -88,8 +88,8 @@ impl StateMachine {
     /// Returns an upper bound on the revisions of all events up to the last applied entry. This is the revision of the
     /// newest event if available. For a state built from rows, it is the end of the last entry that they include.
     #[must_use]
-    pub fn newest_event(&self) -> Revision {
-        self.newest_event
+    pub fn event_revision_bound(&self) -> Revision {
+        self.event_revision_bound
     }
 
     /// Returns the latest membership and the entry that recorded it.

@@ -133,7 +133,7 @@ impl Checkpoint {
         let hint = self.inner.store.get(NEWEST_EVENT_KEY)?;
         let hint = hint.and_then(|hint| codec::decode::<(EntryId, Revision)>(&hint).ok());
         if let Some((_, newest)) = hint.filter(|(applied, _)| Some(*applied) == state.last_applied()) {
-            state.set_newest_event(newest);
+            state.set_event_revision_bound(newest);
         }
         Ok(Some(state))
     }
@@ -208,7 +208,7 @@ impl Checkpoint {
             batch.insert_or_remove(row_key(&key), page.encode())?;
         }
         if let Some(applied) = changes.last_applied {
-            batch.insert(NEWEST_EVENT_KEY.into(), codec::encode(&(applied, changes.newest_event)))?;
+            batch.insert(NEWEST_EVENT_KEY.into(), codec::encode(&(applied, changes.event_revision_bound)))?;
         }
         if is_split { self.finish_replace(batch) } else { batch.apply() }?;
         self.inner.store.compact(changes.stored_bytes)
@@ -316,8 +316,8 @@ impl Checkpoint {
     }
 
     /// Returns whether the checkpoint is pinned and either more than [`super::PIN_CHANGED_ROWS_MAX`] rows have changed
-    /// since the last checkpoint, or a write has waited longer than [`super::PIN_WAIT_MS_MAX`]. The applier then throttles
-    /// itself by calling [`Self::wait_until_unpinned`] between entries.
+    /// since the last checkpoint, or a write has waited longer than [`super::PIN_WAIT_MS_MAX`]. The applier then
+    /// throttles itself by calling [`Self::wait_until_unpinned`] between entries.
     #[must_use]
     pub fn is_pin_limit_exceeded(&self, changed_rows: usize) -> bool {
         self.inner.pin_lock.is_pin_limit_exceeded(changed_rows)

@@ -259,9 +259,9 @@ impl ChangeTracker {
         dirty_keys.sort_unstable();
         dirty_keys.dedup();
         dirty_keys.into_iter().fold(self.total_digest.hash, |sum, key| {
-            let digest = self.changes.get(key).map_or(0, |change| change.digest.hash);
-            let now = value(key).map_or(0, |value| row_hash(&key.to_bytes(), &value));
-            sum.wrapping_sub(digest).wrapping_add(now)
+            let old_hash = self.changes.get(key).map_or(0, |change| change.digest.hash);
+            let new_hash = value(key).map_or(0, |value| row_hash(&key.to_bytes(), &value));
+            sum.wrapping_sub(old_hash).wrapping_add(new_hash)
         })
     }
 

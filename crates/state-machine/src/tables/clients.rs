@@ -54,11 +54,11 @@ impl Tables {
     /// Caches the location of the rows of `client` to speed up subsequent lookups.
     pub(crate) fn set_current_client(&mut self, client: u64) {
         self.requests.set_current_client(client);
-        self.current_instance = self.find_instance(client).unwrap_or_default();
+        self.current_instance_slot = self.find_instance(client).unwrap_or_default();
     }
 
     pub(crate) fn find_instance(&self, client: u64) -> Option<SlotId> {
-        self.instances.find_with_hint(self.current_instance, &client)
+        self.instances.find_with_hint(self.current_instance_slot, &client)
     }
 
     /// Raises the low-water mark of an instance and extends its retention. Returns the previous mark.

@@ -95,21 +95,21 @@ impl Tables {
 
     /// Returns the index of the current time bucket. Buckets are [`REQUEST_RETENTION_MS`] long, so any release that may
     /// still be retried is in this bucket or the previous one.
-    pub(super) fn retention_period_index(&self) -> u64 {
+    pub(super) fn current_time_bucket(&self) -> u64 {
         self.now().0 / REQUEST_RETENTION_MS
     }
 
     /// Records that a grant was released, and prunes a few expired rows.
     pub(crate) fn record_released_token(&mut self, token: FencingToken) {
-        let key = ReleasedTokensKey { period: self.retention_period_index(), row: token.0 / BITS_PER_ROW };
-        let is_expired = |old: ReleasedTokensKey| old.period + 1 < key.period;
+        let key = ReleasedTokensKey { bucket: self.current_time_bucket(), row: token.0 / BITS_PER_ROW };
+        let is_expired = |old: ReleasedTokensKey| old.bucket + 1 < key.bucket;
         self.released_tokens.prune(PRUNED_ROWS_PER_RELEASE, is_expired, RowKey::ReleasedTokens, &mut self.tracker);
         self.released_tokens.insert(key, token.0, RowKey::ReleasedTokens, &mut self.tracker);
     }
 
     pub(crate) fn was_released(&self, token: FencingToken) -> bool {
-        let (now, row) = (self.retention_period_index(), token.0 / BITS_PER_ROW);
-        let in_period = |period| self.released_tokens.contains(ReleasedTokensKey { period, row }, token.0);
-        in_period(now) || now.checked_sub(1).is_some_and(in_period)
+        let (current, row) = (self.current_time_bucket(), token.0 / BITS_PER_ROW);
+        let in_bucket = |bucket| self.released_tokens.contains(ReleasedTokensKey { bucket, row }, token.0);
+        in_bucket(current) || current.checked_sub(1).is_some_and(in_bucket)
     }
 }

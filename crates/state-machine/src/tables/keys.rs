@@ -89,7 +89,7 @@ pub(crate) struct SequenceNumber(pub(crate) u64);
 /// number. The oldest bucket sorts first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ReleasedTokensKey {
-    pub(crate) period: u64,
+    pub(crate) bucket: u64,
     pub(crate) row: u64,
 }
 
@@ -171,7 +171,7 @@ impl RowKey {
             Self::LockDelay(lock) => tagged_key(9, lock.as_str().as_bytes()),
             Self::ReleasedLeases(row) => tagged_key(10, &row.to_be_bytes()),
             Self::LimitOverrides(namespace) => tagged_key(11, namespace.as_bytes()),
-            Self::ReleasedTokens(key) => tagged_pair_key(12, key.period, key.row),
+            Self::ReleasedTokens(key) => tagged_pair_key(12, key.bucket, key.row),
             Self::RestoreRecord => tagged_key(13, &[]),
             Self::Principal(number) => tagged_key(14, &number.to_be_bytes()),
             Self::AccessSettings => tagged_key(15, &[]),
@@ -195,7 +195,7 @@ impl RowKey {
             9 => Self::LockDelay(LockKey::parse(key)?),
             10 => Self::ReleasedLeases(parse_u64(key)?),
             11 => Self::LimitOverrides(std::str::from_utf8(key).ok()?.into()),
-            12 => Self::ReleasedTokens(parse_pair(key).map(|(period, row)| ReleasedTokensKey { period, row })?),
+            12 => Self::ReleasedTokens(parse_pair(key).map(|(bucket, row)| ReleasedTokensKey { bucket, row })?),
             13 if key.is_empty() => Self::RestoreRecord,
             14 => Self::Principal(parse_u64(key)?),
             15 if key.is_empty() => Self::AccessSettings,

@@ -19,7 +19,7 @@ use crate::{LeaseId, codec};
 
 /// Number of sequence numbers that one chunk covers. Loss records use the same counter, so a chunk holds about half
 /// this many lease end records.
-const RECORDS_PER_CHUNK: u64 = 128;
+const SEQUENCES_PER_CHUNK: u64 = 128;
 
 /// The records that share a row.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl LeaseEndTable {
 
     pub(crate) fn get(&self, lease: LeaseId) -> Option<LeaseEnd> {
         let sequence = *self.sequence_by_lease.get(&lease)?;
-        let chunk = self.chunks.get(&(sequence.0 / RECORDS_PER_CHUNK))?;
+        let chunk = self.chunks.get(&(sequence.0 / SEQUENCES_PER_CHUNK))?;
         Some(chunk.records[find_index(chunk, sequence)?].1)
     }
 
@@ -62,7 +62,7 @@ impl LeaseEndTable {
     /// Adds a record. Its sequence number must be the highest so far, and the lease must not already have a record.
     pub(super) fn insert(&mut self, lease: LeaseId, end: LeaseEnd, tracker: &mut ChangeTracker) {
         self.sequence_by_lease.insert_new(lease, SequenceNumber(end.sequence));
-        let key = end.sequence / RECORDS_PER_CHUNK;
+        let key = end.sequence / SEQUENCES_PER_CHUNK;
         let row_key = || RowKey::LeaseEnds(key);
         let new = || LeaseEndChunk { records: VecDeque::new(), dirty_state: tracker.record_insert(row_key()) };
         let LeaseEndChunk { records, dirty_state } = self.chunks.entry(key).or_insert_with(new);
@@ -73,7 +73,7 @@ impl LeaseEndTable {
     /// Removes the record of a lease, if any.
     pub(super) fn remove(&mut self, lease: LeaseId, tracker: &mut ChangeTracker) {
         let Some(sequence) = self.sequence_by_lease.remove(&lease) else { return };
-        let key = sequence.0 / RECORDS_PER_CHUNK;
+        let key = sequence.0 / SEQUENCES_PER_CHUNK;
         let Entry::Occupied(mut chunk) = self.chunks.entry(key) else { return };
         let index = find_index(chunk.get(), sequence).expect("an indexed end is in its chunk");
         let LeaseEndChunk { records, dirty_state } = chunk.get_mut();
@@ -104,7 +104,7 @@ impl LeaseEndTable {
         for (lease, end) in &ends {
             let is_duplicate = self.sequence_by_lease.contains_key(lease)
                 || self.newest_sequence().is_some_and(|newest| newest >= end.sequence);
-            if is_duplicate || end.sequence / RECORDS_PER_CHUNK != chunk {
+            if is_duplicate || end.sequence / SEQUENCES_PER_CHUNK != chunk {
                 return Err(inconsistency_error(format!("end record of lease {lease} is duplicated or misnumbered")));
             }
             self.sequence_by_lease.insert_new(*lease, SequenceNumber(end.sequence));

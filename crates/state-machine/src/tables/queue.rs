@@ -397,8 +397,8 @@ impl Lock {
 
     /// Sets whether a change to this lock causes the waiter to be re-examined.
     pub(super) fn set_wake_on_change(&mut self, waiter: WaiterId, wake_on_change: bool) {
-        if let Some(waiting) = self.ensure_queue().waiters.get_mut(&waiter) {
-            waiting.wake_on_change = wake_on_change;
+        if let Some(queued) = self.ensure_queue().waiters.get_mut(&waiter) {
+            queued.wake_on_change = wake_on_change;
         }
     }
 

@@ -79,9 +79,9 @@ impl Tables {
     }
 
     fn rebuild_grants(&mut self, grants: Vec<RestoredGrant>) -> Result<(), RestoreError> {
-        // The grants of one request have consecutive tokens, so a grant can often share the `CowDetails` of the previous
-        // one.
-        let mut extras = CowDetails::default();
+        // The grants of one request have consecutive tokens, so a grant can often share the `CowDetails` of the
+        // previous one.
+        let mut details = CowDetails::default();
         for (token, grant) in grants {
             let lease = self.leases.find(&grant.lease);
             let lease = lease.ok_or_else(|| inconsistency_error(format!("grant {token} refers to a missing lease")))?;
@@ -99,9 +99,9 @@ impl Tables {
                 if merged != *shared {
                     *shared = merged;
                 }
-                extras = shared.clone();
-            } else if grant.details != extras {
-                extras = grant.details;
+                details = shared.clone();
+            } else if grant.details != details {
+                details = grant.details;
             }
             match &mut self.requests.row_mut(request).value.state {
                 RequestState::Granted { first_token, lock_count, live_grant_count, .. }
@@ -116,7 +116,7 @@ impl Tables {
                 mode: grant.mode,
                 granted_at: grant.granted_at,
                 owner: self.owner_interner.intern(&grant.owner),
-                details: extras.clone(),
+                details: details.clone(),
                 dirty_state: DirtyState::default(),
             };
             self.index_grant(token, &grant.lock, restored);
@@ -196,9 +196,10 @@ impl Tables {
             ensure_consistent(ended, || format!("lease {lease} is marked released, but has not ended"))?;
         }
         let released = self.released_tokens.0.iter();
-        for (place, token) in released.flat_map(|(key, row)| row.iter_ones(key.row).map(|n| (*key, FencingToken(n)))) {
+        for (row_key, token) in released.flat_map(|(key, row)| row.iter_ones(key.row).map(|n| (*key, FencingToken(n))))
+        {
             let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);
-            let is_valid = ended && place.period <= self.retention_period_index();
+            let is_valid = ended && row_key.bucket <= self.current_time_bucket();
             ensure_consistent(is_valid, || format!("token {token} is marked released, but has not ended"))?;
         }
         let Some(last) = self.lease_ends.newest_sequence() else { return Ok(()) };

@@ -16,7 +16,7 @@ pub(crate) struct RequestTable {
     by_client: Table<u64, SmallMap<u64, SlotId>>,
     /// Cached slot in `by_client` of the client whose command is being applied. Each command looks up that client's
     /// requests several times.
-    current_client: SlotId,
+    current_client_slot: SlotId,
 }
 
 impl RequestTable {
@@ -38,11 +38,11 @@ impl RequestTable {
 
     /// Caches the slot of `client` to speed up subsequent lookups.
     pub(super) fn set_current_client(&mut self, client: u64) {
-        self.current_client = self.find_client(client).unwrap_or_default();
+        self.current_client_slot = self.find_client(client).unwrap_or_default();
     }
 
     fn find_client(&self, client: u64) -> Option<SlotId> {
-        self.by_client.find_with_hint(self.current_client, &client)
+        self.by_client.find_with_hint(self.current_client_slot, &client)
     }
 
     pub(crate) fn find(&self, id: &RequestId) -> Option<SlotId> {
@@ -61,9 +61,9 @@ impl RequestTable {
     pub(super) fn insert_new(&mut self, id: RequestId, request: Request) -> SlotId {
         let slot = self.rows.insert(Row { key: id, value: request });
         self.len += 1;
-        self.current_client =
+        self.current_client_slot =
             self.find_client(id.client).unwrap_or_else(|| self.by_client.insert_new(id.client, SmallMap::default()));
-        self.by_client.row_mut(self.current_client).value.insert_new(id.counter, slot);
+        self.by_client.row_mut(self.current_client_slot).value.insert_new(id.counter, slot);
         slot
     }
 

@@ -103,8 +103,8 @@ fn decode_owner(key: &[u8], value: &[u8]) -> Result<OwnerRow, RestoreError> {
 ///
 /// The state hash is a sum of row hashes, and changing a row subtracts the hash of its canonical encoding. The hash of
 /// the original bytes would therefore never be removed from the sum.
-fn check_canonical(key: &[u8], value: &[u8], written: Option<Vec<u8>>) -> Result<(), RestoreError> {
-    if written.as_deref() == Some(value) {
+fn check_canonical(key: &[u8], value: &[u8], canonical: Option<Vec<u8>>) -> Result<(), RestoreError> {
+    if canonical.as_deref() == Some(value) {
         return Ok(());
     }
     Err(inconsistency_error(format!("row {key:02x?} is not canonically encoded")))

@@ -54,7 +54,7 @@ pub(crate) struct Tables {
     pub(super) shared_details: BTreeMap<RequestId, CowDetails>,
     pub(super) instances: Table<u64, ClientInstance>,
     /// Cached slot of the client instance whose command is being applied. See `RequestTable::set_current_client`.
-    pub(super) current_instance: SlotId,
+    pub(super) current_instance_slot: SlotId,
     pub(super) losses: LossRecords,
     pub(super) lease_ends: LeaseEndTable,
     pub(super) released_leases: Bitmap<u64>,
@@ -68,7 +68,7 @@ pub(crate) struct Tables {
     // The remaining fields are derived from the rows above.
     pub(super) namespaces: NamespaceTable,
     /// Slot of the most recently used namespace, which the next command usually uses too.
-    last_namespace: SlotId,
+    last_namespace_slot: SlotId,
     pub(super) locks: LockTable,
     pub(super) deadlines: DeadlineIndex,
     pub(super) delays_by_number: BTreeMap<u64, LockKey>,
@@ -147,7 +147,7 @@ impl Tables {
     }
 
     pub(super) fn find_namespace(&self, name: &str) -> Option<SlotId> {
-        self.namespaces.find_with_hint(self.last_namespace, name)
+        self.namespaces.find_with_hint(self.last_namespace_slot, name)
     }
 
     /// Returns the shared allocation of a namespace name, which all rows in the namespace use.
@@ -157,9 +157,9 @@ impl Tables {
 
     /// Returns the slot of a namespace, inserting it if necessary. The caller must then add a lease to it.
     pub(crate) fn find_or_insert_namespace(&mut self, name: &Arc<str>) -> SlotId {
-        self.last_namespace =
+        self.last_namespace_slot =
             self.find_namespace(name).unwrap_or_else(|| self.namespaces.insert_new(name.clone(), Namespace::default()));
-        self.last_namespace
+        self.last_namespace_slot
     }
 
     pub(crate) fn namespace_of(&self, lease: &Lease) -> &Arc<str> {

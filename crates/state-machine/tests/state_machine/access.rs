@@ -13,7 +13,7 @@ use leasehold_state_machine::{
 use crate::log::*;
 use crate::session_helpers::{EXCLUSIVE, SHARED, with_mode};
 
-const SECRET_PRINCIPAL: Option<Principal> = Some(Principal::ClusterSecret);
+const CLUSTER_SECRET: Option<Principal> = Some(Principal::ClusterSecret);
 
 fn token_hash(token_text: &str) -> TokenHash {
     TokenHash::from_token(token_text.as_bytes())
@@ -37,12 +37,12 @@ fn expect_denied(log: &mut TestLog, at: u64, sender: &Option<Principal>, operati
 
 fn change_access(log: &mut TestLog, change: ChangeAccess) {
     let now = log.now();
-    assert_eq!(apply_as(log, now, &SECRET_PRINCIPAL, Operation::ChangeAccess(change)), Outcome::AccessChanged);
+    assert_eq!(apply_as(log, now, &CLUSTER_SECRET, Operation::ChangeAccess(change)), Outcome::AccessChanged);
 }
 
 fn expect_invalid_change(log: &mut TestLog, change: ChangeAccess) -> String {
     let now = log.now();
-    match apply_as(log, now, &SECRET_PRINCIPAL, Operation::ChangeAccess(change)) {
+    match apply_as(log, now, &CLUSTER_SECRET, Operation::ChangeAccess(change)) {
         Outcome::Rejected(Rejection::Invalid { field, problem }) => format!("{field} {problem}"),
         other => panic!("not invalid: {other:?}"),
     }
@@ -162,7 +162,7 @@ fn session_and_grants_are_protected_from_other_principals() {
         assert_eq!(expect_denied(&mut log, 0, &token_principal("ben"), operation), DenialReason::NotOwner);
     }
     assert_eq!(renew_as(&mut log, &token_principal("ben"), session), RenewOutcome::Denied);
-    for sender in [token_principal("ann"), token_principal("ada"), SECRET_PRINCIPAL, None] {
+    for sender in [token_principal("ann"), token_principal("ada"), CLUSTER_SECRET, None] {
         assert_eq!(renew_as(&mut log, &sender, session), alive_outcome(60_000), "{sender:?}");
     }
     assert_eq!(
@@ -180,7 +180,7 @@ fn session_and_grants_are_protected_from_other_principals() {
     assert_eq!(renew_as(&mut log, &None, session), RenewOutcome::Denied);
     let may_see_lease = |sender: Option<Principal>| log.machine.may_read_lease(sender.as_ref(), session);
     assert_eq!(
-        [may_see_lease(token_principal("ann")), may_see_lease(token_principal("ada")), may_see_lease(SECRET_PRINCIPAL)],
+        [may_see_lease(token_principal("ann")), may_see_lease(token_principal("ada")), may_see_lease(CLUSTER_SECRET)],
         [true; 3]
     );
     assert_eq!(
@@ -348,7 +348,7 @@ fn invalid_or_excess_access_entry_is_rejected_with_reason() {
         change_access(&mut log, repeated);
     }
     assert!(expect_invalid_change(&mut log, access_grant("ann", Role::Admin, "*")).contains("revoke it first"));
-    let full = apply_as(&mut log, 0, &SECRET_PRINCIPAL, Operation::ChangeAccess(access_grant("ben", Role::Use, "*")));
+    let full = apply_as(&mut log, 0, &CLUSTER_SECRET, Operation::ChangeAccess(access_grant("ben", Role::Use, "*")));
     let limit = Rejection::LimitReached { limit: "access_entries_max".into(), max: 1 };
     assert_eq!(full, Outcome::Rejected(limit));
 }
@@ -365,7 +365,7 @@ fn full_access_table_fits_in_one_log_entry() {
     };
     let mut registered = 0;
     let full = loop {
-        match apply_as(&mut log, 0, &SECRET_PRINCIPAL, Operation::ChangeAccess(long(registered))) {
+        match apply_as(&mut log, 0, &CLUSTER_SECRET, Operation::ChangeAccess(long(registered))) {
             Outcome::AccessChanged => registered += 1,
             other => break other,
         }
@@ -450,8 +450,8 @@ fn measure_expiry_of_million_leases_with_and_without_access_control() {
 fn unused_access_control_adds_no_rows_and_denies_nothing() {
     let mut log = TestLog::bootstrapped();
     // No access rows are written even if all clients use the cluster secret.
-    expect_granted_as(&mut log, &SECRET_PRINCIPAL, try_lock(req_id(1, 1), "a", 60_000));
-    apply_as(&mut log, 0, &SECRET_PRINCIPAL, lock_with_wait(req_id(1, 2), "a", 60_000, 30_000));
+    expect_granted_as(&mut log, &CLUSTER_SECRET, try_lock(req_id(1, 1), "a", 60_000));
+    apply_as(&mut log, 0, &CLUSTER_SECRET, lock_with_wait(req_id(1, 2), "a", 60_000, 30_000));
     assert!(log.machine.to_rows().iter().all(|(key, _)| key[0] < 14));
     // Below this format level the principal is ignored, as in older builds.
     let mut log = TestLog::bootstrapped_at_level(LEVEL_ACCESS - 1);

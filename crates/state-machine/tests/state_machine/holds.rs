@@ -9,20 +9,20 @@ const HOLD_ID: RequestId = RequestId { client: 2, counter: 1 };
 const HOLD_WAIT_MS_MAX: u64 = 30_000;
 const DAY_MS: u64 = 86_400_000;
 
-fn hold_request(request: RequestId, names: &[&str], send: Attempt, ttl_ms: u64, wait: Wait) -> Operation {
+fn hold_request(request: RequestId, names: &[&str], send_number: Attempt, ttl_ms: u64, wait: Wait) -> Operation {
     let acquire = new_acquire(request, names, ttl_ms, wait);
     Operation::Hold(Hold {
-        acquire: Acquire { attempt: send, lease: LeaseRequest::Hold { ttl_ms }, ..acquire },
+        acquire: Acquire { attempt: send_number, lease: LeaseRequest::Hold { ttl_ms }, ..acquire },
         token: None,
     })
 }
 
-fn waiting_hold(send: Attempt, ttl_ms: u64) -> Operation {
-    hold_request(HOLD_ID, &["a"], send, ttl_ms, Wait::For { wait_ms: ttl_ms.min(HOLD_WAIT_MS_MAX) })
+fn waiting_hold(send_number: Attempt, ttl_ms: u64) -> Operation {
+    hold_request(HOLD_ID, &["a"], send_number, ttl_ms, Wait::For { wait_ms: ttl_ms.min(HOLD_WAIT_MS_MAX) })
 }
 
-fn try_hold(send: Attempt) -> Operation {
-    hold_request(HOLD_ID, &["a"], send, 1_000, Wait::Try)
+fn try_hold(send_number: Attempt) -> Operation {
+    hold_request(HOLD_ID, &["a"], send_number, 1_000, Wait::Try)
 }
 
 fn end_hold(log: &mut TestLog, at: u64) -> ReleaseOutcome {

@@ -8,7 +8,7 @@ use leasehold_state_machine::{Command, LogTime, codec};
 use super::log::{LEADER, command, encode_operation, lock_or_unlock};
 use super::measure;
 
-const ENTRIES: u64 = 16;
+const ENTRY_COUNT: u64 = 16;
 const COMMANDS_PER_ENTRY: u64 = 256;
 const LOG_TIME: LogTime = LogTime(123_456);
 
@@ -24,27 +24,27 @@ fn encoded_commands() -> Vec<Bytes> {
 /// Encodes commands, as the node that receives a request does.
 pub(super) fn encode_command() -> u64 {
     let commands = sample_commands();
-    for _ in 0..ENTRIES {
+    for _ in 0..ENTRY_COUNT {
         measure(|| commands.iter().for_each(|command| drop(black_box(codec::encode_command(black_box(command))))));
     }
-    ENTRIES * COMMANDS_PER_ENTRY
+    ENTRY_COUNT * COMMANDS_PER_ENTRY
 }
 
 /// Encodes a batch, as the leader does.
 pub(super) fn encode_batch() -> u64 {
     let commands = encoded_commands();
-    for _ in 0..ENTRIES {
+    for _ in 0..ENTRY_COUNT {
         measure(|| drop(black_box(codec::encode_batch(LOG_TIME, LEADER, black_box(&commands)))));
     }
-    ENTRIES * COMMANDS_PER_ENTRY
+    ENTRY_COUNT * COMMANDS_PER_ENTRY
 }
 
 /// Decodes a batch, as every node does before applying an entry.
 pub(super) fn decode_batch() -> u64 {
     let bytes = codec::encode_batch(LOG_TIME, LEADER, &encoded_commands());
-    for _ in 0..ENTRIES {
+    for _ in 0..ENTRY_COUNT {
         let batch = measure(|| black_box(codec::decode_batch(black_box(&bytes))));
         assert_eq!(batch.map(|batch| batch.commands.len() as u64), Ok(COMMANDS_PER_ENTRY));
     }
-    ENTRIES * COMMANDS_PER_ENTRY
+    ENTRY_COUNT * COMMANDS_PER_ENTRY
 }

@@ -6,14 +6,15 @@ use leasehold_state_machine::Outcome;
 
 use super::log::{LogDriver, granted_tokens, try_lock_op, unlock_op};
 use super::measure;
-use super::proposer::{COMMANDS, sample_commands};
+use super::proposer::{COMMAND_COUNT, sample_commands};
 
 const MESSAGE_COUNT: u64 = 32;
 
 /// Returns the outcomes of the commands: half grants, half releases.
 fn sample_outcomes() -> Vec<Outcome> {
     let mut log = LogDriver::new();
-    let locked = log.apply((0..COMMANDS / 2).map(|client_id| try_lock_op(client_id, 1, 30_000)).collect()).outcomes;
+    let locked =
+        log.apply((0..COMMAND_COUNT / 2).map(|client_id| try_lock_op(client_id, 1, 30_000)).collect()).outcomes;
     let unlocks = (0..).zip(granted_tokens(&locked)).map(|(client_id, token)| unlock_op(client_id, token)).collect();
     let unlocked = log.apply(unlocks).outcomes;
     locked.into_iter().zip(unlocked).flat_map(|(locked, unlocked)| [locked, unlocked]).collect()
@@ -32,7 +33,7 @@ fn round_trip(counted_step: usize) -> u64 {
         measure_if(counted_step == 3, || follower.handle_response(response));
         assert_eq!(follower.take_outcomes(), outcomes);
     }
-    MESSAGE_COUNT * COMMANDS
+    MESSAGE_COUNT * COMMAND_COUNT
 }
 
 fn measure_if<T>(is_counted: bool, work: impl FnOnce() -> T) -> T {

@@ -21,7 +21,7 @@ const ENDED_GRANTS_MAX: usize = 1_000;
 
 const LOCKS_PER_ACQUIRE_MAX: u64 = 64;
 const WAIT: Wait = Wait::For { wait_ms: 30_000 };
-const OWN_LEASE: LeaseRequest = LeaseRequest::Dedicated { ttl_ms: 300_000 };
+const DEDICATED_LEASE: LeaseRequest = LeaseRequest::Dedicated { ttl_ms: 300_000 };
 
 /// Returns as many operations as fit into one entry.
 fn fill_entry(operations: impl Iterator<Item = Operation>) -> Vec<Operation> {
@@ -57,8 +57,8 @@ fn acquire(client_id: u64, locks: Vec<LockRequest>, lease: LeaseRequest, wait: W
 }
 
 /// Builds an acquire with a dedicated lease.
-fn acquire_with_own_lease(client_id: u64, locks: Vec<LockRequest>, wait: Wait) -> Operation {
-    Operation::Acquire(acquire(client_id, locks, OWN_LEASE, wait))
+fn dedicated_acquire(client_id: u64, locks: Vec<LockRequest>, wait: Wait) -> Operation {
+    Operation::Acquire(acquire(client_id, locks, DEDICATED_LEASE, wait))
 }
 
 /// Returns requests for `count` locks numbered from `first`, with the shortest possible names.
@@ -76,7 +76,7 @@ fn granted_tokens(outcomes: &[Outcome]) -> Vec<FencingToken> {
 
 fn largest_acquire(client_id: u64) -> Acquire {
     let locks = lock_requests(client_id * LOCKS_PER_ACQUIRE_MAX, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive);
-    acquire(client_id, locks, OWN_LEASE, Wait::Try)
+    acquire(client_id, locks, DEDICATED_LEASE, Wait::Try)
 }
 
 /// Each command acquires 64 locks.
@@ -110,7 +110,7 @@ pub(super) fn release_many() -> u64 {
 /// Each command renews 1,000 leases.
 pub(super) fn renew_many() -> u64 {
     let mut log = LogDriver::new();
-    let make = |client_id| acquire_with_own_lease(client_id, lock_requests(client_id, 1, Mode::Exclusive), Wait::Try);
+    let make = |client_id| dedicated_acquire(client_id, lock_requests(client_id, 1, Mode::Exclusive), Wait::Try);
     let mut leases = Vec::new();
     while leases.len() < 30_000 {
         let first = 1 + leases.len() as u64;
@@ -147,9 +147,9 @@ pub(super) fn close_session() -> u64 {
 /// Applies an entry in which each command queues for 64 held locks. Returns the number of waiters.
 fn enqueue_waiters(log: &mut LogDriver, apply_entry: impl Fn(&mut LogDriver, Vec<Operation>)) -> u64 {
     let locks = || lock_requests(0, LOCKS_PER_ACQUIRE_MAX, Mode::Exclusive);
-    let held = acquire_with_own_lease(1, locks(), Wait::Try);
+    let held = dedicated_acquire(1, locks(), Wait::Try);
     log.apply(vec![held]);
-    let make = |client_id| acquire_with_own_lease(client_id, locks(), WAIT);
+    let make = |client_id| dedicated_acquire(client_id, locks(), WAIT);
     let operations = fill_entry((2..).map(make));
     let waiters = operations.len() as u64;
     assert!(waiters > 200);
@@ -180,9 +180,9 @@ pub(super) fn grant_shared_waiters() -> u64 {
     const WAITERS: u64 = 20_000;
     let mut log = LogDriver::new();
     let lock = |mode| lock_requests(0, 1, mode);
-    let held = log.apply(vec![acquire_with_own_lease(1, lock(Mode::Exclusive), Wait::Try)]).outcomes;
+    let held = log.apply(vec![dedicated_acquire(1, lock(Mode::Exclusive), Wait::Try)]).outcomes;
     for first in (0..WAITERS).step_by(1_000) {
-        let make = |client_id| acquire_with_own_lease(client_id, lock(Mode::Shared), WAIT);
+        let make = |client_id| dedicated_acquire(client_id, lock(Mode::Shared), WAIT);
         log.apply((2 + first..1_002 + first).map(make).collect());
     }
     let locks = vec![HeldLock { name: "0".to_owned(), token: granted_tokens(&held)[0] }];
@@ -196,13 +196,13 @@ pub(super) fn grant_shared_waiters() -> u64 {
 pub(super) fn deny_try_locks() -> u64 {
     let mut log = LogDriver::new();
     let shared_acquire = |client_id| {
-        let mut acquire = acquire(client_id, lock_requests(0, 1, Mode::Shared), OWN_LEASE, Wait::Try);
+        let mut acquire = acquire(client_id, lock_requests(0, 1, Mode::Shared), DEDICATED_LEASE, Wait::Try);
         acquire.owner = "o".repeat(256);
         acquire.metadata = "m".repeat(1_024);
         Operation::Acquire(acquire)
     };
     log.apply((1..=16).map(shared_acquire).collect());
-    let make = |client_id| acquire_with_own_lease(client_id, lock_requests(0, 1, Mode::Exclusive), Wait::Try);
+    let make = |client_id| dedicated_acquire(client_id, lock_requests(0, 1, Mode::Exclusive), Wait::Try);
     let outcomes = measure_apply(&mut log, fill_entry((100..).map(make))).outcomes;
     assert!(outcomes.len() > 1_000 && outcomes.iter().all(|outcome| matches!(outcome, Outcome::Held(_))));
     1
@@ -235,8 +235,7 @@ pub(super) fn scan_shared_holders() -> u64 {
     const SHARED_HOLDERS: u64 = 1_100;
     const EXPIRED_LEASES: u64 = 60_000;
     let mut log = LogDriver::new();
-    let shared_acquire =
-        |client_id| acquire_with_own_lease(client_id, lock_requests(0, LOCKS, Mode::Shared), Wait::Try);
+    let shared_acquire = |client_id| dedicated_acquire(client_id, lock_requests(0, LOCKS, Mode::Shared), Wait::Try);
     log.apply((1..=SHARED_HOLDERS).map(shared_acquire).collect());
     for first in (0..EXPIRED_LEASES).step_by(3_000) {
         let short_lived_acquire = |client_id| {
@@ -247,7 +246,7 @@ pub(super) fn scan_shared_holders() -> u64 {
     }
     let (entry, batch) = log.next_entry(1_100, Vec::new());
     log.machine.apply(entry, &batch);
-    let make = |client_id| acquire_with_own_lease(client_id, lock_requests(0, LOCKS, Mode::Exclusive), Wait::Try);
+    let make = |client_id| dedicated_acquire(client_id, lock_requests(0, LOCKS, Mode::Exclusive), Wait::Try);
     let operations = fill_entry((1_000_000..).map(make));
     assert!(operations.len() > 500);
     measure_apply(&mut log, operations);

@@ -40,7 +40,7 @@ pub fn authenticated_steps(step: impl Strategy<Value = Step>) -> impl Strategy<V
 
 fn access_change() -> impl Strategy<Value = ChangeAccess> {
     let name = || prop_oneof![40 => (0..PRINCIPAL_NAMES.len()).prop_map(|at| PRINCIPAL_NAMES[at].to_owned()), 1 => Just(String::new())];
-    let number = || (0..TOKEN_COUNT).prop_map(token_hash);
+    let token_strategy = || (0..TOKEN_COUNT).prop_map(token_hash);
     let patterns = || {
         let owned = |patterns: &[&str]| patterns.iter().map(|one| (*one).to_owned()).collect::<Vec<_>>();
         prop_oneof![
@@ -50,11 +50,11 @@ fn access_change() -> impl Strategy<Value = ChangeAccess> {
     };
     let role = prop_oneof![1 => Just(Role::Read), 6 => Just(Role::Use), 2 => Just(Role::Admin)];
     prop_oneof![
-        10 => (name(), number(), role, patterns())
+        10 => (name(), token_strategy(), role, patterns())
             .prop_map(|(name, token, role, namespaces)| ChangeAccess::Grant { name, token, role, namespaces }),
-        3 => (name(), number(), patterns())
+        3 => (name(), token_strategy(), patterns())
             .prop_map(|(name, token, namespaces)| ChangeAccess::RegisterPassword { name, token, namespaces }),
-        2 => (name(), number()).prop_map(|(name, token)| ChangeAccess::Rotate { name, token }),
+        2 => (name(), token_strategy()).prop_map(|(name, token)| ChangeAccess::Rotate { name, token }),
         1 => name().prop_map(|name| ChangeAccess::FinishRotation { name }),
         4 => name().prop_map(|name| ChangeAccess::Revoke { name }),
         2 => any::<bool>().prop_map(|enabled| ChangeAccess::RequireToken { enabled }),

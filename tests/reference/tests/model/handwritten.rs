@@ -32,12 +32,12 @@ fn session_id(number: u128) -> LeaseId {
 impl Harness {
     fn bootstrapped() -> Self {
         let (machine, model) = (StateMachine::new(), Model::new(Bounds::default()));
-        let mut pair = Self { machine, model, index: 0, request_counter: 0, events: Vec::new() };
+        let mut harness = Self { machine, model, index: 0, request_counter: 0, events: Vec::new() };
         assert_eq!(
-            pair.apply(0, Operation::Bootstrap(bootstrap_command(LEVEL_MAX, Limits::default()))),
+            harness.apply(0, Operation::Bootstrap(bootstrap_command(LEVEL_MAX, Limits::default()))),
             Outcome::Bootstrapped
         );
-        pair
+        harness
     }
 
     fn apply(&mut self, at: u64, operation: Operation) -> Outcome {
@@ -137,51 +137,51 @@ fn expect_token(outcome: &Outcome) -> FencingToken {
 /// Readers share the lock, and readers queued behind a writer do not starve it.
 #[test]
 fn adjacent_readers_are_granted_together_without_overtaking_writer() {
-    let mut pair = Harness::bootstrapped();
-    let first = expect_token(&pair.acquire_dedicated(0, "a", EXCLUSIVE, Wait::Try));
+    let mut harness = Harness::bootstrapped();
+    let first = expect_token(&harness.acquire_dedicated(0, "a", EXCLUSIVE, Wait::Try));
     for mode in [SHARED, SHARED, EXCLUSIVE, SHARED] {
-        assert!(matches!(pair.acquire_dedicated(1, "a", mode, WAIT_10S), Outcome::Queued(_)));
+        assert!(matches!(harness.acquire_dedicated(1, "a", mode, WAIT_10S), Outcome::Queued(_)));
     }
-    pair.release(2, "a", first);
-    assert_eq!(pair.granted_request_counters(), [2, 3], "only the two readers ahead of the writer are granted");
+    harness.release(2, "a", first);
+    assert_eq!(harness.granted_request_counters(), [2, 3], "only the two readers ahead of the writer are granted");
 }
 
 /// A request for more permits than are available waits and is not overtaken.
 #[test]
 fn permits_are_summed_and_granted_in_queue_order() {
     let permits = |permits| Mode::Permits { permits, limit: 3 };
-    let mut pair = Harness::bootstrapped();
-    let two = expect_token(&pair.acquire_dedicated(0, "a", permits(2), Wait::Try));
-    assert!(matches!(pair.acquire_dedicated(0, "a", permits(2), WAIT_10S), Outcome::Queued(_)));
+    let mut harness = Harness::bootstrapped();
+    let two = expect_token(&harness.acquire_dedicated(0, "a", permits(2), Wait::Try));
+    assert!(matches!(harness.acquire_dedicated(0, "a", permits(2), WAIT_10S), Outcome::Queued(_)));
     assert!(
-        matches!(pair.acquire_dedicated(0, "a", permits(1), Wait::Try), Outcome::Held(_)),
+        matches!(harness.acquire_dedicated(0, "a", permits(1), Wait::Try), Outcome::Held(_)),
         "must not jump the queue"
     );
-    let other = pair.acquire_dedicated(0, "a", Mode::Permits { permits: 1, limit: 4 }, Wait::Try);
+    let other = harness.acquire_dedicated(0, "a", Mode::Permits { permits: 1, limit: 4 }, Wait::Try);
     assert_eq!(other, Outcome::Rejected(Rejection::PermitLimitConflict { name: "a".into(), limit: 3, requested: 4 }));
-    pair.release(1, "a", two);
-    assert_eq!(pair.granted_request_counters(), [2]);
+    harness.release(1, "a", two);
+    assert_eq!(harness.granted_request_counters(), [2]);
 }
 
 /// An upgrade goes ahead of the queue, a second upgrade is rejected immediately, and a cancel does not undo a granted
 /// conversion.
 #[test]
 fn upgrade_jumps_queue_and_second_upgrade_returns_deadlock() {
-    let mut pair = Harness::bootstrapped();
+    let mut harness = Harness::bootstrapped();
     let (one, two) = (
-        expect_token(&pair.acquire_dedicated(0, "a", SHARED, Wait::Try)),
-        expect_token(&pair.acquire_dedicated(0, "a", SHARED, Wait::Try)),
+        expect_token(&harness.acquire_dedicated(0, "a", SHARED, Wait::Try)),
+        expect_token(&harness.acquire_dedicated(0, "a", SHARED, Wait::Try)),
     );
-    pair.acquire_dedicated(0, "a", EXCLUSIVE, WAIT_10S);
-    assert!(matches!(pair.convert(1, one, "a", EXCLUSIVE, WAIT_10S), Outcome::Queued(queued) if queued.ahead == 0));
+    harness.acquire_dedicated(0, "a", EXCLUSIVE, WAIT_10S);
+    assert!(matches!(harness.convert(1, one, "a", EXCLUSIVE, WAIT_10S), Outcome::Queued(queued) if queued.ahead == 0));
     assert!(
-        matches!(pair.convert(1, two, "a", EXCLUSIVE, WAIT_10S), Outcome::Deadlock(deadlock) if deadlock.cycle.len() == 2)
+        matches!(harness.convert(1, two, "a", EXCLUSIVE, WAIT_10S), Outcome::Deadlock(deadlock) if deadlock.cycle.len() == 2)
     );
-    pair.release(2, "a", two);
-    assert_eq!(pair.granted_request_counters(), [4]);
+    harness.release(2, "a", two);
+    assert_eq!(harness.granted_request_counters(), [4]);
     let cancel = CancelAcquire { request: RequestId { client: 1, counter: 4 }, attempt: 1, unless_renewed: false };
     let Outcome::Cancelled(CancelOutcome::Kept { mode: EXCLUSIVE, .. }) =
-        pair.apply(3, Operation::CancelAcquire(cancel))
+        harness.apply(3, Operation::CancelAcquire(cancel))
     else {
         panic!("a granted conversion is kept")
     };
@@ -192,42 +192,46 @@ fn upgrade_jumps_queue_and_second_upgrade_returns_deadlock() {
 fn abandon_takes_effect_only_if_request_was_sent_once() {
     let lease = LeaseRequest::Dedicated { ttl_ms: 60_000 };
     for (name, wait) in [("a", Wait::Try), ("b", WAIT_10S)] {
-        let mut pair = Harness::bootstrapped();
-        let before = (wait == WAIT_10S).then(|| expect_token(&pair.acquire_dedicated(0, name, EXCLUSIVE, Wait::Try)));
-        let first = pair.next_acquire(&[(name, EXCLUSIVE)], lease, None, wait);
+        let mut harness = Harness::bootstrapped();
+        let before =
+            (wait == WAIT_10S).then(|| expect_token(&harness.acquire_dedicated(0, name, EXCLUSIVE, Wait::Try)));
+        let first = harness.next_acquire(&[(name, EXCLUSIVE)], lease, None, wait);
         let abandon = |attempt| Operation::AbandonAcquire(AbandonAcquire { request: first.request, attempt });
         let next = Acquire { attempt: 2, ..first.clone() };
-        pair.apply(1, Operation::Acquire(first.clone()));
-        pair.apply(1, Operation::Acquire(first.clone()));
-        assert_eq!(pair.apply(2, abandon(1)), Outcome::Cancelled(CancelOutcome::Superseded), "sent twice");
+        harness.apply(1, Operation::Acquire(first.clone()));
+        harness.apply(1, Operation::Acquire(first.clone()));
+        assert_eq!(harness.apply(2, abandon(1)), Outcome::Cancelled(CancelOutcome::Superseded), "sent twice");
         if let Some(before) = before {
-            pair.release(3, name, before);
+            harness.release(3, name, before);
             assert_eq!(
-                pair.apply(3, abandon(1)),
+                harness.apply(3, abandon(1)),
                 Outcome::Cancelled(CancelOutcome::Superseded),
                 "granted in the meantime"
             );
         }
-        expect_token(&pair.apply(4, Operation::Acquire(next)));
+        expect_token(&harness.apply(4, Operation::Acquire(next)));
         for attempt in [1, 2] {
-            assert_eq!(pair.apply(5, abandon(attempt)), Outcome::Cancelled(CancelOutcome::Superseded), "sent again");
+            assert_eq!(harness.apply(5, abandon(attempt)), Outcome::Cancelled(CancelOutcome::Superseded), "sent again");
         }
 
-        let alone = pair.next_acquire(&[("c", EXCLUSIVE)], lease, None, wait);
-        expect_token(&pair.apply(6, Operation::Acquire(alone.clone())));
+        let alone = harness.next_acquire(&[("c", EXCLUSIVE)], lease, None, wait);
+        expect_token(&harness.apply(6, Operation::Acquire(alone.clone())));
         let abandon = AbandonAcquire { request: alone.request, attempt: 1 };
-        assert_eq!(pair.apply(7, Operation::AbandonAcquire(abandon)), Outcome::Cancelled(CancelOutcome::GrantReleased));
+        assert_eq!(
+            harness.apply(7, Operation::AbandonAcquire(abandon)),
+            Outcome::Cancelled(CancelOutcome::GrantReleased)
+        );
     }
 }
 
 /// The session end event reports the session's owner, not the owner of a grant.
 #[test]
 fn session_ended_event_reports_session_owner() {
-    let mut pair = Harness::bootstrapped();
-    pair.open_session(0, 1, 100);
-    expect_token(&pair.acquire_in_session(0, 1, None, "a", EXCLUSIVE, Wait::Try));
-    pair.apply(101, Operation::Tick);
-    let last = pair.events.last().map(|event| event.kind.clone());
+    let mut harness = Harness::bootstrapped();
+    harness.open_session(0, 1, 100);
+    expect_token(&harness.acquire_in_session(0, 1, None, "a", EXCLUSIVE, Wait::Try));
+    harness.apply(101, Operation::Tick);
+    let last = harness.events.last().map(|event| event.kind.clone());
     let (lease, owner, reason) = (session_id(1), "opener 1".to_owned(), LossReason::Expired);
     assert_eq!(last, Some(EventKind::SessionEnded { lease, owner: owner.as_str().into(), reason }));
 }
@@ -235,50 +239,50 @@ fn session_ended_event_reports_session_owner() {
 /// Other clients can see the ID of a dedicated lease, but must not be able to acquire locks under it.
 #[test]
 fn dedicated_lease_cannot_be_used_as_session() {
-    let mut pair = Harness::bootstrapped();
-    let Outcome::Granted(granted) = pair.acquire_dedicated(0, "a", EXCLUSIVE, Wait::Try) else { panic!("granted") };
+    let mut harness = Harness::bootstrapped();
+    let Outcome::Granted(granted) = harness.acquire_dedicated(0, "a", EXCLUSIVE, Wait::Try) else { panic!("granted") };
     let acquire =
-        pair.next_acquire(&[("b", EXCLUSIVE)], LeaseRequest::Session { session: granted.lease }, None, Wait::Try);
-    let rejection = pair.apply(0, Operation::Acquire(acquire));
+        harness.next_acquire(&[("b", EXCLUSIVE)], LeaseRequest::Session { session: granted.lease }, None, Wait::Try);
+    let rejection = harness.apply(0, Operation::Acquire(acquire));
     assert_eq!(rejection, Outcome::Rejected(Rejection::NoSession { session: granted.lease, reason: None }));
 }
 
 #[test]
 fn all_or_nothing_renewal_applies_fully_with_duplicate_lease() {
-    let mut pair = Harness::bootstrapped();
-    pair.open_session(0, 1, 80_000);
+    let mut harness = Harness::bootstrapped();
+    harness.open_session(0, 1, 80_000);
     let limits = Limits { ttl_ms_max: 2_000, ..Limits::default() };
-    pair.apply(0, Operation::SetLimits(SetLimits { namespace: None, limits }));
+    harness.apply(0, Operation::SetLimits(SetLimits { namespace: None, limits }));
     let one = |ttl_ms| RenewLease { lease: session_id(1), ttl_ms: Some(ttl_ms), exact_for_token: None };
     let renew = Renew { leases: vec![one(100), one(80_000)], all_or_nothing: true };
     let alive = RenewOutcome::Alive { left_ms: 80_000, forced: 0 };
-    assert_eq!(pair.apply(0, Operation::Renew(renew)), Outcome::Renewed(vec![alive, alive]));
+    assert_eq!(harness.apply(0, Operation::Renew(renew)), Outcome::Renewed(vec![alive, alive]));
 }
 
 #[test]
 fn lock_delay_blocks_through_its_last_millisecond() {
-    let mut pair = Harness::bootstrapped();
+    let mut harness = Harness::bootstrapped();
     let mut acquire =
-        pair.next_acquire(&[("a", EXCLUSIVE)], LeaseRequest::Dedicated { ttl_ms: 60_000 }, None, Wait::Try);
+        harness.next_acquire(&[("a", EXCLUSIVE)], LeaseRequest::Dedicated { ttl_ms: 60_000 }, None, Wait::Try);
     acquire.lock_delay_ms = 500;
-    let held = expect_token(&pair.apply(0, Operation::Acquire(acquire)));
+    let held = expect_token(&harness.apply(0, Operation::Acquire(acquire)));
     let force = ForceRelease { namespace: "app".into(), name: "a".into(), token: held, reason: "why".into() };
-    pair.apply(10, Operation::ForceRelease(force));
-    let Outcome::Held(held) = pair.acquire_dedicated(510, "a", EXCLUSIVE, Wait::Try) else {
+    harness.apply(10, Operation::ForceRelease(force));
+    let Outcome::Held(held) = harness.acquire_dedicated(510, "a", EXCLUSIVE, Wait::Try) else {
         panic!("the delay lasts until 510")
     };
     assert_eq!((held.holders.len(), held.delay_left_ms), (0, 1));
-    expect_token(&pair.acquire_dedicated(511, "a", EXCLUSIVE, Wait::Try));
+    expect_token(&harness.acquire_dedicated(511, "a", EXCLUSIVE, Wait::Try));
 }
 
 #[test]
 fn upgrade_that_overtakes_waiter_can_cause_deadlock() {
-    let mut pair = Harness::bootstrapped();
-    (1..=2).for_each(|number| pair.open_session(0, number, 60_000));
-    let first = expect_token(&pair.acquire_in_session(0, 1, Some("x"), "a", SHARED, Wait::Try));
-    expect_token(&pair.acquire_in_session(0, 2, Some("y"), "a", SHARED, Wait::Try));
-    pair.acquire_dedicated(0, "a", EXCLUSIVE, WAIT_10S);
-    assert!(matches!(pair.acquire_in_session(0, 2, Some("y"), "a", SHARED, WAIT_10S), Outcome::Queued(_)));
+    let mut harness = Harness::bootstrapped();
+    (1..=2).for_each(|number| harness.open_session(0, number, 60_000));
+    let first = expect_token(&harness.acquire_in_session(0, 1, Some("x"), "a", SHARED, Wait::Try));
+    expect_token(&harness.acquire_in_session(0, 2, Some("y"), "a", SHARED, Wait::Try));
+    harness.acquire_dedicated(0, "a", EXCLUSIVE, WAIT_10S);
+    assert!(matches!(harness.acquire_in_session(0, 2, Some("y"), "a", SHARED, WAIT_10S), Outcome::Queued(_)));
     let step = |number, actor: &str| DeadlockStep {
         lease: session_id(number),
         actor: actor.into(),
@@ -286,27 +290,27 @@ fn upgrade_that_overtakes_waiter_can_cause_deadlock() {
         name: "a".into(),
     };
     let cycle = vec![step(1, "x"), step(2, "y")];
-    assert_eq!(pair.convert(1, first, "a", EXCLUSIVE, WAIT_10S), Outcome::Deadlock(Deadlock { cycle, more: 0 }));
+    assert_eq!(harness.convert(1, first, "a", EXCLUSIVE, WAIT_10S), Outcome::Deadlock(Deadlock { cycle, more: 0 }));
 }
 
 /// Four actors wait for each other in a cycle. Without actors, the deadlock is not detected.
 #[test]
 fn four_way_deadlock_is_reported_only_with_actors() {
     for with_actors in [true, false] {
-        let mut pair = Harness::bootstrapped();
+        let mut harness = Harness::bootstrapped();
         let names = ["a", "b", "c", "d"];
         let actor = Some("task").filter(|_| with_actors);
         for (number, name) in names.iter().enumerate() {
-            pair.open_session(0, number as u128, 60_000);
-            expect_token(&pair.acquire_in_session(0, number as u128, actor, name, EXCLUSIVE, Wait::Try));
+            harness.open_session(0, number as u128, 60_000);
+            expect_token(&harness.acquire_in_session(0, number as u128, actor, name, EXCLUSIVE, Wait::Try));
         }
         for number in 0..3 {
             assert!(matches!(
-                pair.acquire_in_session(1, number as u128, actor, names[number + 1], EXCLUSIVE, WAIT_10S),
+                harness.acquire_in_session(1, number as u128, actor, names[number + 1], EXCLUSIVE, WAIT_10S),
                 Outcome::Queued(_)
             ));
         }
-        match pair.acquire_in_session(2, 3, actor, "a", EXCLUSIVE, WAIT_10S) {
+        match harness.acquire_in_session(2, 3, actor, "a", EXCLUSIVE, WAIT_10S) {
             Outcome::Deadlock(deadlock) if with_actors => {
                 let reported: Vec<&str> = deadlock.cycle.iter().map(|step| step.name.as_str()).collect();
                 assert_eq!(reported, ["a", "b", "c", "d"]);
@@ -321,24 +325,24 @@ fn four_way_deadlock_is_reported_only_with_actors() {
 /// request then waits for it. The cycle is reported to the next upgrade in it that has to wait.
 #[test]
 fn upgrade_reports_existing_cycle_through_its_actor() {
-    let mut pair = Harness::bootstrapped();
-    pair.open_session(0, 1, 60_000);
+    let mut harness = Harness::bootstrapped();
+    harness.open_session(0, 1, 60_000);
     let (x, z) = (Some("x"), Some("z"));
-    let shared = expect_token(&pair.acquire_in_session(0, 1, x, "dd", SHARED, Wait::Try));
-    expect_token(&pair.acquire_in_session(0, 1, z, "c", EXCLUSIVE, Wait::Try));
-    let other = expect_token(&pair.acquire_in_session(0, 1, z, "a", SHARED, Wait::Try));
-    expect_token(&pair.acquire_dedicated(0, "a", SHARED, Wait::Try));
+    let shared = expect_token(&harness.acquire_in_session(0, 1, x, "dd", SHARED, Wait::Try));
+    expect_token(&harness.acquire_in_session(0, 1, z, "c", EXCLUSIVE, Wait::Try));
+    let other = expect_token(&harness.acquire_in_session(0, 1, z, "a", SHARED, Wait::Try));
+    expect_token(&harness.acquire_dedicated(0, "a", SHARED, Wait::Try));
     for queued in [
         // This waiter has no actor. z is blocked only by it, so z does not wait for x.
-        pair.acquire_dedicated(0, "dd", EXCLUSIVE, WAIT_10S),
-        pair.acquire_in_session(0, 1, z, "dd", SHARED, WAIT_10S),
-        pair.acquire_in_session(0, 1, x, "c", EXCLUSIVE, WAIT_10S),
+        harness.acquire_dedicated(0, "dd", EXCLUSIVE, WAIT_10S),
+        harness.acquire_in_session(0, 1, z, "dd", SHARED, WAIT_10S),
+        harness.acquire_in_session(0, 1, x, "c", EXCLUSIVE, WAIT_10S),
     ] {
         assert!(matches!(queued, Outcome::Queued(_)), "{queued:?}");
     }
     // x is the only holder, so its upgrade is granted immediately. Now z waits for x, and x waits for z.
-    expect_token(&pair.convert(1, shared, "dd", EXCLUSIVE, WAIT_10S));
-    let Outcome::Deadlock(deadlock) = pair.convert(2, other, "a", EXCLUSIVE, WAIT_10S) else {
+    expect_token(&harness.convert(1, shared, "dd", EXCLUSIVE, WAIT_10S));
+    let Outcome::Deadlock(deadlock) = harness.convert(2, other, "a", EXCLUSIVE, WAIT_10S) else {
         panic!("z should deadlock")
     };
     let steps: Vec<_> = deadlock.cycle.iter().map(|step| (step.actor.as_str(), step.name.as_str())).collect();

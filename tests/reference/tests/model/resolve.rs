@@ -158,7 +158,7 @@ impl StepResolver {
         self.calls.record_client_command();
         match step {
             Step::Acquire(acquire) => Operation::Acquire(self.new_acquire(acquire, model)),
-            Step::Convert { client, token, invalid_mode, wait_ms, low_water_mark_lag: distance, actor, mutation } => {
+            Step::Convert { client, token, mode_override, wait_ms, low_water_mark_lag: distance, actor, mutation } => {
                 let held = resolve_token(token, model);
                 let request = self.next_request_id(*client);
                 let other = match model.grant_view(held.1).map(|grant| grant.mode) {
@@ -170,7 +170,7 @@ impl StepResolver {
                     attempt: 1,
                     lowest_unanswered: low_water_mark(request.counter, *distance),
                     namespace: held.0.0,
-                    locks: vec![LockRequest { name: held.0.1, mode: invalid_mode.map_or(other, resolve_mode) }],
+                    locks: vec![LockRequest { name: held.0.1, mode: mode_override.map_or(other, resolve_mode) }],
                     owner: String::new(),
                     metadata: String::new(),
                     lease: LeaseRequest::Convert { token: held.1 },
@@ -350,9 +350,10 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             apply_mutation(&mut open, mutation.as_ref(), INVALID_OPEN_SESSION_MUTATIONS);
             Operation::OpenSession(open)
         }
-        Step::SetValue { token, version, value: number, mutation } => {
+        Step::SetValue { token, version_delta, value: number, mutation } => {
             let ((namespace, name), token) = resolve_token(token, model);
-            let existing = model.grant_view(token).map_or(0, |grant| grant.version).saturating_add_signed(*version);
+            let existing =
+                model.grant_view(token).map_or(0, |grant| grant.version).saturating_add_signed(*version_delta);
             let mut set = SetValue { namespace, name, token, version: existing, value: value_bytes(*number) };
             apply_mutation(&mut set, mutation.as_ref(), INVALID_SET_VALUE_MUTATIONS);
             Operation::SetValue(set)

@@ -13,7 +13,7 @@ use leasehold_state_machine::{
 use crate::coverage::Coverage;
 use crate::resolve::{StepResolver, session_id};
 use crate::steps::{
-    EntrySpec, LOCK_NAMES, LogSpec, NAMESPACES, PostCheck, SESSION_COUNT, Sender, StampSource, Step, TimeSpec,
+    EntrySpec, LOCK_NAMES, LogSpec, NAMESPACES, PostCheck, SESSION_COUNT, Sender, Step, TimeSpec, TimestampSource,
 };
 use crate::strategies::{bootstrap_limits, high_contention_limits};
 use crate::transcript::Transcript;
@@ -116,11 +116,11 @@ impl ComparisonRun {
         let limits = if log.high_contention { high_contention_limits() } else { bootstrap_limits() };
         let bootstrap = match log.grace_period_ms {
             None => Operation::Bootstrap(bootstrap_command(log.level, limits)),
-            Some(quiet_ms) => {
+            Some(grace_period_ms) => {
                 let access = if log.restores_principals { access::backup_entries() } else { Vec::new() };
                 Operation::Restore(restore_command(
                     bootstrap_command(log.level, limits),
-                    quiet_ms,
+                    grace_period_ms,
                     access,
                     log.restores_principals && log.tight_bounds,
                 ))
@@ -141,7 +141,7 @@ impl ComparisonRun {
     }
 
     fn run_entry(&mut self, entry: &EntrySpec, time_divisor: u64) -> CheckResult {
-        if entry.stamp_source == StampSource::NewLeader {
+        if entry.timestamp_source == TimestampSource::NewLeader {
             self.leader.term += 1;
         }
         let shift = |by: i64| LogTime(self.model.now().0.saturating_add_signed(by));
@@ -152,7 +152,7 @@ impl ComparisonRun {
             ),
         };
         let not_after = entry.deadline_offset_ms.map(shift);
-        let stamped_by = if entry.stamp_source == StampSource::DeposedLeader {
+        let stamped_by = if entry.timestamp_source == TimestampSource::DeposedLeader {
             LeaderStamp { term: 0, node: 1 }
         } else {
             self.leader

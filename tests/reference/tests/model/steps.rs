@@ -31,7 +31,7 @@ pub struct LogSpec {
 #[derive(Debug, Clone)]
 pub struct EntrySpec {
     pub time: TimeSpec,
-    pub stamp_source: StampSource,
+    pub timestamp_source: TimestampSource,
     /// The `not_after` deadline of the entry's commands, as an offset from log time before the entry.
     pub deadline_offset_ms: Option<i64>,
     pub steps: Vec<(Sender, Step)>,
@@ -49,7 +49,7 @@ pub enum TimeSpec {
 
 /// Which leader assigned the entry's timestamp.
 #[derive(Debug, Clone, PartialEq)]
-pub enum StampSource {
+pub enum TimestampSource {
     Leader,
     NewLeader,
     /// A leader of an earlier term.
@@ -89,7 +89,7 @@ pub enum Step {
         client: u64,
         token: TokenSelector,
         /// Overrides the target mode, possibly with the current mode or with permits.
-        invalid_mode: Option<ModeSpec>,
+        mode_override: Option<ModeSpec>,
         wait_ms: Option<u64>,
         low_water_mark_lag: u64,
         actor: Option<usize>,
@@ -158,7 +158,7 @@ pub enum Step {
     },
     SetValue {
         token: TokenSelector,
-        version: i64,
+        version_delta: i64,
         value: u8,
         mutation: Option<Index>,
     },

@@ -7,7 +7,8 @@ use proptest::sample::Index;
 use crate::access::{anonymous_steps, authenticated_steps};
 use crate::steps::{
     ACTORS, AcquireSpec, CLIENT_COUNT, EntrySpec, ExactDeadline, LOCK_NAMES, LeaseRequestSpec, LeaseSelector, LogSpec,
-    ModeSpec, NAMESPACES, PostCheck, RenewalSpec, SESSION_COUNT, Sender, StampSource, Step, TimeSpec, TokenSelector,
+    ModeSpec, NAMESPACES, PostCheck, RenewalSpec, SESSION_COUNT, Sender, Step, TimeSpec, TimestampSource,
+    TokenSelector,
 };
 
 const ENTRIES_PER_LOG_MAX: usize = 100;
@@ -87,7 +88,7 @@ fn entry_strategy(step: impl Strategy<Value = (Sender, Step)>) -> impl Strategy<
         1 => (10_000..70_000i64).prop_map(TimeSpec::Advance),
         4 => (-1..=1i64).prop_map(TimeSpec::NearDeadline),
     ];
-    let stamp_source = prop_oneof![30 => Just(StampSource::Leader), 1 => Just(StampSource::NewLeader), 2 => Just(StampSource::DeposedLeader)];
+    let timestamp_source = prop_oneof![30 => Just(TimestampSource::Leader), 1 => Just(TimestampSource::NewLeader), 2 => Just(TimestampSource::DeposedLeader)];
     let deadline_offset_ms = prop_oneof![5 => Just(None), 1 => (-500..62_000i64).prop_map(Some)];
     let post_check = prop_oneof![
         400 => Just(PostCheck::Skip),
@@ -96,10 +97,10 @@ fn entry_strategy(step: impl Strategy<Value = (Sender, Step)>) -> impl Strategy<
         20 => Just(PostCheck::Restore),
         1 => Just(PostCheck::Snapshot),
     ];
-    (time, stamp_source, deadline_offset_ms, prop::collection::vec(step, 0..7), post_check).prop_map(
-        |(time, stamp_source, deadline_offset_ms, steps, post_check)| EntrySpec {
+    (time, timestamp_source, deadline_offset_ms, prop::collection::vec(step, 0..7), post_check).prop_map(
+        |(time, timestamp_source, deadline_offset_ms, steps, post_check)| EntrySpec {
             time,
-            stamp_source,
+            timestamp_source,
             deadline_offset_ms,
             steps,
             post_check,
@@ -112,16 +113,16 @@ fn step_strategy() -> impl Strategy<Value = Step> {
     let convert = (
         client_strategy(),
         token_strategy(),
-        invalid_conversion_mode(),
+        mode_override_strategy(),
         wait_strategy(),
         low_water_mark_lag(),
         actor_strategy(),
         mutation(),
     )
-        .prop_map(|(client, token, invalid_mode, wait_ms, mark_distance, actor, mutation)| Step::Convert {
+        .prop_map(|(client, token, mode_override, wait_ms, mark_distance, actor, mutation)| Step::Convert {
             client,
             token,
-            invalid_mode,
+            mode_override,
             wait_ms,
             low_water_mark_lag: mark_distance,
             actor,
@@ -163,7 +164,7 @@ fn step_strategy() -> impl Strategy<Value = Step> {
         },
     );
     let set_value = (token_strategy(), prop_oneof![6 => Just(0i64), 1 => -1..3i64], 0..3u8, mutation())
-        .prop_map(|(token, version, value, mutation)| Step::SetValue { token, version, value, mutation });
+        .prop_map(|(token, version_delta, value, mutation)| Step::SetValue { token, version_delta, value, mutation });
     let hold = (
         prop::option::weighted(0.65, 0..5usize),
         acquire_strategy(),
@@ -261,7 +262,7 @@ fn mode_strategy() -> impl Strategy<Value = ModeSpec> {
     ]
 }
 
-fn invalid_conversion_mode() -> impl Strategy<Value = Option<ModeSpec>> {
+fn mode_override_strategy() -> impl Strategy<Value = Option<ModeSpec>> {
     prop_oneof![20 => Just(None), 1 => mode_strategy().prop_map(Some)]
 }
 

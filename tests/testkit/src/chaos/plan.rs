@@ -43,9 +43,9 @@ pub struct FaultPlan {
 /// Pause between faults in the sequential part of a run.
 const FAULT_GAP_MS: u64 = 700;
 /// Range of the delay between the starts of overlapping faults.
-const OVERLAP_OFFSET_MS: (u64, u64) = (250, 1_500);
+const OVERLAP_OFFSET_RANGE_MS: (u64, u64) = (250, 1_500);
 /// One in this many generated plans sets `small_logs`.
-const SMALL_LOGS_ODDS: u32 = 5;
+const SMALL_LOGS_ONE_IN: u32 = 5;
 /// Fraction of a run in which faults are sequential. In the remainder they overlap.
 const SEQUENTIAL_FRACTION: f64 = 0.5;
 
@@ -66,7 +66,7 @@ impl FaultPlan {
     ) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let mut planned = coverage.clone();
-        let mut plan = Self { small_logs: random.random_ratio(1, SMALL_LOGS_ODDS), ..Self::empty(duration) };
+        let mut plan = Self { small_logs: random.random_ratio(1, SMALL_LOGS_ONE_IN), ..Self::empty(duration) };
         let duration_ms = plan.duration_ms;
         let mut at_ms = 300;
         while at_ms + FAULT_GAP_MS < duration_ms {
@@ -100,7 +100,7 @@ impl FaultPlan {
             at_ms += if is_sequential {
                 step.duration_ms + FAULT_GAP_MS
             } else {
-                random.random_range(OVERLAP_OFFSET_MS.0..=OVERLAP_OFFSET_MS.1)
+                random.random_range(OVERLAP_OFFSET_RANGE_MS.0..=OVERLAP_OFFSET_RANGE_MS.1)
             };
             plan.steps.push(step);
         }

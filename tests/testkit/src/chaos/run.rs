@@ -20,7 +20,7 @@ use super::print_progress;
 use super::report::RunReport;
 use super::rollback::run_rollback_scenario;
 use super::target::Target;
-use super::testbed::{NODES, Testbed};
+use super::testbed::{NODE_COUNT, Testbed};
 use super::verify::{self, ChaosVerdict};
 use crate::checker::Invariant;
 use crate::clock::Moment;
@@ -93,7 +93,7 @@ async fn run_to_completion(
     let setup_started = Moment::now();
     let mut testbed = Testbed::start(target, capabilities, options, &plan).await?;
     if options.excessive_drift {
-        for id in 1..=NODES {
+        for id in 1..=NODE_COUNT {
             testbed.set_clock(id, EXCESSIVE_DRIFT_PPM, 0)?;
         }
     }

@@ -25,7 +25,7 @@ use crate::cluster::free_port;
 use crate::disk::Disk;
 
 /// Number of nodes in a cluster.
-pub(crate) const NODES: u64 = 3;
+pub(crate) const NODE_COUNT: u64 = 3;
 /// Base size of a node's disk. `DISK_BYTES_PER_MINUTE` is added for each minute of the run.
 const DISK_BYTES_BASE: u64 = 192 << 20;
 const DISK_BYTES_PER_MINUTE: u64 = 64 << 20;
@@ -68,7 +68,8 @@ impl Testbed {
         settings: &RunOptions,
         plan: &FaultPlan,
     ) -> Result<Self> {
-        let hosts: Vec<Host> = (1..=NODES).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
+        let hosts: Vec<Host> =
+            (1..=NODE_COUNT).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
         let mut network = if capabilities.has(Capability::NetworkNamespaces) {
             ChaosNetwork::with_namespaces(&hosts)?
         } else {
@@ -81,7 +82,7 @@ impl Testbed {
         let mut disks = Vec::new();
         if capabilities.has(Capability::PowerCuts) {
             let disk_bytes = DISK_BYTES_BASE + DISK_BYTES_PER_MINUTE * (settings.duration.as_secs() / 60);
-            for id in 1..=NODES {
+            for id in 1..=NODE_COUNT {
                 disks.push(Disk::create(&settings.dir, &format!("n{id}"), disk_bytes)?);
             }
         }
@@ -120,7 +121,7 @@ impl Testbed {
             contention_monitor,
             phase_events,
         };
-        for id in 1..=NODES {
+        for id in 1..=NODE_COUNT {
             testbed.start_node(id)?;
         }
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
@@ -243,7 +244,7 @@ fn write_atomically(file: &Path, text: &str) -> Result<()> {
 /// Assigns the addresses of all nodes and creates their data directories, on `disks` if there are any.
 pub(crate) fn node_specs(dir: &Path, network: &ChaosNetwork, has_dns: bool, disks: &[Disk]) -> Result<Vec<NodeSpec>> {
     let mut specs = Vec::new();
-    for id in 1..=NODES {
+    for id in 1..=NODE_COUNT {
         let has_namespace = network.namespace(Host::Node(id)).is_some();
         let address = if has_namespace { Host::Node(id).address() } else { "127.0.0.1".to_owned() };
         let port = |default_port| if has_namespace { Ok(default_port) } else { free_port() };

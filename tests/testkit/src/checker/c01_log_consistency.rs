@@ -17,7 +17,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             });
             last = Some(entry.index);
             let (node, other) = *first.entry(entry.index).or_insert((log.node, entry));
-            report.check_none(C1, describe_difference(other, entry), |difference| {
+            report.check_no_counterexample(C1, describe_difference(other, entry), |difference| {
                 format!("index {}: nodes {node} and {} differ in {difference}", entry.index, log.node)
             });
         }

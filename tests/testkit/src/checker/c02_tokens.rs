@@ -61,7 +61,7 @@ fn check_order(facts: &Facts<'_>, report: &mut Report) {
         let request = record.granted_request();
         let requested_at = request.and_then(|request| first_sends.get(&request).copied()).unwrap_or(record.invoked_at);
         let violation = earliest.filter(|(responded_at, _)| *responded_at < requested_at);
-        report.check_none(C2, violation, |(responded_at, greater)| {
+        report.check_no_counterexample(C2, violation, |(responded_at, greater)| {
             format!(
                 "token {greater} was answered at {responded_at}, the smaller token {token} was asked for only at {requested_at}"
             )

@@ -35,7 +35,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 }
 
 fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
-    let superseded = grant_end_bounds(facts);
+    let superseded = superseded_times(facts);
     let (cancelled, request_ends) = (facts.cancel_times(), request_end_times(facts));
     // If the client never received the outcome, take the end of the request from the log.
     let unobserved_end = |acquire: &Acquire| match (&request_ends, acquire.request) {
@@ -55,7 +55,7 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
         let Call::Acquire(acquire) = &record.call else { continue };
         let end = match &record.response {
             Response::Granted { token, .. } => {
-                let ended = facts.tokens.get(token).map_or(FOREVER, |history| latest_release_time(facts, history));
+                let ended = facts.tokens.get(token).map_or(FOREVER, |history| observed_end_bound(facts, history));
                 let ended = if acquire.lock_delay_ms > 0 { FOREVER } else { ended };
                 Some(ended.min(superseded.get(token).copied().unwrap_or(FOREVER)))
             }
@@ -74,7 +74,7 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
 
 /// Returns the time by which a grant had definitely ended, based on the responses to its holder's calls and to
 /// force-releases.
-fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> Moment {
+fn observed_end_bound(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> Moment {
     let ended = |record: &Record| {
         let has_ended = match record.response {
             Response::Released(_) | Response::Closed(_) | Response::Cancelled => true,
@@ -89,7 +89,7 @@ fn latest_release_time(facts: &Facts<'_>, token_history: &TokenHistory<'_>) -> M
 
 /// Returns an upper bound on each grant's end time, by token: the earliest time at which a later exclusive grant of the
 /// same lock completed.
-fn grant_end_bounds(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
+fn superseded_times(facts: &Facts<'_>) -> BTreeMap<u64, Moment> {
     let mut earliest: BTreeMap<&str, Moment> = BTreeMap::new();
     let mut superseded = BTreeMap::new();
     for (token, record) in facts.acquires().rev() {

@@ -17,7 +17,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let mut earliest: Option<(u64, &Record)> = None;
         for (token, acquire) in grants.into_iter().rev() {
             let is_too_early = |later: &Record| later.completed_at.is_some_and(|done| done < acquire.invoked_at);
-            report.check_none(C3, earliest.filter(|(_, later)| is_too_early(later)), |(greater, later)| {
+            report.check_no_counterexample(C3, earliest.filter(|(_, later)| is_too_early(later)), |(greater, later)| {
                 format!(
                     "{lock}: token {greater} was answered at {}, the smaller token {token} was asked for only at {}",
                     later.completed_at.unwrap_or_default(),

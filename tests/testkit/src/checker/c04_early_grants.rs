@@ -60,14 +60,14 @@ fn is_downgrade(acquire: &Acquire) -> bool {
 #[derive(Default)]
 struct LockGuarantees<'a> {
     /// The guarantee that ends last, per mode.
-    longest_by_mode: BTreeMap<Mode, LeaseGuarantee<'a>>,
+    latest_by_mode: BTreeMap<Mode, LeaseGuarantee<'a>>,
     /// The guarantees of all `Mode::Permits` grants, keyed by end time and token.
     permit_guarantees: BTreeMap<(Moment, u64), LeaseGuarantee<'a>>,
 }
 
 impl<'a> LockGuarantees<'a> {
     fn add(&mut self, guarantee: LeaseGuarantee<'a>) {
-        let longest = self.longest_by_mode.entry(guarantee.mode).or_insert(guarantee);
+        let longest = self.latest_by_mode.entry(guarantee.mode).or_insert(guarantee);
         if longest.expires_at < guarantee.expires_at {
             *longest = guarantee;
         }
@@ -77,7 +77,7 @@ impl<'a> LockGuarantees<'a> {
     }
 
     fn check(&self, lock: &str, next: ObservedGrant<'_>, report: &mut Report) {
-        let others = self.longest_by_mode.values().filter(|guarantee| {
+        let others = self.latest_by_mode.values().filter(|guarantee| {
             // A conversion does not conflict with the grant it replaces: the new grant inherits that guarantee.
             !are_compatible(guarantee.mode, next.acquire.mode) && next.acquire.replaces != Some(guarantee.token)
         });
@@ -168,7 +168,7 @@ fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
             let later = conflicting.filter(|later| {
                 later.acquire.replaces != Some(*token) && later.latest_grant_time < assumption.invoked_at
             });
-            report.check_none(C4, later.min_by_key(|later| later.latest_grant_time), |later| {
+            report.check_no_counterexample(C4, later.min_by_key(|later| later.latest_grant_time), |later| {
                 let (other, granted) = (later.token, later.latest_grant_time);
                 format!(
                     "{}: worker {} was sure to hold it under token {token} at {}, token {other} was granted by {granted}",
@@ -189,11 +189,11 @@ fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
 /// the grant with a token that no client received. A force-release of such a token counts too.
 fn force_release_time(facts: &Facts<'_>, token: u64, token_history: &TokenHistory<'_>) -> Option<Moment> {
     let is_force_release = |record: &&&Record| matches!(record.call, Call::ForceRelease(_));
-    let own = token_history.release_calls.iter().filter(is_force_release);
-    let conversions = token_history.release_calls.iter().filter(|record| matches!(record.call, Call::Acquire(_)));
+    let own = token_history.ending_calls.iter().filter(is_force_release);
+    let conversions = token_history.ending_calls.iter().filter(|record| matches!(record.call, Call::Acquire(_)));
     let successors = conversions.flat_map(|conversion| {
         let unobserved = facts.tokens.range(token + 1..).filter(|(_, later)| later.acquires.is_empty());
-        let ended = unobserved.flat_map(|(_, later)| &later.release_calls).filter(is_force_release);
+        let ended = unobserved.flat_map(|(_, later)| &later.ending_calls).filter(is_force_release);
         ended.filter(|record| record.lock == conversion.lock && record.invoked_at > conversion.invoked_at)
     });
     own.chain(successors).map(|record| record.invoked_at).min()
@@ -303,7 +303,7 @@ mod tests {
     fn session_grant_is_guaranteed_until_session_expires() {
         let fixture = || {
             Fixture::default()
-                .with_session(0, 5)
+                .with_session_open(0, 5)
                 .with_custom_grant("a", 1, 10, 20, set_session)
                 .with_session_renewal(900, 950)
         };
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn retried_open_session_guarantees_remaining_ttl() {
-        let fixture = || Fixture::default().with_session(0, 5).with_custom_grant("a", 1, 10, 20, set_session);
+        let fixture = || Fixture::default().with_session_open(0, 5).with_custom_grant("a", 1, 10, 20, set_session);
         fixture().with_retried_session_open(600, 610, 380).with_grant("a", 2, 700, 1_000).assert_holds(C4);
         let more = fixture().with_retried_session_open(600, 610, 900).with_grant("a", 2, 700, 1_000);
         more.assert_violated(C4, &["token 2", "token 1 was promised until 1.500000 s", "opening of the session"]);

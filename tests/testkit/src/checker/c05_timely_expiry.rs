@@ -181,7 +181,7 @@ mod tests {
         let held = granted_outcome_with("a", 1, Mode::Exclusive, session_id(), 990);
         let log = Fixture::default().log_bootstrap().log_open_session(10).log_entry(20, under_session, held);
         let log = log.log_acquire(30, "a", 2, Some(9_000), queued_outcome(0, 9_030)).log_tick(1_011).finish_node_log(1);
-        let clients = log.with_session(5, 15).with_custom_grant("a", 1, 16, 25, |acquire: &mut Acquire| {
+        let clients = log.with_session_open(5, 15).with_custom_grant("a", 1, 16, 25, |acquire: &mut Acquire| {
             acquire.session = Some(session_id().to_string().into());
             acquire.ttl_ms = 0;
         });

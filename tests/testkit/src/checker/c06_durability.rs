@@ -117,7 +117,7 @@ mod tests {
             .with_grant("a", 1, 5, 12)
             .with_renewal("a", 1, 24, 26)
             .with_release("a", 1, 29, 31);
-        let fixture = with_session_closed(fixture.with_session(34, 36))
+        let fixture = with_session_closed(fixture.with_session_open(34, 36))
             .with_grant_after_wait("a", 2, 15, 32)
             .with_force_release("a", 2, 44, 46);
         fixture.assert_holds_with_valid_log(C6);
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn lost_session_is_detected() {
         let fixture = Fixture::default().log_bootstrap().finish_node_log(1);
-        with_session_closed(fixture.with_session(10, 20))
+        with_session_closed(fixture.with_session_open(10, 20))
             .assert_violated(C6, &["C6", "OpenSession", &session_id().to_string(), "0.020000 s"]);
     }
 

@@ -17,7 +17,7 @@ const DUPLICATE_SEND_WINDOW_MS: u64 = 5_000;
 struct QueueArrival<'a> {
     command: AppliedCommand<'a>,
     /// The latest wait deadline in log time, or `None` if the request was granted immediately.
-    deadline: Option<u64>,
+    wait_deadline: Option<u64>,
     mode: Mode,
 }
 
@@ -67,7 +67,7 @@ fn check_order(mut grants: Vec<GrantWithArrival<'_>>, report: &mut Report) {
     for next in &grants {
         let conflicting = greatest.values().filter(|first| !are_compatible(first.arrival.mode, next.arrival.mode));
         let overtaken = conflicting.max_by_key(|first| first.token).filter(|first| first.token >= next.token);
-        report.check_none(C8, overtaken, |GrantWithArrival { lock, request, token, arrival }| {
+        report.check_no_counterexample(C8, overtaken, |GrantWithArrival { lock, request, token, arrival }| {
             let (index, next_index) = (arrival.command.entry.index, next.arrival.command.entry.index);
             format!(
                 "{lock}: request {request} came first (index {index}), but has token {token}; request {}, which came \
@@ -112,19 +112,23 @@ fn arrival_of<'a>(
                 // A later attempt keeps the queue position if the wait has neither expired nor been canceled in
                 // between.
                 let is_open =
-                    |arrival: &QueueArrival<'_>| arrival.deadline.is_some_and(|last| applied.entry.now <= last);
+                    |arrival: &QueueArrival<'_>| arrival.wait_deadline.is_some_and(|last| applied.entry.now <= last);
                 let kept = arrival.take().filter(|arrival| is_open(arrival) && !has_left(arrival));
                 let command = kept.map_or(*applied, |kept| kept.command);
-                arrival = Some(QueueArrival { command, deadline: Some(queued.deadline.0), mode });
+                arrival = Some(QueueArrival { command, wait_deadline: Some(queued.deadline.0), mode });
             }
             Outcome::Granted(granted) if granted.grants.iter().any(|grant| grant.token.0 == token) => {
                 // A request that is retried and granted immediately after its wait expired or was canceled counts as a
                 // new arrival. A response that only repeats an earlier grant does not show when the wait ended.
-                let deadline = arrival.as_ref().and_then(|arrival| arrival.deadline);
+                let deadline = arrival.as_ref().and_then(|arrival| arrival.wait_deadline);
                 let wait_expired = deadline.is_some_and(|last| last < applied.entry.now);
                 let wait_expired = wait_expired && !granted.confirm && is_granting_command(facts, token, applied)?;
                 let kept = arrival.filter(|arrival| !wait_expired && (granted.confirm || !has_left(arrival)));
-                return kept.or((!granted.confirm).then_some(QueueArrival { command: *applied, deadline: None, mode }));
+                return kept.or((!granted.confirm).then_some(QueueArrival {
+                    command: *applied,
+                    wait_deadline: None,
+                    mode,
+                }));
             }
             _ => {}
         }
@@ -165,10 +169,10 @@ fn check_wait_was_active(
     granted_at: &BTreeMap<u64, u64>,
 ) {
     let GrantWithArrival { lock, request, token, arrival } = grant;
-    let Some(deadline) = arrival.deadline else { return };
+    let Some(deadline) = arrival.wait_deadline else { return };
     // Use this grant's log time if it is known, and otherwise that of the closest earlier grant.
     let before = granted_at.range(..=token).next_back();
-    report.check_none(C8, before.filter(|(_, now)| **now > deadline), |(other, now)| {
+    report.check_no_counterexample(C8, before.filter(|(_, now)| **now > deadline), |(other, now)| {
         format!(
             "{lock}: request {request} waited until {deadline} ms of log time, and was granted token {token}; token {other} \
              was granted at {now} ms"
@@ -178,7 +182,7 @@ fn check_wait_was_active(
         applied.log_position() > arrival.command.log_position()
             && *applied.outcome == Outcome::Cancelled(CancelOutcome::LeftQueue)
     });
-    report.check_none(C8, left.map(|applied| applied.entry.index), |index| {
+    report.check_no_counterexample(C8, left.map(|applied| applied.entry.index), |index| {
         format!("{lock}: request {request} left the queue at index {index}, and was granted token {token} all the same")
     });
 }

@@ -29,7 +29,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let mut successful = log.successful_releases(*token);
         let Some(first) = successful.next() else { continue };
         let index = first.command.entry.index;
-        report.check_none(C9, successful.next(), |second| {
+        report.check_no_counterexample(C9, successful.next(), |second| {
             format!("token {token} was released twice: at index {index} and at index {}", second.command.entry.index)
         });
         let token_grant = tokens.get(token);
@@ -159,7 +159,7 @@ fn check_release(
         let before = deadlines.partition_point(|(command, _)| command.log_position() < applied.log_position());
         Some(deadlines[before.checked_sub(1)?].1)
     });
-    report.check_none(C9, deadline.filter(|deadline| now > *deadline), |deadline| {
+    report.check_no_counterexample(C9, deadline.filter(|deadline| now > *deadline), |deadline| {
         format!(
             "token {token} released {own_lock} at index {index}, {now} ms of log time: its lease was over at \
              {deadline} ms"
@@ -176,13 +176,19 @@ fn check_renewals(
     let mut deadline: Option<u64> = None;
     for (applied, end) in deadlines {
         let (index, now) = (applied.entry.index, applied.entry.now);
-        report.check_none(C9, deadline.filter(|deadline| now > *deadline), |deadline| {
+        report.check_no_counterexample(C9, deadline.filter(|deadline| now > *deadline), |deadline| {
             format!("lease {lease} was alive at index {index}, {now} ms of log time: it was over at {deadline} ms")
         });
         let after = released.filter(|(_, release)| release.log_position() < applied.log_position());
-        report.check_none(C9, after.map(|(token, release)| (token, release.entry.index)), |(token, at)| {
-            format!("lease {lease} was alive at index {index}, after its only token {token} was released at index {at}")
-        });
+        report.check_no_counterexample(
+            C9,
+            after.map(|(token, release)| (token, release.entry.index)),
+            |(token, at)| {
+                format!(
+                    "lease {lease} was alive at index {index}, after its only token {token} was released at index {at}"
+                )
+            },
+        );
         deadline = Some(*end);
     }
 }

@@ -18,7 +18,7 @@ struct CompletedWrites<'a> {
     /// Highest token of a completed grant, per lock and mode.
     highest_tokens: BTreeMap<&'a str, BTreeMap<Mode, u64>>,
     /// Tokens that were ended by a completed release or conversion.
-    released_tokens: BTreeSet<u64>,
+    ended_tokens: BTreeSet<u64>,
 }
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
@@ -45,11 +45,11 @@ impl<'a> CompletedWrites<'a> {
             (Call::Acquire(acquire), Response::Granted { token, .. }) => {
                 let greatest = self.highest_tokens.entry(&write.lock).or_default().entry(acquire.mode).or_default();
                 *greatest = (*greatest).max(*token);
-                self.released_tokens.extend(acquire.replaces);
+                self.ended_tokens.extend(acquire.replaces);
                 facts.replay.as_ref().and_then(|replay| replay.grant(*token)).map(|grant| grant.index)
             }
             (Call::Release(release) | Call::ForceRelease(release), Response::Released(true)) => {
-                self.released_tokens.insert(release.token);
+                self.ended_tokens.insert(release.token);
                 let first = facts.log.as_ref().and_then(|log| log.successful_releases(release.token).next());
                 first.map(|first| first.command.entry.index)
             }
@@ -75,7 +75,7 @@ impl<'a> CompletedWrites<'a> {
                     "{lock}: the read sent at {sent} shows token {token}, but token {newest} had been granted before"
                 )
             });
-            report.check(C12, !self.released_tokens.contains(token), || {
+            report.check(C12, !self.ended_tokens.contains(token), || {
                 format!("{lock}: the read sent at {sent} shows token {token}, which had been released before")
             });
         }

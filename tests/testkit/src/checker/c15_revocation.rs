@@ -16,7 +16,7 @@ struct AccessState {
     /// Log index at which each access token was invalidated.
     revoked_tokens: BTreeMap<TokenHash, u64>,
     /// The principal of each queued request.
-    waiters: BTreeMap<RequestId, String>,
+    principal_by_request: BTreeMap<RequestId, String>,
     /// Log index at which each queued request's principal was revoked.
     revoked_waits: BTreeMap<RequestId, u64>,
 }
@@ -74,9 +74,9 @@ impl AccessState {
                 self.revoked_tokens.extend(old.into_iter().map(|token| (token, index)));
             }
             ChangeAccess::Revoke { name } => {
-                let waits = self.waiters.iter().filter(|(_, principal)| *principal == name);
+                let waits = self.principal_by_request.iter().filter(|(_, principal)| *principal == name);
                 self.revoked_waits.extend(waits.map(|(request, _)| (*request, index)));
-                self.waiters.retain(|_, principal| principal != name);
+                self.principal_by_request.retain(|_, principal| principal != name);
                 self.revoked_tokens.extend(self.tokens.remove(name).into_iter().flatten().map(|token| (token, index)));
             }
             ChangeAccess::RequireToken { .. } => {}
@@ -86,7 +86,7 @@ impl AccessState {
     fn record_wait(&mut self, request: RequestId, token: Option<TokenHash>) {
         let has_token = |tokens: &Vec<TokenHash>| token.is_some_and(|token| tokens.contains(&token));
         if let Some((name, _)) = self.tokens.iter().find(|(_, tokens)| has_token(tokens)) {
-            self.waiters.insert(request, name.clone());
+            self.principal_by_request.insert(request, name.clone());
         }
     }
 }
@@ -106,7 +106,7 @@ fn check_revoked_waits(
     for (request, token) in observed.chain(logged) {
         let Some(revoked) = revoked_waits.get(&request) else { continue };
         let before = grant_indexes.range(..=token).next_back();
-        report.check_none(C15, before.filter(|(_, index)| *index > revoked), |(other, index)| {
+        report.check_no_counterexample(C15, before.filter(|(_, index)| *index > revoked), |(other, index)| {
             format!(
                 "request {request} has token {token}: its caller was revoked at index {revoked}, and token {other} was \
                  granted at index {index}"

@@ -38,7 +38,7 @@ pub(super) struct TokenHistory<'a> {
     /// Acquires that returned this token. More than one request here is a violation.
     pub(super) acquires: Vec<&'a Record>,
     /// Releases, force-releases, cancels, and conversions that would replace the grant.
-    pub(super) release_calls: Vec<&'a Record>,
+    pub(super) ending_calls: Vec<&'a Record>,
     /// Points at which the client assumed that it held the lock.
     pub(super) assume_held_records: Vec<&'a Record>,
 }
@@ -57,7 +57,7 @@ impl<'a> TokenHistory<'a> {
             discriminant(&other.call) == discriminant(&release.call)
                 && matches!(other.response, Response::Unknown | Response::Released(true))
         };
-        self.release_calls.iter().filter(same).copied().min_by_key(|other| other.invoked_at).unwrap_or(release)
+        self.ending_calls.iter().filter(same).copied().min_by_key(|other| other.invoked_at).unwrap_or(release)
     }
 }
 
@@ -183,7 +183,7 @@ impl<'a> Facts<'a> {
     ) -> impl Iterator<Item = &'a Record> {
         let lease = token_history.first_acquire().and_then(|record| record.as_grant()).map(|(.., lease)| lease);
         let closes = lease.and_then(|lease| self.leases.get(lease)).map_or(&[][..], |lease| &lease.close_calls);
-        token_history.release_calls.iter().chain(closes).copied()
+        token_history.ending_calls.iter().chain(closes).copied()
     }
 }
 
@@ -200,11 +200,11 @@ fn index_by_token(records: &[Record]) -> BTreeMap<u64, TokenHistory<'_>> {
                     }
                 }
                 if let Some(replaced) = acquire.replaces {
-                    tokens.entry(replaced).or_default().release_calls.push(record);
+                    tokens.entry(replaced).or_default().ending_calls.push(record);
                 }
             }
             Call::Release(release) | Call::ForceRelease(release) => {
-                tokens.entry(release.token).or_default().release_calls.push(record);
+                tokens.entry(release.token).or_default().ending_calls.push(record);
             }
             Call::AssumeHeld { token } => tokens.entry(*token).or_default().assume_held_records.push(record),
             Call::OpenSession(_)
@@ -219,7 +219,7 @@ fn index_by_token(records: &[Record]) -> BTreeMap<u64, TokenHistory<'_>> {
     for record in records {
         let Call::Cancel(request) = &record.call else { continue };
         for token in tokens_of.get(request).into_iter().flatten() {
-            tokens.entry(*token).or_default().release_calls.push(record);
+            tokens.entry(*token).or_default().ending_calls.push(record);
         }
     }
     tokens

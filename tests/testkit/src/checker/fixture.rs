@@ -104,7 +104,7 @@ impl Fixture {
     }
 
     /// Adds a call that opens a session with a TTL of 1,000 ms.
-    pub(super) fn with_session(self, sent: u64, completed: u64) -> Self {
+    pub(super) fn with_session_open(self, sent: u64, completed: u64) -> Self {
         let open = history::OpenSession { session: session_id().to_string().into(), ttl_ms: 1_000 };
         self.with_call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms: 1_000 })
     }

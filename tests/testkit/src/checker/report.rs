@@ -100,7 +100,12 @@ impl Report {
     }
 
     /// Records one check of an invariant, which holds if no counterexample was `found`.
-    pub(super) fn check_none<T>(&mut self, invariant: Invariant, found: Option<T>, describe: impl FnOnce(T) -> String) {
+    pub(super) fn check_no_counterexample<T>(
+        &mut self,
+        invariant: Invariant,
+        found: Option<T>,
+        describe: impl FnOnce(T) -> String,
+    ) {
         self.check(invariant, found.is_none(), || found.map(describe).unwrap_or_default());
     }
 

@@ -11,7 +11,7 @@ use super::tools::Launcher;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually, free_port};
 
 /// Maximum number of start attempts. A start fails if another process takes the port first.
-const PORT_CONFLICTS_MAX: usize = 5;
+const START_ATTEMPTS_MAX: usize = 5;
 
 /// A running server with persistence disabled.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub struct RedisServer {
 impl RedisServer {
     /// Starts the server and waits until it responds to `PING`.
     pub async fn start(server: &Launcher) -> Result<Self> {
-        for _ in 0..PORT_CONFLICTS_MAX {
+        for _ in 0..START_ATTEMPTS_MAX {
             let mut started = Self::spawn(server)?;
             let address = started.address();
             let responds_to_ping = || async {
@@ -39,7 +39,7 @@ impl RedisServer {
                 bail!("redis-server does not answer: {}", started.log_text());
             }
         }
-        bail!("redis-server ended {PORT_CONFLICTS_MAX} times at once")
+        bail!("redis-server ended {START_ATTEMPTS_MAX} times at once")
     }
 
     fn spawn(server: &Launcher) -> Result<Self> {

@@ -346,7 +346,7 @@ impl Cluster {
             if self.agreed_leader().await.is_some() {
                 return Ok(());
             }
-            if let Some((id, status)) = self.nodes.iter_mut().find_map(|(id, node)| Some((id, node.exit_status()?))) {
+            if let Some((id, status)) = self.nodes.iter_mut().find_map(|(id, node)| Some((id, node.poll_exit()?))) {
                 bail!("node {id} ended at once: {status}");
             }
             status::sleep_poll_interval().await;
@@ -384,7 +384,7 @@ impl Cluster {
         let start = crate::clock::Moment::now();
         loop {
             for id in ids {
-                if let Some(status) = self.node_mut(*id).exit_status() {
+                if let Some(status) = self.node_mut(*id).poll_exit() {
                     return Ok(ExitOrCondition::Exited { id: *id, status });
                 }
             }

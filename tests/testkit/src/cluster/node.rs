@@ -264,7 +264,7 @@ impl Node {
     }
 
     /// Returns the exit status if the process has exited on its own.
-    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+    pub fn poll_exit(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
         Some(status)

@@ -41,7 +41,7 @@ pub enum SliceStep {
 const SIM_SEED_COUNT: u64 = 2000;
 const SEEDS_PER_SLICE: u64 = 10;
 /// Number of slices into which the short chaos runs are divided.
-const CHAOS_SLICES: u64 = 100;
+const CHAOS_SLICE_COUNT: u64 = 100;
 const CHAOS_RUNS_PER_SLICE: u64 = 4;
 const PATCHES_PER_SLICE: usize = 2;
 /// Total time for all fuzz targets of a slice.
@@ -132,7 +132,7 @@ fn failpoints_tier() -> LongTier {
 fn chaos_tier() -> LongTier {
     let steps =
         |run: String| vec![build_step("--bin leasehold --bin chaos"), SliceStep::Program("chaos", split_args(&run))];
-    let short = (0..CHAOS_SLICES).map(|number| {
+    let short = (0..CHAOS_SLICE_COUNT).map(|number| {
         let seed = 1 + number * CHAOS_RUNS_PER_SLICE;
         let run =
             format!("--short --runs {CHAOS_RUNS_PER_SLICE} --at-once 4 --seed {seed} --out target/chaos/seed-{seed}");

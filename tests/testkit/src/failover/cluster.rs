@@ -12,7 +12,7 @@ use crate::chaos::locker::Locker;
 use crate::chaos::net::ChaosNetwork;
 use crate::chaos::node::{LaunchWrapper, NodeProcess, clear_dir};
 use crate::chaos::target::{ElectionTiming, NodeSpec, StartOptions, Target, agreed_leader_and_term};
-use crate::chaos::testbed::{NODES, node_specs};
+use crate::chaos::testbed::{NODE_COUNT, node_specs};
 use crate::clock::Moment;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 
@@ -42,7 +42,7 @@ impl TargetCluster {
         let node = |spec: &NodeSpec| NodeProcess::new(spec.clone(), options.clone(), LaunchWrapper::default());
         let nodes = specs.iter().map(node).collect();
         let mut cluster = Self { target, node_specs: specs, nodes, election_timing, _dir: dir };
-        for id in 1..=NODES {
+        for id in 1..=NODE_COUNT {
             cluster.start_node(id)?;
         }
         cluster.wait_for_leader().await.with_context(|| cluster.log_tails())?;
@@ -50,7 +50,7 @@ impl TargetCluster {
     }
 
     pub fn ids(&self) -> impl Iterator<Item = u64> + use<> {
-        1..=NODES
+        1..=NODE_COUNT
     }
 
     /// Returns the name used in reports.

@@ -12,7 +12,7 @@ use crate::sim::SimFault;
 
 /// Number of simulation seeds that CI runs. If a simulation fault is meant to expose a bug, one of these seeds must
 /// find it.
-const SEED_COUNT: &str = "200";
+const CI_SEED_COUNT: &str = "200";
 const FIRST_SEED: &str = "1";
 const SIM_STEPS: &str = "10000";
 /// Maximum length of a problem description in the table, if it names no invariant.
@@ -68,7 +68,7 @@ impl TierRunner {
         let known_seed = reproducer.seed.to_string();
         let mut first_failure = self.simulate(scratch, &["--seeds", "1", "--seed", &known_seed], &mut elapsed).await?;
         if first_failure.is_none() {
-            let all = ["--seeds", SEED_COUNT, "--seed", FIRST_SEED, "--stop-at-first"];
+            let all = ["--seeds", CI_SEED_COUNT, "--seed", FIRST_SEED, "--stop-at-first"];
             first_failure = self.simulate(scratch, &all, &mut elapsed).await?;
         }
         let Some((seed, violated_invariants)) = first_failure else {

@@ -127,7 +127,7 @@ impl TierRunner {
     ) -> Result<TierOutcome> {
         self.build(scratch, tier, selector).await?;
         let args = tier.run_args(selector);
-        let output = if tier.has_tests() {
+        let output = if tier.is_cargo_test() {
             scratch.run_cargo(&args, &self.output_dir, tier.timeout).await?
         } else {
             scratch.run_simulation(&args, &self.output_dir, tier.timeout).await?
@@ -136,7 +136,7 @@ impl TierRunner {
         if !output.succeeded() {
             return Ok(TierOutcome::Caught(describe_failure(&output, tier)));
         }
-        let matched_nothing = tier.has_tests() && !selector.selects_all() && !any_test_passed(&output.stdout);
+        let matched_nothing = tier.is_cargo_test() && !selector.selects_all() && !any_test_passed(&output.stdout);
         Ok(if matched_nothing { TierOutcome::NoMatchingTest } else { TierOutcome::Passed })
     }
 

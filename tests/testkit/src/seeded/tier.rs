@@ -135,7 +135,7 @@ impl Tier {
 
     /// Returns whether the tier runs `cargo test` rather than the simulation.
     #[must_use]
-    pub fn has_tests(&self) -> bool {
+    pub fn is_cargo_test(&self) -> bool {
         matches!(self.kind, TierKind::Tests { .. })
     }
 }

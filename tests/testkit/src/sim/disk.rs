@@ -71,7 +71,7 @@ impl SimLog {
             WalRecord::Purge(through) => {
                 let rest = self.entries.split_off(&(through.index() + 1));
                 let mut purged = std::mem::replace(&mut self.entries, rest);
-                purged.split_off(&(self.committed_purged_index(&purged, *through) + 1));
+                purged.split_off(&(self.last_committed_index_in(&purged, *through) + 1));
                 self.purged_entries.append(&mut purged);
                 self.state.last_purged_id = Some(*through);
                 self.state.last_log_id = self.state.last_log_id.max(Some(*through));
@@ -83,7 +83,7 @@ impl SimLog {
 
     /// Returns the index up to which the purged entries are known to be committed. A snapshot can also purge
     /// uncommitted entries left by an earlier leader.
-    fn committed_purged_index(
+    fn last_committed_index_in(
         &self,
         purged: &BTreeMap<u64, (StoredLogId, StoredPayload)>,
         through: StoredLogId,

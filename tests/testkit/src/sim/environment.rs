@@ -52,7 +52,7 @@ pub(super) struct SimNode {
 pub(super) struct SimClient {
     /// The worker number and recorder of the running process.
     current_process: Arc<Mutex<(u32, Arc<WireRecorder>)>>,
-    incarnations: u32,
+    process_count: u32,
     pub(super) down_until_step: Option<u64>,
 }
 
@@ -77,7 +77,7 @@ pub(super) struct SimEnv<'a> {
     pub(super) websocket_checker: Option<HoldChecker>,
     all_nodes_at_max_level: bool,
     link_faults: LinkFaults,
-    pub(super) latency: Duration,
+    pub(super) base_latency: Duration,
     pub(super) topology: Topology,
     pub(super) skewed_clock: Option<SkewedClock>,
     pub(super) options: SimOptions,
@@ -88,7 +88,7 @@ pub(super) struct SimEnv<'a> {
 impl SimEnv<'_> {
     /// Creates three nodes and their clients, with parameters derived from the seed.
     pub(super) fn new(options: &SimOptions, root_dir: &Path, random: &mut StdRng) -> Self {
-        let latency = Duration::from_millis(random.random_range(1..LATENCY_MS_MAX));
+        let base_latency = Duration::from_millis(random.random_range(1..LATENCY_MS_MAX));
         let mut builder = turmoil::Builder::new();
         builder
             .rng_seed(options.seed)
@@ -96,7 +96,7 @@ impl SimEnv<'_> {
             .tick_duration(STEP_DURATION)
             .simulation_duration(Duration::from_secs(3_600))
             .tcp_capacity(TCP_CAPACITY)
-            .max_message_latency(latency)
+            .max_message_latency(base_latency)
             .enable_random_order();
         let mut topology = Topology::from_seed(options.seed, options.round_trip_ms);
         topology.preferred_leader = topology.preferred_leader.filter(|_| !options.fixed_members);
@@ -115,7 +115,7 @@ impl SimEnv<'_> {
             websocket_checker: None,
             all_nodes_at_max_level: true,
             link_faults: LinkFaults::default(),
-            latency,
+            base_latency,
             topology,
             skewed_clock: SkewedClock::from_seed(options.seed),
             options: options.clone(),
@@ -127,7 +127,7 @@ impl SimEnv<'_> {
             if random.random_ratio(1, 4) { random.random_range(LEVEL_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
         let cluster_level = options.format_level.unwrap_or(if options.websocket { LEVEL_MAX } else { cluster_level });
         env.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
-        env.monitor.log(format_args!("latency {latency:?} level {cluster_level} {:?}", env.tuning));
+        env.monitor.log(format_args!("latency {base_latency:?} level {cluster_level} {:?}", env.tuning));
         env.monitor.log(format_args!("{:?} {:?}", env.topology, env.skewed_clock));
         for id in 1..=INITIAL_NODES {
             let level_max = if id == INITIAL_NODES { cluster_level } else { LEVEL_MAX };
@@ -187,7 +187,7 @@ impl SimEnv<'_> {
         };
         self.sim.host(node_name(id), move || host.clone().run());
         self.nodes.insert(id, SimNode { disk, down_until_step: None });
-        self.set_latency(self.latency);
+        self.set_latency(self.base_latency);
     }
 
     /// Sets the maximum message latency within a site. Links between sites add their own latency.
@@ -312,7 +312,7 @@ impl SimEnv<'_> {
         self.wire_recorders.push(Arc::clone(&wire_recorder));
         let current_process = Arc::new(Mutex::new((number, wire_recorder)));
         let client =
-            SimClient { current_process: Arc::clone(&current_process), incarnations: 1, down_until_step: None };
+            SimClient { current_process: Arc::clone(&current_process), process_count: 1, down_until_step: None };
         self.sim.host(client_name(number), move || {
             let (worker, wire_recorder) = current_process.lock().unwrap_or_else(PoisonError::into_inner).clone();
             host.clone().run(worker, wire_recorder)
@@ -348,8 +348,8 @@ impl SimEnv<'_> {
         let Some(client) = self.clients.get_mut(&number) else { return };
         client.down_until_step = Some(until);
         self.sim.crash(client_name(number));
-        let worker = number + clients * client.incarnations;
-        client.incarnations += 1;
+        let worker = number + clients * client.process_count;
+        client.process_count += 1;
         let wire_recorder = Arc::new(WireRecorder::new(worker));
         self.wire_recorders.push(Arc::clone(&wire_recorder));
         *client.current_process.lock().unwrap_or_else(PoisonError::into_inner) = (worker, wire_recorder);
@@ -357,7 +357,7 @@ impl SimEnv<'_> {
 
     pub(super) fn unexpectedly_stopped_nodes(&mut self) -> Vec<u64> {
         let up = self.nodes.iter().filter(|(_, node)| node.down_until_step.is_none()).map(|(id, _)| *id);
-        let ended = |id: &u64| !self.monitor.has_exited(*id) && !self.sim.is_host_running(node_name(*id));
+        let ended = |id: &u64| !self.monitor.has_exited_as_expected(*id) && !self.sim.is_host_running(node_name(*id));
         up.filter(ended).collect()
     }
 
@@ -382,7 +382,7 @@ impl SimEnv<'_> {
     }
 
     /// Returns the current state of each node. A node that is down reports no leader.
-    pub(super) fn final_node_states(&self) -> BTreeMap<u64, FinalNodeState> {
+    pub(super) fn current_node_states(&self) -> BTreeMap<u64, FinalNodeState> {
         let state_of = |id| self.monitor.node(id).map(|node| final_node_state(&node)).unwrap_or_default();
         self.nodes.keys().map(|id| (*id, state_of(*id))).collect()
     }

@@ -38,7 +38,7 @@ pub(super) fn client_name(number: u32) -> String {
 }
 
 /// Returns the gRPC endpoint of a node.
-pub(super) fn client_endpoint(id: u64) -> String {
+pub(super) fn grpc_endpoint(id: u64) -> String {
     format!("{}:{CLIENT_PORT}", node_name(id))
 }
 
@@ -48,7 +48,7 @@ pub(super) fn http_address(id: u64) -> String {
 
 /// Returns the options for a client of the initial nodes on the simulated network.
 pub(super) fn client_options(clock: HostClock) -> ClientOptions {
-    let mut options = ClientOptions::new((1..=INITIAL_NODES).map(client_endpoint));
+    let mut options = ClientOptions::new((1..=INITIAL_NODES).map(grpc_endpoint));
     options.clock = clock.into_client_clock();
     options.dialer = net::dialer();
     options.connect_timeout = Duration::from_secs(1);
@@ -97,7 +97,7 @@ impl NodeHost {
             node_id: id,
             data_dir: data_dir(&root_dir, id),
             peer_address: address(id),
-            client_address: client_endpoint(id),
+            client_address: grpc_endpoint(id),
             peers: (1..=highest_peer_id).map(|id| (id, address(id))).collect(),
             bootstrap: true,
             join: id > INITIAL_NODES,

@@ -70,8 +70,8 @@ impl MembershipDriver {
         let Some((change, node)) = self.current_change else { return };
         let is_done = match change {
             MembershipChange::Rejoined | MembershipChange::Joined => env.monitor.is_ready(node),
-            MembershipChange::Removed => self.operator.is_idle() && env.monitor.has_exited(node),
-            MembershipChange::StaleDataRejected => env.monitor.has_exited(node),
+            MembershipChange::Removed => self.operator.is_idle() && env.monitor.has_exited_as_expected(node),
+            MembershipChange::StaleDataRejected => env.monitor.has_exited_as_expected(node),
             MembershipChange::LeadershipTransferred => self.operator.is_idle(),
         };
         if !is_done {

@@ -98,10 +98,10 @@ impl Monitor {
 
     /// Records that a node exited because it is not a member. Returns false if that exit was not expected.
     pub(super) fn record_exit_if_expected(&self, id: u64) -> bool {
-        self.0.lock().expected_exits.get_mut(&id).map(|has_exited| *has_exited = true).is_some()
+        self.0.lock().expected_exits.get_mut(&id).map(|has_exited_as_expected| *has_exited_as_expected = true).is_some()
     }
 
-    pub(super) fn has_exited(&self, id: u64) -> bool {
+    pub(super) fn has_exited_as_expected(&self, id: u64) -> bool {
         self.0.lock().expected_exits.get(&id) == Some(&true)
     }
 

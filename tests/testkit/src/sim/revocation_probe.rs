@@ -10,7 +10,7 @@ use leasehold_platform::token::AccessToken;
 use tokio::time::sleep;
 
 use super::environment::INITIAL_NODES;
-use super::host::client_endpoint;
+use super::host::grpc_endpoint;
 use super::monitor::Monitor;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -59,7 +59,7 @@ impl RevocationProbe {
 async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monitor: &Monitor) {
     let is_rejected = Cell::new(false);
     let read_at = |id| {
-        let options = ClientOptions { endpoints: vec![client_endpoint(id)], ..options.clone() }.without_discovery();
+        let options = ClientOptions { endpoints: vec![grpc_endpoint(id)], ..options.clone() }.without_discovery();
         let (options, is_rejected) = (options.with_token(token.text()), &is_rejected);
         async move {
             let Ok(options) = options else { return };

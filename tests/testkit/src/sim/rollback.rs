@@ -145,7 +145,7 @@ impl SimRun<'_> {
         let new_grants = auditor.grant_count() - before;
         auditor.lock_state().1 = true;
         loop {
-            let nodes = self.env.final_node_states();
+            let nodes = self.env.current_node_states();
             let recovery =
                 Recovery { healed_at, converged_at: Moment::now(), time_limit: self.heal_timeout, new_grants, nodes };
             let mut report = Report::default();

@@ -59,7 +59,7 @@ pub struct SimOptions {
     pub lying_disks: bool,
     /// Faults that are skipped when they are chosen. The run is otherwise identical up to that point, so comparing runs
     /// shows which bugs only that fault finds.
-    pub without_faults: BTreeSet<SimFault>,
+    pub excluded_faults: BTreeSet<SimFault>,
     /// If set, replaces every chosen fault.
     pub only_fault: Option<SimFault>,
     /// Disables membership changes. Otherwise nodes lose their data and rejoin, a fourth node joins and is removed, and
@@ -92,7 +92,7 @@ impl SimOptions {
             clients: 6,
             clock_ppm: Self::CLOCK_PPM_DEFAULT,
             lying_disks: false,
-            without_faults: BTreeSet::new(),
+            excluded_faults: BTreeSet::new(),
             only_fault: None,
             fixed_members: false,
             format_level: None,
@@ -341,7 +341,7 @@ impl SimRun<'_> {
     }
 
     fn inject_unless_excluded(&mut self, scheduled: ScheduledFault) {
-        if self.env.options.without_faults.contains(&scheduled.fault) {
+        if self.env.options.excluded_faults.contains(&scheduled.fault) {
             self.env.monitor.log(format_args!("{} of node {} is left out", scheduled.fault, scheduled.node));
         } else {
             self.inject_fault(scheduled);
@@ -405,7 +405,9 @@ impl SimRun<'_> {
             self.env.recorder.end_fault(active.record_index);
             match active.fault {
                 SimFault::Loss if !still_active.contains(&SimFault::Loss) => self.env.sim.set_fail_rate(0.0),
-                SimFault::Slow if !still_active.contains(&SimFault::Slow) => self.env.set_latency(self.env.latency),
+                SimFault::Slow if !still_active.contains(&SimFault::Slow) => {
+                    self.env.set_latency(self.env.base_latency)
+                }
                 SimFault::SlowDisk => self.env.with_disk(active.node, |disk| disk.set_slowdown(1)),
                 SimFault::DiskPause => self.env.with_disk(active.node, |disk| disk.set_paused(false)),
                 SimFault::FailingDisk => self.env.with_disk(active.node, |disk| disk.set_failing(false)),
@@ -499,7 +501,7 @@ impl SimRun<'_> {
             converged_at: Moment::now(),
             time_limit,
             new_grants: env.grant_count() - granted,
-            nodes: env.final_node_states(),
+            nodes: env.current_node_states(),
         };
         self.env.stop.cancel();
         self.step_until(healed_at, "clients let go", |env| env.all_clients_done())?;

@@ -50,7 +50,7 @@ pub(super) fn to_records(worker: u32, sends: &[SentAcquire<'_>]) -> Vec<Record> 
 
 /// Returns a record of how long the client waited on one send of a blocking acquire with a request id. Returns `None`
 /// for other acquires, or if the client exited while waiting.
-pub(super) fn wait_record(worker: u32, send: &SentAcquire<'_>, abandoned_at: Option<Moment>) -> Option<Record> {
+pub(super) fn to_wait_record(worker: u32, send: &SentAcquire<'_>, abandoned_at: Option<Moment>) -> Option<Record> {
     let SentAcquire { request, sent_at, response: answer } = *send;
     let id = request.request_id.filter(|_| request.wait_ms.is_some())?;
     let name = &request.locks.first()?.name;

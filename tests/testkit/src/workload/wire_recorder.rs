@@ -98,7 +98,7 @@ impl WireRecorder {
                     let id = request.request_id.map_or((0, 0, number), |id| (id.client, id.counter, 0));
                     let sent = SentAcquire { request, sent_at: send.sent_at, response: send.response.as_ref() };
                     acquires.entry(id).or_default().push(sent);
-                    waits.extend(acquires::wait_record(self.worker, &sent, send.abandoned_at));
+                    waits.extend(acquires::to_wait_record(self.worker, &sent, send.abandoned_at));
                 }
                 other => rest.push((send, other)),
             }

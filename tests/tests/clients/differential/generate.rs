@@ -36,7 +36,7 @@ const KEY_COUNT: usize = 4;
 const OWNERS: [&str; 7] = ["w1", "w2", "w3", "42", "3.0", "with a space", "ünï©ode"];
 /// The values are far apart, so that the time elapsed during a run cannot change the result of comparing two TTLs.
 const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
-const EXPIRE_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
+const EXPIRE_COMMAND_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
 const PIPELINE_DEPTH_MAX: usize = 6;
 
 pub(crate) struct CommandGenerator {
@@ -96,7 +96,7 @@ impl CommandGenerator {
                     let (word, key) = (self.randomize_case("get"), self.random_key());
                     Command::new(vec![word, key.clone()], vec![key], false)
                 }
-                13..18 => self.script_without_ttl(),
+                13..18 => self.ttl_independent_script(),
                 18 => self.command_without_args("ping"),
                 _ => self.invalid_command(),
             };
@@ -131,7 +131,7 @@ impl CommandGenerator {
         Command::new(vec![self.randomize_case(word)], Vec::new(), false)
     }
 
-    fn script_without_ttl(&mut self) -> Command {
+    fn ttl_independent_script(&mut self) -> Command {
         loop {
             let script = SCRIPTS[self.rng.random_range(0..SCRIPTS.len())];
             if !script.body.contains("ttl") {
@@ -237,7 +237,7 @@ impl CommandGenerator {
     }
 
     fn expire_command(&mut self, key: String) -> Command {
-        let ms = *EXPIRE_TTLS_MS.choose(&mut self.rng).unwrap_or(&120_000);
+        let ms = *EXPIRE_COMMAND_TTLS_MS.choose(&mut self.rng).unwrap_or(&120_000);
         let mut args = if self.rng.random() {
             vec![self.randomize_case("pexpire"), key.clone(), ms.to_string()]
         } else {

@@ -23,14 +23,14 @@ echo migrated
 ";
 const SERVE_SCRIPT: &str = "#!/bin/sh\necho serving\n";
 
-fn start_pod(name: &str, cluster: &Path, dev: &DevNode, command: &str) -> Result<Host> {
-    let home = cluster.join(name);
+fn start_pod(name: &str, pods_dir: &Path, dev: &DevNode, command: &str) -> Result<Host> {
+    let home = pods_dir.join(name);
     fs::create_dir(&home)?;
     for (name, script) in [("migrate", MIGRATE_SCRIPT), ("serve", SERVE_SCRIPT)] {
         fs::write(home.join(name), script)?;
         fs::set_permissions(home.join(name), fs::Permissions::from_mode(0o755))?;
     }
-    Host::start_shell(name, cluster, dev, command)
+    Host::start_shell(name, pods_dir, dev, command)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

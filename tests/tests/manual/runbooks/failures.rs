@@ -14,7 +14,7 @@ const START_COMMAND: &str = "systemctl start leasehold";
 pub(crate) async fn recover_from_full_disk(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     if !skip_without_disks("the runbook of a full disk")? {
         let disk = Disk::create(deployment.dir(), "small", DISK_BYTES_DEFAULT)?;
-        let filled = Box::pin(fill_disk(deployment, &disk)).await;
+        let filled = Box::pin(fill_disk_and_recover(deployment, &disk)).await;
         if filled.is_err() {
             // The disk must not be in use when it is unmounted.
             deployment.machine(3).kill()?;
@@ -26,7 +26,7 @@ pub(crate) async fn recover_from_full_disk(deployment: &mut Deployment, runbook:
 }
 
 /// Moves node 3's data to `disk`, fills the disk, recovers, and moves the data back.
-async fn fill_disk(deployment: &mut Deployment, disk: &Disk) -> Result<()> {
+async fn fill_disk_and_recover(deployment: &mut Deployment, disk: &Disk) -> Result<()> {
     let mount = disk.path();
     let mount = mount.display();
     deployment.machine(3).stop()?;

@@ -21,7 +21,7 @@ pub(crate) struct Mismatch {
     index: u64,
     /// The hashes at `index` by node, including this node's.
     first_hashes: BTreeMap<RaftId, u128>,
-    rounds: u32,
+    round_count: u32,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(crate) enum MismatchAction {
 impl Mismatch {
     pub(crate) fn new(index: u64, first_hashes: BTreeMap<RaftId, u128>) -> Self {
         assert!(first_hashes.values().min() < first_hashes.values().max(), "a mismatch needs two different hashes");
-        Self { index, first_hashes, rounds: 0 }
+        Self { index, first_hashes, round_count: 0 }
     }
 
     pub(crate) fn index(&self) -> u64 {
@@ -52,7 +52,7 @@ impl Mismatch {
         voters: &BTreeSet<RaftId>,
         reported: &BTreeMap<RaftId, Hashes>,
     ) -> MismatchAction {
-        self.rounds += 1;
+        self.round_count += 1;
         self.first_hashes.extend(hashes_at(self.index, reported));
         let later = reported.get(&own).into_iter().flat_map(|hashes| hashes.range(self.index + 1..));
         let later = later.map(|(index, _)| (*index, hashes_at(*index, reported)));
@@ -66,7 +66,7 @@ impl Mismatch {
                 Verdict::Agreed | Verdict::Undecided => {}
             }
         }
-        if self.rounds < UNDECIDED_ROUNDS_MAX {
+        if self.round_count < UNDECIDED_ROUNDS_MAX {
             return MismatchAction::Wait;
         }
         MismatchAction::Stop(stop_message(own, self.index, &self.first_hashes, &Verdict::Undecided))

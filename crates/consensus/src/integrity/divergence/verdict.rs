@@ -84,23 +84,23 @@ pub(crate) fn evaluate(own: RaftId, voters: &BTreeSet<RaftId>, hashes: &BTreeMap
 mod tests {
     use super::*;
 
-    fn hash_map(pairs: &[(u64, u128)]) -> BTreeMap<u64, u128> {
+    fn hashes_by_index(pairs: &[(u64, u128)]) -> BTreeMap<u64, u128> {
         pairs.iter().copied().collect()
     }
 
     #[test]
     fn only_common_indexes_are_compared() {
-        let own = hash_map(&[(64, 1), (128, 2), (192, 3)]);
-        let none = compare(&own, &hash_map(&[(256, 9)]));
+        let own = hashes_by_index(&[(64, 1), (128, 2), (192, 3)]);
+        let none = compare(&own, &hashes_by_index(&[(256, 9)]));
         assert_eq!(none, HashComparison::default());
-        let some = compare(&own, &hash_map(&[(100, 9), (128, 2), (192, 3), (256, 9)]));
+        let some = compare(&own, &hashes_by_index(&[(100, 9), (128, 2), (192, 3), (256, 9)]));
         assert_eq!(some, HashComparison { comparison_count: 2, agreed_index: Some(192), mismatch_index: None });
     }
 
     #[test]
     fn comparison_stops_at_first_mismatch() {
-        let own = hash_map(&[(64, 1), (128, 2), (192, 3)]);
-        let differs = compare(&own, &hash_map(&[(64, 1), (128, 7), (192, 3)]));
+        let own = hashes_by_index(&[(64, 1), (128, 2), (192, 3)]);
+        let differs = compare(&own, &hashes_by_index(&[(64, 1), (128, 7), (192, 3)]));
         assert_eq!(differs, HashComparison { comparison_count: 2, agreed_index: Some(64), mismatch_index: Some(128) });
     }
 

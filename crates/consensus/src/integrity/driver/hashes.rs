@@ -33,7 +33,7 @@ impl Integrity {
             let after = |id| agreements.get(&id).and_then(|agreement| agreement.agreed_index).unwrap_or(0).max(oldest);
             let peer_hashes = self.fetch_hashes(&peers, after).await;
             // Lock order: the state first, then `state_hashes`, as when a snapshot is installed.
-            let current = self.published.current_hash();
+            let current = self.published.current_state_hash();
             let own_hashes = self.published.state_hashes.lock().to_map().into_iter().chain(current).collect();
             let mut reports = HashReports { voters, own_hashes, peer_hashes };
             if let Ok(Some(Query::HashesFrom(index))) = self.handle(Event::HashesReported(&reports)) {
@@ -72,7 +72,7 @@ pub(crate) fn from_pb(response: pb::StateHashesResponse) -> PeerHashes {
 
 /// Builds the response to a peer: the recorded hashes after index `after`, plus the hash at the last applied entry.
 pub(crate) fn build_response(published: &PublishedState, after: u64) -> pb::StateHashesResponse {
-    let current = published.current_hash();
+    let current = published.current_state_hash();
     let recorded = published.state_hashes.lock().page_after(after);
     let hashes_by_index: StateHashesByIndex = recorded.into_iter().chain(current).collect();
     let to_pb = |(index, StateHash { leader, hash }): (u64, StateHash)| pb::StateHash {

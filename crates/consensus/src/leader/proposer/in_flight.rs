@@ -28,7 +28,7 @@ pub(super) struct InFlightCounts {
 /// One in-flight entry. It is counted until this value is dropped, regardless of what happens to the entry.
 pub(super) struct EntryInFlight {
     pub(super) in_flight: Arc<InFlightCounts>,
-    pub(super) commands: usize,
+    pub(super) command_count: usize,
     pub(super) is_expensive: bool,
     pub(super) replies: Vec<Reply>,
     pub(super) proposed_at: Instant,
@@ -58,7 +58,7 @@ impl Drop for EntryInFlight {
     fn drop(&mut self) {
         debug_assert!(self.in_flight.entries.load(Ordering::Acquire) > 0, "an entry is counted until it is dropped");
         self.in_flight.expensive_entries.fetch_sub(self.is_expensive.into(), Ordering::AcqRel);
-        self.in_flight.commands.fetch_sub(self.commands, Ordering::AcqRel);
+        self.in_flight.commands.fetch_sub(self.command_count, Ordering::AcqRel);
         self.in_flight.entries.fetch_sub(1, Ordering::AcqRel);
         self.in_flight.entry_finished.notify_one();
         for reply in self.replies.drain(..) {

@@ -230,14 +230,14 @@ impl CrashRun {
     /// too, because it is updated only after the write.
     async fn power_cut(&mut self, copy: &Path, expected: &mut ExpectedLog) -> String {
         let marker = fs::read(self.dir.path().join(MARKER_FILE)).unwrap();
-        let file = newest_file(self.dir.path());
+        let file = newest_segment(self.dir.path());
         let before = fs::read(&file).unwrap();
         self.append().await;
         expected.written_entries.clone_from(&self.expected.written_entries);
         self.log.close().await.unwrap();
         self.acknowledge_all();
         copy_dir(self.dir.path(), copy);
-        let newest = newest_file(copy);
+        let newest = newest_segment(copy);
         if newest.file_name() != file.file_name() {
             // The append started a new segment, so the old one was fully synced.
             return String::new();
@@ -257,8 +257,8 @@ impl CrashRun {
     }
 
     fn corrupt(&mut self, crash: Crash, copy: &Path) -> String {
-        let newest = newest_file(copy);
-        let length = content_bytes(&fs::read(&newest).unwrap()) as u64;
+        let newest = newest_segment(copy);
+        let length = content_len(&fs::read(&newest).unwrap()) as u64;
         let cut = |to: u64| {
             fs::File::options().write(true).open(&newest).unwrap().set_len(to).unwrap();
             format!("of {} at byte {to} of {length}", newest.display())
@@ -270,7 +270,7 @@ impl CrashRun {
                 let files = all_files(copy);
                 let path = &files[self.rng.random_range(0..files.len())];
                 let mut bytes = fs::read(path).unwrap();
-                let content = content_bytes(&bytes);
+                let content = content_len(&bytes);
                 if content == 0 {
                     return String::new();
                 }
@@ -303,7 +303,7 @@ async fn check_recovered_log(expected: &ExpectedLog, log: &mut LogStore, context
 }
 
 /// Returns the segment files, in order.
-pub(super) fn log_files(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn segment_files(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<PathBuf> = fs::read_dir(dir.join("wal")).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
     files.sort();
@@ -311,17 +311,17 @@ pub(super) fn log_files(dir: &Path) -> Vec<PathBuf> {
 }
 
 fn all_files(dir: &Path) -> Vec<PathBuf> {
-    let mut files = log_files(dir);
+    let mut files = segment_files(dir);
     files.extend([dir.join(MARKER_FILE), dir.join(FORMAT_FILE)]);
     files
 }
 
-pub(super) fn newest_file(dir: &Path) -> PathBuf {
-    log_files(dir).pop().unwrap()
+pub(super) fn newest_segment(dir: &Path) -> PathBuf {
+    segment_files(dir).pop().unwrap()
 }
 
 /// Returns the length of a file without its zero padding.
-pub(super) fn content_bytes(file: &[u8]) -> usize {
+pub(super) fn content_len(file: &[u8]) -> usize {
     file.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 

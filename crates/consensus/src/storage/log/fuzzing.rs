@@ -19,7 +19,7 @@ use crate::storage::Storage;
 use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
 /// Maximum number of entries to read back. No fuzzed log can contain this many.
-const INDEX_MAX: u64 = 1 << 20;
+const READ_ENTRIES_MAX: u64 = 1 << 20;
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Encodes a record without its length and checksum.
@@ -124,7 +124,7 @@ pub(crate) fn fuzz_segment(data: &[u8]) -> bool {
     let _ = log.committed_id();
     let from = purged.map_or(0, |index| index.saturating_add(1));
     let to = last.map_or(0, |index| index.saturating_add(1));
-    log.read(from, to.min(from.saturating_add(INDEX_MAX)), READ_BYTES_MAX).is_ok()
+    log.read(from, to.min(from.saturating_add(READ_ENTRIES_MAX)), READ_BYTES_MAX).is_ok()
 }
 
 const FIRST_SEGMENT: &str = "0000000000000001.wal";

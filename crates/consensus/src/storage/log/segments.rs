@@ -376,6 +376,6 @@ impl Wal for SegmentedWal {
     fn sync(&mut self, completion: SyncCompletion) -> io::Result<()> {
         let (writes, freed_segments) =
             (std::mem::take(&mut self.pending_writes), std::mem::take(&mut self.freed_segments));
-        self.writer.write(WriteJob { writes, freed_segments, end_position: self.appended_bytes, completion })
+        self.writer.submit(WriteJob { writes, freed_segments, end_position: self.appended_bytes, completion })
     }
 }

@@ -12,7 +12,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 
-use super::crash_tests::{SmallSegmentBackend, content_bytes, log_files, newest_file};
+use super::crash_tests::{SmallSegmentBackend, content_len, newest_segment, segment_files};
 use super::durability_marker::MarkerFile;
 use super::segments::WalLimits;
 use super::{LogStore, StoredLogId, WalState, check_against_marker, open_marker, to_stored, wal};
@@ -108,10 +108,10 @@ async fn log_purged_past_its_end_reopens() {
 #[tokio::test]
 async fn flipped_byte_never_silently_loses_acknowledged_entries() {
     let dir = filled_log_dir().await;
-    let segment = newest_file(dir.path());
+    let segment = newest_segment(dir.path());
     let original = fs::read(&segment).unwrap();
     // Corrupt each byte of a few records in the middle, including their checksums and lengths.
-    let middle = content_bytes(&original) / 2;
+    let middle = content_len(&original) / 2;
     for at in middle..middle + 600 {
         let mut corrupt = original.clone();
         corrupt[at] ^= 0xFF;
@@ -134,9 +134,9 @@ async fn flipped_byte_never_silently_loses_acknowledged_entries() {
 #[tokio::test]
 async fn missing_acknowledged_tail_is_rejected() {
     let dir = filled_log_dir().await;
-    let segment = newest_file(dir.path());
+    let segment = newest_segment(dir.path());
     let file = fs::File::options().write(true).open(&segment).unwrap();
-    let end = content_bytes(&fs::read(&segment).unwrap()) as u64;
+    let end = content_len(&fs::read(&segment).unwrap()) as u64;
     file.set_len(end - 37).unwrap();
     let error = open_log(dir.path()).err().unwrap().to_string();
     assert!(error.contains("was acknowledged"), "{error}");
@@ -147,7 +147,7 @@ async fn missing_acknowledged_tail_is_rejected() {
 #[tokio::test]
 async fn unreadable_segment_is_reported_as_io_error_with_path() {
     let dir = filled_log_dir().await;
-    let file = newest_file(dir.path());
+    let file = newest_segment(dir.path());
     fs::remove_file(&file).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
     let error = open_log(dir.path()).err().unwrap().to_string();
@@ -158,9 +158,9 @@ async fn unreadable_segment_is_reported_as_io_error_with_path() {
 #[tokio::test]
 async fn unacknowledged_torn_record_is_dropped() {
     let dir = filled_log_dir().await;
-    let segment = newest_file(dir.path());
+    let segment = newest_segment(dir.path());
     let bytes = fs::read(&segment).unwrap();
-    let end = content_bytes(&bytes);
+    let end = content_len(&bytes);
     // Write half a record, as a kill during a write would.
     let mut file = fs::File::options().write(true).open(&segment).unwrap();
     file.seek(SeekFrom::Start(end as u64)).unwrap();
@@ -226,7 +226,7 @@ async fn segments_are_recycled_and_evicted_entries_are_read_from_disk() {
     let dir = TempDir::new().unwrap();
     let storage = Storage::new(Arc::new(SmallSegmentBackend));
     let mut log = LogStore::open(dir.path(), &storage).unwrap();
-    let files = || log_files(dir.path()).len();
+    let files = || segment_files(dir.path()).len();
     for round in 0..20 {
         for first in (round * 200..(round + 1) * 200).step_by(20) {
             append(&mut log, first..first + 20).await;
@@ -273,7 +273,7 @@ async fn log_with_missing_segment_is_rejected() {
         append(&mut log, first..first + 20).await;
     }
     drop(log);
-    let files = log_files(dir.path());
+    let files = segment_files(dir.path());
     assert!(files.len() > 3, "{files:?}");
     for file in files {
         let content = fs::read(&file).unwrap();

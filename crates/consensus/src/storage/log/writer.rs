@@ -75,7 +75,7 @@ impl WalWriter {
         Ok(Self { jobs: Some(jobs), written_bytes, thread: Some(thread) })
     }
 
-    pub(super) fn write(&self, job: WriteJob) -> io::Result<()> {
+    pub(super) fn submit(&self, job: WriteJob) -> io::Result<()> {
         let jobs = self.jobs.as_ref().expect("set until drop");
         jobs.send(job).map_err(|_| io::Error::other("the log writer has stopped"))
     }

@@ -28,7 +28,7 @@ use crate::error::{CallError, status};
 use crate::metrics::Api;
 
 /// Message size at which no further responses are added. The last response may take the message over this size.
-const MESSAGE_BYTES_MAX: usize = 1 << 20;
+const MESSAGE_TARGET_BYTES: usize = 1 << 20;
 /// Maximum number of operations per client message. The smallest operation is a hundred times larger in memory than on
 /// the wire.
 const MESSAGE_OPERATIONS_MAX: usize = 16_384;
@@ -332,7 +332,7 @@ impl StreamTask {
         if let Some(update) = self.watches.take_update() {
             bytes += self.append_update(update, &mut answers);
         }
-        while bytes < MESSAGE_BYTES_MAX
+        while bytes < MESSAGE_TARGET_BYTES
             && let Some(PendingResponse { answer, cancel_guard, has_duplicate_id, .. }) = self.responses.pop()
         {
             if let Some(cancel_guard) = cancel_guard {
@@ -344,7 +344,7 @@ impl StreamTask {
             bytes += encoded_len_upper_bound(&answer);
             answers.push(answer);
         }
-        while bytes < MESSAGE_BYTES_MAX
+        while bytes < MESSAGE_TARGET_BYTES
             && let Some(update) = self.watches.take_update()
         {
             bytes += self.append_update(update, &mut answers);

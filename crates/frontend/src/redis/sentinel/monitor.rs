@@ -22,7 +22,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 const SELF_AS_MASTER_DELAY: Duration = Duration::from_millis(30);
 /// How long a request waits if there is no usable poll result. It covers a whole poll, so that all nodes return the
 /// same master.
-const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(1);
+const FULL_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A poll result up to this age is reused, because clients that lose their node all query at the same time.
 const FRESH_POLL_AGE_MAX: Duration = Duration::from_millis(100);
 /// A poll result older than this is discarded.
@@ -107,7 +107,7 @@ impl SentinelMonitor {
             let mut last_poll_at = self.last_poll_at.subscribe();
             self.poll_requested.notify_one();
             // An unresponsive node slows down the poll. On timeout, use the previous result.
-            let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_TIMEOUT } else { FIRST_POLL_TIMEOUT };
+            let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_TIMEOUT } else { FULL_POLL_TIMEOUT };
             let _elapsed = timeout(max, last_poll_at.changed()).await;
         }
         let tracked = if self.has_polled_within(USABLE_POLL_AGE_MAX) {
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn closed_node_is_dropped_at_once_and_silent_node_after_two_polls() {
+    fn closed_node_is_dropped_immediately_and_unresponsive_after_two_polls() {
         let mut tracked = BTreeMap::new();
         let serving = |node: u64| RedisNodeState::Listening(format!("node-{node}"));
         let leaderless = |node: u64| RedisNodeState::Leaderless(format!("node-{node}"));

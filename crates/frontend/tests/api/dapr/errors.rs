@@ -20,15 +20,15 @@ struct ErrorCase {
 }
 
 fn error_case(change: impl FnOnce(&mut ErrorCase)) -> ErrorCase {
-    let mut bad = ErrorCase {
+    let mut case = ErrorCase {
         store: STORE_NAME,
         resource: "r".into(),
         owner: "o".into(),
         expiry_seconds: 60,
         message_parts: &[],
     };
-    change(&mut bad);
-    bad
+    change(&mut case);
+    case
 }
 
 async fn assert_try_lock_fails(app: &DaprApp, case: &ErrorCase, grpc: Code, http: u16, code: &str) {

@@ -93,7 +93,7 @@ async fn disconnect_frees_watch_slot() {
     let rejected = call(&server, "events", json!({})).await;
     assert_eq!((rejected.status, rejected.reason()), (503, "LIMIT_REACHED"));
     drop(events);
-    let is_free = async {
+    let wait_for_free_slot = async {
         loop {
             let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
             stream.write_all(&raw_request("POST /v1/events", "", b"{}")).await.unwrap();
@@ -104,7 +104,7 @@ async fn disconnect_frees_watch_slot() {
             }
         }
     };
-    with_timeout(is_free).await;
+    with_timeout(wait_for_free_slot).await;
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::client::{call_ok, call_with_token};
-use crate::server::{Server, acquire_request, open_session_request, session_id, session_request, spawn_waiter};
+use crate::server::{Server, acquire_request, open_session_request, session_acquire_request, session_id, spawn_waiter};
 
 #[tokio::test]
 async fn lock_and_session_json_matches_cli_format() {
@@ -19,7 +19,7 @@ async fn lock_and_session_json_matches_cli_format() {
     assert_eq!((&free["holders"], &free["last_lost"]), (&json!([]), &json!(null)));
 
     server.lock_client().open_session(open_session_request(1)).await.unwrap();
-    server.acquire_now(session_request(1, "shared", leasehold_proto::v1::Mode::Shared, None)).await;
+    server.acquire_now(session_acquire_request(1, "shared", leasehold_proto::v1::Mode::Shared, None)).await;
     let sessions = call_ok(&server, "sessions", json!({})).await;
     let session = &sessions["sessions"][0];
     assert_eq!((&session["session"], &session["grants"][0]["mode"]), (&json!(session_id(1)), &json!("shared")));

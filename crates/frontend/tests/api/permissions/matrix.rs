@@ -69,10 +69,10 @@ fn permission_table_lists_every_call() {
 async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
     let mut differences = Vec::new();
     for PermissionRow { operation, calls, cells } in permission_table() {
-        let holders = if operation.contains(" own ") { vec![client, other] } else { vec![other] };
+        let setup_clients = if operation.contains(" own ") { vec![client, other] } else { vec![other] };
         for (call, api) in calls.iter().flat_map(|call| Api::for_call(call).iter().map(move |api| (call, *api))) {
             let is_cluster_wide = operation.contains("cluster");
-            let probe = Probe { client, setup_clients: &holders, api, is_cluster_wide, id: next_probe_id() };
+            let probe = Probe { client, setup_clients: &setup_clients, api, is_cluster_wide, id: next_probe_id() };
             let documented = match cells[column] {
                 "yes" => true,
                 "no" => false,

@@ -105,7 +105,7 @@ impl Probe<'_> {
         v1::HoldRequest { id: session_id(self.id), locks, ttl_ms: 60_000, ..Default::default() }
     }
 
-    async fn call_as_holder<A, B>(&self, method: &str, request: A) -> B
+    async fn call_as_setup_client<A, B>(&self, method: &str, request: A) -> B
     where
         A: prost::Message + Clone + 'static,
         B: prost::Message + Default + 'static,
@@ -121,18 +121,18 @@ impl Probe<'_> {
     /// Acquires the lock, and returns its fencing token and its lease.
     async fn acquire_lock(&self) -> (u64, String) {
         let request = v1::AcquireRequest { request_id: self.request_id(), ..acquire_request(&self.lock_name(), None) };
-        let granted = expect_granted(self.call_as_holder("LockService/Acquire", request).await);
+        let granted = expect_granted(self.call_as_setup_client("LockService/Acquire", request).await);
         (granted.grants[0].token, granted.lease)
     }
 
     async fn prepare_session(&self) -> String {
         let _: v1::OpenSessionResponse =
-            self.call_as_holder("LockService/OpenSession", open_session_request(self.id)).await;
+            self.call_as_setup_client("LockService/OpenSession", open_session_request(self.id)).await;
         session_id(self.id)
     }
 
     async fn prepare_hold(&self) -> String {
-        let _: v1::HoldResponse = self.call_as_holder("HoldService/Hold", self.hold_request()).await;
+        let _: v1::HoldResponse = self.call_as_setup_client("HoldService/Hold", self.hold_request()).await;
         session_id(self.id)
     }
 

@@ -175,8 +175,8 @@ impl AnonymousUsage {
 
 fn usage_rows(usage: &UnnamedUse) -> Vec<[String; 4]> {
     let row = |api: &str, calls: u64| {
-        let since = format_duration_ms(usage.counted_ms / 1_000 * 1_000);
-        [usage.node_id.to_string(), since, api.to_owned(), calls.to_string()]
+        let uptime = format_duration_ms(usage.counted_ms / 1_000 * 1_000);
+        [usage.node_id.to_string(), uptime, api.to_owned(), calls.to_string()]
     };
     if usage.calls.is_empty() {
         return vec![row("all", 0)];

@@ -28,9 +28,9 @@ impl Redactor {
         let mut in_key = false;
         for line in text.lines() {
             in_key |= line.contains("PRIVATE KEY-----");
-            let is_removed = in_key || contains_credential(line);
+            let is_sensitive = in_key || contains_credential(line);
             in_key &= !line.contains("-----END ");
-            redacted.push_str(&if is_removed { PLACEHOLDER.into() } else { self.redact_line(line) });
+            redacted.push_str(&if is_sensitive { PLACEHOLDER.into() } else { self.redact_line(line) });
             redacted.push('\n');
         }
         redacted

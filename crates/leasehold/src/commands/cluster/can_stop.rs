@@ -13,7 +13,7 @@ use leasehold_client::{ClientOptions, StatusResponse};
 use serde::Serialize;
 
 use super::quorum::{self, EXIT_TEMPFAIL, POLL_INTERVAL, Quorum};
-use super::stop_queue::{self, StopQueue, StoppingNodes};
+use super::stop_queue::{self, StopQueueEntry, StoppingNodes};
 
 pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it; 69 if the cluster is \
      unreachable or has no quorum; 65 if the node is unknown or a token is required.\n\nWith --wait, concurrent \
@@ -63,24 +63,24 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
         return Err(Failure::usage("NODE is required with several endpoints: pass a node id, or a single endpoint"));
     }
     let (wait, clock) = (args.wait.unwrap_or_default(), Clock::system());
-    let queue = (!wait.is_zero()).then(|| StopQueue::new(&options));
-    let mut check = StopCheck { options, node: args.node, queue, has_warned: false };
-    let (start, mut futile_since, mut printed) = (clock.now(), None, String::new());
+    let queue_entry = (!wait.is_zero()).then(|| StopQueueEntry::new(&options));
+    let mut check = StopCheck { options, node: args.node, queue_entry, has_warned: false };
+    let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
     let (verdict, reason) = loop {
         let (verdict, reason) = check.run().await?;
         let now = clock.now();
-        let is_futile = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable);
-        futile_since = is_futile.then(|| futile_since.unwrap_or(now));
+        let is_stalled = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable);
+        stalled_since = is_stalled.then(|| stalled_since.unwrap_or(now));
         if matches!(verdict, Verdict::Safe | Verdict::ClusterTooSmall)
-            || futile_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT)
+            || stalled_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT)
         {
             break (verdict, reason);
         }
         if now.since(start) >= wait {
             // Leave the queue. Otherwise two retrying scripts would block each other with the entries of their failed
             // attempts.
-            if let Some(queue) = &check.queue {
-                queue.leave().await;
+            if let Some(queue_entry) = &check.queue_entry {
+                queue_entry.leave().await;
             }
             break (verdict, reason);
         }
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
 struct StopCheck {
     options: ClientOptions,
     node: Option<u64>,
-    queue: Option<StopQueue>,
+    queue_entry: Option<StopQueueEntry>,
     has_warned: bool,
 }
 
@@ -118,7 +118,7 @@ impl StopCheck {
         let node = *self.node.get_or_insert(status.node_id);
         let (verdict, reason) = check_can_stop(&status, node, &StoppingNodes::default())?;
         let (Some(queue), Verdict::Safe | Verdict::NeededForQuorum, Some(_)) =
-            (&mut self.queue, verdict, status.leader)
+            (&mut self.queue_entry, verdict, status.leader)
         else {
             return Ok((verdict, reason));
         };

@@ -27,13 +27,13 @@ pub(super) struct StoppingNodes {
 }
 
 /// One command's entry in the queue.
-pub(super) struct StopQueue {
+pub(super) struct StopQueueEntry {
     options: ClientOptions,
     client: Option<Client>,
     grant: Option<Acquired>,
 }
 
-impl StopQueue {
+impl StopQueueEntry {
     pub(super) fn new(options: &ClientOptions) -> Self {
         let options = ClientOptions { namespace: NAMESPACE.to_owned(), ..options.clone() };
         Self { options, client: None, grant: None }

@@ -42,14 +42,14 @@ pub(super) fn parse_change(text: &str, limits: &[LimitInfo]) -> Result<LimitChan
     if value.eq_ignore_ascii_case(RESET_KEYWORD) {
         return Ok(LimitChange { name: info.name.clone(), value: None });
     }
-    let read = match info.unit() {
+    let parsed = match info.unit() {
         LimitUnit::Bytes => parse_bytes(value),
         // Accept a bare number if the name includes the unit, so that the JSON output can be used as input.
         LimitUnit::Milliseconds if name.to_lowercase().contains("_ms") && is_number(value) => parse_count(value),
         LimitUnit::Milliseconds => parse_duration(value).map(to_millis),
         LimitUnit::Count | LimitUnit::Unspecified => parse_count(value),
     };
-    let value = read.map_err(|problem| format!("{}: {value:?} {problem}", cli_name(&info.name)))?;
+    let value = parsed.map_err(|problem| format!("{}: {value:?} {problem}", cli_name(&info.name)))?;
     Ok(LimitChange { name: info.name.clone(), value: Some(value) })
 }
 

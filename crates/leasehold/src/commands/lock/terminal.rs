@@ -85,11 +85,11 @@ impl Terminal {
             // No shell could resume this job, so ignore Ctrl-Z, as the kernel does for an orphaned process group.
             return if signal == Signal::TSTP { StopAction::Resume } else { StopAction::LeaveStopped };
         }
-        let was_lent = self.command_group.is_some();
+        let had_terminal = self.command_group.is_some();
         self.reclaim(false);
         // Stop the whole job, so that the shell notices. This process also stops here until the shell resumes it.
         let _ = kill_current_process_group(Signal::STOP);
-        if was_lent || wants_terminal {
+        if had_terminal || wants_terminal {
             self.move_to_foreground(group);
         }
         StopAction::Resume

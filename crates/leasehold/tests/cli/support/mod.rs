@@ -45,7 +45,7 @@ pub(crate) fn leasehold() -> Command {
 
 /// Returns a `PATH` that starts with the binary's directory. Scripts call the binary by name, because its path may need
 /// quoting.
-pub(crate) fn search_path() -> String {
+pub(crate) fn path_with_binary() -> String {
     let directory = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
     format!("{}:{}", directory.display(), std::env::var("PATH").unwrap())
 }

@@ -46,14 +46,14 @@ pub(crate) fn run_heartbeat_if_requested() {
     let Some(file) = std::env::var_os(HEARTBEAT_FILE_VARIABLE) else { return };
     setsid().unwrap();
     // No test waits longer than this.
-    while is_runtime_below(Duration::from_secs(120)) {
+    while has_run_less_than(Duration::from_secs(120)) {
         write_uptime(Path::new(&file));
         // This is the heartbeat interval, not a wait for some condition.
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-fn is_runtime_below(limit: Duration) -> bool {
+fn has_run_less_than(limit: Duration) -> bool {
     use std::sync::OnceLock;
     static START_UPTIME: OnceLock<Duration> = OnceLock::new();
     // Read the start time first, so that the subtraction cannot underflow.

@@ -86,9 +86,9 @@ impl Interpreter<'_> {
                 return self.run_nested_block(else_block, frame);
             }
             StatementKind::NumericFor { slot, start, limit, step, body } => {
-                let start = self.eval_for_bound("initial value", start, frame)?;
-                let limit = self.eval_for_bound("limit", limit, frame)?;
-                let step = step.as_ref().map_or(Ok(1.0), |step| self.eval_for_bound("step", step, frame))?;
+                let start = self.eval_loop_bound("initial value", start, frame)?;
+                let limit = self.eval_loop_bound("limit", limit, frame)?;
+                let step = step.as_ref().map_or(Ok(1.0), |step| self.eval_loop_bound("step", step, frame))?;
                 return self.run_numeric_for(*slot, start, limit, step, body, frame);
             }
             StatementKind::GenericFor { slots, table: table_expression, iterator, body } => {
@@ -126,7 +126,7 @@ impl Interpreter<'_> {
     }
 
     /// Evaluates the initial value, limit or step of a numeric `for`.
-    fn eval_for_bound(&mut self, label: &str, expression: &Expression, frame: &mut Frame) -> Result<f64> {
+    fn eval_loop_bound(&mut self, label: &str, expression: &Expression, frame: &mut Frame) -> Result<f64> {
         let number = self.eval(expression, frame)?.to_number();
         number.ok_or_else(|| self.runtime_error(expression.line, format_args!("'for' {label} must be a number")))
     }

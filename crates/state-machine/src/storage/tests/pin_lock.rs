@@ -38,15 +38,15 @@ fn write_blocks_until_all_pins_are_dropped() {
 
 #[test]
 fn pin_waits_for_active_writer() {
-    let gate = PinLock::default();
-    let guard = gate.write();
+    let lock = PinLock::default();
+    let guard = lock.write();
     std::thread::scope(|scope| {
         let (pinned_tx, pinned_rx) = channel();
-        let gate = &gate;
+        let lock = &lock;
         scope.spawn(move || {
-            gate.pin();
+            lock.pin();
             pinned_tx.send(()).unwrap();
-            gate.unpin();
+            lock.unpin();
         });
         assert_eq!(pinned_rx.recv_timeout(SHORT_TIMEOUT), Err(RecvTimeoutError::Timeout));
         drop(guard);
@@ -56,30 +56,30 @@ fn pin_waits_for_active_writer() {
 
 #[test]
 fn changed_row_limit_applies_only_while_pinned() {
-    let gate = PinLock::default();
-    assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
-    gate.pin();
-    assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX));
-    assert!(gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
-    gate.unpin();
-    assert!(!gate.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
+    let lock = PinLock::default();
+    assert!(!lock.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
+    lock.pin();
+    assert!(!lock.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX));
+    assert!(lock.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
+    lock.unpin();
+    assert!(!lock.is_pin_limit_exceeded(PIN_CHANGED_ROWS_MAX + 1));
 }
 
 /// Slow because it waits for `PIN_WAIT_MS_MAX` to elapse.
 #[test]
 fn pin_limit_is_exceeded_when_writer_waits_too_long() {
-    let gate = PinLock::default();
-    gate.pin();
+    let lock = PinLock::default();
+    lock.pin();
     std::thread::scope(|scope| {
-        scope.spawn(|| drop(gate.write()));
-        assert!(!gate.wait_until_unpinned(Duration::from_millis(PIN_WAIT_MS_MAX / 2)));
-        assert!(!gate.is_pin_limit_exceeded(0));
-        while !gate.is_pin_limit_exceeded(0) {
-            assert!(!gate.wait_until_unpinned(SHORT_TIMEOUT));
+        scope.spawn(|| drop(lock.write()));
+        assert!(!lock.wait_until_unpinned(Duration::from_millis(PIN_WAIT_MS_MAX / 2)));
+        assert!(!lock.is_pin_limit_exceeded(0));
+        while !lock.is_pin_limit_exceeded(0) {
+            assert!(!lock.wait_until_unpinned(SHORT_TIMEOUT));
         }
-        gate.unpin();
+        lock.unpin();
     });
-    gate.pin();
-    assert!(!gate.is_pin_limit_exceeded(0), "a new pin resets the limit");
-    gate.unpin();
+    lock.pin();
+    assert!(!lock.is_pin_limit_exceeded(0), "a new pin resets the limit");
+    lock.unpin();
 }

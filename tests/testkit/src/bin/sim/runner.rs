@@ -20,7 +20,7 @@ pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
         clock_ppm: arguments.clock_ppm,
         lying_disks: arguments.lying_disks,
         fixed_members: arguments.fixed_members,
-        without_faults: arguments.without_faults.clone(),
+        excluded_faults: arguments.without_faults.clone(),
         only_fault: arguments.only_fault,
         websocket: arguments.websocket,
         format_level: arguments.level,

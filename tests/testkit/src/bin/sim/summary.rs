@@ -46,9 +46,9 @@ impl Summary {
         let mut problems = Vec::new();
         match result {
             SeedResult::Completed(outcome) => self.add_outcome(&outcome, &mut problems),
-            SeedResult::Nondeterministic(outcome, other) => {
+            SeedResult::Nondeterministic(outcome, second_digest) => {
                 self.add_outcome(&outcome, &mut problems);
-                problems.push(format!("two runs differ: digests {:016x} and {other:016x}", outcome.digest));
+                problems.push(format!("two runs differ: digests {:016x} and {second_digest:016x}", outcome.digest));
             }
             SeedResult::Crashed(problem) => problems.push(problem),
         }

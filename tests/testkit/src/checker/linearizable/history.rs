@@ -16,7 +16,7 @@ use leasehold_state_machine::Mode;
 use super::super::facts::{Facts, TokenHistory};
 use super::super::intervals::BusyIntervals;
 use super::leases::LeaseIndex;
-use super::model::{LeaseNumber, Operation, TokenNumber};
+use super::model::{LeaseKey, Operation, TokenIndex};
 use super::search::TimedOperation;
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Record, Response};
@@ -24,8 +24,8 @@ use crate::history::{Acquire, Call, Record, Response};
 /// The operations on one lock.
 #[derive(Debug, Default)]
 pub(super) struct LockHistory {
-    pub(super) intervals: Vec<TimedOperation>,
-    /// The lock's fencing tokens, indexed by `TokenNumber`.
+    pub(super) operations: Vec<TimedOperation>,
+    /// The lock's fencing tokens, indexed by `TokenIndex`.
     pub(super) tokens: Vec<u64>,
     /// Number of denials that an unobserved waiter or holder could explain.
     pub(super) skipped_denials: usize,
@@ -54,8 +54,8 @@ pub(super) fn build_lock_history<'a>(
     let mut builder = LockHistoryBuilder {
         facts,
         leases,
-        token_numbers: known.iter().enumerate().map(|(number, grant)| (grant.token, number as TokenNumber)).collect(),
-        lease_numbers: BTreeMap::new(),
+        token_indexes: known.iter().enumerate().map(|(number, grant)| (grant.token, number as TokenIndex)).collect(),
+        lease_keys: BTreeMap::new(),
         history: LockHistory { tokens: known.iter().map(|grant| grant.token).collect(), ..LockHistory::default() },
     };
     let superseded_at = superseded_times(&known);
@@ -124,14 +124,14 @@ fn superseded_times(known: &[ReportedGrant<'_>]) -> Vec<Option<Moment>> {
 struct LockHistoryBuilder<'a, 'b> {
     facts: &'a Facts<'a>,
     leases: &'b LeaseIndex<'a>,
-    token_numbers: BTreeMap<u64, TokenNumber>,
-    lease_numbers: BTreeMap<&'a str, LeaseNumber>,
+    token_indexes: BTreeMap<u64, TokenIndex>,
+    lease_keys: BTreeMap<&'a str, LeaseKey>,
     history: LockHistory,
 }
 
 impl<'a> LockHistoryBuilder<'a, '_> {
     fn add_operation(&mut self, operation: Operation, begin: Moment, end: Option<Moment>) {
-        self.history.intervals.push(TimedOperation { operation, begin, end });
+        self.history.operations.push(TimedOperation { operation, begin, end });
     }
 
     /// Adds an operation that spans the duration of a completed call.
@@ -139,24 +139,24 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         self.add_operation(operation, record.invoked_at, record.completed_at);
     }
 
-    fn lease_number(&mut self, lease: Option<&'a str>) -> LeaseNumber {
-        let next = self.lease_numbers.len() as LeaseNumber;
+    fn lease_key(&mut self, lease: Option<&'a str>) -> LeaseKey {
+        let next = self.lease_keys.len() as LeaseKey;
         // An unknown lease gets a number that no real lease has.
-        lease.map_or(LeaseNumber::MAX, |lease| *self.lease_numbers.entry(lease).or_insert(next))
+        lease.map_or(LeaseKey::MAX, |lease| *self.lease_keys.entry(lease).or_insert(next))
     }
 
     /// Adds the operations for a grant and for the ways in which it may have ended.
     fn add_grant(&mut self, grant: &ReportedGrant<'a>, superseded_at: Option<Moment>) {
-        let token = self.token_numbers[&grant.token];
-        let replaces = grant.replaced_token.and_then(|replaced| self.token_numbers.get(&replaced).copied());
-        let lease = self.lease_number(grant.lease);
+        let token = self.token_indexes[&grant.token];
+        let replaces = grant.replaced_token.and_then(|replaced| self.token_indexes.get(&replaced).copied());
+        let lease = self.lease_key(grant.lease);
         let operation = Operation::Grant { token, mode: grant.mode, lease, replaces };
         self.add_operation(operation, grant.earliest_grant_time, Some(grant.latest_grant_time));
         let mut earliest_end = grant
             .lease
             .map_or(grant.earliest_grant_time, |lease| self.leases.earliest_expiry(lease, grant.earliest_grant_time));
         let (mut known_end, mut released) = (false, false);
-        for &record in grant.token_history.into_iter().flat_map(|history| &history.release_calls) {
+        for &record in grant.token_history.into_iter().flat_map(|history| &history.ending_calls) {
             match (&record.call, &record.response) {
                 (Call::Release(_) | Call::ForceRelease(_), Response::Released(true)) => {
                     // Two calls may both report success, but the grant was released only once.
@@ -188,7 +188,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
 
     /// Adds the closes and renewals of the leases that held the lock.
     fn add_lease_operations(&mut self) {
-        for (lease, number) in self.lease_numbers.clone() {
+        for (lease, number) in self.lease_keys.clone() {
             let Some(lease_facts) = self.leases.get(lease) else { continue };
             for record in &lease_facts.successful_closes {
                 self.add_completed_call(record, Operation::CloseLease(number));
@@ -207,12 +207,12 @@ impl<'a> LockHistoryBuilder<'a, '_> {
         let Some(completed_at) = record.completed_at else { return };
         match (&record.call, &record.response) {
             (Call::Get, Response::Read { holders, .. }) => {
-                let shown: BTreeSet<TokenNumber> =
-                    holders.iter().map(|holder| self.token_numbers[&holder.token]).collect();
+                let shown: BTreeSet<TokenIndex> =
+                    holders.iter().map(|holder| self.token_indexes[&holder.token]).collect();
                 self.add_completed_call(record, Operation::Read(shown.into_iter().collect()));
             }
             (Call::SetValue { token, .. }, Response::ValueSet { .. }) => {
-                if let Some(token) = self.token_numbers.get(token) {
+                if let Some(token) = self.token_indexes.get(token) {
                     self.add_completed_call(record, Operation::ObserveHolder(*token));
                 }
             }
@@ -222,7 +222,7 @@ impl<'a> LockHistoryBuilder<'a, '_> {
                 let token_history = self.facts.tokens.get(token);
                 let release_calls =
                     token_history.into_iter().flat_map(|history| self.facts.calls_ending_grant(history));
-                if let Some(number) = self.token_numbers.get(token)
+                if let Some(number) = self.token_indexes.get(token)
                     && release_calls.map(|record| record.invoked_at).min().is_none_or(|first| first > record.invoked_at)
                 {
                     self.add_completed_call(record, Operation::ObserveHolder(*number));

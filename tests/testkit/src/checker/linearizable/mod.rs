@@ -40,7 +40,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     for (lock, records) in locks {
         let history = history::build_lock_history(facts, &leases, &records);
         report.record_skipped(Linearizable, history.skipped_denials);
-        let intervals = &history.intervals;
+        let intervals = &history.operations;
         let states_max = (intervals.len() * STATES_PER_OPERATION_MAX).clamp(STATE_BUDGET_MIN, STATE_BUDGET_MAX);
         match search::search(intervals, states_max) {
             SearchResult::Undecided => {

@@ -4,45 +4,45 @@ use leasehold_reference::are_compatible;
 use leasehold_state_machine::Mode;
 
 /// The index of a token among the observed tokens of its lock, in ascending order.
-pub(super) type TokenNumber = u32;
+pub(super) type TokenIndex = u32;
 /// A small integer that identifies a lease or session within one lock's history.
-pub(super) type LeaseNumber = u32;
+pub(super) type LeaseKey = u32;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Operation {
     /// The lock was granted. A conversion replaces an earlier grant.
     Grant {
-        token: TokenNumber,
+        token: TokenIndex,
         mode: Mode,
         /// The lease or session that the grant is attached to.
-        lease: LeaseNumber,
+        lease: LeaseKey,
         /// The replaced grant, if this is a conversion.
-        replaces: Option<TokenNumber>,
+        replaces: Option<TokenIndex>,
     },
     /// Ends the grant for any reason, unless it has already ended.
-    EndGrant(TokenNumber),
+    EndGrant(TokenIndex),
     /// A release ended the grant.
-    Release(TokenNumber),
+    Release(TokenIndex),
     /// The lease or session was closed.
-    CloseLease(LeaseNumber),
+    CloseLease(LeaseKey),
     /// The token was observed to hold the lock.
-    ObserveHolder(TokenNumber),
+    ObserveHolder(TokenIndex),
     /// The token was observed to no longer hold the lock.
-    ObserveNonHolder(TokenNumber),
+    ObserveNonHolder(TokenIndex),
     /// A lease that covers only this lock was reported as alive.
-    LeaseAlive(LeaseNumber),
+    LeaseAlive(LeaseKey),
     /// The lease or session was reported as gone.
-    LeaseGone(LeaseNumber),
+    LeaseGone(LeaseKey),
     /// A try-lock in this mode was denied.
     Denied(Mode),
     /// A read returned exactly these holders, in order.
-    Read(Vec<TokenNumber>),
+    Read(Vec<TokenIndex>),
 }
 
 impl Operation {
     /// Describes the operation using the real fencing tokens instead of their indexes.
     pub(super) fn describe(&self, tokens: &[u64]) -> String {
-        let token = |number: &TokenNumber| tokens[*number as usize];
+        let token = |number: &TokenIndex| tokens[*number as usize];
         match self {
             Self::Grant { token: granted, mode, replaces, .. } => {
                 let replaces = replaces.map(|old| format!(" in place of {}", token(&old))).unwrap_or_default();
@@ -87,9 +87,9 @@ impl Operation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Holder {
-    pub(super) token: TokenNumber,
+    pub(super) token: TokenIndex,
     mode: Mode,
-    pub(super) lease: LeaseNumber,
+    pub(super) lease: LeaseKey,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -97,7 +97,7 @@ pub(super) struct LockModel {
     /// Sorted by token.
     holders: Vec<Holder>,
     /// The token of the next grant. Tokens are granted in order.
-    next_token: TokenNumber,
+    next_token: TokenIndex,
 }
 
 impl LockModel {
@@ -142,7 +142,7 @@ impl LockModel {
     }
 
     /// Returns whether the grant was made and has ended, so that ending it again can never have an effect.
-    pub(super) fn has_grant_ended(&self, token: TokenNumber) -> bool {
+    pub(super) fn has_grant_ended(&self, token: TokenIndex) -> bool {
         token < self.next_token && !self.is_held_by(token)
     }
 
@@ -150,16 +150,16 @@ impl LockModel {
         self.holders.iter()
     }
 
-    pub(super) fn next_token(&self) -> TokenNumber {
+    pub(super) fn next_token(&self) -> TokenIndex {
         self.next_token
     }
 
     /// Returns the tokens of the current holders.
-    pub(super) fn tokens(&self) -> impl Iterator<Item = TokenNumber> + '_ {
+    pub(super) fn tokens(&self) -> impl Iterator<Item = TokenIndex> + '_ {
         self.holders.iter().map(|holder| holder.token)
     }
 
-    fn is_held_by(&self, token: TokenNumber) -> bool {
+    fn is_held_by(&self, token: TokenIndex) -> bool {
         self.tokens().any(|holder| holder == token)
     }
 

@@ -54,7 +54,7 @@ struct Event {
 const HEAD_INDEX: usize = 0;
 
 struct Search<'a> {
-    intervals: &'a [TimedOperation],
+    operations: &'a [TimedOperation],
     events: Vec<Event>,
     /// The index of each operation's end in `events`.
     end_events: Vec<usize>,
@@ -98,7 +98,7 @@ pub(super) fn search(intervals: &[TimedOperation], states_max: usize) -> SearchR
         }
         let event = search.events[at];
         if at != HEAD_INDEX && event.is_begin {
-            let operation = &search.intervals[event.operation_index].operation;
+            let operation = &search.operations[event.operation_index].operation;
             let next =
                 if search.is_candidate(event.operation_index, pass) { search.model.apply(operation) } else { None };
             if let Some(next) = next.filter(|next| search.mark_visited(event.operation_index, next)) {
@@ -130,16 +130,16 @@ pub(super) fn search(intervals: &[TimedOperation], states_max: usize) -> SearchR
 }
 
 impl<'a> Search<'a> {
-    fn new(intervals: &'a [TimedOperation]) -> Self {
+    fn new(operations: &'a [TimedOperation]) -> Self {
         // At equal times, starts sort before ends, so the operations count as concurrent.
-        let mut order: Vec<(Moment, bool, usize)> = Vec::with_capacity(2 * intervals.len());
-        for (operation_index, interval) in intervals.iter().enumerate() {
+        let mut order: Vec<(Moment, bool, usize)> = Vec::with_capacity(2 * operations.len());
+        for (operation_index, interval) in operations.iter().enumerate() {
             order.push((interval.begin, false, operation_index));
             let end = interval.end.unwrap_or(Moment(u64::MAX));
             order.push((end.max(interval.begin), true, operation_index));
         }
         order.sort_unstable();
-        let mut end_events = vec![0; intervals.len()];
+        let mut end_events = vec![0; operations.len()];
         let mut events =
             vec![Event { operation_index: usize::MAX, is_begin: false, previous: HEAD_INDEX, next: HEAD_INDEX }];
         for (_, ends, operation_index) in order {
@@ -153,19 +153,19 @@ impl<'a> Search<'a> {
         events[last].next = HEAD_INDEX;
         events[HEAD_INDEX].previous = last;
         events[HEAD_INDEX].next = if last == HEAD_INDEX { HEAD_INDEX } else { HEAD_INDEX + 1 };
-        let remaining_operations = intervals.iter().filter(|interval| interval.end.is_some()).count();
+        let remaining_operations = operations.iter().filter(|interval| interval.end.is_some()).count();
         let (model, visited_states, frames) = (LockModel::default(), HashSet::new(), Vec::new());
-        Self { intervals, events, end_events, model, remaining_operations, linearized_hash: 0, visited_states, frames }
+        Self { operations, events, end_events, model, remaining_operations, linearized_hash: 0, visited_states, frames }
     }
 
     /// Returns whether the operation should be tried in this pass.
     fn is_candidate(&self, operation: usize, pass: SearchPass) -> bool {
-        let is_released = |holder: &Holder| match &self.intervals[operation].operation {
+        let is_released = |holder: &Holder| match &self.operations[operation].operation {
             Operation::EndGrant(token) | Operation::Release(token) => holder.token == *token,
             Operation::CloseLease(lease) => holder.lease == *lease,
             _ => false,
         };
-        let releases_holder = match &self.intervals[operation].operation {
+        let releases_holder = match &self.operations[operation].operation {
             // A lease may have been closed before it held anything.
             Operation::CloseLease(_) => self.model.holders().any(is_released),
             Operation::EndGrant(_) | Operation::Release(_) => true,
@@ -184,14 +184,14 @@ impl<'a> Search<'a> {
     /// Returns whether `holder` may block the operation that ends at `blocked_event`, a read-only operation that starts
     /// before it, or the next grant.
     fn is_blocking(&self, holder: &Holder, blocked_event: usize) -> bool {
-        let is_blocked = |operation_index: usize| self.intervals[operation_index].operation.is_blocked_by(holder);
+        let is_blocked = |operation_index: usize| self.operations[operation_index].operation.is_blocked_by(holder);
         if blocked_event != HEAD_INDEX && is_blocked(self.events[blocked_event].operation_index) {
             return true;
         }
         let mut at = self.events[HEAD_INDEX].next;
         while at != blocked_event {
             let Event { operation_index, next, .. } = self.events[at];
-            let is_relevant = match self.intervals[operation_index].operation {
+            let is_relevant = match self.operations[operation_index].operation {
                 Operation::Grant { token, .. } => token == self.model.next_token(),
                 ref other => other.is_read_only(),
             };
@@ -234,7 +234,7 @@ impl<'a> Search<'a> {
         let mut at = self.events[HEAD_INDEX].next;
         while at != HEAD_INDEX && self.events[at].is_begin {
             let Event { operation_index, .. } = self.events[at];
-            let is_consistent = match &self.intervals[operation_index].operation {
+            let is_consistent = match &self.operations[operation_index].operation {
                 Operation::EndGrant(token) => self.model.has_grant_ended(*token),
                 observation => observation.is_read_only() && self.model.is_consistent_with(observation),
             };
@@ -256,7 +256,7 @@ impl<'a> Search<'a> {
     fn unlink_operation(&mut self, begin: usize) {
         let operation = self.events[begin].operation_index;
         self.linearized_hash ^= hash_set_element(operation as u64, 0);
-        self.remaining_operations -= usize::from(self.intervals[operation].end.is_some());
+        self.remaining_operations -= usize::from(self.operations[operation].end.is_some());
         for event in [begin, self.end_events[operation]] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = next;
@@ -268,7 +268,7 @@ impl<'a> Search<'a> {
     fn relink_operation(&mut self, begin: usize) {
         let operation = self.events[begin].operation_index;
         self.linearized_hash ^= hash_set_element(operation as u64, 0);
-        self.remaining_operations += usize::from(self.intervals[operation].end.is_some());
+        self.remaining_operations += usize::from(self.operations[operation].end.is_some());
         for event in [self.end_events[operation], begin] {
             let Event { previous, next, .. } = self.events[event];
             self.events[previous].next = event;

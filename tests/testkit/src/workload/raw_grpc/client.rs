@@ -59,7 +59,7 @@ impl RawGrpcClient {
 
     /// Makes any call other than an acquire. Returns `None` if the outcome is unknown.
     pub(super) async fn call(&self, node: usize, operation: Operation) -> Option<Answer> {
-        let mut client = self.connections.lock_client(node, false).await?;
+        let mut client = self.connections.lock_service_client(node, false).await?;
         let number = self.observer.as_ref().map(|observer| observer.sent(&operation));
         let answer = match operation {
             Operation::OpenSession(body) => to_answer(client.open_session(to_request(body)).await, Answer::OpenSession),

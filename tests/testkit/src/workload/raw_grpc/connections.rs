@@ -37,11 +37,15 @@ impl ConnectionPool {
 
     /// Returns a stub for a node, on the shared connection or on a dedicated one that closes with the stub. Returns
     /// `None` if the node is unreachable.
-    pub(crate) async fn lock_client(&self, node: usize, dedicated: bool) -> Option<LockServiceClient<AuthChannel>> {
+    pub(crate) async fn lock_service_client(
+        &self,
+        node: usize,
+        dedicated: bool,
+    ) -> Option<LockServiceClient<AuthChannel>> {
         self.channel(node, dedicated).await.map(LockServiceClient::new)
     }
 
-    /// Like `lock_client`, but returns a channel for any service.
+    /// Like `lock_service_client`, but returns a channel for any service.
     pub(crate) async fn channel(&self, node: usize, dedicated: bool) -> Option<AuthChannel> {
         let cached = || self.shared_channels.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
         let channel = match cached().filter(|_| !dedicated) {

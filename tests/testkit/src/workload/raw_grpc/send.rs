@@ -48,7 +48,7 @@ impl RawGrpcClient {
         request: v1::AcquireRequest,
         first_sent_at: Arc<OnceLock<Moment>>,
     ) -> Option<v1::AcquireResponse> {
-        let mut client = self.connections.lock_client(plan.node, plan.dedicated_connection).await?;
+        let mut client = self.connections.lock_service_client(plan.node, plan.dedicated_connection).await?;
         first_sent_at.get_or_init(Moment::now);
         let number = self.observer.as_ref().map(|observer| observer.sent(&Operation::Acquire(request.clone())));
         // Record that the client stopped waiting, however this function exits.

@@ -92,9 +92,9 @@ impl ResponseBuffer {
         serde_json::to_writer(batch, &Response { id, status: status.as_u16(), body }).expect("all keys are strings");
     }
 
-    pub(super) fn push_error(&mut self, n: u64, error: &HttpError) {
+    pub(super) fn push_error(&mut self, id: u64, error: &HttpError) {
         let (status, body) = error.to_json();
-        self.push(n, status, &body);
+        self.push(id, status, &body);
     }
 
     /// Removes the oldest batch and returns it as a message. If the buffer is empty, the message has no responses.

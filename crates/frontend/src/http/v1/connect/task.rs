@@ -299,9 +299,9 @@ impl WebSocketTask {
         }
     }
 
-    fn fail_request(&mut self, n: u64, call: CallTimer, error: &HttpError) {
+    fn fail_request(&mut self, id: u64, call: CallTimer, error: &HttpError) {
         error.record_failure(call, &self.client);
-        self.responses.push_error(n, error);
+        self.responses.push_error(id, error);
     }
 }
 
