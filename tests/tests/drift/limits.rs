@@ -35,7 +35,7 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
         LIMITS_PATH,
         "LISTED_MAX",
     ),
-    ("Unauthenticated requests per second on a node; more wait", QUOTAS_PATH, "UNAUTHENTICATED_PER_SECOND"),
+    ("Unauthenticated requests per second on a node; more wait", QUOTAS_PATH, "UNAUTHENTICATED_REQUESTS_PER_SECOND"),
     (
         "Bytes that an unauthenticated connection may send at full speed",
         "crates/frontend/src/accept/read_throttle.rs",
