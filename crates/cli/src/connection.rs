@@ -84,7 +84,7 @@ impl ConnectionSettings {
             TlsSettings::Unusable(why) => return Err(why.clone()),
         };
         let Some((path, token)) = &self.token else { return Ok(dialer) };
-        Ok(dialer.naming(TokenSource::from_loaded_file(Path::new(path), AccessToken::parse(token)?)))
+        Ok(dialer.naming(TokenSource::following(Path::new(path), AccessToken::parse(token)?)))
     }
 }
 

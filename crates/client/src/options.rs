@@ -167,7 +167,7 @@ impl ClientOptions {
     pub fn with_token_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
         let reject = |why| Error::Options { field: TOKEN_FIELD, problem: format!("{} {why}", display_path(path)) };
-        Ok(self.with_token_source(TokenSource::from_file(path).map_err(reject)?))
+        Ok(self.with_token_source(TokenSource::of_file(path).map_err(reject)?))
     }
 
     /// Authenticates with a fixed access token instead of a file.

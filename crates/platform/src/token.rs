@@ -104,13 +104,13 @@ impl From<AccessToken> for TokenSource {
 impl TokenSource {
     /// Reads the token from a file and picks up later changes to it. The error message does not start with the path;
     /// the caller adds it.
-    pub fn from_file(path: &Path) -> Result<Self, String> {
-        Ok(Self::from_loaded_file(path, AccessToken::parse(&settings::read_text(path)?)?))
+    pub fn of_file(path: &Path) -> Result<Self, String> {
+        Ok(Self::following(path, AccessToken::parse(&settings::read_text(path)?)?))
     }
 
-    /// Like [`Self::from_file`], but takes the token that the caller has already read from the file.
+    /// Like [`Self::of_file`], but takes the token that the caller has already read from the file.
     #[must_use]
-    pub fn from_loaded_file(path: &Path, token: AccessToken) -> Self {
+    pub fn following(path: &Path, token: AccessToken) -> Self {
         // Use an absolute path, because the working directory may change. A pipe can be read only once, so only regular
         // files are reread.
         let file = std::path::absolute(path).ok().filter(|file| file.is_file());
@@ -119,7 +119,7 @@ impl TokenSource {
 
     /// Returns the current token. If the file is missing or partially written, returns the last valid one.
     #[must_use]
-    pub fn current(&self) -> AccessToken {
+    pub fn now(&self) -> AccessToken {
         let read = self.0.file.as_ref().filter(|file| file.is_file()).map(|file| settings::read_text(file));
         let read = read.and_then(Result::ok).and_then(|text| AccessToken::parse(&text).ok());
         let mut last = self.0.last_token.lock();
@@ -173,7 +173,7 @@ mod tests {
     fn token_passed_as_path_is_rejected_and_redacted() {
         let token = AccessToken::generate();
         for text in [token.text(), &token.text()[..40], &format!("\"{}", token.text())] {
-            let error = TokenSource::from_file(Path::new(text)).unwrap_err();
+            let error = TokenSource::of_file(Path::new(text)).unwrap_err();
             assert!(error.contains("write it to a file") && !error.contains(&text[8..20]), "{error}");
         }
     }
@@ -183,15 +183,15 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let [one, other] = [AccessToken::generate(), AccessToken::generate()];
         std::fs::write(file.path(), one.text()).unwrap();
-        let source = TokenSource::from_file(file.path()).unwrap();
-        assert_eq!(source.current(), one);
+        let source = TokenSource::of_file(file.path()).unwrap();
+        assert_eq!(source.now(), one);
         for half in ["", &other.text()[..20]] {
             std::fs::write(file.path(), half).unwrap();
-            assert_eq!(source.current(), one);
+            assert_eq!(source.now(), one);
         }
         std::fs::write(file.path(), other.text()).unwrap();
-        assert_eq!(source.current(), other);
+        assert_eq!(source.now(), other);
         drop(file);
-        assert_eq!(source.current(), other);
+        assert_eq!(source.now(), other);
     }
 }

@@ -78,7 +78,7 @@ impl PinnedIpConnector {
 
     /// For each name with several addresses, connects to those that have no connection yet.
     fn connect(&self) {
-        let known = self.options.dialer.hosts().export();
+        let known = self.options.dialer.hosts().known();
         for address in &self.options.endpoints {
             let ips = known.get(&host_of(address).to_ascii_lowercase()).filter(|ips| ips.len() > 1);
             for ip in ips.into_iter().flatten() {

@@ -91,7 +91,7 @@ impl Node {
             PublishedState::new(clock.clone(), recovered.state, tuning.drift_max_ppm, options.level_max, observer);
         let past = past_addresses::read(&options.data_dir);
         let book = AddressBook::new(options.peer_address.clone(), options.peers.clone(), past.addresses);
-        options.dialer.hosts().restore(past.hosts);
+        options.dialer.hosts().remember(past.hosts);
         let transport = Transport::new(
             Arc::clone(&identity),
             options.dialer.clone(),

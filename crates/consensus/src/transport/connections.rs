@@ -110,7 +110,7 @@ impl Transport {
 
     /// Returns the resolved IP addresses of the peers' host names.
     pub(crate) fn known_hosts(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
-        self.dialer.hosts().export()
+        self.dialer.hosts().known()
     }
 
     /// Returns the public names of the secrets that this node currently trusts.

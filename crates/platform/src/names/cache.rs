@@ -113,7 +113,7 @@ impl AddressCache {
 
     /// Returns the cached addresses of each host that has any.
     #[must_use]
-    pub fn export(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
+    pub fn known(&self) -> BTreeMap<String, BTreeSet<IpAddr>> {
         let hosts = self.hosts.lock();
         let known =
             hosts.iter().map(|(name, host)| (name.clone(), host.state.borrow().addresses.iter().copied().collect()));
@@ -121,7 +121,7 @@ impl AddressCache {
     }
 
     /// Seeds the cache with addresses saved by an earlier process.
-    pub fn restore(&self, known: BTreeMap<String, BTreeSet<IpAddr>>) {
+    pub fn remember(&self, known: BTreeMap<String, BTreeSet<IpAddr>>) {
         for (name, addresses) in known {
             self.get_or_insert_host(&name).state.send_if_modified(|known| {
                 if known.addresses.is_empty() {
@@ -325,7 +325,7 @@ mod tests {
         try_connect(&before, "box-1:1").await.unwrap();
         let (resolver, after) = cache_resolving_to(&[]);
         resolver.0.send_replace(None);
-        after.restore(before.export());
+        after.remember(before.known());
         assert_eq!(try_connect(&after, "box-1:1").await.as_deref(), Ok("10.0.0.1:1"));
     }
 

@@ -54,7 +54,7 @@ impl Dialer {
     pub fn bearer(&self, address: &str) -> Result<Bearer, String> {
         self.check_token_for(address).map_err(|reason| format!("the token {reason}"))?;
         let Some(source) = self.token.clone() else { return Ok(Bearer::default()) };
-        let token = source.current();
+        let token = source.now();
         let header = AsciiMetadataValue::try_from(format!("Bearer {}", token.text()));
         let mut header =
             header.map_err(|_| "the token contains characters that are not valid in a header".to_owned())?;
@@ -67,7 +67,7 @@ impl Bearer {
     /// Rereads the token file and returns whether the token has changed.
     #[must_use]
     pub fn is_replaced(&self) -> bool {
-        self.0.as_ref().is_some_and(|credential| credential.source.current() != credential.token)
+        self.0.as_ref().is_some_and(|credential| credential.source.now() != credential.token)
     }
 }
 
