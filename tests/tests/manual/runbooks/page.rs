@@ -161,6 +161,6 @@ fn leftover_or_changed_command_is_reported() {
     let leftover = runbook.ensure_no_commands_left().expect_err("one command is left").to_string();
     assert!(leftover.contains("run.md:2: no test runs `leasehold ls b`"), "{leftover}");
     let changed = runbook.expect_command("leasehold get").expect_err("the command differs").to_string();
-    assert!(changed.contains("not `leasehold get …` but `leasehold ls b`"), "{changed}");
+    assert!(changed.contains("expected `leasehold get …`, got `leasehold ls b`"), "{changed}");
     assert!(runbook.expect_command("leasehold get").is_err(), "no commands are left");
 }
