@@ -43,7 +43,8 @@ class ChannelOwner(Protocol):
 
     def post(self, call: Call) -> None: ...
 
-    def demote(self, channel: Optional[Channel]) -> None: ...
+    def demote(self, channel: Optional[Channel]) -> None:
+        """Records a failure of this address, so that other addresses are tried first."""
 
 
 class Channel:

@@ -159,7 +159,7 @@ fn conflicting_leader_is_rejected_for_rest_of_its_term() {
 }
 
 #[test]
-fn conflict_is_cleared_once_that_node_has_different_log() {
+fn conflict_is_cleared_once_peer_has_entries_from_later_term() {
     for event in [heartbeat(7, 2), vote_request(8, 2, entry(7, 90)), leader_report(7, &[3])] {
         run_steps([
             (Event::AcksReported(ack_reports(5, entry(5, 100))), "campaign"),

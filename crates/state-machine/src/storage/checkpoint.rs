@@ -158,10 +158,10 @@ impl Checkpoint {
     /// a backlog, appends the rows to it instead.
     ///
     /// Up to 50,000 rows are written atomically. Larger writes are split into small batches, and a crash between them
-    /// leaves no checkpoint.
+    /// invalidates the checkpoint.
     ///
-    /// If the process is killed, the most recent batches can be lost, but never in part. That includes this batch even
-    /// after the call has returned, because small batches are coalesced and sled buffers the last one. Data written
+    /// If the process is killed, the most recent writes can be lost, each as a whole. That includes this write, even
+    /// after the call has returned, because small writes are coalesced and sled buffers the last one. Data written
     /// before the last [`Self::flush`], [`Self::replace`] or [`Self::install`] is durable. A power failure can lose
     /// everything written since then.
     ///

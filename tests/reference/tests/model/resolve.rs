@@ -304,8 +304,8 @@ impl StepResolver {
     }
 }
 
-/// Resolves the steps that do not depend on earlier requests: those that use tokens or leases, and cluster-wide
-/// commands.
+/// Resolves the steps that need only the model and not the list of acquires sent so far: commands on tokens, on leases
+/// and on the whole cluster.
 fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
     match step {
         Step::Release { tokens, all_or_nothing, mutation } => {

@@ -17,9 +17,8 @@ use super::replay::ReplayedGrant;
 use super::report::{Invariant::C14, Report};
 use crate::history::{Call, Response};
 
-/// How long a node without a leader keeps a request pending (`leader-wait-max`). A node may still be joining after all
-/// faults have ended. An attempt that is pending there cannot be notified that a later attempt was granted through
-/// another node.
+/// Minimum slack for a superseded attempt. A node that is still joining after all faults have ended cannot see that a
+/// later attempt was granted elsewhere, so it keeps the earlier one pending for up to `leader-wait-max`.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {

@@ -26,8 +26,8 @@ impl ClusterService for FakeClusterService {
     }
 
     async fn remove_node(&self, _: Request<v1::RemoveNodeRequest>) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        // A node whose status has a leader simulates a removal whose response is lost. Any other node reports that the
-        // node to remove does not exist, as a retry would find.
+        // The `leader` field selects the fake's behavior. If it is set, act as if the removal succeeded and its
+        // response was lost. Otherwise, report that the node does not exist, as a retry of that removal would.
         let has_leader = self.0.lock().unwrap().leader.is_some();
         Err(if has_leader {
             Status::deadline_exceeded("timed out")

@@ -26,11 +26,11 @@ struct SeededBugsArgs {
     #[arg(long, value_delimiter = ',', conflicts_with = "some")]
     only: Vec<String>,
     /// Test this many of the bugs that are caught within seconds, selected using --by.
-    #[arg(long, requires = "by")]
+    #[arg(long, requires = "seed_commit")]
     some: Option<usize>,
     /// The commit that seeds the selection for --some.
-    #[arg(long)]
-    by: Option<String>,
+    #[arg(long = "by")]
+    seed_commit: Option<String>,
     /// Run only these tiers.
     #[arg(long, value_delimiter = ',')]
     tiers: Vec<String>,
@@ -151,7 +151,7 @@ async fn run_reproducers(
 /// rebuilding.
 fn select_patches(arguments: &SeededBugsArgs) -> Result<Vec<Patch>> {
     let all = load_patches()?;
-    if let (Some(count), Some(commit)) = (arguments.some, &arguments.by) {
+    if let (Some(count), Some(commit)) = (arguments.some, &arguments.seed_commit) {
         return Ok(select_for_commit(all, count, commit));
     }
     for name in &arguments.only {

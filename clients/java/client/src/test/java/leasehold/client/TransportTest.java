@@ -77,7 +77,7 @@ class TransportTest {
         cluster.waitUntil("the WebSocket is closed", node.port.webSockets::isEmpty);
     }
 
-    /** The scheduler starts first. The DNS lookup, the reader, the writer and the callback then each need a thread. */
+    /** Only {@code available} threads can start. The order is scheduler, DNS lookup, reader, writer, callback. */
     @ParameterizedTest
     @ValueSource(ints = {1, 2, 3})
     void acquireRecoversFromThreadExhaustion(int available) throws Exception {
