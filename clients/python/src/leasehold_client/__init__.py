@@ -7,8 +7,8 @@ with locks.lock("orders") as lock:
     ...  # renewed in the background; send lock.token with every write
 """
 
+from ._arguments import Named, permits, shared
 from ._async import AsyncLock, AsyncLocks
-from ._base import Named, permits, shared
 from ._sync import Lock, Locks
 from .errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
 

@@ -8,8 +8,10 @@ from types import TracebackType
 from typing import Any, Awaitable, Callable, Literal, Optional, Type, TypeVar, cast
 
 from ._actor import RELEASE_WAIT_S, Actor, actor_of
+from ._arguments import Named
 from ._async_wait import wait_until_set
-from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, BaseLocks, Named, is_busy, reject_generator
+from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, is_busy, reject_generator
+from ._client import BaseLocks
 from ._latch import Latch
 from ._notices import log
 from ._state_machine import LOST

@@ -9,8 +9,10 @@ from types import TracebackType
 from typing import Any, Callable, Optional, Type, TypeVar, cast
 
 from ._actor import RELEASE_WAIT_S, Actor, current_actor
+from ._arguments import Named
 from ._async import AsyncLock
-from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, BaseLocks, Named, is_busy, reject_generator
+from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, is_busy, reject_generator
+from ._client import BaseLocks
 from ._latch import Latch
 from ._notices import log
 from ._state_machine import LOST

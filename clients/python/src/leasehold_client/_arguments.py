@@ -1,0 +1,57 @@
+"""Builds and validates the lock names and durations that users pass in."""
+
+from __future__ import annotations
+
+from typing import Mapping, Union
+
+
+Name = Union[str, int]
+Named = Union[Name, Mapping[str, object]]
+"""A lock name, or the result of `shared` or `permits`."""
+
+
+def shared(name: Name) -> Named:
+    """Requests the lock `name` in shared mode."""
+    return {"name": name, "mode": "shared"}
+
+
+def permits(name: Name, count: int = 1, *, limit: int) -> Named:
+    """Requests `count` permits of the semaphore `name`, which has `limit` in total."""
+    return {"name": name, "permits": count, "limit": limit}
+
+
+def normalize_lock(lock: Named) -> Named:
+    if isinstance(lock, str):
+        return lock
+    return {**lock, "name": normalize_name(lock.get("name"))} if isinstance(lock, Mapping) else normalize_name(lock)
+
+
+def normalize_name(name: object) -> str:
+    """Accepts strings and integers. Other types are rejected, because their string form may differ between processes."""
+    if isinstance(name, str):
+        return name
+    if isinstance(name, int) and not isinstance(name, bool):
+        return str(int(name))
+    raise TypeError(f"{name!r} is not a valid lock name: use a string or an integer (for several locks, lock('a', 'b'))")
+
+
+def lock_name(lock: Named) -> str:
+    if type(lock) is str:
+        return lock
+    return str(lock["name"] if isinstance(lock, Mapping) else lock)
+
+
+def check_seconds(**times: float) -> None:
+    """Raises TypeError for values that cannot be compared with a number, such as a string or a timedelta."""
+    for name, time in times.items():
+        try:
+            _ = time >= 0
+        except TypeError:
+            raise TypeError(f"{name}={time!r}: expected a number of seconds") from None
+
+
+def check_ttl(ttl: float) -> float:
+    check_seconds(ttl=ttl)
+    if not 0.1 <= ttl <= 86_400:
+        raise ValueError(f"ttl={ttl}: expected 0.1 to 86400 seconds")
+    return ttl
