@@ -70,7 +70,7 @@ export class Address implements ConnectionListener {
     request.address = this;
     // A UTF-16 code unit encodes to at most three bytes of UTF-8.
     const isLarge = request.body.length * 3 > MESSAGE_BYTES_MAX && this.#network.byteLength(request.body) > MESSAGE_BYTES_MAX;
-    const needsPlain = isLarge || request.call === "lock" || LONE_SURROGATE.test(request.body);
+    const needsPlain = isLarge || (request.call !== "hold" && request.call !== "release") || LONE_SURROGATE.test(request.body);
     const connection = needsPlain ? undefined : this.#connect();
     if (connection !== undefined && !this.isPlain) connection.add(request);
     else this.post(request);
@@ -82,7 +82,7 @@ export class Address implements ConnectionListener {
     const isFallback = this.isPlain;
     request.connection = undefined;
     request.receivedCountAtSend = this.#plainResponseCount;
-    request.abort = this.#network.post(this.target, request.call, request.body, token, (result) => {
+    request.abort = this.#network.post(this.target, request, token, (result) => {
       if (!request.isOpen) return;
       if (typeof result === "string") {
         this.#isPlainWorking = false;

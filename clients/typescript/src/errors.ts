@@ -29,7 +29,8 @@ export class DeadlockError extends Error {
 
   /** @internal */
   constructor(locks: string, cycle: readonly string[]) {
-    super(`waiting for ${locks} would deadlock${cycle.length > 0 ? `: ${cycle.join(", ")}` : ""}`);
+    const hint = cycle.length > 1 ? "" : "; use locks.reentrant() for nested requests";
+    super(`waiting for ${locks} would deadlock${cycle.length > 0 ? `: ${cycle.join(", ")}` : ""}${hint}`);
     this.cycle = cycle;
   }
 }

@@ -52,6 +52,11 @@ const [CONNECTION_ERROR, NO_RESPONSE, ERROR_RESPONSE] = [0, 1, 2];
 const PENDING_MAX = 4;
 const WAITING: State = { kind: "waiting" };
 const RELEASED: State = { kind: "released" };
+const MIN_HOLD_UNSUPPORTED: State = {
+  kind: "failed",
+  reason: "LEVEL_TOO_LOW",
+  message: "the cluster does not support minHoldMs; upgrade the nodes and run `leasehold cluster raise-level`",
+};
 
 /**
  * The state machine of one hold, from its first request until its release is confirmed. It does no I/O and reads no clock: the caller
@@ -189,9 +194,9 @@ export class Hold {
   }
 
   /** Releases the locks and reports them as lost, because the application can no longer use them. */
-  abandon(now: number, note: string): void {
+  abandon(now: number, note: string, reason: LossReason = "released"): void {
     this.checkDeadlines(now);
-    if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end({ kind: "lost", reason: "released", note }, now);
+    if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end({ kind: "lost", reason, note }, now);
   }
 
   /** Returns whether a response to this request would still be applied. */
@@ -282,6 +287,10 @@ export class Hold {
 
   /** Applies the reply to a hold request. Returns a failure message if the reply cannot be used. */
   #applyHoldReply(request: PendingAttempt, reply: Reply, now: number): string | undefined {
+    if (this.#spec.fields.min_hold_ms !== undefined && this.#state.kind === "waiting" && lacksMinHold(reply)) {
+      this.#end(MIN_HOLD_UNSUPPORTED, now, reply.state === "held" || this.#holdRequestCount > 1);
+      return undefined;
+    }
     switch (reply.state) {
       case "held":
         return this.#applyGrant(request, reply, now);
@@ -386,4 +395,11 @@ export class Hold {
     this.#pending = [];
     this.#current = undefined;
   }
+}
+
+/** Returns whether the node ignored `min_hold_ms`, or rejected it as unsupported. */
+function lacksMinHold(reply: Reply): boolean {
+  if (reply.state === "held") return !reply.hasMinHold;
+  if (reply.state === "failed" && reply.message.includes("min_hold_ms: not a known field")) return true;
+  return "reason" in reply && reply.reason === "LEVEL_TOO_LOW";
 }

@@ -10,8 +10,10 @@ export interface LockMode {
   readonly limit?: number | undefined;
 }
 
+export type NamedMode = LockMode & { readonly name: string };
+
 /** A lock name, or a name with its own mode. */
-export type Wanted = string | (LockMode & { readonly name: string });
+export type Wanted = string | NamedMode;
 
 export interface LockOptions extends LockMode {
   /**
@@ -24,9 +26,13 @@ export interface LockOptions extends LockMode {
   /** The lease TTL: how long the lock stays held after a crash, a pause or loss of contact. Default: 30,000. */
   readonly ttlMs?: number | undefined;
   /**
-   * A release waits until the lock has been held for this long, so that a short cron job does not run again on a host whose
-   * clock is behind.
+   * The cluster keeps the lock unavailable for this long after the grant, even if it is released earlier or this process dies. A short
+   * cron job then does not run again on a host whose clock is behind. Needs format level 5.
    */
+  readonly minHoldMs?: number | undefined;
+  /** Text of up to 4 KiB that `get` and `leader` return with the holder, such as its address. */
+  readonly value?: string | undefined;
+  /** A release waits until the lock has been held for this long. Unlike `minHoldMs`, this does not outlast the process. */
   readonly atLeastMs?: number | undefined;
   /** How long the lock stays unavailable to all clients after it is lost. */
   readonly lockDelayMs?: number | undefined;
@@ -54,21 +60,31 @@ interface Requester {
 
 /** Translates the arguments of an acquire into the fields of the HTTP API. */
 export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): HoldSpec {
-  const { mode, permits, limit, metadata, actor, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false } = options;
+  const { metadata, value, actor, minHoldMs = 0, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false } = options;
   // The node validates the other options. These two are checked here because the client computes deadlines from them.
   if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is not a positive number of milliseconds`);
   if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);
+  // JSON encodes NaN and infinity as null, which would silently disable the minimum.
+  if (!(minHoldMs >= 0 && Number.isFinite(minHoldMs))) throw new RangeError(`minHoldMs: ${minHoldMs} is not a number of milliseconds`);
   const fields = {
     id,
     client,
     namespace,
     owner,
-    locks: toLockList(locks).map((lock) => (typeof lock === "string" ? { name: lock, mode, permits, limit } : lock)),
+    locks: toNamedModes(locks, options),
     metadata,
     actor,
     lock_delay_ms: lockDelayMs,
+    // Older nodes reject these fields, so they are omitted when unused.
+    min_hold_ms: Math.ceil(minHoldMs) || undefined,
+    value: value || undefined,
   };
   return { fields, ttlMs: Math.round(ttlMs), shouldWait: !ifAvailable };
+}
+
+/** Applies the mode in the options to the locks that have only a name. */
+export function toNamedModes(locks: Wanted | readonly Wanted[], { mode, permits, limit }: LockMode): NamedMode[] {
+  return toLockList(locks).map((lock) => (typeof lock === "string" ? { name: lock, mode, permits, limit } : lock));
 }
 
 export function namesOf(locks: Wanted | readonly Wanted[]): string[] {

@@ -2,27 +2,47 @@
 
 import { isTimeout, onAbort } from "./abort.js";
 import { Actors } from "./actors.js";
+import type { Lock, LockClient, Locker, ReadOptions, Watch } from "./api.js";
+import { BaseLocker } from "./base-locker.js";
 import { Clock } from "./clock.js";
 import { Hold } from "./hold.js";
 import { createIdentity, type Identity } from "./identity.js";
-import { Lock } from "./lock.js";
+import { HeldLock } from "./lock.js";
+import { type Holder, type LockEvent, type LockInfo, parseLeader, parseLockInfo } from "./lock-info.js";
 import { type LockOptions, namesOf, toHoldSpec, type WaitingOptions, type Wanted } from "./lock-options.js";
+import { LockReporter } from "./lock-report.js";
+import { MultiMap } from "./multi-map.js";
+import type { Network } from "./network.js";
 import { PendingReleases } from "./pending-releases.js";
+import { Reader } from "./reader.js";
+import { ReentrantLocker } from "./reentrant.js";
 import { createStartSlots, Renewer, type RenewerContext } from "./renewer.js";
+import { arrayField, stringField } from "./reply.js";
 import { type LocksOptions, resolveSettings, type Settings } from "./settings.js";
 import { errorForState } from "./state-error.js";
 import { Transport } from "./transport.js";
 import { WaitReporter } from "./wait-reporter.js";
+import { watchEvents, watchLeader } from "./watch.js";
 
 /** The parts of a client that are created on first use. */
 interface Components extends RenewerContext {
   readonly settings: Settings;
   readonly identity: Identity;
   readonly actors: Actors;
+  readonly reader: Reader;
+}
+
+/** The parts of a client that `FakeLocks` supplies. */
+interface Overrides {
+  readonly settings?: Settings;
+  readonly network?: Network;
+  readonly held?: MultiMap<Renewer>;
 }
 
 /** A Leasehold client. The API follows `navigator.locks`. Omitted options come from the environment. */
-export class Locks implements AsyncDisposable {
+export class Locks extends BaseLocker implements LockClient {
+  readonly #overrides: Overrides;
+  readonly #onLock: LocksOptions["onLock"];
   readonly #onWait: LocksOptions["onWait"];
   readonly #releases = new PendingReleases();
   readonly #settings: Settings | undefined;
@@ -30,77 +50,99 @@ export class Locks implements AsyncDisposable {
   #setup: Promise<Components> | undefined;
 
   /** Creates a client. A string is shorthand for `{ nodes }`. */
-  constructor(options?: LocksOptions | string) {
-    this.#settings = options === undefined ? undefined : resolveSettings(typeof options === "string" ? { nodes: options } : options);
-    this.#onWait = typeof options === "object" ? options.onWait : undefined;
+  constructor(options?: LocksOptions | string);
+  /** @internal */
+  constructor(options: LocksOptions, overrides: Overrides);
+  constructor(nodesOrOptions?: LocksOptions | string, overrides: Overrides = {}) {
+    super();
+    const options = typeof nodesOrOptions === "string" ? { nodes: nodesOrOptions } : nodesOrOptions;
+    this.#overrides = overrides;
+    this.#settings = overrides.settings ?? (options && resolveSettings(options));
+    this.#onWait = options?.onWait;
+    this.#onLock = options?.onLock;
   }
 
-  /**
-   * Acquires one lock, or several atomically, calls `work`, and releases them when `work` returns or throws. Resolves to the
-   * result of `work`, or rejects with a `LockLostError` if a lock was lost before `work` finished.
-   */
-  request<T>(locks: Wanted | readonly Wanted[], work: (lock: Lock) => T): Promise<Awaited<T>>;
-  request<T>(locks: Wanted | readonly Wanted[], options: WaitingOptions, work: (lock: Lock) => T): Promise<Awaited<T>>;
-  request<T>(locks: Wanted | readonly Wanted[], options: LockOptions, work: (lock: Lock | null) => T): Promise<Awaited<T>>;
-  async request<T>(
-    locks: Wanted | readonly Wanted[],
-    optionsOrWork: LockOptions | ((lock: Lock) => T),
-    trailingWork?: (lock: Lock) => T,
-  ): Promise<Awaited<T>> {
-    const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, trailingWork];
-    if (typeof work !== "function") throw new TypeError("request: missing the callback to run while the lock is held");
-    const lock = await this.acquire(locks, options);
-    // The lock is null only with `ifAvailable`, and that overload's callback accepts null.
-    if (lock === null) return await work(lock as unknown as Lock);
-    let result: Awaited<T>;
-    try {
-      result = await work(lock);
-    } catch (error) {
-      throw lock.translateError(error);
-    } finally {
-      await lock.release();
-    }
-    lock.throwIfLostInUse();
-    return result;
-  }
-
-  /**
-   * Acquires one lock, or several atomically. They are held until you call `release` or an `await using` block ends. Leaving
-   * that block throws a `LockLostError` if a lock was lost.
-   */
   acquire(locks: Wanted | readonly Wanted[], options?: WaitingOptions): Promise<Lock>;
   acquire(locks: Wanted | readonly Wanted[], options: LockOptions): Promise<Lock | null>;
   async acquire(locks: Wanted | readonly Wanted[], options: LockOptions = {}): Promise<Lock | null> {
     const { signal } = options;
     if (signal && !("aborted" in signal)) throw new TypeError("signal: expected an AbortSignal; pass `controller.signal`");
-    signal?.throwIfAborted();
     const names = namesOf(locks);
-    const components = this.#components ?? (await this.#setUp());
-    for (;;) {
-      while (this.#releases.blocker(names, options.actor)) await this.#releases.wait(names, options);
-      if (!isTimeout(signal)) signal?.throwIfAborted();
-      const renewer = startHold(locks, names, options, components);
-      const unsubscribe = signal && onAbort(signal, () => (isTimeout(signal) ? renewer.timeOut() : renewer.cancel()));
-      if (signal?.aborted) renewer.timeOut();
-      const state = await renewer.settled;
-      unsubscribe?.();
-      const isResult = state.kind === "held" || state.kind === "refused";
-      if (signal?.aborted && state.kind !== "failed" && !(isResult && isTimeout(signal))) {
-        renewer.cancel();
-        throw signal.reason;
+    const reporter = this.#onLock && new LockReporter(this.#onLock, names);
+    try {
+      signal?.throwIfAborted();
+      const components = this.#components ?? (await this.#setUp());
+      for (;;) {
+        while (this.#releases.blocker(names, options.actor)) await this.#releases.wait(names, options);
+        if (!isTimeout(signal)) signal?.throwIfAborted();
+        const renewer = startHold(locks, names, options, components);
+        const unsubscribe = signal && onAbort(signal, () => (isTimeout(signal) ? renewer.timeOut() : renewer.cancel()));
+        if (signal?.aborted) renewer.timeOut();
+        const state = await renewer.settled;
+        unsubscribe?.();
+        const isResult = state.kind === "held" || state.kind === "refused";
+        if (signal?.aborted && state.kind !== "failed" && !(isResult && isTimeout(signal))) {
+          renewer.cancel();
+          throw signal.reason;
+        }
+        if (state.kind === "held") {
+          reporter?.reportGrant(renewer);
+          return new HeldLock(renewer, state.grants, components.clock, this.#releases, options);
+        }
+        if (state.kind === "refused" && state.reason === "held") {
+          reporter?.reportBusy();
+          return null;
+        }
+        // If the queue position expired, for example during a system suspend, queue again.
+        const hasLeftQueue = state.kind === "lost" && (state.reason === "expired" || state.reason === "unknown");
+        if (!hasLeftQueue) throw errorForState(state, names, renewer.failure);
       }
-      if (state.kind === "held") return new Lock(renewer, state.grants, components.clock, this.#releases, options);
-      if (state.kind === "refused" && state.reason === "held") return null;
-      // If the queue position expired, for example during a system suspend, queue again.
-      const hasLeftQueue = state.kind === "lost" && (state.reason === "expired" || state.reason === "unknown");
-      if (!hasLeftQueue) throw errorForState(state, names, renewer.failure);
+    } catch (error) {
+      reporter?.reportError(error, signal);
+      throw error;
     }
   }
 
-  /**
-   * Waits up to 3 s for background releases, and closes the WebSockets once they are idle. Held locks stay held, and the client
-   * reconnects if it is used again. A process can exit without this call.
-   */
+  reentrant(): Locker {
+    return new ReentrantLocker(this);
+  }
+
+  async get(name: string, { signal }: ReadOptions = {}): Promise<LockInfo> {
+    const reader = await this.#reader();
+    return parseLockInfo(await reader.read("lock", { name }, signal));
+  }
+
+  async list(prefix = "", { signal }: ReadOptions = {}): Promise<LockInfo[]> {
+    const reader = await this.#reader();
+    const found: LockInfo[] = [];
+    let pageToken: string | undefined;
+    do {
+      const page = await reader.read("locks", { prefix, page_token: pageToken }, signal);
+      found.push(...arrayField(page, "locks").map(parseLockInfo));
+      pageToken = stringField(page, "next_page_token");
+    } while (pageToken);
+    return found;
+  }
+
+  async leader(name: string, { signal }: ReadOptions = {}): Promise<Holder | null> {
+    const reader = await this.#reader();
+    return parseLeader(await reader.read("lock", { name }, signal));
+  }
+
+  async watch(name: string, { signal }: ReadOptions = {}): Promise<Watch<LockEvent>> {
+    // Without a name, the node would watch the whole namespace.
+    if (!name) throw new TypeError(`${JSON.stringify(name)} is not a valid lock name; use watchPrefix to watch several locks`);
+    return watchEvents(await this.#reader(), { name }, signal);
+  }
+
+  async watchPrefix(prefix: string, { signal }: ReadOptions = {}): Promise<Watch<LockEvent>> {
+    return watchEvents(await this.#reader(), { prefix }, signal);
+  }
+
+  async watchLeader(name: string, { signal }: ReadOptions = {}): Promise<Watch<Holder | null>> {
+    return watchLeader(await this.#reader(), name, signal);
+  }
+
   async close(): Promise<void> {
     await this.#releases.flush();
     this.#components?.transport.disconnect();
@@ -111,9 +153,13 @@ export class Locks implements AsyncDisposable {
     return this.close();
   }
 
+  async #reader(): Promise<Reader> {
+    return (this.#components ?? (await this.#setUp())).reader;
+  }
+
   /** Initializes the client. A failure is not cached, because a missing file may appear later. */
   async #setUp(): Promise<Components> {
-    this.#setup ??= createComponents(this.#settings ?? resolveSettings({}), this.#onWait).finally(() => {
+    this.#setup ??= createComponents(this.#settings ?? resolveSettings({}), this.#onWait, this.#overrides).finally(() => {
       this.#setup = undefined;
     });
     const components = await this.#setup;
@@ -122,11 +168,13 @@ export class Locks implements AsyncDisposable {
   }
 }
 
-async function createComponents(settings: Settings, onWait: LocksOptions["onWait"]): Promise<Components> {
-  const [identity, transport] = await Promise.all([createIdentity(), Transport.create(settings)]);
+async function createComponents(settings: Settings, onWait: LocksOptions["onWait"], overrides: Overrides): Promise<Components> {
+  const { network, held = new MultiMap<Renewer>() } = overrides;
+  const [identity, transport] = await Promise.all([createIdentity(), Transport.create(settings, network)]);
   const actors = new Actors(identity.client, identity.randomId);
   const waitReporter = new WaitReporter(transport, settings.namespace, onWait);
-  return { settings, identity, actors, transport, waitReporter, clock: new Clock(), startSlots: createStartSlots(transport) };
+  const reader = new Reader(transport, settings.namespace);
+  return { settings, identity, actors, reader, held, transport, waitReporter, clock: new Clock(), startSlots: createStartSlots(transport) };
 }
 
 function startHold(locks: Wanted | readonly Wanted[], names: readonly string[], options: LockOptions, components: Components): Renewer {

@@ -2,7 +2,14 @@ import type { RawResponse } from "./reply.js";
 
 export const SUBPROTOCOL = "leasehold.v1";
 
-export type Call = "hold" | "release" | "lock";
+export type Call = "hold" | "release" | "lock" | "locks" | "watch";
+
+export interface PlainRequest {
+  readonly call: Call;
+  readonly body: string;
+  /** The connection pool, if any. Reads have their own, so that they cannot starve renewals and releases. */
+  readonly pool: "holds" | "reads" | undefined;
+}
 
 /** A configured URL, and the IP address to dial if the client resolves host names itself. */
 export interface Target {
@@ -39,10 +46,12 @@ export interface Socket {
 export interface Network {
   /** How long a WebSocket stays open without requests. */
   readonly idleMs: number;
+  /** How many watches may use long polls, each of which occupies a connection. The others poll at intervals. */
+  readonly watchLongPollsMax: number;
   /** Resolves a host name to its IP addresses. Undefined if the runtime does not let the client choose an address. */
   readonly resolve?: (name: string) => Promise<readonly string[]>;
   /** Sends a plain HTTP request and returns a function that cancels it. `done` receives the response or a failure message. */
-  post(target: Target, call: Call, body: string, token: string | undefined, done: (result: RawResponse | string) => void): () => void;
+  post(target: Target, request: PlainRequest, token: string | undefined, done: (result: RawResponse | string) => void): () => void;
   open(target: Target, token: string | undefined, listener: SocketListener): Socket;
   /** Calls `flush` after the code that is already runnable, so that its requests are sent in one batch. */
   defer(flush: () => void): void;

@@ -2,12 +2,12 @@ import type { ClientRequest } from "node:http";
 import type { RequestOptions } from "node:https";
 
 import { importBuiltin } from "./builtin.js";
-import { type Call, describeError, headersFor, type Network, type Target } from "./network.js";
+import { type Call, describeError, headersFor, type Network, type PlainRequest, type Target } from "./network.js";
 import { NodeSocket } from "./node-socket.js";
 
 /** Idle timeout for connections. Firewalls drop idle connections silently, and this is below their common timeouts. */
 const IDLE_MS = 15_000;
-/** Maximum number of plain HTTP connections per address. At most 100 carry long polls; other requests share the rest. */
+/** Maximum number of plain HTTP connections per address and pool. At most 100 carry long polls; other requests share the rest. */
 const CONNECTIONS_MAX = 150;
 const IDLE_CONNECTIONS_MAX = 16;
 
@@ -28,15 +28,21 @@ export async function createNodeNetwork(ca: string | undefined): Promise<Network
     importBuiltin("timers"),
   ] as const;
   const [http, https, { lookup }, crypto, { setImmediate }] = await Promise.all(modules);
-  const pool = { keepAlive: true, timeout: IDLE_MS, maxSockets: CONNECTIONS_MAX, maxFreeSockets: IDLE_CONNECTIONS_MAX };
-  const [httpAgent, httpsAgent] = [new http.Agent(pool), new https.Agent(pool)];
+  const limits = { keepAlive: true, timeout: IDLE_MS, maxSockets: CONNECTIONS_MAX, maxFreeSockets: IDLE_CONNECTIONS_MAX };
+  const createPool = () => ({ http: new http.Agent(limits), https: new https.Agent(limits) });
+  const pools = { holds: createPool(), reads: createPool() };
   if (pendingFlushes === undefined) {
     pendingFlushes = [];
     // A write to an open socket is synchronous, so a release just before `process.exit()` is still sent.
     process.on("exit", flushAll);
   }
 
-  const start = ({ url, ip }: Target, call: Call | "connect", headers: Record<string, string>): ClientRequest => {
+  const start = (
+    { url, ip }: Target,
+    call: Call | "connect",
+    headers: Record<string, string>,
+    pool?: PlainRequest["pool"],
+  ): ClientRequest => {
     const { protocol, host, hostname, port, pathname } = new URL(`${url}/v1/${call}`);
     const isTls = protocol === "https:";
     const options: RequestOptions = {
@@ -45,8 +51,7 @@ export async function createNodeNetwork(ca: string | undefined): Promise<Network
       port: port || (isTls ? 443 : 80),
       path: pathname,
       headers: { host, ...headers },
-      // `lock` calls are rare, so they bypass the pool rather than leave a connection open next to the WebSocket.
-      agent: (call === "hold" || call === "release") && (isTls ? httpsAgent : httpAgent),
+      agent: pool !== undefined && pools[pool][isTls ? "https" : "http"],
     };
     if (ca !== undefined) options.ca = ca;
     // SNI forbids a trailing dot.
@@ -56,12 +61,13 @@ export async function createNodeNetwork(ca: string | undefined): Promise<Network
 
   return {
     idleMs: IDLE_MS,
+    watchLongPollsMax: 100,
     resolve: async (name) => (await lookup(name, { all: true })).map(({ address }) => address),
-    post(target, call, body, token, done) {
+    post(target, { call, body, pool }, token, done) {
       let current: ClientRequest;
       let isCancelled = false;
       const attempt = () => {
-        const request = start(target, call, { "content-type": "application/json", ...headersFor(token) });
+        const request = start(target, call, { "content-type": "application/json", ...headersFor(token) }, pool);
         current = request;
         request.on("response", (response) => {
           const parts: string[] = [];

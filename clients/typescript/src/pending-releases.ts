@@ -3,6 +3,7 @@ import { ChurnMap } from "./churn-map.js";
 import { ClusterError } from "./errors.js";
 import { TRY_LOCK_UNREACHABLE_MS, UNREACHABLE_MS } from "./hold.js";
 import type { LockOptions } from "./lock-options.js";
+import { MultiMap } from "./multi-map.js";
 import type { Renewer } from "./renewer.js";
 import { monotonic } from "./runtime.js";
 import { sleep } from "./sleep.js";
@@ -14,20 +15,20 @@ const CHECK_INTERVAL_MS = 500;
 /** Tracks a client's background releases until they are confirmed or abandoned. */
 export class PendingReleases {
   readonly #renewers = new ChurnMap<Renewer, Renewer>();
-  readonly #byLock = new ChurnMap<string, Set<Renewer>>();
-  readonly #byActor = new ChurnMap<string, Set<Renewer>>();
+  readonly #byLock = new MultiMap<Renewer>();
+  readonly #byActor = new MultiMap<Renewer>();
 
   /** Starts a background release. */
   start(renewer: Renewer, actor: string | undefined): void {
     void renewer.release();
     if (renewer.isFinished) return;
     this.#renewers.set(renewer, renewer);
-    for (const name of renewer.names) add(this.#byLock, name, renewer);
-    if (actor !== undefined) add(this.#byActor, actor, renewer);
+    for (const name of renewer.names) this.#byLock.add(name, renewer);
+    if (actor !== undefined) this.#byActor.add(actor, renewer);
     renewer.onFinished(() => {
       this.#renewers.delete(renewer);
-      for (const name of renewer.names) remove(this.#byLock, name, renewer);
-      if (actor !== undefined) remove(this.#byActor, actor, renewer);
+      for (const name of renewer.names) this.#byLock.remove(name, renewer);
+      if (actor !== undefined) this.#byActor.remove(actor, renewer);
     });
   }
 
@@ -62,13 +63,4 @@ export class PendingReleases {
   async flush(): Promise<void> {
     await Promise.all([...this.#renewers.values()].map((renewer) => renewer.release()));
   }
-}
-
-function add(index: ChurnMap<string, Set<Renewer>>, key: string, renewer: Renewer): void {
-  index.set(key, (index.get(key) ?? new Set<Renewer>()).add(renewer));
-}
-
-function remove(index: ChurnMap<string, Set<Renewer>>, key: string, renewer: Renewer): void {
-  const renewers = index.get(key);
-  if (renewers?.delete(renewer) && renewers.size === 0) index.delete(key);
 }

@@ -1,5 +1,6 @@
 import type { Clock } from "./clock.js";
 import type { Attempt, Hold, State } from "./hold.js";
+import type { MultiMap } from "./multi-map.js";
 import type { RawResponse } from "./reply.js";
 import { Request, type Sender } from "./request.js";
 import { clearTimeout, IS_PAGE, setTimeout, type Timer, unref } from "./runtime.js";
@@ -37,6 +38,8 @@ export interface RenewerContext {
   readonly clock: Clock;
   readonly transport: Transport;
   readonly waitReporter: WaitReporter;
+  /** The granted holds, by lock name. */
+  readonly held: MultiMap<Renewer>;
   /** Limits the initial requests in flight. Created by {@link createStartSlots}. */
   readonly startSlots: Slots;
 }
@@ -52,7 +55,11 @@ export class Renewer implements Sender, SlotUser {
   readonly names: readonly string[];
   /** Called synchronously when the locks are lost, before any other code can observe the loss. */
   onLoss: (() => void) | undefined;
+  /** Called once when the locks stop being held. After a release, `confirmation` is the result of {@link release}. */
+  onEnd: ((confirmation: Promise<void> | undefined) => void) | undefined;
 
+  readonly #createdAt: number;
+  #grantedAt = NEVER;
   readonly #hold: Hold;
   readonly #context: RenewerContext;
   readonly #onPageHide: (() => void) | undefined;
@@ -79,6 +86,7 @@ export class Renewer implements Sender, SlotUser {
   /** `now` is the time at which the hold was created. */
   constructor(hold: Hold, names: readonly string[], context: RenewerContext, now: number) {
     this.#hold = hold;
+    this.#createdAt = now;
     this.names = names;
     this.#context = context;
     this.#reportWaitAt = hold.shouldWait ? now + REPORT_AFTER_MS : NEVER;
@@ -113,6 +121,14 @@ export class Renewer implements Sender, SlotUser {
   /** Whether a node has confirmed that the hold is queued. */
   get isQueued(): boolean {
     return this.#hold.isQueued;
+  }
+
+  /** A requested lock that this client has held since before the request, which may therefore be nested in the holder's work. */
+  get selfHeldName(): string | undefined {
+    return this.names.find((name) => {
+      const [oldest] = this.#context.held.get(name) ?? [];
+      return oldest !== undefined && oldest.#grantedAt <= this.#createdAt;
+    });
   }
 
   /** Whether a request has failed since the last response. */
@@ -169,6 +185,12 @@ export class Renewer implements Sender, SlotUser {
   /** Cancels the acquire, and releases the locks if they were already granted. */
   cancel(): void {
     this.#hold.release(this.#context.clock.now());
+    this.#step();
+  }
+
+  /** Applies a force-release without waiting for a renewal to report it. */
+  forceRelease(note: string): void {
+    this.#hold.abandon(this.#context.clock.now(), note, "forced");
     this.#step();
   }
 
@@ -241,6 +263,13 @@ export class Renewer implements Sender, SlotUser {
       this.#context.startSlots.release(this, state.kind === "failed" && state.reason === "unreachable");
     }
     if (state.kind === this.#publishedKind) return;
+    if (state.kind === "held") {
+      this.#grantedAt = now;
+      for (const name of this.names) this.#context.held.add(name, this);
+    } else if (this.#publishedKind === "held") {
+      for (const name of this.names) this.#context.held.remove(name, this);
+      this.onEnd?.(state.kind === "released" ? this.#confirmation : undefined);
+    }
     this.#publishedKind = state.kind;
     this.#reportWaitAt = NEVER;
     this.#releaseLongPoll();

@@ -8,6 +8,8 @@ export interface Grant {
   readonly name: string;
   readonly mode: Mode;
   readonly token: bigint;
+  /** The number of a single semaphore permit, from 0 to `limit - 1`. Absent for other grants, and below format level 5. */
+  readonly slot?: number;
 }
 
 /** An undecoded response: the text of a plain HTTP response, or the parsed JSON from a WebSocket message. */
@@ -15,46 +17,44 @@ export type RawResponse = { readonly status: number } & ({ readonly text: string
 
 /** A decoded response. */
 export type Reply =
-  | { readonly state: "held"; readonly ttlMs: number; readonly grants: readonly [Grant, ...Grant[]] }
+  | { readonly state: "held"; readonly ttlMs: number; readonly hasMinHold: boolean; readonly grants: readonly [Grant, ...Grant[]] }
   | { readonly state: "waiting" }
   | { readonly state: "lost"; readonly reason: LossReason; readonly note: string }
   | { readonly state: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
   /** The response to a release. `reason` is set if the locks had already been lost. */
   | { readonly state: "ended"; readonly reason: LossReason | undefined }
+  | ErrorReply;
+
+type ErrorReply =
   /** A non-retryable error: every node would return the same. */
   | { readonly state: "failed"; readonly reason: string; readonly message: string }
   /** An invalid response or a retryable error. Another node may succeed. */
-  | { readonly state: "unusable"; readonly failure: string };
+  | { readonly state: "unusable"; readonly reason: string; readonly failure: string };
 
 const NON_RETRYABLE_STATUSES: ReadonlySet<number> = new Set([400, 401, 403, 405, 409, 413, 415, 429]);
 const LOSS_REASONS: ReadonlySet<string> = new Set<LossReason>(["released", "expired", "forced", "cancelled", "lease_closed"]);
 /** Maximum length of an unrecognized response body in an error message. */
 const QUOTED_LENGTH_MAX = 200;
-/** Maximum number of holders to list by name. */
-const OWNERS_MAX = 3;
 
-type Fields = Readonly<Record<string, unknown>>;
+export type Fields = Readonly<Record<string, unknown>>;
 
 export function parseReply(response: RawResponse): Reply {
-  const { status } = response;
   const body = bodyOf(response);
-  const reply = status === 200 ? parseSuccess(body) : undefined;
-  if (reply !== undefined) return reply;
+  return (response.status === 200 ? parseSuccess(body) : undefined) ?? parseError(response, body);
+}
+
+/** Classifies a response that is not a valid result. */
+export function parseError(response: RawResponse, body: Fields): ErrorReply {
+  const { status } = response;
   const reason = stringField(body, "reason");
   const message = stringField(body, "message");
   // An error without a `reason` comes from a proxy, so it is retryable.
   if (NON_RETRYABLE_STATUSES.has(status) && reason) return { state: "failed", reason, message: message || reason };
   const text = "text" in response ? response.text : (JSON.stringify(response.body) ?? "");
-  return { state: "unusable", failure: `HTTP ${status}, ${message || `not a Leasehold response: ${quoteTruncated(text)}`}` };
+  return { state: "unusable", reason, failure: `HTTP ${status}, ${message || `not a Leasehold response: ${quoteTruncated(text)}`}` };
 }
 
-/** Lists the owners in a `/v1/lock` response. Returns an empty string if the lock has no holders. */
-export function formatHolders(response: RawResponse): string {
-  const owners = arrayField(bodyOf(response), "holders").map((holder) => stringField(holder, "owner"));
-  return owners.slice(0, OWNERS_MAX).join(", ") + (owners.length > OWNERS_MAX ? " and others" : "");
-}
-
-function bodyOf(response: RawResponse): Fields {
+export function bodyOf(response: RawResponse): Fields {
   return "text" in response ? parseFields(response.text) : asFields(response.body);
 }
 
@@ -64,7 +64,9 @@ function parseSuccess(body: Fields): Reply | undefined {
   if (typeof released === "boolean") return { state: "ended", reason: released || !reason ? undefined : parseLossReason(reason) };
   if (state === "held") {
     const grants = arrayField(body, "locks").map(parseGrant);
-    return typeof ttlMs === "number" && ttlMs > 0 && areGrants(grants) ? { state, ttlMs, grants } : undefined;
+    return typeof ttlMs === "number" && ttlMs > 0 && areGrants(grants)
+      ? { state, ttlMs, grants, hasMinHold: Boolean(body.min_hold_ms) }
+      : undefined;
   }
   if (state === "waiting") return { state };
   if (state === "lost") return { state, reason: parseLossReason(reason), note: stringField(body, "note") };
@@ -74,9 +76,15 @@ function parseSuccess(body: Fields): Reply | undefined {
 }
 
 function parseGrant(lock: Fields): Grant | undefined {
-  const { name, mode, token } = lock;
-  if (typeof name !== "string" || typeof token !== "string" || !/^\d+$/.test(token)) return undefined;
-  return { name, mode: mode === "shared" || mode === "permits" ? mode : "exclusive", token: BigInt(token) };
+  const { name, slot } = lock;
+  const token = tokenField(lock);
+  if (typeof name !== "string" || token === undefined) return undefined;
+  const grant = { name, mode: parseMode(lock.mode), token };
+  return typeof slot === "number" ? { ...grant, slot } : grant;
+}
+
+export function parseMode(mode: unknown): Mode {
+  return mode === "shared" || mode === "permits" ? mode : "exclusive";
 }
 
 function areGrants(grants: (Grant | undefined)[]): grants is [Grant, ...Grant[]] {
@@ -93,12 +101,21 @@ function parseLossReason(text: string): LossReason {
   return LOSS_REASONS.has(text) ? (text as LossReason) : "unknown";
 }
 
-function stringField(fields: Fields, name: string): string {
+export function tokenField({ token }: Fields): bigint | undefined {
+  return typeof token === "string" && /^\d+$/.test(token) ? BigInt(token) : undefined;
+}
+
+export function numberField(fields: Fields, name: string): number | undefined {
+  const value = fields[name];
+  return typeof value === "number" ? value : undefined;
+}
+
+export function stringField(fields: Fields, name: string): string {
   const value = fields[name];
   return typeof value === "string" ? value : "";
 }
 
-function arrayField(fields: Fields, name: string): Fields[] {
+export function arrayField(fields: Fields, name: string): Fields[] {
   const value = fields[name];
   return Array.isArray(value) ? value.map(asFields) : [];
 }

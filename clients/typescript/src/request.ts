@@ -1,6 +1,6 @@
 import type { Address } from "./address.js";
 import type { Connection } from "./connection.js";
-import type { Call } from "./network.js";
+import type { Call, PlainRequest } from "./network.js";
 import type { RawResponse } from "./reply.js";
 
 /** Receives the outcome of a request at most once, and never after {@link Request.cancel}. */
@@ -11,13 +11,14 @@ export interface Sender {
 }
 
 /** A request, with the address and connection that it was sent on. */
-export class Request {
+export class Request implements PlainRequest {
   readonly #sender: Sender;
   readonly call: Call;
   readonly body: string;
   /** The sequence number assigned by the hold. */
   readonly number: number;
   readonly isLongPoll: boolean;
+  pool: PlainRequest["pool"] = "holds";
   isOpen = true;
   /** The number of the host's addresses that were unreachable for this request. */
   unreachableCount = 0;

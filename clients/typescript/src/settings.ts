@@ -1,3 +1,4 @@
+import type { LockReport } from "./lock-report.js";
 import { DEFAULT_PORT, parseNodes } from "./node-list.js";
 
 /** Connection settings. All of them are optional. */
@@ -23,9 +24,11 @@ export interface LocksOptions {
   readonly owner?: string;
   /**
    * Called when a wait has lasted a second, with a message that names the holder or the failing node. It is called at most once
-   * per wait, and at most every 10 s. Default: `console.warn`.
+   * per wait, and at most every 10 s; waits for this client's own locks have a separate limit. Default: `console.warn`.
    */
   readonly onWait?: (message: string) => void;
+  /** Called when an acquire ends, and when a held lock ends. Its errors are logged, and locking does not wait for its promise. */
+  readonly onLock?: (report: LockReport) => void;
 }
 
 /** A literal value, or a file that contains the value, with the environment variable that named the file. */

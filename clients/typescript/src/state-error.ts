@@ -14,18 +14,21 @@ export function errorForState(state: State, names: readonly string[], failure: s
     case "refused":
       return new DeadlockError(locks, state.cycle);
     case "failed": {
-      // Browsers hide the cause of a network error from the page.
-      const hint =
-        IS_PAGE && !IS_NODE
-          ? "Is this page's origin listed in `http-origins` on the nodes?"
-          : "Is the node running? Set LEASEHOLD_HTTP to use another, or start one with `leasehold dev`";
+      const hint = state.message.startsWith("value: not a known field") ? "; upgrade the nodes to use `value`" : "";
       const detail =
-        state.reason === "unreachable"
-          ? `no node is available (${failure || "request timed out"})${state.message ? "" : `. ${hint}`}`
-          : `${state.message} (${state.reason})`;
+        state.reason === "unreachable" ? describeUnreachable(failure, state.message !== "") : `${state.message} (${state.reason})${hint}`;
       return new ClusterError(`cannot acquire ${locks}: ${detail}`, state.reason);
     }
     default:
       return new LockLostError(locks, "released", "");
   }
+}
+
+export function describeUnreachable(failure: string, hasNodeResponded: boolean): string {
+  // Browsers hide the cause of a network error from the page.
+  const hint =
+    IS_PAGE && !IS_NODE
+      ? "Is this page's origin listed in `http-origins` on the nodes?"
+      : "Is the node running? Set LEASEHOLD_HTTP to use another, or start one with `leasehold dev`";
+  return `no node is available (${failure || "request timed out"})${hasNodeResponded ? "" : `. ${hint}`}`;
 }

@@ -19,6 +19,7 @@ const LEADER_COOLDOWN_MS = 3_000;
 /** Manages a client's connections, and chooses the node for new holds: the leader, if one can be found. */
 export class Transport implements HostListener {
   readonly hosts: readonly Host[];
+  readonly watchLongPollsMax: number;
   /** The index of the host at which new holds start. */
   preferred: number;
   #refreshAt = 0;
@@ -26,14 +27,15 @@ export class Transport implements HostListener {
   #searchBackoffMs = SEARCH_BACKOFF_MIN_MS;
 
   /** Rejects if the CA file or the token file cannot be used. */
-  static async create({ nodes, ca, token }: Settings): Promise<Transport> {
+  static async create({ nodes, ca, token }: Settings, network?: Network): Promise<Transport> {
     const accessToken = new AccessToken(token && (await createReader(token)));
-    const network = ca === undefined && !IS_NODE ? createWebNetwork() : await createNodeNetwork(ca && (await createReader(ca))());
+    network ??= ca === undefined && !IS_NODE ? createWebNetwork() : await createNodeNetwork(ca && (await createReader(ca))());
     return new Transport(nodes, network, accessToken);
   }
 
   constructor(nodes: readonly string[], network: Network, token: AccessToken) {
     this.hosts = nodes.map((url) => new Host(url, network, token, this));
+    this.watchLongPollsMax = network.watchLongPollsMax;
     this.preferred = Math.floor(Math.random() * nodes.length);
   }
 

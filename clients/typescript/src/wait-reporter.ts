@@ -1,5 +1,6 @@
+import { type LockInfo, parseLockInfo } from "./lock-info.js";
 import type { Renewer } from "./renewer.js";
-import { formatHolders, type RawResponse } from "./reply.js";
+import { bodyOf, type RawResponse } from "./reply.js";
 import { Request } from "./request.js";
 import { clearTimeout, monotonic, setTimeout } from "./runtime.js";
 import type { Transport } from "./transport.js";
@@ -7,6 +8,8 @@ import type { Transport } from "./transport.js";
 /** Minimum interval between reports, so that many waiting tasks do not flood the log. */
 const REPORT_INTERVAL_MS = 10_000;
 const LOOKUP_MS_MAX = 10_000;
+/** Maximum number of holders to list by name. */
+const OWNERS_MAX = 3;
 
 /** Reports the cause of a long wait: the lock's holder, or a node failure. */
 export class WaitReporter {
@@ -14,6 +17,8 @@ export class WaitReporter {
   readonly #namespace: string | undefined;
   readonly #output: (message: string) => void;
   #nextReportAt = 0;
+  /** Limited separately, so that ordinary waits cannot hide a deadlock. */
+  #nextSelfWaitReportAt = 0;
 
   constructor(transport: Transport, namespace: string | undefined, output = (message: string) => console.warn(`leasehold: ${message}`)) {
     this.#transport = transport;
@@ -23,26 +28,36 @@ export class WaitReporter {
 
   /** Reports a wait. Returns false if reports are rate-limited or the cause is not yet known. */
   report(renewer: Renewer): boolean {
-    if (monotonic() < this.#nextReportAt || !(renewer.isQueued || renewer.failure)) return false;
-    this.#nextReportAt = monotonic() + REPORT_INTERVAL_MS;
-    void this.#describeWait(renewer).then((detail) => {
+    const now = monotonic();
+    const { selfHeldName } = renewer;
+    if (selfHeldName === undefined) {
+      if (now < this.#nextReportAt || !(renewer.isQueued || renewer.failure)) return false;
+      this.#nextReportAt = now + REPORT_INTERVAL_MS;
+    } else {
+      if (now < this.#nextSelfWaitReportAt) return false;
+      this.#nextSelfWaitReportAt = now + REPORT_INTERVAL_MS;
+    }
+    void this.#describeWait(renewer, selfHeldName).then((detail) => {
       if (renewer.state.kind === "waiting") this.#output(`waiting for ${renewer.names.join(", ")}: ${detail}`);
     });
     return true;
   }
 
-  async #describeWait(renewer: Renewer): Promise<string> {
+  async #describeWait(renewer: Renewer, selfHeldName: string | undefined): Promise<string> {
+    if (selfHeldName !== undefined) {
+      return `this client already holds ${selfHeldName}; if this request is nested in that one, it can wait forever (use locks.reentrant())`;
+    }
     if (renewer.failure) return `retrying after a failure at ${renewer.failure}`;
     return `${await this.#describeBlocker(renewer)} (use ifAvailable to skip the wait)`;
   }
 
-  /** Describes the holders of the first requested lock that is held. */
+  /** Describes the first requested lock that is held or reserved. */
   async #describeBlocker(renewer: Renewer): Promise<string> {
     for (const name of renewer.names) {
       const response = await this.#lookUp(renewer, name);
       if (response === undefined) break;
-      const holders = formatHolders(response);
-      if (holders) return renewer.names.length === 1 ? `held by ${holders}` : `${name} is held by ${holders}`;
+      const use = describeUse(parseLockInfo(bodyOf(response)));
+      if (use) return renewer.names.length === 1 ? use : `${name} is ${use}`;
     }
     return "queued";
   }
@@ -57,9 +72,18 @@ export class WaitReporter {
       };
       const body = JSON.stringify({ namespace: this.#namespace, name });
       const request = new Request({ responded: (_, response) => end(response), failed: () => end() }, "lock", body);
+      // These lookups are rare, so they do not leave a connection open next to the WebSocket.
+      request.pool = undefined;
       const timer = setTimeout(() => end(), LOOKUP_MS_MAX);
       void renewer.settled.then(() => end());
       this.#transport.hosts[renewer.node]?.send(request);
     });
   }
+}
+
+function describeUse({ holders, reservations }: LockInfo): string | undefined {
+  const owners = holders.slice(0, OWNERS_MAX).map(({ owner }) => owner);
+  if (owners.length > 0) return `held by ${owners.join(", ")}${holders.length > OWNERS_MAX ? " and others" : ""}`;
+  if (reservations.length === 0) return undefined;
+  return `reserved by a minimum hold for another ${Math.ceil(Math.min(...reservations.map(({ leftMs }) => leftMs)) / 1_000)} s`;
 }

@@ -1,8 +1,9 @@
 import { describeError, headersFor, type Network, type Socket, type SocketListener, SUBPROTOCOL, type Target } from "./network.js";
 import { IS_PAGE } from "./runtime.js";
 
+const IS_DENO_OR_BUN = "Deno" in globalThis || "Bun" in globalThis;
 /** In Deno and Bun, an open `WebSocket` keeps the process alive. */
-const SOCKET_KEEPS_PROCESS_ALIVE = !IS_PAGE && ("Deno" in globalThis || "Bun" in globalThis);
+const SOCKET_KEEPS_PROCESS_ALIVE = !IS_PAGE && IS_DENO_OR_BUN;
 const POLICY_VIOLATION = 1008;
 
 /** Creates a {@link Network} based on the global `fetch` and `WebSocket`. */
@@ -11,7 +12,9 @@ export function createWebNetwork(): Network {
   const commonOptions = { method: "POST", redirect: "error", credentials: "omit", cache: "no-store" } as const;
   return {
     idleMs: SOCKET_KEEPS_PROCESS_ALIVE ? 250 : 15_000,
-    post({ url }, call, body, token, done) {
+    // A browser allows six connections per host across all tabs, so even one long poll per tab could block a release.
+    watchLongPollsMax: IS_DENO_OR_BUN ? 100 : 0,
+    post({ url }, { call, body }, token, done) {
       const cancel = new AbortController();
       const headers = { "content-type": "application/json", ...headersFor(token) };
       // With `keepalive`, a release is sent even if the page closes.
@@ -27,7 +30,7 @@ export function createWebNetwork(): Network {
 }
 
 /** Browsers delay the timers of a background tab, but not its microtasks. */
-function defer(action: () => void): void {
+export function defer(action: () => void): void {
   void Promise.resolve().then(action);
 }
 

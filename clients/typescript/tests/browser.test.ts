@@ -52,6 +52,12 @@ test("locks work across browser tabs", { skip: program ? false : "Chromium is no
     for (const node of cluster.nodes) node.upgrade = "accepts";
   });
 
+  await context.test("reads and reentrant locks work in a page", async () => {
+    const tab = await browser.open(url);
+    await tab.run("void (globalThis.task = locks.reentrant())");
+    assert.equal(await tab.run("task.request('a', () => task.request('a', async () => (await locks.get('a')).isHeld))"), true);
+  });
+
   await context.test("a tab that is frozen past the TTL loses its lock", async () => {
     const [first, second] = [await browser.open(url), await browser.open(url)];
     await first.run(ACQUIRE_SCRIPT.replace("'orders'", "'orders', { ttlMs: 500 }"));

@@ -9,6 +9,7 @@ import { describe, test } from "node:test";
 import { Clock } from "../src/clock.js";
 import { Hold } from "../src/hold.js";
 import { LockLostError, Locks } from "../src/index.js";
+import { MultiMap } from "../src/multi-map.js";
 import { createStartSlots, Renewer } from "../src/renewer.js";
 import { resolveSettings } from "../src/settings.js";
 import { errorForState } from "../src/state-error.js";
@@ -41,6 +42,7 @@ async function startRenewer(address: string): Promise<{ renewer: Renewer; suspen
     clock,
     transport,
     waitReporter: new WaitReporter(transport, undefined, () => {}),
+    held: new MultiMap<Renewer>(),
     startSlots: createStartSlots(transport),
   };
   const hold = new Hold({ fields: { id: "1", locks: [{ name: "orders" }] }, ttlMs: 30_000, shouldWait: true }, 1, clock.now());

@@ -1,21 +1,25 @@
-// Installs the package tarball outside the source tree, and loads it with each supported module system.
+// Installs the package with the commands in README.md, and loads it with each supported module system.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
 /** The package root, relative to the compiled tests. */
 const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
-const NPM_FLAGS = ["--ignore-scripts", "--no-audit", "--no-fund", "--offline"];
-const USAGE_SOURCE = `import { type Lock, Locks, locks } from "leasehold";
+const NPM_SETTINGS = "export npm_config_offline=true npm_config_audit=false npm_config_fund=false";
+const USAGE_SOURCE = `import { FakeLocks, type Lock, type LockClient, Locks, locks } from "leasehold";
 export const held: Promise<Lock> = new Locks({ nodes: "127.0.0.1:7402" }).acquire("orders");
 export const tried: Promise<Lock | null> = locks.acquire("orders", { ifAvailable: true });
 export const done: Promise<number> = locks.request("orders", async (lock) => Number(lock.token));
+export const clients: LockClient[] = [locks, new FakeLocks()];
+// A mapped type has only the public members, like a mock.
+type Mock<T> = { [K in keyof T]: T[K] };
+export const mocks = (client: Mock<LockClient>, lock: Mock<Lock>): [LockClient, Lock] => [client, lock];
 `;
 
 /** Runs a program. Errors include its stdout, where `tsc` writes diagnostics. */
@@ -27,10 +31,16 @@ const run = (program: string, args: string[], cwd: string) =>
 test("the built package works for ES modules, CommonJS and TypeScript", async () => {
   const directory = mkdtempSync(join(tmpdir(), "leasehold-package-"));
   try {
-    await run(process.execPath, ["tarball.mjs", directory], PACKAGE);
-    const [tarball = ""] = readdirSync(directory);
+    // The build replaces dist/, which other tests are using, so it runs in a copy.
+    const checkout = join(directory, "checkout");
+    const isSource = (path: string) => !/^(node_modules|dist|build|.*\.tgz)$/.test(basename(path));
+    cpSync(PACKAGE, join(checkout, "clients/typescript"), { recursive: true, filter: isSource });
+    cpSync(`${PACKAGE}../../LICENSE`, join(checkout, "LICENSE"));
+    symlinkSync(`${PACKAGE}node_modules`, join(checkout, "clients/typescript/node_modules"));
     writeFileSync(join(directory, "package.json"), '{ "private": true }');
-    await run("npm", ["install", ...NPM_FLAGS, `./${tarball}`], directory);
+    const [, commands = ""] = /^```sh\n(.*?)^```/ms.exec(readFileSync(`${PACKAGE}README.md`, "utf8")) ?? [];
+    await run("sh", ["-ec", `${NPM_SETTINGS}; LEASEHOLD="$1"\n${commands}`, "sh", checkout], directory);
+    rmSync(checkout, { recursive: true });
     assert.equal(JSON.parse(readFileSync(join(directory, "node_modules/leasehold/package.json"), "utf8")).scripts, undefined);
 
     const printTypes = "console.log(typeof Locks, typeof locks.request)";

@@ -10,7 +10,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-import { FakeCluster } from "./fake-cluster.js";
+import { NEEDS_NODE, startRealNode } from "./real-node.js";
 
 /** The package root, relative to the compiled tests. */
 const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
@@ -18,12 +18,11 @@ const OPTIONS = ["--module", "NodeNext", "--target", "ES2022", "--lib", "ES2022,
 
 const run = promisify(execFile);
 
-test("the README examples compile and run", async () => {
+test("the README examples compile and run", async (context) => {
   const examples = [...readFileSync(`${PACKAGE}README.md`, "utf8").matchAll(/^```ts\n(.*?)^```/gms)].map(([, code = ""]) => code);
-  assert.equal(examples.length, 6);
-  await using cluster = await FakeCluster.start(1);
   const server = createServer((request, response) => void request.resume().on("end", () => response.end("3 orders")));
   await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => server.close());
   const { port } = server.address() as AddressInfo;
 
   const directory = `${PACKAGE}build/readme/`;
@@ -39,9 +38,18 @@ test("the README examples compile and run", async () => {
     ...OPTIONS,
     ...names.map((name) => `${name}.ts`),
   ]);
-  const env = { ...process.env, LEASEHOLD_HTTP: cluster.addresses.join(",") };
+  if (NEEDS_NODE.skip) return context.skip("the examples were only compiled");
+  await using node = await startRealNode();
+  const env = { ...process.env, LEASEHOLD_HTTP: node.address };
   const outputs = [];
-  for (const name of names) outputs.push((await run(process.execPath, [`${name}.js`], { env })).stdout);
-  server.close();
-  assert.deepEqual(outputs, ["working under fencing token 1n\n", "working under fencing token 2n\n", "", "", "", ""]);
+  for (const name of names) outputs.push((await run(process.execPath, [`${name}.js`], { env })).stdout.replace(/\d+n|[\d.]+ ms/g, "N"));
+  assert.deepEqual(outputs, [
+    "working under fencing token N\n",
+    "",
+    "using GPU 0\nrunning the job\n",
+    "",
+    "true [ 'web-1:8080' ]\ngranted services/api\nthe leader is at web-1:8080\n",
+    "",
+    "orders acquired: waited N, held N\norders released: waited N, held N\n",
+  ]);
 });
