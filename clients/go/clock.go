@@ -41,6 +41,8 @@ func (c *suspendClock) now() time.Duration {
 // saturatingAdd returns now + duration, capped at the maximum duration.
 func saturatingAdd(now, duration time.Duration) time.Duration { return now + min(duration, never-now) }
 
+func fromMilliseconds(count float64) time.Duration { return time.Duration(count) * time.Millisecond }
+
 var processStart = time.Now()
 
 // readClocks returns the time since process start according to the monotonic clock and the wall clock.

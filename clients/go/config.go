@@ -33,6 +33,10 @@ type Config struct {
 	TTL time.Duration
 	// Logger receives messages about lost locks, leadership changes and failed requests. If it is nil, nothing is logged.
 	Logger *slog.Logger
+	// OnLock, if set, is called once when an acquire ends and once when a held lock ends. Re-entries are not reported. The calls are made
+	// in order on a separate goroutine, so a hook that blocks or panics does not affect any lock. If 16,384 reports are pending, further
+	// ones are dropped. [Locks.Close] waits up to 1 s for pending reports.
+	OnLock func(LockReport)
 }
 
 const defaultTTL = 30 * time.Second

@@ -15,7 +15,7 @@ var (
 	ErrLost = errors.New("the lock was lost")
 	// ErrReleased is the cancellation cause of [Lock.Context] after [Lock.Release].
 	ErrReleased = errors.New("the lock was released")
-	// ErrUnavailable means that no node could grant or release the lock. Try again later.
+	// ErrUnavailable means that no node could grant, release or read the lock. Try again later.
 	ErrUnavailable = errors.New("the cluster is unavailable")
 	// ErrDeadlock means that waiting for the lock would block forever. See [DeadlockError].
 	ErrDeadlock = errors.New("waiting would deadlock")
@@ -23,17 +23,26 @@ var (
 	ErrClosed = errors.New("the client is closed")
 )
 
+var errEmptyName = errors.New("leasehold: a lock name must not be empty")
+
+const (
+	reasonLevelTooLow = "LEVEL_TOO_LOW"
+	upgradeAdvice     = "upgrade the nodes and run `leasehold cluster raise-level`"
+)
+
 // HeldError describes a lock that could not be acquired, and its holders. It matches [ErrHeld].
 type HeldError struct {
 	// Name is the name of the unavailable lock.
 	Name string
-	// Holders lists the current holders. It is empty if [MaxWait] elapsed, and may be empty during a [LockDelay] or if the lock is
-	// about to be granted to the first waiter.
+	// Holders lists the current holders. It is empty if [MaxWait] elapsed, and may be empty during a [LockDelay] or [MinHold], or if
+	// the lock is about to be granted to the first waiter.
 	Holders []Holder
 	// Waiters is the length of the queue or, if [MaxWait] elapsed, the number of waiters ahead of this request.
 	Waiters int
 	// DelayLeft is the remaining [LockDelay], during which the lock cannot be acquired.
 	DelayLeft time.Duration
+	// MinHoldLeft is the time until the lock's first [Reservation] ends, or 0 if it has none.
+	MinHoldLeft time.Duration
 
 	isTimeout bool
 }
@@ -60,6 +69,9 @@ func (e *HeldError) Error() string {
 	}
 	if e.DelayLeft > 0 {
 		text += fmt.Sprintf(": it cannot be acquired for another %s (lock delay)", e.DelayLeft)
+	}
+	if e.MinHoldLeft > 0 {
+		text += fmt.Sprintf(": it is reserved for another %s (minimum hold)", e.MinHoldLeft)
 	}
 	if e.Waiters > 0 {
 		text += fmt.Sprintf(" (%d queued)", e.Waiters)
@@ -124,7 +136,7 @@ type Wait struct {
 
 func (e *DeadlockError) Error() string {
 	if len(e.Cycle) == 0 {
-		return fmt.Sprintf("leasehold: the context already holds %s: locks are not reentrant", e.Name)
+		return fmt.Sprintf("leasehold: the context already holds %s: locks are not reentrant by default: %s", e.Name, reentrantAdvice)
 	}
 	waits := make([]string, len(e.Cycle))
 	for i, wait := range e.Cycle {

@@ -56,6 +56,7 @@ type hold struct {
 	isBackground bool                    // registered in Locks.releases
 	cancel       context.CancelCauseFunc // cancels the lock's context
 	loss         *LostError              // set once the locks are considered lost; renewals then stop
+	timing       *holdTiming             // set while the end of the lock has yet to be reported to Config.OnLock
 	pendingLogs  []func()                // run after mu is unlocked, so that a slow logger cannot delay renewals
 }
 
@@ -214,9 +215,6 @@ func (h *hold) err() error {
 
 // remaining returns the time until the lock's context is canceled, assuming no further renewal succeeds.
 func (h *hold) remaining() time.Duration {
-	if h.err() != nil {
-		return 0
-	}
 	h.mu.Lock()
 	defer h.unlock()
 	return max(h.stopAt()-h.client.now(), 0)
@@ -259,6 +257,7 @@ func (h *hold) step(now time.Duration) {
 }
 
 func (h *hold) finish() {
+	h.reportEnd()
 	h.client.scheduler.remove(h)
 	if h.isBackground {
 		h.isBackground = false
@@ -273,6 +272,7 @@ func (h *hold) finish() {
 func (h *hold) markReleased(now time.Duration) {
 	h.checkLoss(now)
 	h.isReleased = true
+	h.timing.stop(now)
 	if h.cancel != nil {
 		h.cancel(ErrReleased) // no effect after a loss: the first cause wins
 	}
@@ -329,6 +329,8 @@ func (h *hold) checkLoss(now time.Duration) bool {
 		if h.cancel != nil {
 			h.cancel(h.loss)
 		}
+		h.timing.stop(now)
+		h.reportEnd()
 		h.log(slog.LevelWarn, "lost lock", "names", h.names, "reason", h.loss.Reason, "error", h.loss)
 	}
 	return h.loss != nil
@@ -430,14 +432,16 @@ func (h *hold) acquireError() error {
 	case m.state == stateFailed && m.reason == "unreachable":
 		return fmt.Errorf("leasehold: %s: %w: %s", names, ErrUnavailable, h.describeFailure())
 	case m.state == stateFailed:
-		return &RejectedError{Names: h.names, Reason: m.reason, Message: m.response.Message}
+		return m.response.rejection(h.names...)
 	case m.state == stateRefused && m.reason == "deadlock":
 		return &DeadlockError{Name: names, Cycle: m.response.Cycle}
 	case m.state == stateRefused && m.reason == "timeout":
 		return &HeldError{Name: names, Waiters: m.response.Ahead, isTimeout: true}
 	case m.state == stateRefused:
-		delay := time.Duration(m.response.DelayLeft) * time.Millisecond
-		return &HeldError{Name: valueOr(m.response.Name, names), Holders: m.response.Holders, Waiters: m.response.Waiters, DelayLeft: delay}
+		return &HeldError{
+			Name: valueOr(m.response.Name, names), Holders: m.response.Holders, Waiters: m.response.Waiters,
+			DelayLeft: fromMilliseconds(m.response.DelayLeft), MinHoldLeft: fromMilliseconds(m.response.MinHoldLeft),
+		}
 	case m.state == stateLost:
 		return &LostError{Names: h.names, Reason: m.reason, Note: m.response.Note}
 	}

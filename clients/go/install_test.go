@@ -1,46 +1,44 @@
 package leasehold
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
 
-// TestInstallFromGitServer follows the instructions in README.md, with git configured to redirect the server's URL to a local repository.
+// TestInstallFromGitServer runs the commands of README.md, with git redirecting the server's URL to a local bare repository without tags.
 func TestInstallFromGitServer(t *testing.T) {
-	dir := t.TempDir()
-	repository, program := filepath.Join(dir, "repository"), filepath.Join(dir, "program")
-	files, err := filepath.Glob("*.*")
-	if err != nil {
-		t.Fatal(err)
+	commands := regexp.MustCompile("(?s)```sh\n(export GOPRIVATE.*?)```").FindStringSubmatch(readFile(t, "README.md"))
+	if commands == nil {
+		t.Fatal("README.md has no commands for a git server")
 	}
-	client := filepath.Join(repository, "clients", "go")
-	for _, dir := range []string{client, program} {
-		if err := os.MkdirAll(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(client, file), text, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	runCommand(t, repository, "git", "init", "--quiet")
-	runCommand(t, repository, "git", "add", ".")
-	runCommand(t, repository, "git", "-c", "user.name=tester", "-c", "user.email=tester@example.org", "commit", "--quiet", "-m", "A release")
-	runCommand(t, repository, "git", "tag", "clients/go/v0.1.0")
+	dir, program := t.TempDir(), t.TempDir()
+	checkout, bare := filepath.Join(dir, "checkout"), filepath.Join(dir, "leasehold.git")
+	runCommand(t, dir, "mkdir", "-p", "checkout/clients")
+	runCommand(t, ".", "cp", "-R", ".", filepath.Join(checkout, "clients", "go"))
+	runCommand(t, checkout, "chmod", "-R", "u+w", ".") // the source is read-only in a module cache
+	runCommand(t, checkout, "git", "init", "--quiet", "--initial-branch=main")
+	runCommand(t, checkout, "git", "add", ".")
+	runCommand(t, checkout, "git", "-c", "user.name=tester", "-c", "user.email=tester@example.org", "commit", "--quiet", "-m", "Add the client")
+	runCommand(t, dir, "git", "clone", "--quiet", "--bare", checkout, bare)
 
+	// Nothing can reach another host: git may only read files, and this proxy receives any HTTP request of the go command.
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		t.Errorf("unexpected request to %s", r.Host)
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer proxy.Close()
 	for name, value := range map[string]string{
-		"GIT_CONFIG_COUNT":   "1",
-		"GIT_CONFIG_KEY_0":   "url.file://" + repository + ".insteadOf",
-		"GIT_CONFIG_VALUE_0": "https://git.example.org/infra/leasehold",
-		"GOPRIVATE":          "git.example.org",
-		"GOMODCACHE":         filepath.Join(dir, "cache"),
+		"GIT_CONFIG_COUNT": "3",
+		"GIT_CONFIG_KEY_0": "url.file://" + bare + ".insteadOf", "GIT_CONFIG_VALUE_0": "https://git.example.org/infra/leasehold",
+		"GIT_CONFIG_KEY_1": "protocol.allow", "GIT_CONFIG_VALUE_1": "never",
+		"GIT_CONFIG_KEY_2": "protocol.file.allow", "GIT_CONFIG_VALUE_2": "always",
+		"HTTP_PROXY": proxy.URL, "HTTPS_PROXY": proxy.URL, "NO_PROXY": "", "no_proxy": "",
+		"GOPROXY": proxy.URL, "GONOPROXY": "", "GONOSUMDB": "", "GOMODCACHE": filepath.Join(dir, "cache"),
 	} {
 		t.Setenv(name, value)
 	}
@@ -50,8 +48,7 @@ func TestInstallFromGitServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	runCommand(t, program, "go", "mod", "init", "example/program")
-	runCommand(t, program, "go", "mod", "edit", "-replace", "leasehold=git.example.org/infra/leasehold.git/clients/go@v0.1.0")
-	runCommand(t, program, "go", "get", "leasehold")
+	runCommand(t, program, "sh", "-ec", strings.NewReplacer("HOST", "git.example.org", "PATH", "infra/leasehold").Replace(commands[1]))
 	if output := runCommand(t, program, "go", "run", "."); !strings.Contains(output, "the lock is held") {
 		t.Errorf("unexpected output: %s", output)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,8 +19,9 @@ type Lock struct {
 	parent    context.Context // the context passed to Acquire
 	locks     []lockRequest
 	tokens    []int64
-	outer     *Lock         // the enclosing lock, whose release also cancels ctx
-	holdUntil time.Duration // earliest release time, set by AtLeast; otherwise 0
+	slots     map[string]int
+	grant     *reentrantGrant // nil unless acquired with a Reentrant
+	holdUntil time.Duration   // earliest release time, set by AtLeast; otherwise 0
 
 	releasedBy  atomic.Int32 // which release method was called first; 0 if neither
 	releaseOnce sync.Once
@@ -57,12 +59,41 @@ func (l *Lock) Tokens() map[string]int64 {
 	return tokens
 }
 
+// Slot returns the number of this permit, from 0 to the semaphore's limit minus 1. No other holder has the same number, and it does not
+// change while the lock is held. ok is false unless the lock was acquired with [Permits] and a count of 1, at format level 5 or higher.
+func (l *Lock) Slot() (slot int, ok bool) { return l.SlotOf(l.locks[0].Name) }
+
+// SlotOf is like [Lock.Slot] for one of several locks acquired together.
+func (l *Lock) SlotOf(name string) (slot int, ok bool) {
+	slot, ok = l.slots[name]
+	return slot, ok
+}
+
 // Err returns nil while the lock is held, and afterward a [*LostError] or [ErrReleased]. It only checks the local clock, so it is cheap
 // enough to call before each write.
-func (l *Lock) Err() error { return l.hold.err() }
+func (l *Lock) Err() error {
+	err := l.hold.err()
+	if err == nil && l.grant != nil && l.releasedBy.Load() != 0 {
+		return ErrReleased
+	}
+	return err
+}
+
+// loss returns a [*LostError] if the lock is known to be lost, and otherwise nil.
+func (l *Lock) loss() error {
+	if err := l.Err(); errors.Is(err, ErrLost) {
+		return err
+	}
+	return nil
+}
 
 // Remaining returns the time until [Lock.Context] is canceled if no further renewal succeeds.
-func (l *Lock) Remaining() time.Duration { return l.hold.remaining() }
+func (l *Lock) Remaining() time.Duration {
+	if l.Err() != nil {
+		return 0
+	}
+	return l.hold.remaining()
+}
 
 // Release cancels [Lock.Context] and releases the lock, even if the context passed to Acquire is done. It returns a [*LostError] if the
 // lock had already been lost. If no node confirms the release within 3 s, the error matches [ErrUnavailable] and the client keeps
@@ -72,28 +103,38 @@ func (l *Lock) Remaining() time.Duration { return l.hold.remaining() }
 // Release returns immediately, with an error only if the lock is known to have been lost.
 func (l *Lock) Release() error {
 	if !l.releasedBy.CompareAndSwap(0, byRelease) && l.releasedBy.Load() == byReleaseInBackground {
-		if err := l.Err(); errors.Is(err, ErrLost) {
-			return err
-		}
-		return nil
+		return l.loss()
 	}
 	l.releaseOnce.Do(func() {
-		if remaining := l.minHoldRemaining(); remaining > 0 {
-			sleep(&l.ctx, remaining)
+		switch {
+		case l.grant == nil:
+			if remaining := l.atLeastRemaining(); remaining > 0 {
+				sleep(&l.ctx, remaining)
+			}
+			l.releaseErr = l.hold.releaseAndWait()
+		case l.grant.leave(l):
+			l.releaseErr = l.grant.lock.Release()
+		default:
+			l.releaseErr = l.loss()
 		}
-		l.releaseErr = l.hold.releaseAndWait()
 	})
 	return l.releaseErr
 }
 
 // ReleaseInBackground cancels [Lock.Context] and releases the lock without waiting for the cluster. This client's next acquire of the
 // same lock waits for the release to finish. Failures are only logged. Call [Locks.Close] before the program exits, or the lock may stay
-// held until its [TTL] expires. With [AtLeast], the release is postponed until the minimum hold time has elapsed.
+// held until its [TTL] expires. With [AtLeast], the release is postponed until that time has elapsed.
 func (l *Lock) ReleaseInBackground() {
 	if !l.releasedBy.CompareAndSwap(0, byReleaseInBackground) {
 		return
 	}
-	remaining := l.minHoldRemaining()
+	if l.grant != nil {
+		if l.grant.leave(l) {
+			l.grant.lock.ReleaseInBackground()
+		}
+		return
+	}
+	remaining := l.atLeastRemaining()
 	if remaining <= 0 || l.ctx.Err() != nil {
 		l.hold.releaseInBackground()
 		return
@@ -107,8 +148,8 @@ func (l *Lock) ReleaseInBackground() {
 	}()
 }
 
-// minHoldRemaining returns how much of the [AtLeast] duration is left. It is zero or negative once the lock may be released.
-func (l *Lock) minHoldRemaining() time.Duration {
+// atLeastRemaining returns how much of the [AtLeast] duration is left. It is zero or negative once the lock may be released.
+func (l *Lock) atLeastRemaining() time.Duration {
 	if l.holdUntil == 0 {
 		return 0
 	}
@@ -157,9 +198,15 @@ func (h *hold) newLock(ctx context.Context, spec *acquireSpec) (*Lock, error) {
 	if h.machine.state != stateHeld {
 		return nil, h.acquireError()
 	}
+	if spec.minHold > 0 && !h.machine.hasMinHold {
+		h.machine.release(now)
+		h.step(now)
+		return nil, &RejectedError{Names: h.names, Reason: reasonLevelTooLow, Message: "the node ignored the minimum hold: " + upgradeAdvice}
+	}
+	h.reportAcquired(spec, now)
 	inner, cancel := context.WithCancelCause(ctx)
 	h.cancel = cancel
-	lock := &Lock{hold: h, locks: spec.locks, tokens: h.machine.tokens, parent: ctx, outer: outerLock(ctx)}
+	lock := &Lock{hold: h, locks: spec.locks, tokens: h.machine.tokens, slots: h.machine.slots, parent: ctx}
 	lock.ctx = lockContext{inner, lock}
 	if spec.atLeast > 0 {
 		lock.holdUntil = saturatingAdd(now, spec.atLeast)
@@ -213,31 +260,33 @@ func (h *hold) unconfirmedReleaseError() error {
 	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", names, ErrUnavailable, h.machine.ttl)
 }
 
-// outerLock returns the lock whose release is guaranteed to cancel ctx, or nil. It compares Done channels: a context that only adds
-// values shares its parent's channel, while any other may have been detached by context.WithoutCancel.
-func outerLock(ctx context.Context) *Lock {
-	if lock := FromContext(ctx); lock != nil && lock.ctx.Done() == ctx.Done() {
-		return lock
+// checkReentrance returns a DeadlockError if ctx belongs to a lock that conflicts with the request. Such a wait could never succeed,
+// because releasing that lock would cancel ctx, and with it the wait. If ctx may have been detached from the lock, it only logs a warning.
+func checkReentrance(ctx context.Context, client *Locks, spec *acquireSpec) error {
+	isAttached := true
+	for lock := FromContext(ctx); lock != nil; ctx, lock = lock.parent, FromContext(lock.parent) {
+		// A context that only adds values shares its parent's Done channel. Any other may have been detached by context.WithoutCancel.
+		isAttached = isAttached && lock.ctx.Done() == ctx.Done()
+		if lock.hold.client != client || lock.Err() != nil {
+			continue
+		}
+		for _, requested := range spec.locks {
+			if i := lock.indexOf(requested.Name); i < 0 || !lock.locks[i].isExclusive() && !requested.isExclusive() {
+				continue
+			}
+			if isAttached {
+				return &DeadlockError{Name: requested.Name}
+			}
+			client.log.Warn("waiting for a lock that the context already holds: "+reentrantAdvice, "name", requested.Name)
+			return nil
+		}
 	}
 	return nil
 }
 
-// checkReentrance returns a DeadlockError if ctx belongs to a lock that conflicts with the request. Such a wait could never succeed,
-// because releasing that lock would cancel ctx, and with it the wait.
-func checkReentrance(ctx context.Context, client *Locks, spec *acquireSpec) error {
-	for lock := outerLock(ctx); lock != nil; lock = lock.outer {
-		if lock.hold.client != client || lock.Err() != nil {
-			continue
-		}
-		for _, owned := range lock.locks {
-			for _, requested := range spec.locks {
-				if owned.Name == requested.Name && (owned.isExclusive() || requested.isExclusive()) {
-					return &DeadlockError{Name: requested.Name}
-				}
-			}
-		}
-	}
-	return nil
+// indexOf returns the position of the named lock in l.locks, or -1.
+func (l *Lock) indexOf(name string) int {
+	return slices.IndexFunc(l.locks, func(lock lockRequest) bool { return lock.Name == name })
 }
 
 func (r lockRequest) isExclusive() bool { return r.Mode == "" }

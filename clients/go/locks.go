@@ -21,6 +21,7 @@ type Locks struct {
 	now       func() time.Duration
 	log       *slog.Logger
 
+	reporter      *reporter // nil without Config.OnLock
 	scheduler     scheduler
 	releases      pendingReleases
 	startSlots    semaphore // limits the holds awaiting their first response
@@ -39,6 +40,9 @@ func New(config Config) *Locks {
 	if l.log == nil {
 		l.log = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{Level: slog.Level(127)}))
 	}
+	if config.OnLock != nil {
+		l.reporter = &reporter{hook: config.OnLock, log: l.log}
+	}
 	l.scheduler.now = func() time.Duration { return l.now() }
 	l.transport, l.configErr = newTransport(config)
 	return l
@@ -51,10 +55,20 @@ func New(config Config) *Locks {
 // so use [MaxWait] to limit only the wait.
 func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*Lock, error) {
 	spec, err := l.newSpec(name, options)
-	if err != nil {
-		return nil, err
+	var lock *Lock
+	if err == nil && spec.reentrant != nil {
+		lock, err = spec.reentrant.acquire(ctx, l, spec)
+	} else if err == nil {
+		lock, err = l.acquire(ctx, spec)
 	}
-	now := l.now()
+	if err != nil {
+		l.reportFailure(spec, err)
+	}
+	return lock, err
+}
+
+func (l *Locks) acquire(ctx context.Context, spec *acquireSpec) (*Lock, error) {
+	now := spec.startedAt
 	deadline := spec.deadline(now)
 	for ; ; now = l.now() {
 		if err := ctx.Err(); err != nil {
@@ -86,7 +100,7 @@ func (l *Locks) Acquire(ctx context.Context, name string, options ...Option) (*L
 		if err == nil {
 			return lock, nil
 		}
-		if errors.Is(err, ErrHeld) {
+		if rejected := (*RejectedError)(nil); errors.Is(err, ErrHeld) || errors.As(err, &rejected) {
 			h.waitUntilDone(context.Background(), cancelTimeout) // let the release finish, in case the program exits next
 		}
 		// The hold expired before it could be returned, for example during a suspend. Queue again with a new one.
@@ -102,10 +116,11 @@ func (l *Locks) TryAcquire(ctx context.Context, name string, options ...Option) 
 	return l.Acquire(ctx, name, append(options[:len(options):len(options)], MaxWait(0))...)
 }
 
-// Close releases all locks, waits for releases started by [Lock.ReleaseInBackground], and closes all connections. If a release is not
-// confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has released all its
-// locks with [Lock.Release] may exit without calling Close.
+// Close releases all locks, waits for releases started by [Lock.ReleaseInBackground], and closes all watchers and connections. If a
+// release is not confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has
+// released all its locks with [Lock.Release] may exit without calling Close.
 func (l *Locks) Close() error {
+	defer l.reporter.flush()
 	if l.configErr != nil {
 		return nil
 	}
@@ -125,16 +140,22 @@ func (l *Locks) Close() error {
 	return err
 }
 
-func (l *Locks) newSpec(name string, options []Option) (*acquireSpec, error) {
+// checkConfig returns an error if the config is invalid or the access token cannot be loaded.
+func (l *Locks) checkConfig() error {
 	if l.configErr != nil {
-		return nil, l.configErr
+		return l.configErr
 	}
-	if err := l.transport.token.load(); err != nil {
-		return nil, err
-	}
-	spec := &acquireSpec{locks: []lockRequest{{Name: name}}, ttl: l.config.TTL, maxWait: -1, owner: l.config.Owner}
+	return l.transport.token.load()
+}
+
+// newSpec returns the spec even with an error, so that the failure can be reported.
+func (l *Locks) newSpec(name string, options []Option) (*acquireSpec, error) {
+	spec := &acquireSpec{locks: []lockRequest{{Name: name}}, ttl: l.config.TTL, maxWait: -1, owner: l.config.Owner, startedAt: l.now()}
 	for _, option := range options {
 		option.apply(spec)
+	}
+	if err := l.checkConfig(); err != nil {
+		return spec, err
 	}
 	return spec, spec.validate()
 }

@@ -38,12 +38,14 @@ type node struct {
 	url      *url.URL
 	protocol atomic.Int32 // protocol of addresses[0]; atomic so that holds can read it without transport.mu
 
-	addresses []*address // requests are sent to addresses[0]
+	addresses   []*address              // requests are sent to addresses[0]
+	readAddress atomic.Pointer[address] // the address that served the last read, or nil
 
 	// Calls waiting for the first DNS lookup. Later lookups never block calls, because DNS may take longer than a lock's TTL.
 	pendingCalls []*call
 	isIPLiteral  bool
 	isResolving  bool
+	resolved     chan struct{} // closed when the latest lookup has finished
 	resolvedAt   time.Time
 	lookupErr    error
 }
@@ -52,7 +54,7 @@ type node struct {
 type address struct {
 	node *node
 	ip   string
-	http *http.Transport // connects to this IP address only
+	http roundTripper // connects to this IP address only
 
 	socket        *socket // carries new calls, unless isPlain is set
 	isPlain       bool    // use plain HTTP, because the last upgrade failed or is slow
@@ -62,6 +64,12 @@ type address struct {
 	responseCount     uint64        // number of healthy plain HTTP responses
 
 	demotedAt, replacedAt time.Time
+}
+
+// roundTripper is an *http.Transport, or the in-memory cluster of a Fake.
+type roundTripper interface {
+	http.RoundTripper
+	CloseIdleConnections()
 }
 
 func (n *node) usesProtocol(p protocol) bool { return protocol(n.protocol.Load()) == p }
@@ -177,7 +185,7 @@ func (t *transport) queueForLookup(c *call) {
 // refreshAddresses resolves the node's host name in the background, unless a lookup is running or has just finished.
 func (t *transport) refreshAddresses(n *node) {
 	if !n.isIPLiteral && !n.isResolving && time.Since(n.resolvedAt) >= lookupIntervalMin {
-		n.isResolving = true
+		n.isResolving, n.resolved = true, make(chan struct{})
 		go t.resolve(n)
 	}
 }
@@ -194,6 +202,7 @@ func (t *transport) resolve(n *node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n.isResolving, n.resolvedAt, n.lookupErr = false, time.Now(), err
+	close(n.resolved)
 	if err == nil {
 		isFirst := len(n.addresses) == 0
 		t.setAddresses(n, ips)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
+	"unicode/utf8"
 )
 
 // Option configures how a lock is acquired.
@@ -18,6 +19,10 @@ type acquireSpec struct {
 	metadata  string
 	lockDelay time.Duration
 	atLeast   time.Duration
+	minHold   time.Duration // whole milliseconds
+	value     string
+	reentrant *Reentrant
+	startedAt time.Duration
 }
 
 type lockRequest struct {
@@ -57,8 +62,23 @@ func LockDelay(delay time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.lockDelay = delay })
 }
 
-// AtLeast sets a minimum hold time. [Lock.Release] blocks until it has elapsed, unless the lock is lost or the context passed to Acquire
-// is done. Use it for jobs scheduled on several machines, so that clock skew does not make a short job run twice.
+// Value publishes up to 4 KiB of UTF-8 text with the lock, such as a leader's address. [Locks.Leader] and [Locks.Get] return it.
+func Value(text string) Option {
+	return optionFunc(func(spec *acquireSpec) { spec.value = text })
+}
+
+// MinHold makes the cluster keep the lock unavailable for the given time after the grant, even to this client, and even if the lock is
+// released or the process crashes. [Lock.Release] does not wait for it, and a force-release overrides it. Use it for jobs scheduled on
+// several machines, so that clock skew does not make a short job run twice.
+//
+// Acquire returns a [*RejectedError] if the duration exceeds the cluster's ttl-max, or the cluster is below format level 5.
+func MinHold(duration time.Duration) Option {
+	roundedUp := saturatingAdd(max(duration, 0), time.Millisecond-1).Truncate(time.Millisecond)
+	return optionFunc(func(spec *acquireSpec) { spec.minHold = roundedUp })
+}
+
+// AtLeast makes [Lock.Release] block until the lock has been held for the given time, unless the lock is lost or the context passed to
+// Acquire is done. Prefer [MinHold], which does not block and outlasts the process.
 func AtLeast(duration time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.atLeast = duration })
 }
@@ -116,9 +136,12 @@ func (spec *acquireSpec) validate() error {
 	if spec.ttl < 100*time.Millisecond || spec.ttl > 24*time.Hour {
 		return fmt.Errorf("leasehold: TTL %s is not between 100ms and 24h", spec.ttl)
 	}
+	if !utf8.ValidString(spec.value) {
+		return errors.New("leasehold: the value is not valid UTF-8: encode binary data, for example as base64")
+	}
 	for _, lock := range spec.locks {
 		if lock.Name == "" {
-			return errors.New("leasehold: a lock name must not be empty")
+			return errEmptyName
 		}
 	}
 	return nil

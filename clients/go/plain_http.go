@@ -46,7 +46,7 @@ func (t *transport) post(c *call) {
 	}()
 }
 
-// exchange sends r and returns the response's status and body. After a 401, it retries once if the access token has been rotated.
+// exchange sends r and returns the response's status and body.
 func (t *transport) exchange(ctx context.Context, a *address, r *request) (int, []byte, error) {
 	if r.wait == 0 {
 		select {
@@ -56,15 +56,20 @@ func (t *transport) exchange(ctx context.Context, a *address, r *request) (int, 
 			return 0, nil, ctx.Err()
 		}
 	}
-	body, token := r.appendBody(make([]byte, 0, r.sizeBound())), t.token.get()
-	status, text, err := a.roundTrip(ctx, r.path, token, body)
+	return t.postWithToken(ctx, a, r.path, r.appendBody(make([]byte, 0, r.sizeBound())), responseBytesMax)
+}
+
+// postWithToken sends one authenticated request. After a 401, it retries once if the access token has been rotated.
+func (t *transport) postWithToken(ctx context.Context, a *address, path string, body []byte, bytesMax int64) (int, []byte, error) {
+	token := t.token.get()
+	status, text, err := a.roundTrip(ctx, path, token, body, bytesMax)
 	if status == http.StatusUnauthorized && t.token.reload(token) {
-		return a.roundTrip(ctx, r.path, t.token.get(), body)
+		return a.roundTrip(ctx, path, t.token.get(), body, bytesMax)
 	}
 	return status, text, err
 }
 
-func (a *address) roundTrip(ctx context.Context, path, token string, body []byte) (int, []byte, error) {
+func (a *address) roundTrip(ctx context.Context, path, token string, body []byte, bytesMax int64) (int, []byte, error) {
 	r, err := a.node.newRequest(ctx, http.MethodPost, path, token, bytes.NewReader(body))
 	if err != nil {
 		return 0, nil, err
@@ -77,6 +82,6 @@ func (a *address) roundTrip(ctx context.Context, path, token string, body []byte
 		return 0, nil, err
 	}
 	defer response.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(response.Body, responseBytesMax))
+	text, err := io.ReadAll(io.LimitReader(response.Body, bytesMax))
 	return response.StatusCode, text, err
 }

@@ -1,7 +1,6 @@
 package leasehold
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -9,16 +8,21 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 )
 
-// snippetTemplate wraps a README code block that is not a complete program.
-const snippetTemplate = `package main
+// snippetsTemplate wraps the README code blocks that are not complete programs. The program's argument selects one by name.
+const snippetsTemplate = `package main
 
 import (
 	"context"
+	"errors"
+	"log"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
 
 	"leasehold"
 )
@@ -27,55 +31,56 @@ var locks = leasehold.New(leasehold.FromEnv())
 
 func process(ctx context.Context, token int64) error { return ctx.Err() }
 
-func run(ctx context.Context) error {
+func report(ctx context.Context) error { return ctx.Err() }
+
+var snippets = map[string]func(context.Context) error{
 %s}
 
 func main() {
-	if err := run(context.Background()); err != nil {
-		panic(err)
-	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	log.Print("result: ", snippets[os.Args[1]](ctx))
 }
 `
 
 // buildReadmePrograms compiles the Go code blocks of this README and the top-level one in a separate module, as a user would. It returns
-// the paths of the binaries.
-func buildReadmePrograms(t *testing.T) []string {
+// the paths of the complete program and of the program with all other blocks.
+func buildReadmePrograms(t *testing.T) (job, snippets string) {
 	t.Helper()
-	readme, err := os.ReadFile("README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	skipOutsideCheckout(t)
 	client, err := os.Getwd()
 	if err != nil {
 		t.Fatal(err)
 	}
-	skipOutsideCheckout(t)
-	project, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
+	names := []string{"first", "job", "elect", "follow", "get", "slot", "nested", "metrics", "fake", "top-level"}
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, "../../README.md"), -1)
+	if len(blocks) != len(names) {
+		t.Fatalf("got %d code blocks, want %v", len(blocks), names)
 	}
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(string(readme)+string(project), -1)
+	for i, name := range names {
+		if name == "job" {
+			job = blocks[i][1]
+		} else {
+			snippets += fmt.Sprintf("%q: func(ctx context.Context) error {\n%s},\n", name, blocks[i][1])
+		}
+	}
 	dir := t.TempDir()
+	for name, program := range map[string]string{"job": job, "snippets": fmt.Sprintf(snippetsTemplate, snippets)} {
+		must(t, os.Mkdir(filepath.Join(dir, name), 0o700))
+		must(t, os.WriteFile(filepath.Join(dir, name, "main.go"), []byte(program), 0o600))
+	}
 	runCommand(t, dir, "go", "mod", "init", "example/readme")
 	runCommand(t, dir, "go", "mod", "edit", "-replace", "leasehold="+client)
-	var programs []string
-	for number, block := range blocks {
-		program := block[1]
-		if !strings.HasPrefix(program, "package") {
-			program = fmt.Sprintf(snippetTemplate, program)
-		}
-		name := fmt.Sprintf("program%d", number)
-		if err := os.MkdirAll(filepath.Join(dir, name), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name, "main.go"), []byte(program), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		programs = append(programs, filepath.Join(dir, "bin", name))
-	}
 	runCommand(t, dir, "go", "get", "leasehold")
 	runCommand(t, dir, "go", "build", "-o", "bin/", "./...")
-	return programs
+	return filepath.Join(dir, "bin", "job"), filepath.Join(dir, "bin", "snippets")
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	must(t, err)
+	return string(text)
 }
 
 func runCommand(t *testing.T, dir, program string, arguments ...string) string {
@@ -84,7 +89,7 @@ func runCommand(t *testing.T, dir, program string, arguments ...string) string {
 	defer cancel()
 	command := exec.CommandContext(ctx, program, arguments...)
 	command.Dir = dir
-	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-mod=mod", "GOTOOLCHAIN=local")
+	command.Env = append(os.Environ(), "GOWORK=off", "GOFLAGS=-buildvcs=false", "GOTOOLCHAIN=local")
 	output, err := command.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s %s: %v\n%s", program, strings.Join(arguments, " "), err, output)
@@ -92,91 +97,32 @@ func runCommand(t *testing.T, dir, program string, arguments ...string) string {
 	return string(output)
 }
 
-// readmeProcess is a running README program and its captured output.
-type readmeProcess struct {
-	command *exec.Cmd
-	cluster *fakeCluster
-	mu      sync.Mutex
-	output  bytes.Buffer
-}
-
-func (p *readmeProcess) Write(text []byte) (int, error) {
-	p.mu.Lock()
-	defer p.cluster.broadcast()
-	defer p.mu.Unlock()
-	return p.output.Write(text)
-}
-
-func (c *fakeCluster) startProcess(path string, node *fakeNode) *readmeProcess {
-	p := &readmeProcess{command: exec.Command(path), cluster: c}
-	p.command.Env = append(os.Environ(), "LEASEHOLD_HTTP="+node.address)
-	p.command.Stdout, p.command.Stderr = p, p
-	if err := p.command.Start(); err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Cleanup(func() { p.command.Process.Kill() })
-	return p
-}
-
-func (p *readmeProcess) waitForOutput(text string) {
-	p.cluster.t.Helper()
-	p.cluster.waitUntil("the program prints "+text, func() bool {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return strings.Contains(p.output.String(), text)
-	})
-}
-
-func (p *readmeProcess) terminate() {
-	p.cluster.t.Helper()
-	p.command.Process.Signal(syscall.SIGTERM)
-	if err := p.command.Wait(); err != nil {
-		p.cluster.t.Fatalf("after SIGTERM: %v\n%s", err, &p.output)
-	}
-	p.cluster.mu.Lock()
-	defer p.cluster.mu.Unlock()
-	for _, h := range p.cluster.holds {
-		if h.reason == "" {
-			p.cluster.t.Errorf("%v is still held or queued", h.names)
-		}
-	}
-}
-
 func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
-	programs := buildReadmePrograms(t)
-	if len(programs) != 5 {
-		t.Fatalf("got %d code blocks, want 5", len(programs))
-	}
-	cluster := newFakeCluster(t)
-	node := cluster.startNode()
+	job, snippets := buildReadmePrograms(t)
+	fake := newTestFake(t)
+	locks := fake.Client(Config{})
+	t.Setenv("LEASEHOLD_HTTP", serveFake(t, fake).address)
 
-	for _, first := range []string{programs[0], programs[4]} {
-		runCommand(t, ".", "env", "LEASEHOLD_HTTP="+node.address, first)
+	for _, name := range []string{"first", "top-level", "nested"} {
+		startProcess(t, snippets, name).waitFor(t, "result: <nil>")
 	}
+	startProcess(t, job).waitFor(t, "writing the report under token ")
+	waitForLock(t, locks, "nightly-report", func(info LockInfo) bool { return !info.IsHeld() })
+	startProcess(t, job).waitFor(t, "nightly-report is not available: it is reserved for another ")
 
-	job := cluster.startProcess(programs[1], node)
-	job.waitForOutput("writing the report")
-	second := cluster.startProcess(programs[1], node)
-	second.waitForOutput("nightly-report is held by ")
-	if err := second.command.Wait(); err != nil {
-		t.Error(err)
-	}
-	job.terminate()
+	leader := startProcess(t, snippets, "elect")
+	leader.waitFor(t, "scheduling")
+	startProcess(t, snippets, "follow").waitFor(t, "leads at 10.0.0.7:8080")
+	fake.Lose("scheduler")
+	waitForLock(t, locks, "scheduler", LockInfo.IsHeld)
+	must(t, leader.command.Process.Signal(syscall.SIGTERM))
+	leader.waitFor(t, "context canceled")
+	waitForLock(t, locks, "scheduler", LockInfo.IsFree)
 
-	worker := cluster.startProcess(programs[2], node)
-	worker.waitForOutput("processing an order under token ")
-	cluster.forceRelease("orders", "maintenance")
-	worker.waitForOutput(`lost orders: it was force-released ("maintenance")`)
-	if err := worker.command.Wait(); err == nil {
-		t.Error("a worker without its lock reports success")
-	}
-	worker = cluster.startProcess(programs[2], node)
-	worker.waitForOutput("processing")
-	worker.terminate()
-
-	leader := cluster.startProcess(programs[3], node)
-	leader.waitForOutput("scheduling")
-	cluster.forceRelease("scheduler", "")
-	cluster.waitUntil("the program is reelected", func() bool { return cluster.holder("scheduler") != nil })
-	leader.terminate()
+	fake.MakeBusy("orders")
+	startProcess(t, snippets, "get").waitFor(t, "held by another-client for ")
+	acquire(t, locks, "devices", Permits(1, 10))
+	startProcess(t, snippets, "slot").waitFor(t, "using device 1")
+	startProcess(t, snippets, "metrics").waitFor(t, "(?s)invoices. acquired .*invoices. released ")
+	startProcess(t, snippets, "fake").waitFor(t, "(?s)orders is held by another-client.*result: leasehold: lost orders")
 }

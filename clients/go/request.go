@@ -63,6 +63,8 @@ func encodeParams(spec *acquireSpec, namespace string) []byte {
 	b = appendOptionalString(b, `,"namespace":`, namespace)
 	b = appendOptionalString(b, `,"owner":`, spec.owner)
 	b = appendOptionalString(b, `,"metadata":`, spec.metadata)
+	b = appendOptionalString(b, `,"value":`, spec.value)
+	b = appendOptionalInt(b, `,"min_hold_ms":`, spec.minHold.Milliseconds())
 	return appendOptionalInt(b, `,"lock_delay_ms":`, spec.lockDelay.Milliseconds())
 }
 

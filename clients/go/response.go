@@ -6,32 +6,39 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 )
 
 // response is the body of a node's response to a hold or release request.
 type response struct {
-	State    string  `json:"state"`
-	TTL      float64 `json:"ttl_ms"`
-	Ahead    int     `json:"ahead"`
-	Released *bool   `json:"released"`
-	tokens   []int64 // in request order; nil if any token is missing or invalid
+	State    string         `json:"state"`
+	TTL      float64        `json:"ttl_ms"`
+	Ahead    int            `json:"ahead"`
+	Released *bool          `json:"released"`
+	tokens   []int64        // in request order; nil if any token is missing or invalid
+	slots    map[string]int // by lock name; nil if no lock has a slot
+	MinHold  float64        `json:"min_hold_ms"`
 
 	// Details of why a hold was refused, lost or rejected.
-	Reason    string   `json:"reason"`
-	Note      string   `json:"note"`
-	Message   string   `json:"message"`
-	Name      string   `json:"name"`
-	Holders   []Holder `json:"holders"`
-	Waiters   int      `json:"waiters"`
-	DelayLeft float64  `json:"delay_left_ms"`
-	Cycle     []Wait   `json:"cycle"`
+	Reason      string   `json:"reason"`
+	Note        string   `json:"note"`
+	Message     string   `json:"message"`
+	Name        string   `json:"name"`
+	Holders     []Holder `json:"holders"`
+	Waiters     int      `json:"waiters"`
+	DelayLeft   float64  `json:"delay_left_ms"`
+	MinHoldLeft float64  `json:"min_hold_left_ms"`
+	Cycle       []Wait   `json:"cycle"`
 }
 
 // parseResponse decodes a response body. It returns the zero value if the body is not a JSON object.
 func parseResponse(body []byte) response {
 	var parsed struct {
 		response
-		Locks []struct{ Token string }
+		Locks []struct {
+			Name, Token string
+			Slot        json.Number
+		}
 	}
 	// Ignore fields of an unexpected type and keep the rest.
 	var mismatch *json.UnmarshalTypeError
@@ -45,6 +52,12 @@ func parseResponse(body []byte) response {
 			break
 		}
 		parsed.tokens = append(parsed.tokens, token)
+		if slot, err := strconv.Atoi(string(lock.Slot)); err == nil {
+			if parsed.slots == nil {
+				parsed.slots = map[string]int{}
+			}
+			parsed.slots[lock.Name] = slot
+		}
 	}
 	return parsed.response
 }
@@ -66,6 +79,15 @@ func (r *response) isHealthy(status int) bool {
 		return r.State != "" || r.Released != nil
 	}
 	return isFinalStatus(status) && r.Reason != ""
+}
+
+// rejection returns the error for a rejected request. If the cluster is too old for the request, the message includes the remedy.
+func (r *response) rejection(names ...string) *RejectedError {
+	err := &RejectedError{Names: names, Reason: r.Reason, Message: r.Message}
+	if r.Reason == reasonLevelTooLow || strings.Contains(r.Message, "not a known field") {
+		err.Message += ": " + upgradeAdvice
+	}
+	return err
 }
 
 // describeFailure returns an error message for an unusable response.

@@ -66,6 +66,12 @@ func (s *scheduler) close() []*hold {
 	return slices.Clone(s.holds)
 }
 
+func (s *scheduler) registeredHolds() []*hold {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.holds)
+}
+
 func (s *scheduler) arm(now time.Duration) {
 	s.firesAt = min(s.holds[0].entry.wakeAt, now+clockCheckInterval)
 	if s.timer == nil {

@@ -69,6 +69,8 @@ type stateMachine struct {
 	reason        string   // why the hold reached a final state
 	response      response // the last response that reported a queue position or a final state
 	tokens        []int64
+	slots         map[string]int
+	hasMinHold    bool          // the grant echoed a minimum hold
 	localDeadline time.Duration // the locks are held until this time unless renewed
 	startedAt     time.Duration // when the first request was sent
 	isDone        bool          // no more requests will be sent
@@ -343,6 +345,9 @@ func (m *stateMachine) onGrant(r *request, resp response, now time.Duration) boo
 	if m.state == stateHeld && !slices.Equal(tokens, m.tokens) {
 		m.terminate(stateLost, "unknown", now, true) // different tokens mean a different grant
 		return true
+	}
+	if m.state == stateWaiting {
+		m.slots, m.hasMinHold = resp.slots, resp.MinHold > 0
 	}
 	m.state, m.tokens, m.localDeadline = stateHeld, tokens, max(m.localDeadline, localDeadline)
 	m.recordSuccess(r)

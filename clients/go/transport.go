@@ -35,6 +35,11 @@ type transport struct {
 	lookup func(ctx context.Context, host string) ([]string, error)
 	dial   func(ctx context.Context, network, address string) (net.Conn, error)
 
+	reads       context.Context // canceled by close, which ends all reads and watches
+	cancelReads context.CancelFunc
+	readSlots   chan struct{} // limits reads other than long polls
+	readNode    atomic.Int32  // index of the node that reads try first
+
 	// Written only while mu is held.
 	firstNode    atomic.Int32           // index of the node that new holds try first
 	leader       atomic.Pointer[socket] // the open socket whose node reports being the leader, or nil
@@ -79,6 +84,9 @@ func newTransport(config Config) (*transport, error) {
 		t.addNode(url)
 	}
 	t.firstNode.Store(int32(rand.Intn(len(t.nodes))))
+	t.readNode.Store(t.firstNode.Load())
+	t.reads, t.cancelReads = context.WithCancel(context.Background())
+	t.readSlots = make(chan struct{}, shortRequestsMax)
 	return t, nil
 }
 
@@ -133,6 +141,7 @@ func (t *transport) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.isClosed = true
+	t.cancelReads()
 	for s := range t.sockets {
 		s.close()
 	}

@@ -1,0 +1,78 @@
+package leasehold
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"leasehold/internal/memory"
+)
+
+// Fake is an in-memory cluster for unit tests. Its clients are ordinary [*Locks] that open no sockets, so the code under test needs no
+// interface. It supports all modes and options, queueing, reads and watches, and is safe for concurrent use.
+//
+// Unlike a real cluster, it has one namespace, no access control and no quotas. It runs in real time, and retains all events.
+type Fake struct {
+	cluster *memory.Cluster
+
+	mu      sync.Mutex
+	clients []*Locks
+}
+
+// NewFake returns a fake in which all locks are free.
+func NewFake() *Fake { return &Fake{cluster: memory.New()} }
+
+// Client returns a new client of the fake. The config's addresses, credentials and namespace are ignored.
+func (f *Fake) Client(config Config) *Locks {
+	config.Nodes, config.TLSCA, config.TokenFile, config.Token = nil, "", "", ""
+	l := New(config)
+	a := l.transport.nodes[0].addresses[0]
+	a.http, a.isPlain, a.nextUpgradeAt = f.cluster, true, time.Now().Add(never)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.clients = append(f.clients, l)
+	return l
+}
+
+// MakeBusy gives the lock to the owner "another-client" until free is called. Any current holders lose the lock.
+func (f *Fake) MakeBusy(name string) (free func()) {
+	lostIDs, free := f.cluster.Occupy(name, "another-client")
+	f.deliverLosses(lostIDs)
+	return free
+}
+
+// Lose force-releases all holders and reservations of the lock, and reports whether it had a holder. The holders' contexts are canceled
+// before Lose returns.
+func (f *Fake) Lose(name string) bool {
+	lostIDs := f.cluster.ForceRelease(name)
+	f.deliverLosses(lostIDs)
+	return len(lostIDs) > 0
+}
+
+// Close closes all clients of the fake.
+func (f *Fake) Close() {
+	for _, l := range f.allClients() {
+		_ = l.Close() // the in-memory cluster confirms every release
+	}
+}
+
+func (f *Fake) allClients() []*Locks {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.clients)
+}
+
+// deliverLosses ends the given holds now, instead of at their next renewal.
+func (f *Fake) deliverLosses(ids []string) {
+	for _, l := range f.allClients() {
+		for _, h := range l.scheduler.registeredHolds() {
+			h.mu.Lock()
+			if !h.machine.isReleasing && slices.Contains(ids, h.machine.id) {
+				now := l.now()
+				h.machine.terminate(stateLost, "forced", now, false)
+				h.step(now)
+			}
+			h.unlock()
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package leasehold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+)
+
+const reentrantAdvice = "to re-enter the lock, pass one leasehold.NewReentrant() handle to both acquires"
+
+// Reentrant is an [Option] that makes locks reentrant. An acquire that passes the same handle to the same client re-enters a lock that
+// the handle already holds, without a request to the cluster. Each acquire returns its own [Lock] with the same fencing token, and the
+// last release frees the lock. Re-entering a lost lock returns the [*LostError].
+//
+// Only the options of the first acquire apply. A re-entry can name any of the locks that were acquired together, each in the same mode,
+// or as [Shared] if it is held exclusively. Any other request that includes a held lock fails with [ErrDeadlock].
+//
+// A handle identifies one holder: create one per task, and pass it to nested calls as an argument. Goroutines that share a handle do not
+// exclude each other.
+type Reentrant struct {
+	mu     sync.Mutex
+	grants []*reentrantGrant
+}
+
+// NewReentrant returns a handle that holds no locks.
+func NewReentrant() *Reentrant { return &Reentrant{} }
+
+func (r *Reentrant) apply(spec *acquireSpec) { spec.reentrant = r }
+
+// reentrantGrant tracks the acquires that share one lock.
+type reentrantGrant struct {
+	handle  *Reentrant
+	lock    *Lock                             // never returned to the application
+	entries map[*Lock]context.CancelCauseFunc // the unreleased acquires; guarded by lock.hold.mu
+}
+
+func (r *Reentrant) acquire(ctx context.Context, client *Locks, spec *acquireSpec) (*Lock, error) {
+	if entry, err := r.reenter(ctx, client, spec); entry != nil || err != nil {
+		return entry, err
+	}
+	lock, err := client.acquire(ctx, spec)
+	if err != nil {
+		return nil, err
+	}
+	g := &reentrantGrant{handle: r, lock: lock, entries: map[*Lock]context.CancelCauseFunc{}}
+	g.forwardCancellation()
+	entry := g.enter(ctx, spec)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.grants = append(r.grants, g)
+	return entry, nil
+}
+
+// reenter returns nil and no error if the handle holds none of the requested locks.
+func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpec) (*Lock, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, g := range r.grants {
+		isHeld := func(requested lockRequest) bool { return g.lock.indexOf(requested.Name) >= 0 }
+		if g.lock.hold.client != client || !slices.ContainsFunc(spec.locks, isHeld) {
+			continue
+		}
+		if err := g.lock.Err(); errors.Is(err, ErrLost) {
+			return nil, err
+		} else if err != nil {
+			return nil, ErrClosed // only Close releases a lock that still has entries
+		}
+		err := ctx.Err()
+		if err == nil && !g.covers(spec) {
+			err = fmt.Errorf("%w: a re-entry cannot add a lock or change a mode: request them in the first acquire", ErrDeadlock)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("leasehold: re-entering %s: %w", strings.Join(spec.names(), ", "), err)
+		}
+		return g.enter(ctx, spec), nil
+	}
+	return nil, nil
+}
+
+func (g *reentrantGrant) covers(spec *acquireSpec) bool {
+	for _, requested := range spec.locks {
+		i := g.lock.indexOf(requested.Name)
+		if i < 0 || g.lock.locks[i] != requested && !(g.lock.locks[i].isExclusive() && requested.Mode == Shared().name) {
+			return false
+		}
+	}
+	return true
+}
+
+// forwardCancellation makes the end of the hold cancel the contexts of all entries. context.AfterFunc would do so asynchronously, so an
+// entry's context could report no error after a loss.
+func (g *reentrantGrant) forwardCancellation() {
+	h := g.lock.hold
+	h.mu.Lock()
+	defer h.unlock()
+	cancelLock := h.cancel
+	h.cancel = func(cause error) {
+		cancelLock(cause)
+		for _, cancel := range g.entries {
+			cancel(cause)
+		}
+	}
+}
+
+// enter adds an entry for a request that g covers.
+func (g *reentrantGrant) enter(ctx context.Context, spec *acquireSpec) *Lock {
+	h, tokens := g.lock.hold, g.lock.Tokens()
+	entry := &Lock{hold: h, parent: ctx, slots: g.lock.slots, grant: g}
+	for _, requested := range spec.locks {
+		entry.locks = append(entry.locks, g.lock.locks[g.lock.indexOf(requested.Name)])
+		entry.tokens = append(entry.tokens, tokens[requested.Name])
+	}
+	inner, cancel := context.WithCancelCause(ctx)
+	entry.ctx = lockContext{inner, entry}
+	h.mu.Lock()
+	g.entries[entry] = cancel
+	h.unlock()
+	if err := h.err(); err != nil { // the hold ended before the entry was registered
+		cancel(err)
+	}
+	return entry
+}
+
+// leave removes an entry. If it was the last one, the caller must release g.lock.
+func (g *reentrantGrant) leave(entry *Lock) (wasLast bool) {
+	cause := entry.Err()
+	r, h := g.handle, g.lock.hold
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	h.mu.Lock()
+	defer h.unlock()
+	g.entries[entry](cause)
+	delete(g.entries, entry)
+	if len(g.entries) > 0 {
+		return false
+	}
+	r.grants = slices.DeleteFunc(r.grants, func(other *reentrantGrant) bool { return other == g })
+	return true
+}
