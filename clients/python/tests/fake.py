@@ -121,6 +121,7 @@ class FakeNode:
         self.cluster, self.mode = cluster, "healthy"
         self.supports_websocket = supports_websocket  # False simulates an older node.
         self.message_sizes = []  # The size of each WebSocket message.
+        self.read = None  # If set, a function from the body of a read or watch request to its status and text.
         self.token = None  # If set, requests with any other access token are rejected.
         self.server = Server(("127.0.0.1", reserved_port()), Handler)
         self.server.node = self
@@ -204,6 +205,8 @@ class Handler(BaseHTTPRequestHandler):
     def handle_call(self, path, body):
         """Returns the status and the body, or None after closing the connection."""
         node, cluster = self.server.node, self.server.node.cluster
+        if node.read and path in ("/v1/lock", "/v1/locks", "/v1/watch"):
+            return node.read(body)
         with cluster.changed:
             if path == "/v1/lock":
                 holder = cluster.holder(body["name"])

@@ -23,7 +23,9 @@ class DeadlockTest(unittest.TestCase):
 
     def test_nested_lock_in_one_thread_is_a_deadlock(self):
         with self.locks.lock("orders"):
-            with self.assertRaisesRegex(NotAcquired, "would deadlock: .*:[0-9]+ in thread-[0-9]+ waits for orders$") as caught:
+            with self.assertRaisesRegex(
+                NotAcquired, "would deadlock: .*:[0-9]+ in thread-[0-9]+ waits for orders .*reentrant=True"
+            ) as caught:
                 self.locks.lock("orders").__enter__()
         self.assertEqual(caught.exception.reason, "deadlock")
 

@@ -11,6 +11,7 @@ import leasehold_client
 from fake import FakeCluster, FakeNode
 from leasehold_client import LeaseholdError, Locks
 from leasehold_client._engine import engine
+from leasehold_client.testing import FakeLocks
 
 CLIENT_DIR = str(Path(leasehold_client.__file__).parent)
 
@@ -104,6 +105,14 @@ class SignalHandlerTest(unittest.TestCase):
 
         self.interrupt_at_every_line(work, handler)
         self.cluster.wait_until(lambda: not self.cluster.holder("orders"))
+
+    def test_exception_from_a_handler_does_not_leak_a_reentrant_lock(self):
+        def work():
+            with self.locks.lock("orders", reentrant=True), self.locks.lock("orders", reentrant=True):
+                pass
+
+        self.locks = FakeLocks()
+        self.interrupt_at_every_line(work, mock.Mock(side_effect=TimeLimitExceeded))
 
 
 if __name__ == "__main__":

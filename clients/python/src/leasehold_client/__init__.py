@@ -9,20 +9,30 @@ with locks.lock("orders") as lock:
 
 from ._arguments import Named, permits, shared
 from ._async import AsyncLock, AsyncLocks
+from ._info import Holder, LockEvent, LockInfo, Reservation
+from ._report import LockReport
 from ._sync import Lock, Locks
+from ._watch import AsyncWatch, Watch
 from .errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
 
 __all__ = [
     "AsyncLock",
     "AsyncLocks",
+    "AsyncWatch",
+    "Holder",
     "LeaseholdError",
     "Lock",
+    "LockEvent",
+    "LockInfo",
     "LockLost",
+    "LockReport",
     "Locks",
     "Named",
     "NotAcquired",
     "Refused",
+    "Reservation",
     "Unavailable",
+    "Watch",
     "permits",
     "shared",
 ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import sys
 import threading
@@ -9,6 +10,7 @@ import weakref
 from typing import List, MutableMapping, Set
 
 from ._hold import Hold
+from ._reentry import Reentry
 from ._state_machine import HELD, WAITING
 
 # How long an acquire waits for each of its actor's pending releases before the actor switches to a new name.
@@ -25,7 +27,9 @@ class Actor:
 
     def __init__(self, kind: str) -> None:
         self._kind = kind
-        self._name = f"{kind}-{next(_actor_numbers)}"
+        self.number = next(_actor_numbers)
+        self.reentries: List[Reentry] = []
+        self._name = f"{kind}-{self.number}"
         self._holds: Set[Hold] = set()
 
     def pending_releases(self) -> List[Hold]:
@@ -61,6 +65,13 @@ _actors: "MutableMapping[object, Actor]" = weakref.WeakKeyDictionary()
 
 def actor_of(owner: object, kind: str) -> Actor:
     return _actors.get(owner) or _actors.setdefault(owner, Actor(kind))
+
+
+def current_acquirer() -> Actor:
+    """Returns the actor for the current task, if any, even for the blocking API: tasks that share a thread must not share a lock."""
+    loop = asyncio._get_running_loop()  # Unlike `get_running_loop`, it does not raise, which would slow down every blocking acquire.
+    task = asyncio.current_task(loop) if loop else None
+    return actor_of(task, "task") if task else current_actor()
 
 
 def current_actor() -> Actor:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Mapping, Union
+from typing import Hashable, Mapping, Union
 
 
 Name = Union[str, int]
@@ -39,6 +39,12 @@ def lock_name(lock: Named) -> str:
     if type(lock) is str:
         return lock
     return str(lock["name"] if isinstance(lock, Mapping) else lock)
+
+
+def lock_key(lock: Named) -> Hashable:
+    """Returns a value that is equal for requests of the same lock in the same mode."""
+    fields = lock if isinstance(lock, Mapping) else {}
+    return lock_name(lock), fields.get("mode") == "shared", fields.get("permits"), fields.get("limit")
 
 
 def check_seconds(**times: float) -> None:

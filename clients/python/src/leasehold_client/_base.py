@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import inspect
+import math
 from contextlib import suppress
-from typing import Callable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
+from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
-from ._actor import Actor
-from ._arguments import Named, check_seconds, check_ttl, lock_name, normalize_lock
+from ._actor import Actor, current_acquirer, current_actor
+from ._arguments import Named, check_seconds, check_ttl, lock_key, lock_name, normalize_lock
 from ._client import BaseLocks
 from ._hold import Hold
+from ._messages import UPGRADE_HINT
 from ._notices import log
+from ._reentry import Reentry
+from ._report import Reporter
 from ._state_machine import HELD, LOST, WAITING
 from .errors import LeaseholdError, NotAcquired
 
@@ -28,6 +32,7 @@ class BaseLock:
     """The state and logic shared by `Lock` and `AsyncLock`."""
 
     _hold: Optional[Hold] = None
+    _reentry: Optional[Reentry] = None
     _is_with_block = False
     """Whether the lock was acquired by a `with` statement."""
 
@@ -40,29 +45,41 @@ class BaseLock:
         metadata: str,
         lock_delay: float,
         at_least: float = 0.0,
+        min_hold: float = 0.0,
+        value: str = "",
+        reentrant: bool = False,
     ) -> None:
         if not names:
             raise ValueError("missing lock name, as in locks.lock('orders')")
         check_seconds(timeout=0 if timeout is None else timeout, lock_delay=lock_delay, at_least=at_least)
         if not at_least >= 0:
             raise ValueError(f"at_least={at_least}: expected 0 or more seconds")
+        if min_hold:
+            check_seconds(min_hold=min_hold)
+            if not 0 < min_hold < math.inf:
+                raise ValueError(f"min_hold={min_hold}: expected a finite number of seconds, 0 or more")
+        if not isinstance(value, str):
+            raise TypeError(f"value={value!r}: expected a string")
         if timeout is not None and not timeout >= 0:
             raise ValueError(f"timeout={timeout}: expected a number of seconds, 0 for a try-lock, or None to wait indefinitely")
         self._client, self._names = connected, list(map(normalize_lock, names))
         self._timeout, self._ttl = timeout, check_ttl(connected.ttl if ttl is None else ttl)
         self._metadata, self._lock_delay, self._at_least = metadata, lock_delay, at_least
+        self._min_hold, self._value, self._is_reentrant = min_hold, value, reentrant
         self._holds: List[Hold] = []
+        self._handle = object()
+        """Identifies this object in a `Reentry`, where a reference to it would prevent `__del__`."""
 
     def __del__(self) -> None:
         """Releases the lock if a signal handler raised just before `with` could release it. A lock from `acquire` stays held."""
-        if self._is_with_block and self._hold and self._hold.is_in_use:
+        if self._is_with_block and self._hold and self._hold.is_in_use and (not self._reentry or self._reentry.leave(self._handle)):
             self._hold.release()
 
     def __reduce__(self) -> Tuple[object, ...]:
         """Pickles only the lock's options. The receiving process must acquire the lock itself."""
         if self._hold and self._hold.state() in (WAITING, HELD):
             raise TypeError(f"{self}: a held lock cannot be pickled; pass its token, or a lock that is not held")
-        return type(self), (self._client, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
+        return type(self), self._arguments()
 
     @property
     def token(self) -> int:
@@ -75,7 +92,21 @@ class BaseLock:
         tokens = self._hold.tokens if self._hold else {}
         if not tokens:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
-        return tokens
+        # A re-entry may name only some of the locks of its hold.
+        return {name: tokens[name] for name in map(lock_name, self._names)} if self._reentry else tokens
+
+    @property
+    def slot(self) -> int:
+        """The number of the permit, from 0 to `limit - 1`. No other holder of the semaphore has the same one."""
+        for slot in self.slots.values():
+            return slot
+        raise LeaseholdError(f"{self}: the grant has no slot: request exactly one permit; if you did, {UPGRADE_HINT}")
+
+    @property
+    def slots(self) -> Mapping[str, int]:
+        """The slots by name, for the locks that have one."""
+        slots = self._hold.slots if self._hold else {}
+        return {name: slots[name] for name in self.tokens if name in slots}
 
     @property
     def left(self) -> float:
@@ -95,12 +126,46 @@ class BaseLock:
         A later `release`, or the end of the `with` block, does nothing. This client's next acquire of the lock waits for the release.
         """
         hold = self._hold
-        if hold is None or hold.is_background_release or hold.is_inherited:
+        if hold is None or hold.is_background_release or hold.is_inherited or self._leave_nested():
             return
         loss = hold.error() if hold.state() == LOST else None
         hold.release_in_background(self._at_least * 1000)
         if loss:
             raise loss
+
+    def _reenter(self, is_with_block: bool) -> bool:
+        """Joins a reentrant hold of this thread or task, and returns whether there was one. Raises LockLost if that hold is lost."""
+        acquirer, keys = current_acquirer(), self._reentry_keys()
+        acquirer.reentries = [reentry for reentry in acquirer.reentries if reentry.is_active]
+        reentry = next((reentry for reentry in acquirer.reentries if reentry.covers(keys)), None)
+        previous = self._reentry
+        if previous and not previous.has_entered(self._handle):
+            with suppress(ValueError):  # Other objects may still use that hold, but this one is free again.
+                self._holds.remove(previous.hold)
+        elif previous and previous is reentry:
+            return previous.enter(self._handle)
+        elif previous and previous.is_active:
+            # Even after a loss: the pending release of the other thread or task would end the new hold.
+            raise LeaseholdError(f"{self}: another thread or task is using this object; call lock(...) for each use")
+        if reentry is None:
+            return False
+        self._attach(reentry.hold, is_with_block, reentry)
+        return reentry.enter(self._handle)
+
+    def _reentry_keys(self) -> FrozenSet[Hashable]:
+        """The keys include the thread or greenlet, because all greenlets of a thread see the same current task."""
+        return frozenset((self._client, current_actor().number, lock_key(lock)) for lock in self._names)
+
+    def _leave_nested(self) -> bool:
+        """Undoes one acquire of a reentrant lock, and returns whether others remain. If so, raises LockLost after a loss."""
+        reentry = self._reentry
+        if reentry is None or reentry.leave(self._handle):
+            return False
+        if not reentry.has_entered(self._handle):
+            self._is_with_block = False  # Nothing is left for `__del__` to release.
+        if reentry.hold.state() == LOST:
+            raise reentry.hold.error()
+        return True
 
     def _at_least_remaining(self, hold: Hold) -> float:
         """Returns the seconds until `at_least` has passed, or 0 if the lock is not held."""
@@ -119,7 +184,8 @@ class BaseLock:
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
         """Releases the lock immediately if `error` is an interrupt, an exit or a cancellation."""
         if self._at_least and self._hold and not self._hold.is_background_release and error and not isinstance(error, Exception):
-            self._hold.release()
+            if not (self._reentry and self._reentry.is_shared(self._handle)):
+                self._hold.release()
 
     def _raise_if_forked(self) -> None:
         """Raises LockLost in a forked child. Its release is a no-op, but its `with` block must not appear to have held the lock."""
@@ -128,7 +194,11 @@ class BaseLock:
 
     def _copy_as(self, lock_type: Type[LockType]) -> LockType:
         """Returns a new, unacquired lock with the same options."""
-        return lock_type(self._client, self._names, self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least)
+        return lock_type(*self._arguments())
+
+    def _arguments(self) -> Tuple[Any, ...]:
+        options = self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least, self._min_hold, self._value
+        return self._client, self._names, *options, self._is_reentrant
 
     def __str__(self) -> str:
         return ", ".join(lock_name(name) for name in self._names)
@@ -141,25 +211,38 @@ class BaseLock:
             body["metadata"] = self._metadata
         if self._lock_delay:
             body["lock_delay_ms"] = round(self._lock_delay * 1000)
+        if self._min_hold:
+            body["min_hold_ms"] = max(round(self._min_hold * 1000), 1)
+        if self._value:
+            body["value"] = self._value
         if actor:
             body["client"], body["actor"] = current_engine.client_id, actor.name()
         timeout = None if self._timeout is None or self._timeout > TIMEOUT_S_MAX else self._timeout * 1000
-        hold = Hold(current_engine, cluster, body, list(map(lock_name, self._names)), self._ttl * 1000, timeout)
+        names = list(map(lock_name, self._names))
+        hold = Hold(current_engine, cluster, body, names, self._ttl * 1000, timeout)
+        hold.acquirer = current_acquirer().number
+        if self._client._on_lock is not None:
+            hold.reporter = Reporter(current_engine, self._client._on_lock, names, hold.created_at)
         if actor:
             actor.add_hold(hold)
         return hold
 
-    def _attach(self, hold: Hold, is_with_block: bool) -> None:
+    def _attach(self, hold: Hold, is_with_block: bool, reentry: Optional[Reentry] = None) -> None:
         """Makes `hold` this object's current hold, or raises if another one is active. If calls race, the first to append wins."""
         self._holds.append(hold)
         for other in tuple(self._holds):
             if other is hold:
                 break
             if other.state() in (WAITING, HELD):
+                with suppress(ValueError):
+                    self._holds.remove(hold)
                 raise LeaseholdError(f"{self}: this object already holds or is waiting for the lock; call lock(...) for each use")
             with suppress(ValueError):  # Another thread may have removed it.
                 self._holds.remove(other)
-        self._hold, self._is_with_block = hold, is_with_block
+        if self._is_reentrant and reentry is None:
+            reentry = Reentry(hold, self._reentry_keys(), self._handle)
+            current_acquirer().reentries.append(reentry)
+        self._reentry, self._hold, self._is_with_block = reentry, hold, is_with_block
 
 
 def reject_generator(function: Callable[..., object]) -> None:

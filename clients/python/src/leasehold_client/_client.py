@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import platform
 from typing import Any, Dict, Iterable, Mapping, Optional, Sequence, Tuple, Union
@@ -10,6 +11,7 @@ from ._arguments import check_ttl
 from ._cluster import Cluster
 from ._engine import Engine, engine
 from ._latch import Latch
+from ._report import Hook
 from ._settings import TokenFileError, check_token, load_nodes, load_token, resolve_setting
 from ._token import AccessToken
 
@@ -19,6 +21,7 @@ class BaseLocks:
 
     _connection: Optional[Tuple[Engine, Cluster, Dict[str, object]]] = None
     """The most recently used engine, its cluster for these settings, and the request fields that all holds share."""
+    _on_lock: Optional[Hook] = None
 
     def __init__(
         self,
@@ -29,13 +32,18 @@ class BaseLocks:
         tls_ca: Optional[str] = None,
         owner: Optional[str] = None,
         ttl: float = 30.0,
+        on_lock: Optional[Hook] = None,
     ) -> None:
         """`nodes` is a list, or a comma-separated string, of `[http://|https://]HOST[:PORT][/PREFIX]`.
 
         Omitted settings come from the environment: LEASEHOLD_HTTP (default 127.0.0.1:7402), LEASEHOLD_NAMESPACE, LEASEHOLD_TOKEN_FILE or
         LEASEHOLD_TOKEN, and LEASEHOLD_TLS_CA (a file with the output of `leasehold secret ca`). `owner` is shown to other clients and
         defaults to user@host:pid. `ttl` is the lease TTL in seconds: how long a lock stays held after a crash, a pause or loss of contact.
+        `on_lock` receives a `LockReport` when an acquire ends and when a held lock ends. It is called on a separate thread.
         """
+        if on_lock is not None and (not callable(on_lock) or inspect.iscoroutinefunction(on_lock)):
+            raise TypeError(f"on_lock={on_lock!r}: expected a function that takes a LockReport and is not an `async def`")
+        self._on_lock = on_lock
         if isinstance(nodes, Iterable) and not isinstance(nodes, str):
             nodes = list(nodes)
         self._explicit_settings = nodes, namespace, token, tls_ca
@@ -83,23 +91,25 @@ class BaseLocks:
             current_engine.clusters.setdefault(
                 settings, Cluster(self._nodes, AccessToken(self._token, self._read_token), current_engine.track_socket)
             )
-        fields: Dict[str, object] = {"owner": self._owner or _default_owner()}
+        fields: Dict[str, object] = {"owner": self._owner or default_owner()}
         if self._namespace:
             fields["namespace"] = self._namespace
         self._connection = connection = current_engine, current_engine.clusters[settings], fields
         return connection
 
-    def _flush_releases(self) -> Latch:
-        """Returns a latch that is set once no earlier background release is pending."""
+    def _flush(self) -> Latch:
+        """Returns a latch that is set once no earlier background release or report is pending."""
         done = Latch()
         if self._connection is None or self._connection[0].is_inherited:
             done.set()
         else:
             current_engine, cluster, _ = self._connection
-            current_engine.call(lambda: cluster.releases.flush(done))
+            released = Latch()
+            released.add_callback(lambda _: done.set() if self._on_lock is None else current_engine.callbacks.flush(done))
+            current_engine.call(lambda: cluster.releases.flush(released))
         return done
 
 
-def _default_owner() -> str:
+def default_owner() -> str:
     user = os.environ.get("USER") or os.environ.get("USERNAME") or (f"uid{os.getuid()}" if hasattr(os, "getuid") else "unknown")
     return f"{user}@{platform.node() or 'localhost'}:{os.getpid()}"

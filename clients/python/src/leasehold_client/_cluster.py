@@ -7,7 +7,7 @@ import math
 import random
 import socket
 from functools import partial
-from typing import Callable, Iterator, Optional, Sequence
+from typing import Callable, Iterator, Mapping, Optional, Protocol, Sequence, Tuple
 
 from . import _limits
 from ._addresses import Node
@@ -18,11 +18,20 @@ from ._limits import Limiter
 from ._releases import PendingReleases
 from ._resolver import Address, Host
 from ._route import Route
+from ._semaphore import FifoSemaphore
 from ._token import AccessToken
 
 # How often all host names are re-resolved. A node's address can change even while the client is not connected to it.
 RESOLVE_INTERVAL_S = 60.0
 SEARCH_BACKOFF_S_MIN, SEARCH_BACKOFF_S_MAX = 1.0, 30.0
+
+
+class ReadEndpoint(Protocol):
+    """The part of `Endpoint` that reads and watches use."""
+
+    async def read(self, path: str, body: Mapping[str, object]) -> Tuple[int, object]: ...
+
+    def demote(self, channel: None) -> None: ...
 
 
 class Cluster:
@@ -36,6 +45,7 @@ class Cluster:
         """Whether node `first` reports that it is the leader."""
         self.start_slots = Limiter(_limits.STARTING_FALLBACK_MAX)
         self.long_polls = Limiter(_limits.LONG_POLLS_MAX)
+        self.reads, self.watch_polls = FifoSemaphore(_limits.READS_MAX), FifoSemaphore(_limits.WATCH_POLLS_MAX)
         self.releases = PendingReleases()
         self.next_notice_at = 0.0
         """The earliest event loop time at which another long wait may be logged."""
@@ -53,6 +63,11 @@ class Cluster:
             for route in self._routes:
                 route.host.refresh()
         self._routes[node].send(call)
+
+    async def read_endpoints(self, node: int) -> Sequence[ReadEndpoint]:
+        """Returns the endpoints of a node, preferred one first. Raises OSError if its host name cannot be resolved."""
+        await self._routes[node].host.addresses()
+        return tuple(self._routes[node].endpoints())
 
     def is_fallback(self, node: int) -> bool:
         endpoints = self._routes[node].endpoints()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-from typing import List, Optional, Protocol
+from typing import List, Mapping, Optional, Protocol, Tuple
 
 from ._call import Call
 from ._channel import Channel, TokenReplaced
@@ -68,6 +68,9 @@ class Endpoint:
 
     def post(self, call: Call) -> None:
         call.transport = _PostTransport(self, self._loop.create_task(self._post(call)))
+
+    async def read(self, path: str, body: Mapping[str, object]) -> Tuple[int, object]:
+        return await self.pool.read(path, json.dumps(body).encode())
 
     def close(self) -> None:
         """Closes idle HTTP connections, and closes the WebSocket once its in-flight requests complete."""

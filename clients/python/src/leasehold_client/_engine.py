@@ -16,6 +16,7 @@ import time
 import weakref
 from typing import Callable, Dict, Hashable, List, Protocol, Set
 
+from ._callbacks import CallbackThread
 from ._clock import system_clock
 from ._cluster import Cluster
 from ._latch import Latch
@@ -58,11 +59,12 @@ class Engine:
         self._process, self._is_inherited = os.getpid(), False
         self.loop = _Loop(lambda: self.now() / 1000)
         self.timers = Timers(self.loop)
+        self.callbacks = CallbackThread()
         self._mailbox = Mailbox(self.loop)
         self._random_digits = ""
         self.clusters: Dict[Hashable, Cluster] = {}
         """Keyed by settings, so that a program that creates a `Locks` for each use still shares connections."""
-        self._holds: Set[ActiveHold] = set()
+        self.holds: Set[ActiveHold] = set()
         self._sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
         self._is_ticking = False
         self._thread_exits: List[Latch] = []
@@ -96,25 +98,28 @@ class Engine:
         return digits
 
     def register(self, hold: ActiveHold) -> None:
-        self._holds.add(hold)
+        self.holds.add(hold)
         if not self._is_ticking:
             self._is_ticking = True
             self.loop.call_later(1, self._tick)
 
     def unregister(self, hold: ActiveHold) -> None:
-        self._holds.discard(hold)
+        self.holds.discard(hold)
 
     def track_socket(self, connection: socket.socket) -> None:
         self._sockets.add(connection)
 
     def shutdown(self) -> None:
         """Releases all holds and stops the engine. Called at exit."""
-        holds = list(self._holds)
+        holds = list(self.holds)
         for hold in holds:
             hold.release()
         deadline = time.monotonic() + SHUTDOWN_S_MAX
         for hold in holds:
             hold.done.wait(deadline - time.monotonic())
+        reported = Latch()
+        self.call(lambda: self.callbacks.flush(reported))
+        reported.wait(deadline - time.monotonic())
         self.call(self._stop)
         for exited in self._thread_exits:
             exited.wait(SHUTDOWN_S_MAX)
@@ -145,7 +150,7 @@ class Engine:
 
     def _tick(self) -> None:
         """Wakes the loop every second while there are holds, so that a lock that expired during a suspend is reported promptly."""
-        self._is_ticking = bool(self._holds)
+        self._is_ticking = bool(self.holds)
         if self._is_ticking:
             self.loop.call_later(1, self._tick)
 

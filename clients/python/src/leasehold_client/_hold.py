@@ -10,8 +10,9 @@ from ._call import Call
 from ._cluster import Cluster
 from ._engine import Engine
 from ._latch import Latch
-from ._messages import describe_error, describe_failure, hold_error, lock_lost
+from ._messages import REENTRANT_HINT, describe_error, describe_failure, hold_error, json_objects, lock_lost
 from ._notices import NOTICE_AFTER_S, claim_notice, describe_holders
+from ._report import Reporter
 from ._state_machine import FAILED, FIRST_ATTEMPT_MS, HELD, LOST, RELEASED, UNREACHABLE_MS, WAITING, StateMachine
 from ._timers import Bucket
 from .errors import LeaseholdError
@@ -26,6 +27,10 @@ class Hold:
     Only the engine thread modifies the state machine. Other threads read the published state, and set flags to request a release or report
     an expiry. No mutex is needed; `Latch` explains why that matters.
     """
+
+    reporter: Optional[Reporter] = None
+    acquirer = 0
+    """The `Actor.number` of the thread or task that started the acquire."""
 
     def __init__(
         self, engine: Engine, cluster: Cluster, fields: Dict[str, object], names: Sequence[str], ttl: float, timeout: Optional[float]
@@ -53,8 +58,8 @@ class Hold:
         self._should_wait = timeout != 0
         self._published_state = WAITING, 0.0
         """The state and the local deadline, as published for user threads."""
-        self._created_at = engine.now()
-        self._wait_deadline = math.inf if timeout is None else self._created_at + (timeout or FIRST_ATTEMPT_MS)
+        self.created_at = engine.now()
+        self._wait_deadline = math.inf if timeout is None else self.created_at + (timeout or FIRST_ATTEMPT_MS)
         self._calls: Dict[int, Call] = {}
         """In-flight calls by request number."""
         self._is_starting = self._uses_long_polls = False
@@ -62,7 +67,7 @@ class Hold:
         self._timer: Optional[Bucket] = None
         self._timer_at = self._notice_at = math.inf
         self._notice_task: Optional["asyncio.Task[None]"] = None
-        self._reset_machine(self._created_at)
+        self._reset_machine(self.created_at)
 
     def start(self) -> None:
         """Starts the acquire. The caller must store the hold first, so that it can release it if interrupted."""
@@ -72,6 +77,16 @@ class Hold:
     def tokens(self) -> Mapping[str, int]:
         """The fencing tokens by lock name."""
         return dict(zip(self._names, map(int, self._machine.tokens)))
+
+    @property
+    def slots(self) -> Mapping[str, int]:
+        """The slots by lock name, for the grants that have one."""
+        grants = zip(self._names, json_objects(self._machine.grants))
+        return {name: slot for name, grant in grants if isinstance(slot := grant.get("slot"), int)}
+
+    @property
+    def was_granted(self) -> bool:
+        return bool(self._machine.tokens)
 
     @property
     def is_inherited(self) -> bool:
@@ -160,6 +175,11 @@ class Hold:
             self._machine.on_interruption(call.request.number, self._apply_user_flags())
             self.step()
 
+    def on_loss(self, response: Mapping[str, object]) -> None:
+        """Applies a loss without waiting for the next renewal, which makes tests with the fake deterministic."""
+        self._machine.lose(response, self._engine.now())
+        self.step()
+
     def _remove_call(self, call: Call) -> bool:
         """Stops tracking `call`. Returns False if it was already cancelled."""
         if self._calls.get(call.request.number) is not call:
@@ -224,7 +244,7 @@ class Hold:
         machine, cluster = self._machine, self._cluster
         release = cluster.releases.find_blocking(self._lock_keys()) if cluster.releases.pending and not self._is_starting else None
         if release:
-            limit = min(max(self._wait_deadline, self._created_at + FIRST_ATTEMPT_MS), self._created_at + UNREACHABLE_MS)
+            limit = min(max(self._wait_deadline, self.created_at + FIRST_ATTEMPT_MS), self.created_at + UNREACHABLE_MS)
             if now < limit:
                 release.add_callback(self.wake)
                 return limit
@@ -312,11 +332,18 @@ class Hold:
     async def _explain_wait(self) -> None:
         if self._machine.failure[1]:
             cause = f"retrying after a failure at {describe_failure(self._machine, self._cluster, self._node_offset)}"
+        elif any(isinstance(other, Hold) and self._is_nested_in(other) for other in self._engine.holds):
+            cause = f"already held by this thread or task ({REENTRANT_HINT})"
         else:
             cause = await describe_holders(self._cluster, self._fields.get("namespace"), self._names) or "queued"
             cause += " (use timeout=0 to fail instead)"
         self.notice = f"waiting for {', '.join(self._names)}: {cause}"
         self.notice_ready.set()
+
+    def _is_nested_in(self, other: Hold) -> bool:
+        if other.acquirer != self.acquirer or other._cluster is not self._cluster or other._fields["owner"] != self._fields["owner"]:
+            return False
+        return other.state() == HELD and not set(self._lock_keys()).isdisjoint(other._lock_keys())
 
     def _finish(self) -> None:
         self._cancel_timer()
@@ -330,6 +357,8 @@ class Hold:
         if state == HELD and previous == WAITING:
             self.granted_at = now
         self._published_state = state, machine.local_deadline
+        if self.reporter:
+            self.reporter.update(machine, now)
         if state != previous:
             if state != HELD and self._uses_long_polls:
                 self._release_long_poll_slot()

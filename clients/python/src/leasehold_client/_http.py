@@ -9,6 +9,8 @@ from typing import Dict, NamedTuple, Tuple
 from ._addresses import Node
 
 BODY_MAX = 1 << 20
+# A page of locks or a batch of events is much larger than the response to a hold.
+READ_BODY_MAX = 64 << 20
 HEADER_LINES_MAX = 1_000
 _STATUS_LINE = re.compile(rb"HTTP/1\.(\d) +(\d{3})\b")
 
@@ -44,21 +46,21 @@ async def read_head(reader: asyncio.StreamReader) -> Head:
             return Head(status, headers, match[1] != b"0" and "close" not in headers.get("connection", "").lower())
 
 
-async def read_response(reader: asyncio.StreamReader) -> Tuple[int, bytes, bool]:
+async def read_response(reader: asyncio.StreamReader, body_max: int = BODY_MAX) -> Tuple[int, bytes, bool]:
     """Returns the status, the body, and whether the connection can be reused."""
     try:
         status, headers, is_persistent = await read_head(reader)
         if status in (101, 204, 304):
             return status, b"", is_persistent and status != 101
         if "chunked" in headers.get("transfer-encoding", "").lower():
-            return status, await _read_chunks(reader), is_persistent
+            return status, await _read_chunks(reader, body_max), is_persistent
         if "content-length" in headers:
             (size,) = {int(value) for value in headers["content-length"].split(",")}
-            return status, await reader.readexactly(_check_size(size)), is_persistent
+            return status, await reader.readexactly(_check_size(size, body_max)), is_persistent
         body = bytearray()
         while part := await reader.read(BODY_MAX):
             body += part
-            _check_size(len(body))
+            _check_size(len(body), body_max)
         return status, bytes(body), False
     except asyncio.IncompleteReadError:
         raise ConnectionError("connection closed during the response") from None
@@ -82,17 +84,17 @@ async def _read_headers(reader: asyncio.StreamReader) -> Dict[str, str]:
     raise ConnectionError("the response has too many headers")
 
 
-async def _read_chunks(reader: asyncio.StreamReader) -> bytes:
+async def _read_chunks(reader: asyncio.StreamReader, body_max: int) -> bytes:
     body = bytearray()
-    while size := _check_size(int((await reader.readuntil(b"\n")).partition(b";")[0], 16)):
-        _check_size(len(body) + size)
+    while size := _check_size(int((await reader.readuntil(b"\n")).partition(b";")[0], 16), body_max):
+        _check_size(len(body) + size, body_max)
         body += await reader.readexactly(size)
         await reader.readuntil(b"\n")
     await _read_headers(reader)  # trailers
     return bytes(body)
 
 
-def _check_size(size: int) -> int:
-    if not 0 <= size <= BODY_MAX:
+def _check_size(size: int, body_max: int) -> int:
+    if not 0 <= size <= body_max:
         raise ConnectionError(f"a response of {size} bytes is too large for a Leasehold node")
     return size

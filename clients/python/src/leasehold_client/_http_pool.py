@@ -1,4 +1,4 @@
-"""The HTTP fallback: POST requests to one IP address over pooled connections. Every request is safe to retry."""
+"""POST requests to one IP address over pooled connections, for reads and the HTTP fallback. Every request is safe to retry."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 from typing import List, Optional, Tuple
 
 from ._dialer import Dialer, Stream
-from ._http import read_response, request_head
+from ._http import BODY_MAX, READ_BODY_MAX, read_response, request_head
 from ._semaphore import FifoSemaphore
 from ._token import AccessToken
 
@@ -34,15 +34,19 @@ class HttpPool:
         async with self._short_requests:
             return await self._post(path, body)
 
+    async def read(self, path: str, body: bytes) -> Tuple[int, object]:
+        """Like `post`, but never competes with the requests of holds. The caller limits concurrency."""
+        return await self._post(path, body, READ_BODY_MAX)
+
     def close_idle(self) -> None:
         while self._idle:
             self._idle.pop()[1][1].close()
 
-    async def _post(self, path: str, body: bytes) -> Tuple[int, object]:
+    async def _post(self, path: str, body: bytes, body_max: int = BODY_MAX) -> Tuple[int, object]:
         headers = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
         while True:
             token = self._token.value
-            status, text = await self._send(request_head("POST", self._dialer.node, path, token, headers) + body)
+            status, text = await self._send(request_head("POST", self._dialer.node, path, token, headers) + body, body_max)
             if status != 401 or not self._token.reload(token):
                 break
         try:
@@ -50,23 +54,23 @@ class HttpPool:
         except (ValueError, RecursionError):
             return status, None
 
-    async def _send(self, message: bytes) -> Tuple[int, bytes]:
+    async def _send(self, message: bytes, body_max: int) -> Tuple[int, bytes]:
         while self._idle:
             since, stream = self._idle.pop()
             if self._loop.time() - since >= IDLE_S_MAX or stream[0].at_eof():
                 stream[1].close()
                 continue
             try:
-                return await self._exchange(stream, message)
+                return await self._exchange(stream, message, body_max)
             except OSError:
                 break  # The peer may have just closed the idle connection, which is not a node failure.
-        return await self._exchange(await self._dialer.connect(), message)
+        return await self._exchange(await self._dialer.connect(), message, body_max)
 
-    async def _exchange(self, stream: Stream, message: bytes) -> Tuple[int, bytes]:
+    async def _exchange(self, stream: Stream, message: bytes, body_max: int) -> Tuple[int, bytes]:
         reader, writer = stream
         try:
             writer.write(message)
-            status, text, is_reusable = await read_response(reader)
+            status, text, is_reusable = await read_response(reader, body_max)
         except BaseException:
             writer.transport.abort()
             raise

@@ -9,6 +9,8 @@ from typing import Protocol, Set
 STARTING_MAX, STARTING_FALLBACK_MAX = 512, 50
 # Each long poll over plain HTTP uses a connection, and therefore a file descriptor.
 LONG_POLLS_MAX = 100
+# Reads and watches have their own limits, so that they cannot use up the connections of holds. Further ones take turns.
+READS_MAX, WATCH_POLLS_MAX = 16, 100
 
 
 class Waiter(Protocol):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 import os
 import ssl
 from typing import Mapping, Sequence
 
 from ._cluster import Cluster
-from ._state_machine import FAILED, LOST, REFUSED, StateMachine
+from ._state_machine import FAILED, LEVEL_TOO_LOW, LOST, NEWER_FIELDS, REFUSED, StateMachine
 from .errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
 
 LOSS_MESSAGES = {
@@ -21,6 +22,8 @@ LOSS_MESSAGES = {
 }
 # The maximum number of holders listed in a message.
 OWNERS_MAX = 3
+UPGRADE_HINT = "upgrade the nodes and run `leasehold cluster raise-level`"
+REENTRANT_HINT = "to nest the same lock in the same mode, pass reentrant=True to both calls"
 
 
 def describe_failure(machine: StateMachine, cluster: Cluster, node_offset: int) -> str:
@@ -44,7 +47,7 @@ def describe_error(error: Exception) -> str:
 
 def format_owners(lock: Mapping[str, object]) -> str:
     """Formats the owners of the holders in a response. Returns an empty string if there are none."""
-    owners = [str(holder.get("owner")) for holder in _json_objects(lock.get("holders"))]
+    owners = [str(holder.get("owner")) for holder in json_objects(lock.get("holders"))]
     return ", ".join(owners[:OWNERS_MAX]) + (" and others" if len(owners) > OWNERS_MAX else "")
 
 
@@ -62,7 +65,7 @@ def hold_error(machine: StateMachine, state: str, locks: Sequence[str], cluster:
     if state == FAILED and reason == "unreachable":
         return Unavailable(f"cannot acquire {names}: no node is available ({failure or 'request timed out'})")
     if state == FAILED:
-        return Refused(f"{names}: {machine.response.get('message') or reason} ({reason})", reason)
+        return _rejection(names, str(machine.response.get("message") or reason), reason)
     if state == REFUSED:
         return NotAcquired(_describe_denial(machine, names), reason, machine.response)
     if machine.tokens:
@@ -74,15 +77,30 @@ def lock_lost(locks: Sequence[str], reason: str, cause: str = "", note: "str | N
     return LockLost(f"lost {', '.join(locks)}: {cause or LOSS_MESSAGES[reason]}" + (f' ("{note}")' if note else ""), reason, note)
 
 
+def _rejection(names: str, message: str, reason: str) -> Refused:
+    for field, option in NEWER_FIELDS.items():
+        if message.startswith(f"{field}: not a known field"):
+            message, reason = f"the node does not support {option}", LEVEL_TOO_LOW
+    if reason == LEVEL_TOO_LOW:
+        message = f"{message.partition(': run ')[0]}: {UPGRADE_HINT}"
+    return Refused(f"{names}: {message} ({reason})", reason)
+
+
 def _describe_denial(machine: StateMachine, names: str) -> str:
     response = machine.response
     if machine.reason == "deadlock":
-        return f"waiting for {names} would deadlock: {', '.join(map(_describe_cycle_step, _json_objects(response.get('cycle'))))}"
+        cycle = json_objects(response.get("cycle"))
+        hint = f" ({REENTRANT_HINT})" if len(cycle) == 1 else ""
+        return f"waiting for {names} would deadlock: {', '.join(map(_describe_cycle_step, cycle))}{hint}"
     if machine.reason == "timeout":
         ahead = response.get("ahead")
         return f"timed out waiting for {names}" + (f"; {ahead} ahead in the queue" if ahead else "")
     name = response.get("name") or names
     owners = format_owners(response)
+    reserved = response.get("min_hold_left_ms")
+    if isinstance(reserved, (int, float)) and reserved > 0:
+        held = f"held by {owners}, and " if owners else ""
+        return f"{name} is {held}reserved for another {math.ceil(reserved / 1000)} s (minimum hold)"
     if owners:
         return f"{name} is held by {owners}"
     delay = response.get("delay_left_ms")
@@ -97,5 +115,5 @@ def _describe_cycle_step(step: Mapping[str, object]) -> str:
     return f"{step.get('owner')}{' in ' + actor if actor else ''} waits for {step.get('waits_for')}"
 
 
-def _json_objects(value: object) -> Sequence[Mapping[str, object]]:
+def json_objects(value: object) -> Sequence[Mapping[str, object]]:
     return [item for item in value if isinstance(item, dict)] if isinstance(value, list) else []

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 from contextlib import suppress
 from typing import Optional, Sequence
@@ -30,18 +29,17 @@ def claim_notice(cluster: Cluster) -> bool:
 
 
 async def describe_holders(cluster: Cluster, namespace: object, names: Sequence[str]) -> Optional[str]:
-    """Describes the holders of the first of these locks that is held. Returns None if none is held or the lookup fails."""
+    """Describes the first of these locks that is held or reserved. Returns None if there is none, or the lookup fails."""
 
     async def find_holders() -> Optional[str]:
-        endpoint = cluster.current_endpoint()
-        if endpoint is None:
-            return None
+        endpoint = (await cluster.read_endpoints(cluster.first))[0]
         for name in names:
-            body = json.dumps({"namespace": namespace or "", "name": name}).encode()
-            _, lock = await endpoint.pool.post("/v1/lock", body, is_long_poll=False)
+            _, lock = await endpoint.read("/v1/lock", {"namespace": namespace or "", "name": name})
             owners = format_owners(lock) if isinstance(lock, dict) else ""
             if owners:
                 return f"held by {owners}" if len(names) == 1 else f"{name} is held by {owners}"
+            if isinstance(lock, dict) and lock.get("reservations"):
+                return f"{name} is reserved until the minimum hold of its previous holder has passed"
         return None
 
     with suppress(Exception):  # Node failures are handled by the hold's own requests.

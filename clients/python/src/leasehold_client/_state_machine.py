@@ -33,6 +33,9 @@ RANK_CONNECTION_ERROR, RANK_TIMEOUT, RANK_BAD_RESPONSE = range(3)
 
 UNEXPECTED_RESPONSE = "unexpected response: is this a Leasehold node?"
 UNKNOWN_CALL = "unknown call: this is an older node, or not a Leasehold node"
+LEVEL_TOO_LOW = "LEVEL_TOO_LOW"
+# The request fields that older clusters do not support, and the options that set them.
+NEWER_FIELDS = {"min_hold_ms": "min_hold", "value": "value"}
 
 
 @dataclass(eq=False)
@@ -64,6 +67,8 @@ class StateMachine:
         self.response: Mapping[str, object] = {}
         """The most recent response that describes the hold's queue position or why it ended."""
         self.tokens: Tuple[str, ...] = ()
+        self.grants: object = None
+        """The `locks` field of the response that granted the hold."""
         self.local_deadline = -math.inf
         self.failure: Tuple[int, str] = (0, "")
         """The node and message of the highest-ranked failure since the last successful response."""
@@ -160,6 +165,10 @@ class StateMachine:
         if self.state == HELD:
             self._end(LOST, "expired", now)
 
+    def lose(self, response: Mapping[str, object], now: float) -> None:
+        """Ends a hold that the cluster has already removed."""
+        self._end(LOST, str(response.get("reason", "unknown")), now, response, release=False)
+
     def fail_to_start(self, message: str, now: float) -> None:
         """Ends a hold that could not send its first request in time."""
         self.failure = (0, message)
@@ -179,6 +188,8 @@ class StateMachine:
         response: Mapping[str, object] = body if isinstance(body, dict) else {}
         reason = response.get("reason")
         is_final = status in FINAL_STATUSES and isinstance(reason, str)
+        if reason == LEVEL_TOO_LOW and not NEWER_FIELDS.keys().isdisjoint(self._fields):
+            is_final = True
         if status == 200:
             problem = self._apply_response(request, response, now)
         elif is_final and request is self.current and self.state != HELD:
@@ -245,7 +256,7 @@ class StateMachine:
                 self.response = response
             self._record_success(request)
         elif state == "lost":
-            self._end(LOST, str(response.get("reason", "unknown")), now, response, release=False)
+            self.lose(response, now)
         elif state == "refused" and self.state == WAITING:
             self._end(REFUSED, str(response.get("reason", "held")), now, response, release=self._attempt_count > 1)
         else:
@@ -263,6 +274,11 @@ class StateMachine:
             # Different tokens mean a new grant, so the original one was lost.
             self._end(LOST, "unknown", now)
             return ""
+        if self.state == WAITING:
+            if "min_hold_ms" in self._fields and not response.get("min_hold_ms"):
+                self._end(FAILED, LEVEL_TOO_LOW, now, {"message": "the node ignored min_hold"})
+                return ""
+            self.grants = response["locks"]
         self.state, self.tokens = HELD, tokens
         self.local_deadline = max(self.local_deadline, local_deadline)
         self._record_success(request)

@@ -6,16 +6,19 @@ import functools
 import inspect
 import threading
 from types import TracebackType
-from typing import Any, Callable, Optional, Type, TypeVar, cast
+from typing import Any, Callable, List, Optional, Type, TypeVar, cast
 
 from ._actor import RELEASE_WAIT_S, Actor, current_actor
-from ._arguments import Named
+from ._arguments import Name, Named
 from ._async import AsyncLock
 from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
+from ._info import Holder, LockEvent, LockInfo
 from ._latch import Latch
 from ._notices import log
+from ._reader import Reader
 from ._state_machine import LOST
+from ._watch import Watch
 from .errors import LeaseholdError, LockLost
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -32,18 +35,47 @@ class Locks(BaseLocks):
         metadata: str = "",
         lock_delay: float = 0.0,
         at_least: float = 0.0,
+        min_hold: float = 0.0,
+        value: str = "",
+        reentrant: bool = False,
     ) -> "Lock":
         """Describes a lock, or several to acquire atomically. Use it in `with`, as a decorator, or via `acquire` and `release`.
 
         `timeout` is the longest wait in seconds: None waits indefinitely, 0 is a try-lock. `ttl` overrides the lease TTL. `metadata` is
         shown to other clients. After a loss, the lock cannot be acquired for `lock_delay` seconds. A release waits until the lock has been
-        held for `at_least` seconds, so that a short cron job does not run again on a host whose clock is behind.
+        held for `at_least` seconds. With `min_hold`, the release returns immediately, and the cluster keeps the lock unavailable until that
+        long after the grant, even after a crash. `value` is published to `leader` and `get`. A `reentrant` lock can be nested in another
+        one of the same client, name and mode, in the same thread or task; the options of the outermost one apply.
         """
-        return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least)
+        return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant)
+
+    def get(self, name: Name) -> LockInfo:
+        """Reads the state of a lock without acquiring it."""
+        return Reader(self, name).get().wait()
+
+    def list(self, prefix: str = "") -> List[LockInfo]:
+        """Reads the locks that are in use and whose names start with `prefix`, sorted by name."""
+        return Reader(self, prefix, is_prefix=True).list().wait()
+
+    def leader(self, name: Name) -> Optional[Holder]:
+        """Returns the exclusive holder of a lock, or None."""
+        return self.get(name).leader
+
+    def watch(self, name: Name) -> Watch[LockEvent]:
+        """Yields every event of a lock after this call, once and in order."""
+        return Watch(Reader(self, name).watch())
+
+    def watch_prefix(self, prefix: str) -> Watch[LockEvent]:
+        """Like `watch`, for all locks whose names start with `prefix`."""
+        return Watch(Reader(self, prefix, is_prefix=True).watch())
+
+    def watch_leader(self, name: Name) -> Watch[Optional[Holder]]:
+        """Yields the current leader or None, and then each change. A leader that is replaced immediately may be skipped."""
+        return Watch(Reader(self, name).watch_leader())
 
     def close(self) -> None:
-        """Waits up to 3 s for pending background releases. Held locks and the connections, which clients share, are not affected."""
-        self._flush_releases().wait(RELEASE_S_MAX)
+        """Waits up to 3 s for pending background releases and reports. Held locks, watches and connections are not affected."""
+        self._flush().wait(RELEASE_S_MAX)
 
 
 class Loss(threading.Event):
@@ -88,7 +120,7 @@ class Lock(BaseLock):
     def release(self) -> None:
         """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
         hold = self._hold
-        if hold is None or hold.is_background_release or hold.is_inherited:
+        if hold is None or hold.is_background_release or hold.is_inherited or self._leave_nested():
             return
         is_delayed = self._at_least_remaining(hold) > 0
         try:
@@ -139,6 +171,8 @@ class Lock(BaseLock):
         return cast(Function, locked)
 
     def _acquire(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
+        if self._is_reentrant and self._reenter(is_with_block=actor is not None):
+            return None
         hold = self._new_hold(actor)
         try:
             self._attach(hold, is_with_block=actor is not None)

@@ -1,0 +1,110 @@
+"""Reads and watches, shared by the blocking and asyncio APIs."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import Awaitable, Callable, List, Optional, Tuple, TypeVar
+
+from ._arguments import Name, normalize_name
+from ._client import BaseLocks
+from ._info import Holder, Json, LockEvent, LockInfo, parse_event, parse_lock
+from ._job import Job
+from ._notices import claim_notice, log
+from ._read_request import EventsGone, ReadRequest
+from ._watch import Feed, Publish
+from .errors import Unavailable
+
+T = TypeVar("T")
+
+PAGE_SIZE = 1_000
+# Short enough that a watch soon leaves a hung node.
+WATCH_POLL_MS = 3_000
+QUEUE_EVENTS = ("queued", "wait_ended")
+
+
+class Reader:
+    """Reads the lock with a name, or the locks with a prefix. The private methods run on the engine thread."""
+
+    def __init__(self, client: BaseLocks, name: Name, *, is_prefix: bool = False) -> None:
+        self._engine, self._cluster, fields = client.cluster()
+        name = normalize_name(name)
+        self._subject = f'the locks with prefix "{name}"' if is_prefix else name
+        self._selector = {"namespace": fields.get("namespace", "default"), "prefix" if is_prefix else "name": name}
+
+    def get(self) -> Job[LockInfo]:
+        return Job(self._engine, self._get)
+
+    def list(self) -> Job[List[LockInfo]]:
+        return Job(self._engine, self._list)
+
+    def watch(self) -> Feed[LockEvent]:
+        return Feed(self._engine, self._watch)
+
+    def watch_leader(self) -> Feed[Optional[Holder]]:
+        return Feed(self._engine, self._watch_leader)
+
+    async def _get(self) -> LockInfo:
+        return await self._send("read", "/v1/lock", {}, parse_lock)
+
+    async def _list(self) -> List[LockInfo]:
+        locks: List[LockInfo] = []
+        fields: Json = {"page_size": PAGE_SIZE}
+        while True:
+            page, token = await self._send("list", "/v1/locks", fields, _parse_page)
+            locks += page
+            if not token:
+                return locks
+            fields = {**fields, "page_token": token}
+
+    async def _watch(self, publish: Publish[LockEvent]) -> None:
+        events, revision = await self._poll(None)
+        while True:
+            await publish(events)
+            events, revision = await self._retry_outages(partial(self._poll_or_restart, revision))
+
+    async def _watch_leader(self, publish: Publish[Optional[Holder]]) -> None:
+        """Reads the lock after each change. Reads are linearizable, so an earlier leader never follows a later one."""
+        lock = await self._get()
+        leader, revision = lock.leader, str(lock.revision)
+        await publish([leader])
+        while True:
+            events, revision = await self._retry_outages(partial(self._poll_or_restart, revision))
+            if any(event.type not in QUEUE_EVENTS for event in events):
+                previous, leader = leader, (await self._retry_outages(self._get)).leader
+                if _identity(leader) != _identity(previous):
+                    await publish([leader])
+
+    async def _poll(self, after: Optional[str]) -> Tuple[List[LockEvent], str]:
+        return await self._send("watch", "/v1/watch", {"after": after, "wait_ms": WATCH_POLL_MS} if after else {}, _parse_events)
+
+    async def _poll_or_restart(self, after: str) -> Tuple[List[LockEvent], str]:
+        with suppress(EventsGone):
+            return await self._poll(after)
+        # The watch restarts before it reports the gap, so that no change is missed after the read that the gap prompts.
+        _, revision = await self._poll(None)
+        return [LockEvent("gap", revision)], revision
+
+    async def _retry_outages(self, operation: Callable[[], Awaitable[T]]) -> T:
+        while True:
+            try:
+                return await operation()
+            except Unavailable as error:
+                if claim_notice(self._cluster):
+                    self._engine.callbacks.submit(partial(log.warning, "%s; retrying", str(error)))
+
+    async def _send(self, verb: str, path: str, fields: Json, parse: Callable[[Json], T]) -> T:
+        return await ReadRequest(self._cluster, f"{verb} {self._subject}", path, {**self._selector, **fields}, parse).send()
+
+
+def _identity(leader: Optional[Holder]) -> Optional[Tuple[int, str]]:
+    return (leader.token, leader.value) if leader else None
+
+
+def _parse_page(response: Json) -> Tuple[List[LockInfo], Optional[str]]:
+    return list(map(parse_lock, response["locks"])), response.get("next_page_token")
+
+
+def _parse_events(response: Json) -> Tuple[List[LockEvent], str]:
+    """Skips session events, which have no lock name."""
+    return [parse_event(event) for event in response["events"] if event.get("name")], str(response["revision"])

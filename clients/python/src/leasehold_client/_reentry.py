@@ -1,0 +1,52 @@
+"""Counts the acquires of a reentrant lock. The cluster sees only the first acquire and the last release."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import FrozenSet, Hashable, List
+
+from ._hold import Hold
+from ._state_machine import HELD
+
+
+class Reentry:
+    """The unreleased acquires that share one hold. Only the thread or task that acquired it may enter; any thread may leave."""
+
+    def __init__(self, hold: Hold, keys: FrozenSet[Hashable], handle: object) -> None:
+        """`keys` has one element for each lock. `handle` identifies the lock object, so that it can only undo its own acquires."""
+        self.hold, self._keys = hold, keys
+        self._handles: List[object] = [handle]
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the acquire is in progress, or has succeeded and is not yet released. A lost lock stays active until then."""
+        hold = self.hold
+        return bool(self._handles) and hold.is_in_use and not hold.is_inherited and (hold.was_granted or not hold.settled.is_set)
+
+    def covers(self, keys: FrozenSet[Hashable]) -> bool:
+        return keys <= self._keys and self.hold.settled.is_set and self.hold.was_granted
+
+    def enter(self, handle: object) -> bool:
+        """Counts an acquire. Returns False if another thread has just made the last release. Raises LockLost after a loss."""
+        if self.hold.state() != HELD and self._handles:
+            raise self.hold.error()
+        self._handles.append(handle)
+        if len(self._handles) > 1:
+            return True
+        # The releasing thread may have seen the new handle, and left the release to this one.
+        self._handles.clear()
+        self.hold.release()
+        return False
+
+    def leave(self, handle: object) -> bool:
+        """Undoes one acquire of `handle`, if it has any. Returns whether the hold must be released."""
+        with suppress(ValueError):
+            self._handles.remove(handle)
+        return not self._handles
+
+    def is_shared(self, handle: object) -> bool:
+        """Returns whether the hold would stay in use after `leave(handle)`."""
+        return self._handles not in ([], [handle])
+
+    def has_entered(self, handle: object) -> bool:
+        return handle in self._handles

@@ -1,0 +1,159 @@
+"""The fake's lock table. It follows crates/state-machine/RULES.md, except that only clients end their leases. Times are in milliseconds."""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from dataclasses import dataclass, field
+from typing import Callable, Deque, Dict, List, Optional, Sequence
+
+from .._engine import Engine
+from .._info import Json
+
+QUEUED, GRANTED, RESERVED, DELAYED = "queued", "granted", "reserved", "delayed"
+EVENTS_MAX = 100_000
+
+
+@dataclass(eq=False)
+class Claim:
+    """One lock of a request. It stays in the table after the grant has ended, for a reservation or a lock delay."""
+
+    name: str
+    mode: str
+    permits: Optional[int]
+    limit: Optional[int]
+    body: Json
+    group: List[Claim] = field(repr=False)
+    """All claims of the request, which are granted together."""
+    state: str = QUEUED
+    token: int = 0
+    slot: Optional[int] = None
+    granted_at: float = 0.0
+    ends_at: float = 0.0
+
+    @property
+    def actor(self) -> object:
+        return self.body.get("actor")
+
+    def to_json(self) -> Json:
+        mode = {"mode": self.mode, "permits": self.permits, "limit": self.limit, "slot": self.slot}
+        return {"name": self.name, "owner": self.body["owner"], "token": str(self.token) if self.token else None, **mode}
+
+
+class LockTable:
+    def __init__(self, engine: Engine, on_change: Callable[[], None]) -> None:
+        self.locks: Dict[str, List[Claim]] = {}
+        """The claims on each lock, in arrival order."""
+        self.events: Deque[Json] = deque(maxlen=EVENTS_MAX)
+        self.revision = 0
+        """The number of events so far."""
+        self._engine, self._on_change = engine, on_change
+        self._tokens = itertools.count(1)
+
+    def claims(self, name: str, *states: str) -> List[Claim]:
+        return [claim for claim in self.locks.get(name, ()) if claim.state in states]
+
+    def find_blocked(self, group: Sequence[Claim]) -> Optional[Claim]:
+        return next((claim for claim in group if _is_blocked(claim, self.locks.get(claim.name, ()))), None)
+
+    def find_deadlock(self, group: Sequence[Claim]) -> List[Claim]:
+        """Returns the waits that could never end if `group` were queued, assuming that every actor that is not waiting releases."""
+        stuck = [claim for name in self.locks for claim in self.claims(name, QUEUED, GRANTED)] + list(group)
+        while group[0] in stuck:
+            holding = {claim.actor for claim in stuck if claim.state == GRANTED and claim.actor}
+            if group[0].actor not in holding:
+                break
+            blocked = [claim for claim in stuck if claim.state == QUEUED and _is_blocked(claim, stuck)]
+            waiting = {claim.actor for claim in blocked if claim.actor}
+            remaining = [claim for claim in stuck if claim.actor in waiting or any(other in blocked for other in claim.group)]
+            if remaining == stuck:
+                return list({claim.actor: claim for claim in reversed(blocked) if claim.actor in holding}.values())
+            stuck = remaining
+        return []
+
+    def add(self, group: Sequence[Claim]) -> None:
+        is_blocked = self.find_blocked(group)
+        for claim in group:
+            self.locks.setdefault(claim.name, []).append(claim)
+            if is_blocked:
+                self._record("queued", claim)
+            else:
+                self._grant(claim)
+
+    def release(self, claim: Claim) -> None:
+        if claim in self.claims(claim.name, QUEUED):
+            self._record("wait_ended", claim, reason="cancelled")
+            self.remove(claim)
+        elif claim in self.claims(claim.name, GRANTED):
+            self._record("released", claim, reason="released")
+            self._remove_at(claim, claim.granted_at + claim.body.get("min_hold_ms", 0), RESERVED)
+
+    def force_release(self, claim: Claim, note: str) -> None:
+        self._record("force_released", claim, reason="forced", note=note)
+        self._remove_at(claim, self._engine.now() + claim.body.get("lock_delay_ms", 0), DELAYED)
+
+    def remove(self, claim: Claim) -> None:
+        """Removes the claim if it is still in the table, and grants the requests that it blocked."""
+        claims = self.locks.get(claim.name, [])
+        if claim not in claims:
+            return
+        claims.remove(claim)
+        if not claims:
+            del self.locks[claim.name]
+        for waiter in self.claims(claim.name, QUEUED):
+            if _is_blocked(waiter, claims):
+                break
+            if not self.find_blocked(waiter.group):
+                for member in waiter.group:
+                    self._grant(member)
+
+    def describe(self, name: str) -> Json:
+        """Returns the response of /v1/lock, with the additional field of a denied try-lock."""
+        now = self._engine.now()
+        holders = [
+            {"metadata": "", **claim.body, **claim.to_json(), "held_ms": now - claim.granted_at, "left_ms": claim.body["ttl_ms"]}
+            for claim in self.claims(name, GRANTED)
+        ]
+        reservations = [{**claim.to_json(), "left_ms": max(claim.ends_at - now, 1)} for claim in self.claims(name, RESERVED)]
+        return {
+            "name": name,
+            "holders": holders,
+            "holder_count": len(holders),
+            "waiter_count": len(self.claims(name, QUEUED)),
+            "reservations": reservations,
+            "min_hold_left_ms": min((reservation["left_ms"] for reservation in reservations), default=0),
+            "delay_left_ms": max((max(claim.ends_at - now, 1) for claim in self.claims(name, DELAYED)), default=0),
+            "revision": self.revision,
+        }
+
+    def _grant(self, claim: Claim) -> None:
+        if claim.permits == 1:
+            used = {other.slot for other in self.locks[claim.name]}
+            claim.slot = next(slot for slot in itertools.count() if slot not in used)
+        claim.state, claim.token, claim.granted_at = GRANTED, next(self._tokens), self._engine.now()
+        self._record("granted", claim)
+
+    def _remove_at(self, claim: Claim, at: float, state_until_then: str) -> None:
+        if at <= self._engine.now():
+            self.remove(claim)
+        else:
+            claim.state, claim.ends_at = state_until_then, at
+            self._engine.loop.call_at(at / 1000, self.remove, claim)
+
+    def _record(self, event_type: str, claim: Claim, **fields: str) -> None:
+        self.revision += 1
+        self.events.append({"type": event_type, "revision": str(self.revision), **claim.to_json(), **fields})
+        self._on_change()
+
+
+def _is_blocked(claim: Claim, claims: Sequence[Claim]) -> bool:
+    """Returns whether `claim` conflicts with the grants among `claims`, or with the requests ahead of it (M8)."""
+    is_ahead, permits = True, claim.permits or 0
+    for other in claims:
+        if other is claim:
+            is_ahead = False
+        elif other.name == claim.name and (is_ahead or other.state != QUEUED):
+            permits += other.permits or 0
+            if other.state == DELAYED or claim.mode == "exclusive" or other.mode != claim.mode or permits > (claim.limit or 0):
+                return True
+    return False
