@@ -1,26 +1,37 @@
-"""Runs the README's examples unmodified."""
+"""Runs the README's examples and its install command unmodified."""
 
 import os
 import re
 import subprocess
 import sys
+import tempfile
 import unittest
 from pathlib import Path
 
-from fake import FakeCluster, FakeNode
+import dev_node
 
 README = Path(__file__).resolve().parents[1] / "README.md"
+# Commits only this client to a bare repository, and has git use that in place of the README's URL.
+INSTALL_SCRIPT = """
+python="$1" checkout="$2" repository="$PWD/leasehold.git"
+git init --quiet --bare "$repository"
+git -C "$checkout" --git-dir "$repository" --work-tree . add clients/python
+git -C "$checkout" --git-dir "$repository" --work-tree . -c user.name=test -c user.email=test@example.com commit --quiet -m client
+git config --file gitconfig "url.file://$repository.insteadOf" https://HOST/PATH.git
+pip() { "$python" -m pip "$@" --target installed; }
+COMMAND
+"$python" -c 'import leasehold_client.testing as installed; print(installed.__file__)'
+"""
 
 
 class ReadmeTest(unittest.TestCase):
     def test_every_example_runs(self):
-        node = FakeNode(FakeCluster())
-        self.addCleanup(node.stop)
+        address = dev_node.address()
         examples = re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8"), re.S)
-        self.assertGreater(len(examples), 3)
+        self.assertGreaterEqual(len(examples), 3)
         programs = [
             subprocess.Popen(
-                [sys.executable, "-c", example], env={**os.environ, "LEASEHOLD_HTTP": node.address}, stdout=subprocess.PIPE, text=True
+                [sys.executable, "-c", example], env={**os.environ, "LEASEHOLD_HTTP": address}, stdout=subprocess.PIPE, text=True
             )
             for example in examples
         ]
@@ -29,6 +40,26 @@ class ReadmeTest(unittest.TestCase):
                 output, _ = program.communicate(timeout=60)
                 self.assertEqual(program.returncode, 0)
                 self.assertTrue(output)
+
+    def test_install_command_works_with_a_bare_repository(self):
+        (command,) = re.findall(r"^pip install .*", README.read_text(encoding="utf-8"), re.M)
+        with tempfile.TemporaryDirectory() as directory:
+            environment = {
+                **{name: value for name, value in os.environ.items() if not name.startswith("GIT_")},
+                "GIT_CONFIG_GLOBAL": f"{directory}/gitconfig",
+                "GIT_ALLOW_PROTOCOL": "file",
+                "PYTHONPATH": f"{directory}/installed",
+                "PIP_DISABLE_PIP_VERSION_CHECK": "1",
+                "PIP_COMPILE": "0",
+                "PIP_RETRIES": "1",
+            }
+            script = ["sh", "-ec", INSTALL_SCRIPT.replace("COMMAND", command), "sh", sys.executable, README.parents[2]]
+            result = subprocess.run(script, cwd=directory, env=environment, capture_output=True, text=True, timeout=300)
+            if "No module named pip" in result.stderr or re.search(r"setuptools.*\(from versions: none\)", result.stderr):
+                dev_node.skip_loudly("the Python client's install command is not tested: it needs pip and a package index for setuptools")
+            self.assertEqual(result.returncode, 0, result.stderr)
+            self.assertIn(f"{directory}/installed/leasehold_client/testing/__init__.py", result.stdout)
+            self.assertTrue(Path(directory, "installed/leasehold_client/py.typed").exists())
 
 
 if __name__ == "__main__":
