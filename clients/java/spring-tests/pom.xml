@@ -54,6 +54,13 @@
       <scope>test</scope>
     </dependency>
     <dependency>
+      <!-- ShedLock's tests for lock providers. They run against shedlock-core at shedlock.version. -->
+      <groupId>net.javacrumbs.shedlock</groupId>
+      <artifactId>shedlock-test-support</artifactId>
+      <version>6.6.1</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter</artifactId>
       <scope>test</scope>

@@ -3,6 +3,7 @@ package leasehold.client;
 import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.WeakHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
@@ -10,15 +11,30 @@ import java.util.concurrent.locks.Lock;
 /**
  * A distributed lock that implements {@link Lock}.
  *
- * <p>The lock is not reentrant and is not bound to a thread: any thread may unlock it. {@link #unlock} throws a
- * {@link LockLostException} if the lock was lost while it was held.
+ * <p>The lock is not reentrant (see {@link ReentrantClusterLock}) and is not bound to a thread. Any thread may unlock
+ * it, except one whose own attempt to lock it failed during that hold or in the second before it. {@link #unlock}
+ * throws a {@link LockLostException} if the lock was lost while it was held.
  */
 public final class ClusterLock implements Lock {
+    private interface Acquirer<E extends Exception> {
+        Attempt get() throws E;
+    }
+
+    private record Owner(Thread thread, long acquiredAt) {}
+
+    /**
+     * The lock can change hands between a failed attempt and its {@code finally} block, so a failure also bars the
+     * thread from holds that begin this much later. It must not bar a pooled thread forever.
+     */
+    private static final long FAILURE_MARGIN = TimeUnit.SECONDS.toNanos(1);
+
     private final LockRequest request;
     /**
      * Each hold and the thread that acquired it, oldest first. There are several entries only after a lock was lost.
      */
-    private final Map<HeldLock, Thread> holds = new LinkedHashMap<>();
+    private final Map<HeldLock, Owner> holds = new LinkedHashMap<>();
+    /** When the last attempt of each thread ended, if it failed. Guarded by {@link #holds}. */
+    private final Map<Thread, Long> failures = new WeakHashMap<>();
 
     ClusterLock(LockRequest request) {
         this.request = request;
@@ -26,22 +42,22 @@ public final class ClusterLock implements Lock {
 
     @Override
     public void lock() {
-        add(request.acquireUninterruptibly());
+        acquire(() -> new Attempt(request.acquireUninterruptibly(), null));
     }
 
     @Override
     public void lockInterruptibly() throws InterruptedException {
-        add(request.acquire());
+        acquire(() -> new Attempt(request.acquire(), null));
     }
 
     @Override
     public boolean tryLock() {
-        return add(request.tryAcquire());
+        return acquire(request::tryAcquire);
     }
 
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-        return add(request.tryAcquire(Duration.ofNanos(unit.toNanos(time))));
+        return acquire(() -> request.tryAcquire(Duration.ofNanos(unit.toNanos(time))));
     }
 
     @Override
@@ -49,6 +65,14 @@ public final class ClusterLock implements Lock {
         HeldLock hold;
         synchronized (holds) {
             hold = held();
+            var owner = holds.get(hold);
+            var failedAt = failures.get(Thread.currentThread());
+            if (owner.thread() != Thread.currentThread()
+                    && failedAt != null
+                    && owner.acquiredAt() - failedAt < FAILURE_MARGIN) {
+                throw new IllegalMonitorStateException("cannot unlock " + request
+                        + ": this thread failed to lock it; call unlock only if tryLock returned true");
+            }
             holds.remove(hold);
         }
         hold.close();
@@ -65,7 +89,7 @@ public final class ClusterLock implements Lock {
             // Prefer the current thread's hold: an unlock after a loss must not release the next holder's lock.
             HeldLock first = null;
             for (var hold : holds.entrySet()) {
-                if (hold.getValue() == Thread.currentThread()) {
+                if (hold.getValue().thread() == Thread.currentThread()) {
                     return hold.getKey();
                 }
                 first = first == null ? hold.getKey() : first;
@@ -83,16 +107,21 @@ public final class ClusterLock implements Lock {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
     }
 
-    private void add(HeldLock hold) {
-        synchronized (holds) {
-            holds.put(hold, Thread.currentThread());
+    private <E extends Exception> boolean acquire(Acquirer<E> acquirer) throws E {
+        Attempt attempt = null;
+        try {
+            attempt = acquirer.get();
+            return attempt.isAcquired();
+        } finally {
+            var thread = Thread.currentThread();
+            synchronized (holds) {
+                if (attempt != null && attempt.isAcquired()) {
+                    holds.put(attempt.lock(), new Owner(thread, System.nanoTime()));
+                    failures.remove(thread);
+                } else {
+                    failures.put(thread, System.nanoTime());
+                }
+            }
         }
-    }
-
-    private boolean add(Attempt attempt) {
-        if (attempt.isAcquired()) {
-            add(attempt.lock());
-        }
-        return attempt.isAcquired();
     }
 }

@@ -2,9 +2,12 @@ package leasehold.client;
 
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
+import java.util.function.Consumer;
+import java.util.function.Predicate;
 
 /**
  * The state shared by all holds of a client: the event loop, the cluster and the concurrency limits.
@@ -31,9 +34,17 @@ final class Engine {
     final Executor callbacks;
     final Actors actors = new Actors();
     final Permits startPermits;
-    final Permits longPollPermits = new Permits(() -> LONG_POLLS_MAX);
+    final Permits longPollPermits;
     final PendingReleases pendingReleases = new PendingReleases();
+    final Map<ReentrantClusterLock.Key, ReentrantClusterLock.Entry> reentrantHolds = new ConcurrentHashMap<>();
+    final GracefulShutdown shutdown;
+    /** Null if the client has no hook. */
+    final Reporter reporter;
 
+    /** Replaces the network, or null. */
+    private final MemoryTransport memory;
+
+    private final Set<Query> queries = ConcurrentHashMap.newKeySet();
     private final Set<HoldDriver> holds = ConcurrentHashMap.newKeySet();
     private final EventLoop.Timer ticker;
     private final ShutdownHook releaseOnExit;
@@ -43,20 +54,55 @@ final class Engine {
     private volatile boolean isClosed;
     private volatile boolean isShuttingDown;
 
-    Engine(Settings settings, EventLoop loop) {
+    Engine(Settings settings, EventLoop loop, Consumer<LockReport> hook, MemoryTransport memory) {
+        this.memory = memory;
         this.loop = loop;
         clock = loop.clock;
+        longPollPermits = new Permits(() -> memory == null ? LONG_POLLS_MAX : Integer.MAX_VALUE);
         cluster = new Cluster(settings, loop, longPollPermits::wakeAll);
         callbacks = new CallbackExecutor(loop);
+        reporter = hook == null ? null : new Reporter(hook, callbacks);
+        shutdown = new GracefulShutdown(this, settings.shutdownGrace());
         startPermits = new Permits(
                 () -> cluster.preferred().isMultiplexed() ? STARTING_HOLDS_MAX : Endpoint.SHORT_REQUESTS_MAX);
         ticker = loop.newTimer(this::tick);
-        releaseOnExit = new ShutdownHook("leasehold-shutdown", new GracefulShutdown(this, settings.shutdownGrace()));
+        releaseOnExit = new ShutdownHook("leasehold-shutdown", shutdown);
         disconnectOnExit = new ShutdownHook("leasehold-disconnect", () -> loop.run(this::disconnectIfIdle));
     }
 
     Set<HoldDriver> holds() {
         return Set.copyOf(holds);
+    }
+
+    boolean anyHold(Predicate<HoldDriver> predicate) {
+        return holds.stream().anyMatch(predicate);
+    }
+
+    boolean isClosed() {
+        return isClosed;
+    }
+
+    /** Must be called on the event loop. */
+    void send(Call call) {
+        if (memory == null) {
+            call.node.send(call);
+        } else {
+            memory.send(this, call);
+        }
+    }
+
+    /** Registers a query and schedules its first request, or cancels it if this client is closed. */
+    void add(Query query, Runnable start) {
+        loop.startTimerThread();
+        queries.add(query);
+        query.result.whenComplete((response, error) -> queries.remove(query));
+        if (isClosed) {
+            query.cancel();
+        }
+        loop.run(() -> {
+            start.run();
+            startTicker();
+        });
     }
 
     /**
@@ -81,10 +127,7 @@ final class Engine {
             if (!holds.isEmpty()) {
                 releaseOnExit.register();
             }
-            if (!ticker.isSet()) {
-                ticker.setAfter(TICK_INTERVAL);
-                disconnectOnExit.register();
-            }
+            startTicker();
         });
         return true;
     }
@@ -109,14 +152,29 @@ final class Engine {
         holds().stream().filter(HoldDriver::isWaiting).forEach(HoldDriver::cancelSilently);
     }
 
-    /** Releases all locks, and waits up to {@link #RELEASE_TIMEOUT} for all releases, including background ones. */
-    void close() {
+    /** Rejects new holds and queries, and cancels the running queries. */
+    void rejectRequests() {
         isClosed = true;
-        var remaining = holds();
+        queries.forEach(Query::cancel);
+    }
+
+    /** Releases locks, and waits up to {@link #RELEASE_TIMEOUT} for all releases, including background ones. */
+    void releaseAllExcept(Predicate<HoldDriver> isKept) {
+        var remaining = holds.stream().filter(isKept.negate()).toList();
         remaining.forEach(HoldDriver::abandon);
         long deadline = System.nanoTime() + RELEASE_TIMEOUT;
         remaining.forEach(hold -> hold.awaitFinished(deadline - System.nanoTime()));
         loop.run(this::disconnectIfIdle);
+        if (reporter != null) {
+            reporter.flush();
+        }
+    }
+
+    private void startTicker() {
+        if (!ticker.isSet()) {
+            ticker.setAfter(TICK_INTERVAL);
+            disconnectOnExit.register();
+        }
     }
 
     private void disconnectIfIdle() {
@@ -135,7 +193,7 @@ final class Engine {
         for (var node : cluster.nodes) {
             hasConnections |= node.closeIdle();
         }
-        if (!holds.isEmpty()) {
+        if (!holds.isEmpty() || !queries.isEmpty()) {
             cluster.nodes.forEach(Node::refreshAddresses);
         } else if (!hasConnections) {
             ticker.cancel();

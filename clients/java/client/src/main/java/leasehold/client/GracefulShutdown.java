@@ -3,9 +3,10 @@ package leasehold.client;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Set;
+import java.util.function.Predicate;
 
 /**
- * Releases the locks when the JVM shuts down.
+ * Releases the locks when the JVM shuts down or the client is closed.
  *
  * <p>Application threads keep running during shutdown. Interruptible tasks are therefore interrupted, and each lock is
  * kept until its holder closes it, the holder's thread ends, or the grace period expires.
@@ -28,15 +29,41 @@ final class GracefulShutdown implements Runnable {
         try {
             awaitSpringHooks();
             engine.shutDown();
-            engine.holds().forEach(HoldDriver::interruptWork);
-            long deadline = System.nanoTime() + Clock.clampedNanos(gracePeriod);
-            while (System.nanoTime() - deadline < 0 && engine.holds().stream().anyMatch(GracefulShutdown::isInUse)) {
-                Thread.sleep(POLL_INTERVAL_MS);
-            }
+            engine.holds().stream().filter(hold -> hold.interrupter().isArmed()).forEach(HoldDriver::stopWork);
+            awaitHolders(GracefulShutdown::isInUse);
         } catch (InterruptedException interrupted) {
             // Treat an interrupt as a request to skip the rest of the grace period.
         }
-        engine.close();
+        engine.rejectRequests();
+        engine.releaseAllExcept(hold -> false);
+    }
+
+    /** Implements {@link Locks#close}. */
+    void closeClient() {
+        engine.rejectRequests();
+        Predicate<HoldDriver> isRunning = hold -> hold.holderThread() != Thread.currentThread() && isInUse(hold);
+        for (var hold : engine.holds()) {
+            if (!isRunning.test(hold)) {
+                hold.abandon();
+            } else if (!hold.outlivesClient()) {
+                hold.stopWork();
+            }
+        }
+        try {
+            awaitHolders(hold -> !hold.outlivesClient() && isRunning.test(hold));
+        } catch (InterruptedException interrupted) {
+            Thread.currentThread().interrupt();
+        }
+        // A plain handle is not tied to a task and may never be closed, so it is kept only for the grace period.
+        engine.releaseAllExcept(
+                hold -> (hold.outlivesClient() || hold.interrupter().isArmed()) && isRunning.test(hold));
+    }
+
+    private void awaitHolders(Predicate<HoldDriver> isRunning) throws InterruptedException {
+        long deadline = System.nanoTime() + Clock.clampedNanos(gracePeriod);
+        while (System.nanoTime() - deadline < 0 && engine.anyHold(isRunning)) {
+            Thread.sleep(POLL_INTERVAL_MS);
+        }
     }
 
     /** Waits for Spring's shutdown hook, which finishes work that may still need locks, and then closes this client. */

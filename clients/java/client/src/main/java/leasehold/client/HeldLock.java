@@ -4,6 +4,7 @@ import java.time.Duration;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
@@ -45,6 +46,23 @@ public final class HeldLock implements AutoCloseable {
     /** Returns the fencing tokens, keyed by lock name. */
     public Map<String, Long> tokens() {
         return Collections.unmodifiableMap(tokens);
+    }
+
+    /**
+     * Returns the number of this semaphore permit, from 0 to the limit minus 1. No other holder has the same slot. It
+     * is empty unless the (first) lock is exactly one permit, and the cluster has format level 5 or higher.
+     */
+    public OptionalInt slot() {
+        return slot(driver.names().get(0));
+    }
+
+    /** Like {@link #slot()}, for one of several locks that were acquired together. */
+    public OptionalInt slot(String name) {
+        int index = driver.names().indexOf(name);
+        if (index < 0) {
+            throw new IllegalArgumentException("\"" + name + "\" is not one of the acquired locks: " + this);
+        }
+        return new Fields(driver.status().grant()).objects("locks").get(index).slot();
     }
 
     /** Returns whether the lock is currently held. This only reads the clock, so it is cheap to call. */
@@ -91,6 +109,24 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
+     * Limits how much longer the lock is held, so that hung work cannot keep it forever. At the limit, this client
+     * releases the lock and reports it as expired, without interrupting any thread. Another call replaces the limit.
+     */
+    public HeldLock expireAfter(Duration limit) {
+        driver.expireAfter(Clock.clampedNanos(limit));
+        return this;
+    }
+
+    /**
+     * Lets the acquiring thread finish its work if another thread calls {@link Locks#close}: no loss is reported, and
+     * the lock is renewed until it is closed or the JVM shuts down.
+     */
+    public HeldLock outliveClient() {
+        driver.outliveClient();
+        return this;
+    }
+
+    /**
      * Releases the lock.
      *
      * <p>Waits up to 3 s for a node to confirm the release, and then keeps retrying in the background.
@@ -121,6 +157,7 @@ public final class HeldLock implements AutoCloseable {
      * process exits.
      *
      * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
+     * @see LockRequest#minHold
      */
     public void closeAfter(Duration delay) {
         close(delay);
@@ -158,7 +195,7 @@ public final class HeldLock implements AutoCloseable {
 
     private LockLostException lossException() {
         isLossReported = true;
-        return new LockLostException(Outcomes.toLoss(driver.names(), driver.status()));
+        return new LockLostException(driver.describeLoss());
     }
 
     /** Returns the comma-separated lock names. */

@@ -52,6 +52,9 @@ final class Hold {
     static final String HOLD_PATH = "/v1/hold";
     static final String RELEASE_PATH = "/v1/release";
 
+    static final String MIN_HOLD = "min_hold_ms";
+    static final String LEVEL_TOO_LOW = "LEVEL_TOO_LOW";
+
     static final String UNEXPECTED_RESPONSE = "unexpected response: is this a Leasehold node?";
     /**
      * The time allowed for the first attempt, even if the wait timeout is shorter. Failing over from one unresponsive
@@ -60,12 +63,12 @@ final class Hold {
     static final long FIRST_ATTEMPT_TIMEOUT = SECONDS.toNanos(3);
 
     /** Error statuses that every node would return, so a retry is pointless. Other errors are specific to one node. */
-    private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
+    static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
 
     private static final long POLL_INTERVAL_MAX = SECONDS.toNanos(10);
-    private static final long RESPONSE_TIMEOUT_MAX = MILLISECONDS.toNanos(2_500);
+    static final long RESPONSE_TIMEOUT_MAX = MILLISECONDS.toNanos(2_500);
     private static final long RENEWAL_DELAY_MAX = SECONDS.toNanos(1);
-    private static final long UNREACHABLE_TIMEOUT = SECONDS.toNanos(10);
+    static final long UNREACHABLE_TIMEOUT = SECONDS.toNanos(10);
     private static final long TTL_MIN = MILLISECONDS.toNanos(100);
     private static final int IN_FLIGHT_MAX = 4;
 
@@ -84,6 +87,7 @@ final class Hold {
     private State state = State.WAITING;
     private String reason = "";
     private Map<?, ?> lastResponse = Map.of();
+    private Map<?, ?> grant = Map.of();
     private List<String> tokens = List.of();
     private long localDeadline = -NEVER;
     private int failedNode;
@@ -146,6 +150,11 @@ final class Hold {
     /** Returns the fencing tokens in request order, or an empty list if the locks have not been granted. */
     List<String> tokens() {
         return tokens;
+    }
+
+    /** Returns the body of the last {@code held} response. */
+    Map<?, ?> grant() {
+        return grant;
     }
 
     long localDeadline() {
@@ -273,6 +282,11 @@ final class Hold {
         }
     }
 
+    /** Applies a {@code lost} response. */
+    void lose(Map<?, ?> response, long now) {
+        end(State.LOST, stringOr(response.get("reason"), "unknown"), response, false, now);
+    }
+
     /** Releases the locks, or cancels the wait for them. */
     void release(long now) {
         checkDeadlines(now);
@@ -299,10 +313,14 @@ final class Hold {
             return true;
         }
         var response = body instanceof Map<?, ?> object ? object : Map.of();
+        // LEVEL_TOO_LOW has a retryable status, but a minimum hold cannot succeed until an operator raises the level.
+        boolean isFinal = status != 200
+                && (FINAL_STATUSES.contains(status)
+                        || spec.fields().containsKey(MIN_HOLD) && LEVEL_TOO_LOW.equals(response.get("reason")));
         String error;
         if (status == 200) {
             error = handleSuccess(request, response, now);
-        } else if (FINAL_STATUSES.contains(status)
+        } else if (isFinal
                 && response.get("reason") instanceof String errorReason
                 && request == current
                 && state != State.HELD) {
@@ -322,7 +340,7 @@ final class Hold {
         if (!error.isEmpty()) {
             onFailure(request, error + " (HTTP " + status + ")", FailureKind.ERROR_RESPONSE, now);
         }
-        return error.isEmpty() || FINAL_STATUSES.contains(status) && response.get("reason") instanceof String;
+        return error.isEmpty() || isFinal && response.get("reason") instanceof String;
     }
 
     /** Handles a request that failed without a response. */
@@ -441,7 +459,7 @@ final class Hold {
                 recordResponse(request);
                 return "";
             case "lost":
-                end(State.LOST, stringOr(response.get("reason"), "unknown"), response, false, now);
+                lose(response, now);
                 return "";
             case "refused":
                 if (state != State.WAITING) {
@@ -459,6 +477,10 @@ final class Hold {
         if (!(response.get("ttl_ms") instanceof Number ttl) || ttl.longValue() <= 0 || granted.isEmpty()) {
             return UNEXPECTED_RESPONSE;
         }
+        if (state == State.WAITING && spec.fields().containsKey(MIN_HOLD) && !response.containsKey(MIN_HOLD)) {
+            end(State.FAILED, LEVEL_TOO_LOW, now);
+            return "";
+        }
         // Cap the lease at the requested TTL, because releaseDeadline relies on that bound.
         long leaseEnd = request.sentAt() + Math.min(MILLISECONDS.toNanos(ttl.longValue()), spec.ttl());
         if (state == State.WAITING && leaseEnd <= now) {
@@ -470,6 +492,7 @@ final class Hold {
         }
         state = State.HELD;
         tokens = granted;
+        grant = response;
         localDeadline = Math.max(localDeadline, leaseEnd);
         recordResponse(request);
         return "";

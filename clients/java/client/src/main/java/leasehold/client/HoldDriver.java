@@ -51,10 +51,17 @@ final class HoldDriver {
     private volatile boolean suppressesResult;
     private volatile long releaseDelay;
     private volatile boolean isReleaseConfirmed;
+    private volatile boolean outlivesClient;
+    /** When the locks expire in spite of renewals. */
+    private volatile long timeLimit = Hold.NEVER;
 
     // The remaining fields are confined to the event loop.
     private final List<HoldCall> calls = new ArrayList<>(2);
     private final EventLoop.Timer timer;
+    /** Null if the client has no hook. */
+    private final Reporter.Tracker tracker;
+
+    private EventLoop.Timer selfWaitCheck;
     private Hold hold;
     /** The index in {@link Cluster#nodes} that corresponds to the hold's node 0. */
     private int nodeOffset;
@@ -94,6 +101,7 @@ final class HoldDriver {
         shouldWait = timeout > 0;
         deadline = Math.min(engine.clock.now() + (shouldWait ? timeout : Hold.FIRST_ATTEMPT_TIMEOUT), Hold.NEVER);
         timer = engine.loop.newTimer(this::step);
+        tracker = engine.reporter == null ? null : engine.reporter.new Tracker(this, engine.clock.now());
         createHold();
         if (!engine.add(this, timeout == Hold.NEVER, this::start)) {
             suppressesResult = true;
@@ -151,7 +159,7 @@ final class HoldDriver {
     HoldStatus status() {
         long now = engine.clock.now(); // Read the clock first: a renewal may race with this call.
         var snapshot = status;
-        if (snapshot.state() == State.HELD && (isExpired || now >= snapshot.localDeadline())) {
+        if (snapshot.state() == State.HELD && (isExpired || now >= expiresAt(snapshot))) {
             if (!isExpired) {
                 isExpired = true; // Expiry is final, even if a renewal succeeds later.
                 reportLoss();
@@ -188,7 +196,7 @@ final class HoldDriver {
     /** Returns the nanoseconds until the local deadline, or 0 if the locks are not held. */
     long remaining() {
         var snapshot = status();
-        return snapshot.state() == State.HELD ? Math.max(snapshot.localDeadline() - engine.clock.now(), 0) : 0;
+        return snapshot.state() == State.HELD ? Math.max(expiresAt(snapshot) - engine.clock.now(), 0) : 0;
     }
 
     /**
@@ -219,9 +227,42 @@ final class HoldDriver {
         release(0);
     }
 
-    /** Interrupts the task that holds the locks, if it is interruptible. The locks stay held until the task ends. */
-    void interruptWork() {
-        if (isInUse() && interrupter.isArmed()) {
+    void expireAfter(long delay) {
+        if (isHeld()) {
+            timeLimit = Math.min(engine.clock.now() + delay, Hold.NEVER);
+            wake();
+        }
+    }
+
+    void outliveClient() {
+        outlivesClient = true;
+    }
+
+    boolean outlivesClient() {
+        return outlivesClient;
+    }
+
+    Loss describeLoss() {
+        var loss = Outcomes.toLoss(names, status());
+        return loss.reason() == Loss.Reason.EXPIRED && isPastTimeLimit()
+                ? new Loss(
+                        loss.reason(),
+                        "",
+                        "lost the lock " + String.join(", ", names) + ": it was held past its time limit")
+                : loss;
+    }
+
+    /** Applies a {@code lost} response without waiting for the next renewal. Must be called on the event loop. */
+    void lose(Map<?, ?> response) {
+        if (hold.state() == State.HELD) {
+            hold.lose(response, engine.clock.now());
+            step();
+        }
+    }
+
+    /** Reports a loss to the holder, so that its work stops. The locks stay held until the holder closes them. */
+    void stopWork() {
+        if (isInUse()) {
             isAbandoned = true;
             reportLoss();
         }
@@ -241,6 +282,14 @@ final class HoldDriver {
     /** Schedules a step. */
     void wake() {
         engine.loop.run(this::step);
+    }
+
+    private long expiresAt(HoldStatus snapshot) {
+        return Math.min(snapshot.localDeadline(), timeLimit);
+    }
+
+    private boolean isPastTimeLimit() {
+        return timeLimit <= Math.min(engine.clock.now(), status.localDeadline());
     }
 
     private void createHold() {
@@ -304,7 +353,7 @@ final class HoldDriver {
         if (hold.isFinished()) {
             timer.cancel();
         } else {
-            timer.setAt(hold.wakeAt());
+            timer.setAt(hold.state() == State.HELD ? Math.min(hold.wakeAt(), timeLimit) : hold.wakeAt());
         }
         publish();
     }
@@ -312,7 +361,7 @@ final class HoldDriver {
     /** Applies any expiry or release that other threads have flagged. Returns the current time. */
     private long applyUserEvents() {
         long now = engine.clock.now();
-        if (isExpired) {
+        if (isExpired || now >= timeLimit) {
             hold.expire(now);
         } else if (!isLockNeeded && releaseDelay > 0) {
             hold.releaseAfter(releaseDelay, now);
@@ -395,7 +444,7 @@ final class HoldDriver {
         var call = new HoldCall(request);
         isOversized = !call.fitsWebSocket();
         calls.add(call);
-        call.node.send(call);
+        engine.send(call);
     }
 
     private void publish() {
@@ -404,11 +453,21 @@ final class HoldDriver {
             error = "no node has confirmed the background release that must precede it";
         }
         status = new HoldStatus(
-                hold.state(), hold.localDeadline(), hold.tokens(), hold.reason(), hold.lastResponse(), error);
+                hold.state(),
+                hold.localDeadline(),
+                hold.tokens(),
+                hold.grant(),
+                hold.reason(),
+                hold.lastResponse(),
+                error);
         if (hold.state() == State.LOST && !hold.tokens().isEmpty() && !isLossReported) {
             isLossReported = true;
             reportLoss();
         }
+        if (tracker != null) {
+            tracker.update(hold, engine.clock.now());
+        }
+        updateSelfWaitCheck();
         isReleaseConfirmed = hold.isReleaseConfirmed();
         if (hold.state() != State.WAITING
                 && (!suppressesResult || !hold.tokens().isEmpty())) {
@@ -423,9 +482,20 @@ final class HoldDriver {
         }
     }
 
+    private void updateSelfWaitCheck() {
+        boolean isQueued = hold.state() == State.WAITING && !hold.lastResponse().isEmpty();
+        if (isQueued && selfWaitCheck == null && holderThread != null) {
+            selfWaitCheck = SelfWaitWarning.schedule(engine, this);
+        } else if (!isQueued && selfWaitCheck != null) {
+            selfWaitCheck.cancel();
+        }
+    }
+
     private void reportLoss() {
-        interrupter.trigger();
-        engine.callbacks.execute(() -> loss.complete(Outcomes.toLoss(names, status())));
+        if (!isPastTimeLimit()) {
+            interrupter.trigger();
+        }
+        engine.callbacks.execute(() -> loss.complete(describeLoss()));
     }
 
     private final class HoldCall extends Call {

@@ -8,6 +8,7 @@ import java.util.Map;
  *
  * @param localDeadline when the locks expire unless they are renewed
  * @param tokens the fencing tokens in request order, or empty if the locks have not been granted
+ * @param grant the body of the last {@code held} response
  * @param lastResponse the body of the last response that queued or ended the hold
  * @param error the most informative failure since the last successful response, or empty
  */
@@ -15,13 +16,15 @@ record HoldStatus(
         Hold.State state,
         long localDeadline,
         List<String> tokens,
+        Map<?, ?> grant,
         String reason,
         Map<?, ?> lastResponse,
         String error) {
-    static final HoldStatus INITIAL = new HoldStatus(Hold.State.WAITING, -Hold.NEVER, List.of(), "", Map.of(), "");
+    static final HoldStatus INITIAL =
+            new HoldStatus(Hold.State.WAITING, -Hold.NEVER, List.of(), Map.of(), "", Map.of(), "");
 
     HoldStatus withState(Hold.State newState, String defaultReason) {
         return new HoldStatus(
-                newState, localDeadline, tokens, reason.isEmpty() ? defaultReason : reason, lastResponse, error);
+                newState, localDeadline, tokens, grant, reason.isEmpty() ? defaultReason : reason, lastResponse, error);
     }
 }

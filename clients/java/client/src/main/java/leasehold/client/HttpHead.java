@@ -19,7 +19,9 @@ import java.util.regex.Pattern;
  * @param fields the header values by lowercase name; values of a repeated header are joined with commas
  */
 record HttpHead(int status, boolean isHttp11, Map<String, String> fields) {
-    private static final int BODY_BYTES_MAX = 1 << 20;
+    /** A page of locks has up to 1 MiB of data, which field names and JSON escapes can multiply. */
+    private static final int BODY_BYTES_MAX = 16 << 20;
+
     private static final int LINE_BYTES_MAX = 16_384;
     private static final int FIELD_LINES_MAX = 256;
     private static final Pattern STATUS_LINE = Pattern.compile("HTTP/1\\.\\d \\d{3}( .*)?", Pattern.DOTALL);

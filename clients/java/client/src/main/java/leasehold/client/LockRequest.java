@@ -6,6 +6,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 
@@ -89,6 +90,26 @@ public final class LockRequest {
         return withOption("metadata", metadata);
     }
 
+    /** Publishes a value of at most 4 KiB with the grant, such as a leader's address. See {@link Locks#leader}. */
+    public LockRequest value(String value) {
+        return value.isEmpty() ? withoutOption("value") : withOption("value", value);
+    }
+
+    /**
+     * Keeps the lock unavailable to everyone for at least this long after the grant, even if it is released earlier or
+     * this process crashes. Releasing does not wait for it.
+     *
+     * <p>Acquiring throws a {@link RequestRejectedException} if the minimum exceeds the cluster's {@code ttl-max}, or,
+     * with the reason {@code LEVEL_TOO_LOW}, if the cluster is below format level 5.
+     */
+    public LockRequest minHold(Duration minimum) {
+        if (minimum.isNegative()) {
+            throw new IllegalArgumentException("the minimum hold must be zero or positive, not " + minimum);
+        }
+        long roundedUpMs = (Clock.clampedNanos(minimum) + 999_999) / 1_000_000;
+        return minimum.isZero() ? withoutOption(Hold.MIN_HOLD) : withOption(Hold.MIN_HOLD, roundedUpMs);
+    }
+
     /** Sets how long the lock cannot be acquired after it is lost, which gives the previous holder time to notice. */
     public LockRequest lockDelay(Duration delay) {
         return withOption("lock_delay_ms", delay.toMillis());
@@ -100,6 +121,11 @@ public final class LockRequest {
      */
     public LockRequest actor(String name) {
         return withOption(ACTOR, name);
+    }
+
+    /** Returns a reentrant lock that acquires with this request. */
+    public ReentrantClusterLock reentrantLock() {
+        return new ReentrantClusterLock(this, Set.copyOf(locks), engine.reentrantHolds);
     }
 
     /**
@@ -214,6 +240,12 @@ public final class LockRequest {
         return new LockRequest(engine, settings, names, locks, copy, ttl);
     }
 
+    private LockRequest withoutOption(String option) {
+        var copy = new LinkedHashMap<>(options);
+        copy.remove(option);
+        return new LockRequest(engine, settings, names, locks, copy, ttl);
+    }
+
     private static <T> List<T> append(List<T> list, T item) {
         if (list.isEmpty()) {
             return List.of(item);
@@ -259,7 +291,7 @@ public final class LockRequest {
         if (!status.reason().equals("timeout")) {
             return new Attempt(null, Outcomes.toRefusal(names, status.lastResponse()));
         }
-        return new Attempt(null, Outcomes.toRefusal(names, HolderLookup.find(engine, settings.namespace(), driver)));
+        return new Attempt(null, new Reads(engine, settings.namespace()).explainTimeout(driver));
     }
 
     /** Returns the comma-separated lock names. */

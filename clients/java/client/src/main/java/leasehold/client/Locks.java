@@ -5,6 +5,9 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocketFactory;
 
@@ -22,9 +25,15 @@ import javax.net.ssl.SSLSocketFactory;
 public final class Locks implements AutoCloseable {
     private final Engine engine;
     private final LockRequest request;
+    private final Reads reads;
 
     Locks(Settings settings, EventLoop loop) {
-        engine = new Engine(settings, loop);
+        this(settings, loop, null, null);
+    }
+
+    private Locks(Settings settings, EventLoop loop, Consumer<LockReport> hook, MemoryTransport memory) {
+        engine = new Engine(settings, loop, hook, memory);
+        reads = new Reads(engine, settings.namespace());
         request = new LockRequest(engine, settings);
     }
 
@@ -83,6 +92,11 @@ public final class Locks implements AutoCloseable {
         return new ClusterLock(exclusive(name));
     }
 
+    /** Returns a lock that its thread can lock again, also through another call of this method. */
+    public ReentrantClusterLock reentrantLock(String name) {
+        return exclusive(name).reentrantLock();
+    }
+
     /** Returns a request for exclusive locks, which are acquired together or not at all. */
     public LockRequest exclusive(String... names) {
         var combined = request;
@@ -102,24 +116,67 @@ public final class Locks implements AutoCloseable {
         return request.permits(name, permits, limit);
     }
 
+    /**
+     * Reads the state of a lock without acquiring it.
+     *
+     * @throws ClusterUnavailableException if no node responds for 10 s
+     */
+    public LockInfo get(String name) {
+        return reads.get(name);
+    }
+
+    /** Like {@link #get}, for all locks in use whose names start with {@code prefix}. */
+    public List<LockInfo> list(String prefix) {
+        return reads.list(prefix);
+    }
+
+    /** Like {@link #get}, but returns only the lock's exclusive holder. */
+    public Optional<LockHolder> leader(String name) {
+        return get(name).leader();
+    }
+
+    /**
+     * Watches a lock. The watch has started when this method returns, so a {@link #get} after it misses no change.
+     *
+     * @throws ClusterUnavailableException if no node responds for 10 s
+     */
+    public Watch<LockEvent> watch(String name) {
+        return reads.watch("name", name);
+    }
+
+    /** Like {@link #watch}, for all locks whose names start with {@code prefix}. */
+    public Watch<LockEvent> watchPrefix(String prefix) {
+        return reads.watch("prefix", prefix);
+    }
+
+    /** Delivers the current {@link #leader}, and then each change. A leader that is already replaced may be skipped. */
+    public Watch<Optional<LockHolder>> watchLeader(String name) {
+        return reads.watchLeader(name);
+    }
+
     /** Returns the index of the preferred node. */
     int node() {
         return engine.cluster.preferredIndex();
     }
 
     /**
-     * Releases all of this client's locks, and waits for background releases. Locks that are still in use are reported
-     * as lost.
+     * Ends this client's waits and watches, releases its locks, and waits for background releases.
+     *
+     * <p>Locks that are still in use are reported as lost, and other threads get the {@link Builder#shutdownGrace} to
+     * close theirs. Work under {@link #run} is interrupted, and keeps its lock until it ends, however long that takes.
+     * Other threads' reentrant locks, and those marked with {@link HeldLock#outliveClient}, are not affected.
      */
     @Override
     public void close() {
-        engine.close();
+        engine.shutdown.closeClient();
     }
 
     /** Builds a client. Options that are not set default to their environment variables. */
     public static final class Builder {
         private final Map<String, String> environment;
         private final List<String> nodes = new ArrayList<>();
+        private final MemoryTransport memory;
+        private Consumer<LockReport> hook;
         private SSLSocketFactory tls;
         private AccessToken token;
         private String namespace;
@@ -128,7 +185,12 @@ public final class Locks implements AutoCloseable {
         private Duration shutdownGrace = Duration.ofSeconds(3);
 
         Builder(Map<String, String> environment) {
+            this(environment, null);
+        }
+
+        Builder(Map<String, String> environment, MemoryTransport memory) {
             this.environment = environment;
+            this.memory = memory;
         }
 
         /**
@@ -192,11 +254,20 @@ public final class Locks implements AutoCloseable {
         }
 
         /**
-         * Sets how long JVM shutdown waits for holders to finish before it releases their locks. Default: 3 s. The
-         * limit does not apply to Spring's own shutdown, which closes this client once the application has stopped.
+         * Sets how long JVM shutdown and {@link Locks#close} wait for holders to finish before they release the locks.
+         * Default: 3 s. At JVM shutdown, the period starts once Spring's own shutdown has finished.
          */
         public Builder shutdownGrace(Duration value) {
             shutdownGrace = value;
+            return this;
+        }
+
+        /**
+         * Sets a hook for metrics and logs, which is called when an acquire ends and when a held lock ends. Calls are
+         * made in order on one of the client's threads. A hook that throws or blocks does not affect the locks.
+         */
+        public Builder onLock(Consumer<LockReport> action) {
+            hook = Objects.requireNonNull(action, "action");
             return this;
         }
 
@@ -214,7 +285,9 @@ public final class Locks implements AutoCloseable {
                             owner == null ? Settings.defaultOwner(environment) : owner,
                             ttl,
                             shutdownGrace),
-                    new EventLoop(new Clock()));
+                    memory == null ? new EventLoop(new Clock()) : memory.loop,
+                    hook,
+                    memory);
         }
     }
 }

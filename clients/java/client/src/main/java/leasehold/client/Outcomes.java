@@ -1,6 +1,5 @@
 package leasehold.client;
 
-import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Collectors;
@@ -19,7 +18,7 @@ final class Outcomes {
 
     static Loss toLoss(List<String> names, HoldStatus status) {
         var reason = REASONS.getOrDefault(status.reason(), Loss.Reason.UNKNOWN);
-        var note = stringOrEmpty(status.lastResponse().get("note"));
+        var note = new Fields(status.lastResponse()).string("note");
         var explanation = switch (reason) {
             case EXPIRED -> "it was not renewed in time" + inParentheses(status.error());
             case FORCED -> "an operator force-released it" + inParentheses(note);
@@ -39,11 +38,10 @@ final class Outcomes {
             return new LockNotAcquiredException(toRefusal(names, status.lastResponse()));
         }
         if (status.state() == State.FAILED && !status.reason().equals("unreachable")) {
-            var message = stringOrEmpty(status.lastResponse().get("message"));
-            return new RequestRejectedException(
-                    "cannot acquire " + joinedNames + ": " + (message.isEmpty() ? "" : message + " ") + "("
-                            + status.reason() + ")",
-                    status.reason());
+            return toRejection(
+                    "cannot acquire " + joinedNames,
+                    status.reason(),
+                    new Fields(status.lastResponse()).string("message"));
         }
         if (status.state() == State.FAILED) {
             return new ClusterUnavailableException("cannot acquire " + joinedNames + ": "
@@ -52,38 +50,53 @@ final class Outcomes {
         return new LockLostException(toLoss(names, status));
     }
 
+    /** Returns the exception for an error response. Every lack of support for a minimum hold gets the same reason. */
+    static RequestRejectedException toRejection(String action, String reason, String message) {
+        if (reason.equals(Hold.LEVEL_TOO_LOW) || message.startsWith("min_hold_ms: not a known field")) {
+            reason = Hold.LEVEL_TOO_LOW;
+            message =
+                    "the cluster does not support a minimum hold: upgrade the nodes and run `leasehold cluster raise-level`";
+        } else if (message.startsWith("value: not a known field")) {
+            message = "the node does not support values: upgrade the nodes";
+        }
+        return new RequestRejectedException(
+                action + ": " + (message.isEmpty() ? "" : message + " ") + "(" + reason + ")", reason);
+    }
+
     /** Parses a response that explains why a lock is unavailable. */
     static Refusal toRefusal(List<String> names, Map<?, ?> response) {
-        var name = stringOrEmpty(response.get("name"));
-        if (name.isEmpty()) {
-            name = String.join(", ", names);
-        }
-        var holders = objectList(response.get("holders")).stream()
-                .map(holder -> new LockHolder(
-                        stringOrEmpty(holder.get("owner")),
-                        stringOrEmpty(holder.get("metadata")),
-                        parseToken(stringOrEmpty(holder.get("token")))))
-                .toList();
-        long waiters = response.get("waiters") instanceof Long count
-                ? count
-                : response.get("ahead") instanceof Long ahead ? ahead : 0;
-        var delay = Duration.ofMillis(response.get("delay_left_ms") instanceof Long left ? left : 0);
+        var fields = new Fields(response);
+        var name = fields.string("name").isEmpty() ? String.join(", ", names) : fields.string("name");
+        var holders = fields.objects("holders").stream().map(LockHolder::new).toList();
+        long waiters = response.get("waiters") instanceof Long count ? count : fields.number("ahead");
+        var delay = fields.millis("delay_left_ms");
+        long minHoldLeftMs = fields.number("min_hold_left_ms");
+        var cycle = fields.objects("cycle");
         String message;
-        if (!objectList(response.get("cycle")).isEmpty()) {
+        if (!cycle.isEmpty()) {
             message = "waiting for " + name + " would deadlock: "
-                    + objectList(response.get("cycle")).stream()
-                            .map(step -> step.get("owner") + actorSuffix(step) + " waits for " + step.get("waits_for"))
-                            .collect(Collectors.joining(", "));
+                    + cycle.stream()
+                            .map(step ->
+                                    step.string("owner") + actorSuffix(step) + " waits for " + step.string("waits_for"))
+                            .collect(Collectors.joining(", "))
+                    + (cycle.size() == 1 ? "; " + SelfWaitWarning.ADVICE : "");
         } else if (!holders.isEmpty()) {
             message = name + " is held by "
                     + holders.stream().map(LockHolder::owner).collect(Collectors.joining(", "));
+        } else if (minHoldLeftMs > 0) {
+            message = name + " is reserved for another " + (minHoldLeftMs + 999) / 1000 + " s (minimum hold)";
         } else if (delay.isZero()) {
             message = name + " is not available";
         } else {
             message = name + " cannot be acquired for another " + delay.toSeconds() + " s (lock delay)";
         }
         return new Refusal(
-                name, holders, (int) waiters, delay, message + (waiters > 0 ? ", " + waiters + " waiting" : ""));
+                name,
+                holders,
+                (int) waiters,
+                delay,
+                minHoldLeftMs,
+                message + (waiters > 0 ? ", " + waiters + " waiting" : ""));
     }
 
     static long parseToken(String token) {
@@ -91,25 +104,12 @@ final class Outcomes {
     }
 
     /** Formats the actor of a step in a deadlock cycle, without the client id prefix that the cluster adds. */
-    private static String actorSuffix(Map<?, ?> step) {
-        var actor = stringOrEmpty(step.get("actor"));
+    private static String actorSuffix(Fields step) {
+        var actor = step.string("actor");
         return inParentheses(actor.substring(actor.lastIndexOf('/') + 1));
     }
 
     private static String inParentheses(String text) {
         return text.isEmpty() ? "" : " (" + text + ")";
-    }
-
-    private static String stringOrEmpty(Object value) {
-        return value instanceof String text ? text : "";
-    }
-
-    private static List<? extends Map<?, ?>> objectList(Object value) {
-        return value instanceof List<?> list
-                ? list.stream()
-                        .filter(Map.class::isInstance)
-                        .map(item -> (Map<?, ?>) item)
-                        .toList()
-                : List.of();
     }
 }

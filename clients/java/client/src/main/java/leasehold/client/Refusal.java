@@ -12,13 +12,15 @@ public final class Refusal implements Serializable {
     private final List<LockHolder> holders;
     private final int waiters;
     private final Duration delay;
+    private final long minHoldLeftMs;
     private final String message;
 
-    Refusal(String name, List<LockHolder> holders, int waiters, Duration delay, String message) {
+    Refusal(String name, List<LockHolder> holders, int waiters, Duration delay, long minHoldLeftMs, String message) {
         this.name = name;
         this.holders = holders;
         this.waiters = waiters;
         this.delay = delay;
+        this.minHoldLeftMs = minHoldLeftMs;
         this.message = message;
     }
 
@@ -27,7 +29,7 @@ public final class Refusal implements Serializable {
         return name;
     }
 
-    /** Returns the holders of the lock. The list is empty if the lock is between holders. */
+    /** Returns the holders of the lock. The list is empty if the lock is reserved or between holders. */
     public List<LockHolder> holders() {
         return holders;
     }
@@ -42,6 +44,11 @@ public final class Refusal implements Serializable {
      */
     public Duration delay() {
         return delay;
+    }
+
+    /** Returns the time until the lock's first {@link Reservation} ends, or zero if it has none. */
+    public Duration minHoldRemaining() {
+        return Duration.ofMillis(minHoldLeftMs);
     }
 
     /** Returns a message such as {@code orders is held by web@host-2:4711, 3 waiting}. */

@@ -11,6 +11,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
+import java.util.function.Function;
 import javax.net.ssl.SSLContext;
 
 /**
@@ -231,11 +232,17 @@ public final class FakeCluster implements AutoCloseable {
         public volatile Mode mode = Mode.HEALTHY;
         public volatile int fixedStatus = 503;
         public volatile String fixedBody = "";
+        /** Whether a minimum hold is rejected, as it is below format level 5. Otherwise it is ignored. */
+        public volatile boolean rejectsMinHold;
+
         volatile boolean supportsWebSocket = true;
 
         volatile boolean isLeader = true;
         /** Requests to this path block until the field is changed. */
         volatile String stalledPath = "";
+
+        /** Maps the {@code after} field of a watch request, which may be null, to the response. */
+        volatile Function<Object, FakePort.Response> onWatch;
 
         final FakePort port;
 
@@ -280,6 +287,12 @@ public final class FakeCluster implements AutoCloseable {
             injectFault(path);
             if (mode == Mode.FIXED_RESPONSE) {
                 return new FakePort.Response(fixedStatus, fixedBody);
+            }
+            if (path.equals("/v1/watch")) {
+                return onWatch.apply(body.get("after"));
+            }
+            if (rejectsMinHold && body.containsKey("min_hold_ms")) {
+                return new FakePort.Response(503, Json.write(Map.of("reason", "LEVEL_TOO_LOW")));
             }
             var response = switch (path) {
                 case "/v1/hold" -> handleHold(body);

@@ -82,7 +82,7 @@ class TcpConnectionTest {
         var responses = Map.of(
                 "\0\0\6\4\0\0\0\0\0\r\n\r\n", "the response is not HTTP/1.1",
                 "", "connection closed without a response",
-                "HTTP/1.1 200 OK\r\nContent-Length: 9999999\r\n\r\n", "the response has an invalid length: 9999999");
+                "HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n", "the response has an invalid length: 99999999");
         for (var response : responses.entrySet()) {
             try (var server = new FixedResponseServer(response.getKey())) {
                 assertEquals(response.getValue(), errorMessage(server.address(), null));

@@ -1,9 +1,16 @@
 package leasehold.shedlock;
 
 import java.time.Duration;
+import java.util.Collections;
+import java.util.List;
 import java.util.Optional;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import leasehold.client.HeldLock;
+import leasehold.client.LockLostException;
+import leasehold.client.LockRequest;
 import leasehold.client.Locks;
+import leasehold.client.RequestRejectedException;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
@@ -14,51 +21,114 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  *
  * <p>There is no need to estimate {@code lockAtMostFor}: a long task never runs twice, and after a crash the lock
  * expires after the client's TTL or {@code lockAtMostFor}, whichever is shorter. If the lock is lost, the task's thread
- * is interrupted.
+ * is interrupted. A task that hangs keeps its lock, unless {@link #enforcingLockAtMostFor} is used.
+ *
+ * <p>{@code lockAtLeastFor} is a {@linkplain LockRequest#minHold minimum hold}, so it survives a crash. If the cluster
+ * rejects that, the provider logs one warning and uses {@link HeldLock#closeAfter} when the task ends.
  */
 public final class LeaseholdLockProvider implements ExtensibleLockProvider {
     private static final Duration TTL_MIN = Duration.ofMillis(100);
+    /** The time limit already ends the lock, so the TTL can be long enough to tolerate a slow response. */
+    private static final Duration TTL_MIN_WITH_TIME_LIMIT = Duration.ofSeconds(2);
+
+    private static final System.Logger LOGGER = System.getLogger("leasehold.shedlock");
 
     private final Locks locks;
+    private final boolean hasTimeLimit;
+    /** The reasons for rejecting a minimum hold that have been logged. */
+    private final Set<String> loggedReasons = ConcurrentHashMap.newKeySet();
 
     public LeaseholdLockProvider(Locks locks) {
+        this(locks, false);
+    }
+
+    private LeaseholdLockProvider(Locks locks, boolean hasTimeLimit) {
         this.locks = locks;
+        this.hasTimeLimit = hasTimeLimit;
+    }
+
+    /**
+     * Returns a provider that releases a lock after {@code lockAtMostFor}, as ShedLock's own providers do. The task is
+     * not interrupted then, so it may overlap with its next run.
+     */
+    public static LeaseholdLockProvider enforcingLockAtMostFor(Locks locks) {
+        return new LeaseholdLockProvider(locks, true);
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         var request = locks.exclusive(configuration.getName());
-        var lockAtMostFor = configuration.getLockAtMostFor();
-        if (lockAtMostFor.compareTo(request.ttl()) < 0) {
-            request = request.ttl(lockAtMostFor.compareTo(TTL_MIN) < 0 ? TTL_MIN : lockAtMostFor);
+        var ttl = Collections.max(
+                List.of(configuration.getLockAtMostFor(), hasTimeLimit ? TTL_MIN_WITH_TIME_LIMIT : TTL_MIN));
+        if (ttl.compareTo(request.ttl()) < 0) {
+            request = request.ttl(ttl);
         }
-        long start = System.nanoTime();
-        var attempt = request.tryAcquire();
-        return attempt.isAcquired()
-                ? Optional.of(new TaskLock(configuration, attempt.lock().interruptOnLoss(), start))
-                : Optional.empty();
+        try {
+            return tryLock(configuration, request, configuration.getLockAtLeastFor());
+        } catch (RequestRejectedException rejected) {
+            if (!rejected.reason().equals("LEVEL_TOO_LOW")
+                    && !rejected.getMessage().contains("min_hold_ms")) {
+                throw rejected;
+            }
+            if (loggedReasons.add(rejected.reason())) {
+                LOGGER.log(
+                        System.Logger.Level.WARNING,
+                        "continuing without a minimum hold, so lockAtLeastFor does not survive a crash, is rounded up to "
+                                + "the TTL, and cannot exceed ttl-max: " + rejected.getMessage());
+            }
+            return tryLock(configuration, request, Duration.ZERO);
+        }
     }
 
-    private static final class TaskLock extends AbstractSimpleLock {
-        private final HeldLock lock;
-        private final long start;
+    private Optional<SimpleLock> tryLock(LockConfiguration configuration, LockRequest request, Duration minHold) {
+        var attempt = request.minHold(minHold).tryAcquire();
+        if (!attempt.isAcquired()) {
+            return Optional.empty();
+        }
+        // Spring may close the client before its scheduler has finished the running tasks.
+        return Optional.of(
+                new TaskLock(configuration, attempt.lock().outliveClient().interruptOnLoss(), minHold));
+    }
 
-        TaskLock(LockConfiguration configuration, HeldLock lock, long start) {
+    private final class TaskLock extends AbstractSimpleLock {
+        private final HeldLock lock;
+        private final long start = System.nanoTime();
+        /** The minimum hold that remained at {@link #start}. */
+        private final Duration minHold;
+
+        TaskLock(LockConfiguration configuration, HeldLock lock, Duration minHold) {
             super(configuration);
             this.lock = lock;
-            this.start = start;
+            this.minHold = minHold;
+            if (hasTimeLimit) {
+                lock.expireAfter(configuration.getLockAtMostFor());
+            }
         }
 
         @Override
         protected void doUnlock() {
-            // Scheduler clocks differ, so without this delay a short task could run again on another machine.
-            lock.closeAfter(lockConfiguration.getLockAtLeastFor().minusNanos(System.nanoTime() - start));
+            // The minimum hold falls short if the cluster rejected it, or the task has extended lockAtLeastFor.
+            var atLeast = lockConfiguration.getLockAtLeastFor();
+            try {
+                lock.closeAfter(atLeast.compareTo(minHold) > 0 ? remainderOf(atLeast) : Duration.ZERO);
+            } catch (LockLostException lost) {
+                if (!hasTimeLimit
+                        || !remainderOf(lockConfiguration.getLockAtMostFor()).isNegative()) {
+                    throw lost;
+                }
+                LOGGER.log(System.Logger.Level.WARNING, "a task exceeded lockAtMostFor: " + lost.getMessage());
+            }
         }
 
         /** Sends no request, because the client renews the lock automatically. */
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration configuration) {
-            return lock.isHeld() ? Optional.of(new TaskLock(configuration, lock, System.nanoTime())) : Optional.empty();
+            var extended = new TaskLock(configuration, lock, remainderOf(minHold));
+            return lock.isHeld() ? Optional.of(extended) : Optional.empty();
+        }
+
+        private Duration remainderOf(Duration duration) {
+            return duration.minusNanos(System.nanoTime() - start);
         }
     }
 }

@@ -2,22 +2,31 @@ package leasehold.spring.integration;
 
 import java.lang.ref.ReferenceQueue;
 import java.lang.ref.WeakReference;
+import java.time.Duration;
+import java.util.ConcurrentModificationException;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.UUID;
 import java.util.concurrent.locks.Lock;
+import leasehold.client.LockLostException;
 import leasehold.client.Locks;
+import org.springframework.integration.support.locks.DistributedLock;
+import org.springframework.integration.support.locks.ExpirableLockRegistry;
 import org.springframework.integration.support.locks.LockRegistry;
+import org.springframework.integration.support.locks.RenewableLockRegistry;
+import org.springframework.scheduling.TaskScheduler;
 
 /**
  * A Spring Integration {@link LockRegistry} backed by a Leasehold cluster.
  *
  * <p>As Spring Integration expects, each lock is reentrant and owned by the thread that locked it. A lock is renewed
- * for as long as it is held. {@code unlock} throws a {@link leasehold.client.LockLostException} if the lock was lost.
+ * for as long as it is held, unless it is given an explicit TTL. If the lock was lost, {@code unlock} throws a
+ * {@link LockLostException}, but see {@link #setConcurrentModificationOnLoss}.
  */
-public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
+public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>, RenewableLockRegistry<Lock> {
     private final Locks locks;
     private final String prefix;
     /** Weak references to the locks, by name. Aggregators use one lock per group, so unused locks must be collected. */
@@ -26,6 +35,9 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
     private final ReferenceQueue<RegistryLock> staleEntries = new ReferenceQueue<>();
     /** Strong references to the held locks, because code may call {@link #obtain} again to unlock one. */
     private final Set<RegistryLock> locked = new HashSet<>();
+
+    private volatile boolean isConcurrentModificationOnLoss;
+    private volatile boolean renewsExplicitTtls;
 
     public LeaseholdLockRegistry(Locks locks) {
         this(locks, "");
@@ -37,15 +49,68 @@ public final class LeaseholdLockRegistry implements LockRegistry<Lock> {
         this.prefix = prefix;
     }
 
+    /**
+     * Sets whether {@code unlock} reports a loss as Spring's own registries do: with a
+     * {@link ConcurrentModificationException}, whose cause is the {@link LockLostException}. Default: false.
+     */
+    public void setConcurrentModificationOnLoss(boolean isEnabled) {
+        isConcurrentModificationOnLoss = isEnabled;
+    }
+
+    /** Enables automatic renewal for locks with an explicit TTL, too. Renewals use the client's own threads. */
+    @Override
+    public void setRenewalTaskScheduler(TaskScheduler scheduler) {
+        renewsExplicitTtls = scheduler != null;
+    }
+
     /** Returns the lock for a key, which must be a string, a number or a UUID. */
     @Override
-    public synchronized Lock obtain(Object lockKey) {
-        if (!(lockKey instanceof CharSequence || lockKey instanceof Number || lockKey instanceof UUID)) {
-            throw new IllegalArgumentException("a lock key must be a string, a number or a UUID, not " + lockKey);
-        }
+    public DistributedLock obtain(Object lockKey) {
+        return lockFor(lockKey);
+    }
+
+    /**
+     * Checks that the lock is still held. A lock with an explicit TTL then expires after the client's TTL.
+     *
+     * @throws IllegalMonitorStateException if the current thread has not locked the lock
+     * @throws IllegalStateException if the lock was lost
+     */
+    @Override
+    public void renewLock(Object lockKey) {
+        lockFor(lockKey).renew(null);
+    }
+
+    /** Like {@link #renewLock(Object)}, but the lock expires after {@code ttl}. */
+    @Override
+    public void renewLock(Object lockKey, Duration ttl) {
+        lockFor(lockKey).renew(Objects.requireNonNull(ttl, "ttl"));
+    }
+
+    /** Removes the entries of garbage-collected locks, whatever their age. {@link #obtain} does so, too. */
+    @Override
+    public void expireUnusedOlderThan(long age) {
+        removeStaleEntries();
+    }
+
+    boolean renewsExplicitTtls() {
+        return renewsExplicitTtls;
+    }
+
+    RuntimeException toUnlockException(LockLostException lost) {
+        return isConcurrentModificationOnLoss ? new ConcurrentModificationException(lost.getMessage(), lost) : lost;
+    }
+
+    private synchronized void removeStaleEntries() {
         for (var stale = (Entry) staleEntries.poll(); stale != null; stale = (Entry) staleEntries.poll()) {
             entries.remove(stale.name, stale);
         }
+    }
+
+    private synchronized RegistryLock lockFor(Object lockKey) {
+        if (!(lockKey instanceof CharSequence || lockKey instanceof Number || lockKey instanceof UUID)) {
+            throw new IllegalArgumentException("a lock key must be a string, a number or a UUID, not " + lockKey);
+        }
+        removeStaleEntries();
         var name = prefix + lockKey;
         var entry = entries.get(name);
         var lock = entry == null ? null : entry.get();

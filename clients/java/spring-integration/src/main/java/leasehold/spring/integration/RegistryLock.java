@@ -3,14 +3,15 @@ package leasehold.spring.integration;
 import java.time.Duration;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
-import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
 import leasehold.client.Attempt;
 import leasehold.client.HeldLock;
+import leasehold.client.LockLostException;
 import leasehold.client.LockRequest;
+import org.springframework.integration.support.locks.DistributedLock;
 
 /** A reentrant distributed lock that is owned by one thread at a time. */
-final class RegistryLock implements Lock {
+final class RegistryLock implements DistributedLock {
     private interface Acquirer {
         /** Returns null if the lock is unavailable. */
         HeldLock get() throws InterruptedException;
@@ -18,12 +19,17 @@ final class RegistryLock implements Lock {
 
     private record LostLock(HeldLock lock, Thread thread) {}
 
+    /** A shorter explicit TTL is enforced by the client alone, so that one slow response does not lose the lock. */
+    private static final Duration LEASE_MIN = Duration.ofSeconds(2);
+
     private final LeaseholdLockRegistry registry;
     private final LockRequest request;
     /** Provides mutual exclusion within this process, and tracks the reentrant hold count. */
     private final ReentrantLock localLock = new ReentrantLock();
     /** Guarded by {@link #localLock}. */
     private HeldLock held;
+    /** Whether {@link #held} has an explicit TTL. Guarded by {@link #localLock}. */
+    private boolean hasTimeLimit;
     /** A lost lock that its thread has not unlocked yet, or null. */
     private volatile LostLock lost;
 
@@ -34,9 +40,19 @@ final class RegistryLock implements Lock {
 
     @Override
     public void lock() {
+        acquire(request);
+    }
+
+    @Override
+    public void lock(Duration ttl) {
+        acquire(requestWith(ttl));
+        limitOutermost(ttl);
+    }
+
+    private void acquire(LockRequest configured) {
         localLock.lock();
         try {
-            if (!acquireClusterLock(request::acquireUninterruptibly)) {
+            if (!acquireClusterLock(configured::acquireUninterruptibly)) {
                 lost.lock().check();
             }
         } catch (InterruptedException impossible) {
@@ -63,14 +79,35 @@ final class RegistryLock implements Lock {
 
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-        long deadline = System.nanoTime() + unit.toNanos(time);
-        return localLock.tryLock(time, unit)
+        return tryAcquire(request, unit.toNanos(time));
+    }
+
+    @Override
+    public boolean tryLock(Duration waitTime, Duration ttl) throws InterruptedException {
+        boolean isAcquired = tryAcquire(requestWith(ttl), TimeUnit.NANOSECONDS.convert(waitTime));
+        if (isAcquired) {
+            limitOutermost(ttl);
+        }
+        return isAcquired;
+    }
+
+    private boolean tryAcquire(LockRequest configured, long timeout) throws InterruptedException {
+        long deadline = System.nanoTime() + Math.max(timeout, 0);
+        return localLock.tryLock(timeout, TimeUnit.NANOSECONDS)
                 && acquireClusterLock(
-                        () -> lockOrNull(request.tryAcquire(Duration.ofNanos(deadline - System.nanoTime()))));
+                        () -> lockOrNull(configured.tryAcquire(Duration.ofNanos(deadline - System.nanoTime()))));
     }
 
     @Override
     public void unlock() {
+        try {
+            release();
+        } catch (LockLostException loss) {
+            throw registry.toUnlockException(loss);
+        }
+    }
+
+    private void release() {
         if (!localLock.isHeldByCurrentThread()) {
             var lostLock = lost;
             if (lostLock != null && lostLock.thread() == Thread.currentThread()) {
@@ -86,8 +123,8 @@ final class RegistryLock implements Lock {
         var heldLock = held;
         held = null;
         registry.setLocked(this, false);
-        try {
-            heldLock.close();
+        try (heldLock) {
+            heldLock.check(); // Reports a loss even if renew has already done so.
         } finally {
             localLock.unlock();
         }
@@ -97,6 +134,41 @@ final class RegistryLock implements Lock {
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
+    }
+
+    /** Implements {@code renewLock}. {@code ttl} is null for the default. */
+    void renew(Duration ttl) {
+        if (!localLock.isHeldByCurrentThread()) {
+            throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
+        }
+        if (ttl != null || hasTimeLimit) {
+            limit(ttl == null ? request.ttl() : ttl);
+        }
+        try {
+            held.check();
+        } catch (LockLostException loss) {
+            throw new IllegalStateException("cannot renew: " + loss.getMessage(), loss);
+        }
+    }
+
+    /** Shortens the lease to an explicit TTL, so that the lock also expires sooner after a crash. */
+    private LockRequest requestWith(Duration ttl) {
+        var lease = ttl.compareTo(LEASE_MIN) < 0 ? LEASE_MIN : ttl;
+        return lease.compareTo(request.ttl()) < 0 ? request.ttl(lease) : request;
+    }
+
+    /** Ignores the TTL of a nested call, which must not end the lock of its caller. */
+    private void limitOutermost(Duration ttl) {
+        if (localLock.getHoldCount() == 1) {
+            limit(ttl);
+        }
+    }
+
+    private void limit(Duration ttl) {
+        if (hasTimeLimit || !registry.renewsExplicitTtls()) {
+            hasTimeLimit = true;
+            held.expireAfter(ttl);
+        }
     }
 
     /** Acquires the distributed lock for a thread that holds {@link #localLock}. Releases the local lock on failure. */
@@ -111,6 +183,8 @@ final class RegistryLock implements Lock {
             }
             if (held != null) {
                 lost = null;
+                hasTimeLimit = false;
+                held.outliveClient();
                 registry.setLocked(this, true);
             }
             return held != null;

@@ -2,11 +2,13 @@ package leasehold.spring.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.ConcurrentModificationException;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -21,6 +23,7 @@ import org.junit.jupiter.api.Timeout;
 import org.springframework.integration.leader.Context;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
+import org.springframework.scheduling.concurrent.ThreadPoolTaskScheduler;
 
 @Timeout(60)
 class LockRegistryTest {
@@ -99,5 +102,44 @@ class LockRegistryTest {
         cluster.waitUntil(
                 "the candidate has resigned", () -> events.size() == 4 && cluster.holderToken("app/leader") == 0);
         assertEquals(List.of("granted", "revoked", "granted", "revoked"), events);
+    }
+
+    @Test
+    void lossCanBeReportedAsConcurrentModification() {
+        registry.setConcurrentModificationOnLoss(true);
+        var lock = registry.obtain("group");
+        lock.lock();
+        cluster.forceRelease("app/group", "");
+        var error = assertThrows(ConcurrentModificationException.class, lock::unlock);
+        assertInstanceOf(LockLostException.class, error.getCause());
+        assertTrue(lock.tryLock());
+    }
+
+    @Test
+    void lockWithExplicitTtlExpires() throws Exception {
+        var lock = registry.obtain("group");
+        lock.lock(Duration.ofMillis(20));
+        locks.acquire("app/group");
+        assertThrows(IllegalStateException.class, () -> registry.renewLock("group"));
+        assertThrows(LockLostException.class, lock::unlock);
+        assertThrows(IllegalMonitorStateException.class, () -> registry.renewLock("group"));
+    }
+
+    @Test
+    void renewLockReplacesTtl() throws Exception {
+        var lock = registry.obtain("group");
+        assertTrue(lock.tryLock(Duration.ZERO, Duration.ofDays(2)));
+        registry.renewLock("group", Duration.ofMillis(500));
+        locks.exclusive("app/group").acquireAsync().get().close();
+        assertThrows(LockLostException.class, lock::unlock);
+    }
+
+    @Test
+    void renewalSchedulerKeepsLockPastExplicitTtl() {
+        registry.setRenewalTaskScheduler(new ThreadPoolTaskScheduler());
+        registry.obtain("group").lock(Duration.ofNanos(1));
+        registry.expireUnusedOlderThan(0);
+        assertFalse(locks.tryAcquire("app/group").isAcquired());
+        registry.obtain("group").unlock();
     }
 }

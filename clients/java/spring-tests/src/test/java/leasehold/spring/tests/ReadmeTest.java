@@ -1,11 +1,13 @@
 package leasehold.spring.tests;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.io.IOException;
 import java.io.StringWriter;
 import java.net.URI;
+import java.net.URL;
+import java.net.URLClassLoader;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -14,18 +16,28 @@ import java.util.regex.Pattern;
 import javax.tools.JavaFileObject;
 import javax.tools.SimpleJavaFileObject;
 import javax.tools.ToolProvider;
+import leasehold.client.FakeLocks;
+import leasehold.client.Locks;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Tests that every Java example in this client's README and the top-level README compiles unchanged. */
+/** Compiles every Java example in this client's pages and the top-level README, and runs those that take a client. */
+@Timeout(120)
 class ReadmeTest {
     @Test
-    void readmeExamplesCompile(@TempDir Path classes) throws IOException {
-        var readme = Files.readString(Path.of("../README.md")) + Files.readString(Path.of("../../../README.md"));
+    void examplesCompileAndRun(@TempDir Path classes) throws Exception {
+        var readme = Files.readString(Path.of("../README.md"))
+                + Files.readString(Path.of("../SPRING.md"))
+                + Files.readString(Path.of("../../../README.md"));
+        var runnable = new ArrayList<String>();
         var blocks = Pattern.compile("```java\n(.*?)```", Pattern.DOTALL).matcher(readme);
         List<JavaFileObject> sources = new ArrayList<>();
         while (blocks.find()) {
             var text = blocks.group(1);
+            if (!text.contains("class ") && !text.contains("var locks =")) {
+                runnable.add("Lines" + sources.size());
+            }
             sources.add(new Source(text.contains("class ") ? text : wrapInClass(text, sources.size())));
         }
         assertTrue(sources.size() >= 7, () -> "only " + sources.size() + " programs");
@@ -36,13 +48,26 @@ class ReadmeTest {
                 .getTask(output, null, null, options, null, sources)
                 .call();
         assertEquals("", output.toString());
+
+        assertFalse(runnable.isEmpty());
+        try (var loader = new URLClassLoader(
+                new URL[] {classes.toUri().toURL()}, getClass().getClassLoader())) {
+            for (var name : runnable) {
+                try (var fake = new FakeLocks()) {
+                    var method = loader.loadClass(name).getDeclaredMethod("run", Locks.class);
+                    method.setAccessible(true);
+                    method.invoke(null, fake.locks());
+                }
+            }
+        }
     }
 
     /** Wraps a snippet in a class and a method, so that it can be compiled. */
     private static String wrapInClass(String lines, int number) {
         var parameter = lines.contains("var locks =") ? "" : "Locks locks";
-        return "import java.time.Duration; import java.util.concurrent.locks.Lock; import leasehold.client.Locks;\n"
-                + "class Lines" + number + " { void run(" + parameter + ") throws InterruptedException {\n" + lines
+        return "import java.time.Duration; import java.util.concurrent.locks.Lock; import leasehold.client.*;\n"
+                + "class Lines" + number + " { static void run(" + parameter + ") throws InterruptedException {\n"
+                + lines
                 + "}}";
     }
 

@@ -18,6 +18,7 @@ import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.parallel.Isolated;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.ConfigurableApplicationContext;
@@ -27,6 +28,7 @@ import org.springframework.scheduling.annotation.Scheduled;
 
 /** Runs two instances of a small application whose scheduled task must not run concurrently. */
 @Timeout(60)
+@Isolated("Spring Boot reconfigures logging, which other tests capture")
 class ScheduledTest {
     private static final FakeCluster CLUSTER = new FakeCluster(1);
     private static final List<String> EVENTS = new CopyOnWriteArrayList<>();

@@ -1,0 +1,59 @@
+package leasehold.client;
+
+import java.time.Duration;
+import java.util.Map;
+
+/**
+ * An in-memory cluster for unit tests. Its clients are ordinary {@link Locks} that open no sockets.
+ *
+ * <p>It runs in real time and has a single namespace. It does not simulate lock delays, deadlock detection, access
+ * control or size limits.
+ */
+public final class FakeLocks implements AutoCloseable {
+    private final MemoryTransport transport = new MemoryTransport();
+    private final Locks locks = builder().build();
+
+    /** Creates a cluster in which all locks are free. */
+    public FakeLocks() {}
+
+    /** Returns the client to pass to the code under test. */
+    public Locks locks() {
+        return locks;
+    }
+
+    /** Returns a builder for another client of this cluster. It ignores the environment. */
+    public Locks.Builder builder() {
+        return new Locks.Builder(Map.of(), transport).owner("test").shutdownGrace(Duration.ZERO);
+    }
+
+    /** Gives the lock to the owner {@code another-client} until {@link #makeFree}. Its current holders lose it. */
+    public void makeBusy(String name) {
+        transport.modify(table -> {
+            table.forceRelease(name);
+            table.occupy(name);
+            return true;
+        });
+    }
+
+    /** Ends all grants and reservations of the lock, including that of {@link #makeBusy}. Waiters then proceed. */
+    public void makeFree(String name) {
+        transport.modify(table -> table.forceRelease(name));
+    }
+
+    /**
+     * Force-releases the lock. When this method returns, {@link HeldLock#isHeld} is false for its holders.
+     *
+     * @throws IllegalStateException if the lock is not held
+     */
+    public void lose(String name) {
+        if (!transport.modify(table -> table.isHeld(name) && table.forceRelease(name))) {
+            throw new IllegalStateException("cannot lose \"" + name + "\": it is not held; acquire it first");
+        }
+    }
+
+    /** Closes the client that {@link #locks} returns. */
+    @Override
+    public void close() {
+        locks.close();
+    }
+}

@@ -1,0 +1,94 @@
+package leasehold.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.Comparator;
+import java.util.Map;
+import org.junit.jupiter.api.Assumptions;
+import org.junit.jupiter.api.extension.AfterAllCallback;
+import org.junit.jupiter.api.extension.BeforeAllCallback;
+import org.junit.jupiter.api.extension.ExtensionContext;
+
+/** Runs a node for a test class: the binary in {@code LEASEHOLD_BIN}, or else the checkout's debug build. */
+public final class RealNode implements BeforeAllCallback, AfterAllCallback {
+    private final String binary = System.getenv().getOrDefault("LEASEHOLD_BIN", "../../../target/debug/leasehold");
+    private Path directory;
+    private Process process;
+    private String grpc;
+    private String http;
+
+    @Override
+    public void beforeAll(ExtensionContext context) throws Exception {
+        if (System.getenv("LEASEHOLD_BIN") == null && !Files.isExecutable(Path.of(binary))) {
+            var message =
+                    "SKIPPED: " + context.getDisplayName() + " needs a node: run `cargo build`, or set LEASEHOLD_BIN";
+            System.err.println(message);
+            Assumptions.abort(message);
+        }
+        directory = Files.createTempDirectory("leasehold");
+        var loopback = InetAddress.getByName("127.0.0.1");
+        String peer;
+        try (var first = new ServerSocket(0, 1, loopback);
+                var second = new ServerSocket(0, 1, loopback);
+                var third = new ServerSocket(0, 1, loopback)) {
+            grpc = "127.0.0.1:" + first.getLocalPort();
+            peer = "127.0.0.1:" + second.getLocalPort();
+            http = "127.0.0.1:" + third.getLocalPort();
+        }
+        process = start(
+                binary,
+                "serve",
+                "--data-dir=" + directory.resolve("data"),
+                "--listen=" + grpc,
+                "--peer-listen=" + peer,
+                "--http-listen=" + http);
+        try (var locks = builder().build()) {
+            locks.acquire("ready").close();
+        } catch (ClusterUnavailableException unavailable) {
+            throw new AssertionError(
+                    "the node did not start: " + Files.readString(directory.resolve("log")), unavailable);
+        }
+    }
+
+    @Override
+    public void afterAll(ExtensionContext context) throws Exception {
+        if (process != null) {
+            process.destroyForcibly().waitFor();
+            try (var paths = Files.walk(directory)) {
+                for (var path : paths.sorted(Comparator.reverseOrder()).toList()) {
+                    Files.delete(path);
+                }
+            }
+        }
+    }
+
+    public Locks.Builder builder() {
+        return new Locks.Builder(Map.of()).nodes(http);
+    }
+
+    void forceRelease(String namespace, String name, long token) throws Exception {
+        var command = start(
+                binary,
+                "force-release",
+                "--endpoints=" + grpc,
+                "--namespace=" + namespace,
+                "--reason=test",
+                name,
+                Long.toString(token));
+        assertEquals(0, command.waitFor(), Files.readString(directory.resolve("log")));
+    }
+
+    private Process start(String... command) throws IOException {
+        var builder = new ProcessBuilder(command)
+                .redirectErrorStream(true)
+                .redirectOutput(ProcessBuilder.Redirect.appendTo(
+                        directory.resolve("log").toFile()));
+        builder.environment().keySet().removeIf(name -> name.startsWith("LEASEHOLD_"));
+        return builder.start();
+    }
+}

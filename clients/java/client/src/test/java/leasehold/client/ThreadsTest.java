@@ -1,0 +1,136 @@
+package leasehold.client;
+
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
+import java.util.function.Supplier;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Tests how locks relate to the threads that use them. */
+@Timeout(60)
+class ThreadsTest {
+    private static final Executor NEW_THREAD = task -> new Thread(task).start();
+
+    private final FakeLocks fake = new FakeLocks();
+    private final Locks locks = fake.locks();
+    private final Locks observer = fake.builder().build();
+    private final CompletableFuture<HeldLock> started = new CompletableFuture<>();
+    private final CompletableFuture<Void> mayFinish = new CompletableFuture<>();
+
+    @AfterEach
+    void tearDown() {
+        mayFinish.complete(null);
+        fake.close();
+        observer.close();
+    }
+
+    private CompletableFuture<Void> startWork(Supplier<HeldLock> acquire) {
+        var work = CompletableFuture.runAsync(
+                () -> {
+                    try (var lock = acquire.get()) {
+                        started.complete(lock);
+                        mayFinish.join();
+                    }
+                },
+                NEW_THREAD);
+        started.join();
+        return work;
+    }
+
+    @Test
+    void threadWhoseTryLockFailedCannotUnlock() throws Exception {
+        var lock = locks.lock("a");
+        CompletableFuture.runAsync(lock::lock, NEW_THREAD).get();
+        assertFalse(lock.tryLock());
+        assertThrows(IllegalMonitorStateException.class, lock::unlock);
+        assertTrue(observer.get("a").isHeld());
+        CompletableFuture.runAsync(lock::unlock, NEW_THREAD).get();
+        assertTrue(observer.get("a").isFree());
+    }
+
+    @Test
+    void waitingForOwnLockLogsWarning() throws Exception {
+        try (var log = new CapturedLog("nested-lock")) {
+            var lock = locks.lock("nested-lock");
+            var work = CompletableFuture.runAsync(
+                    () -> {
+                        lock.lock();
+                        lock.lock();
+                    },
+                    NEW_THREAD);
+            assertTrue(log.messages.take().contains("reentrantLock"));
+            lock.unlock();
+            work.get();
+        }
+    }
+
+    @Test
+    void closeKeepsLockUntilInterruptedWorkEnds() throws Exception {
+        var work = startWork(() -> locks.tryAcquire("a").lock().interruptOnLoss());
+        locks.close();
+        assertTrue(observer.get("a").isHeld());
+        mayFinish.complete(null);
+        assertInstanceOf(
+                LockLostException.class,
+                assertThrows(ExecutionException.class, work::get).getCause());
+        observer.acquire("a");
+    }
+
+    @Test
+    void closeDoesNotDisturbLockThatOutlivesClient() throws Exception {
+        var work =
+                startWork(() -> locks.tryAcquire("a").lock().interruptOnLoss().outliveClient());
+        locks.close();
+        assertTrue(observer.get("a").isHeld());
+        mayFinish.complete(null);
+        work.get();
+        assertTrue(observer.get("a").isFree());
+    }
+
+    @Test
+    void closeWaitsForPlainHolderDuringGracePeriod() throws Exception {
+        var client = fake.builder().shutdownGrace(Duration.ofHours(1)).build();
+        startWork(() -> client.tryAcquire("a").lock());
+        var closing = CompletableFuture.runAsync(client::close, NEW_THREAD);
+        started.get().loss().get();
+        assertTrue(observer.get("a").isHeld());
+        mayFinish.complete(null);
+        closing.get();
+        assertTrue(observer.get("a").isFree());
+    }
+
+    @Test
+    void closeReleasesPlainHandleAfterGracePeriod() {
+        startWork(() -> locks.tryAcquire("a").lock());
+        locks.close();
+        assertTrue(observer.get("a").isFree());
+    }
+
+    @Test
+    void hookThatBlocksAndThrowsDoesNotAffectLocks() throws Exception {
+        var calls = new CountDownLatch(2);
+        try (var client = fake.builder()
+                .onLock(report -> {
+                    mayFinish.join();
+                    calls.countDown();
+                    if (calls.getCount() == 1) {
+                        throw new IllegalStateException("expected by the test");
+                    }
+                })
+                .build()) {
+            client.acquire("a").close();
+            assertTrue(observer.get("a").isFree());
+            mayFinish.complete(null);
+            calls.await();
+        }
+    }
+}
