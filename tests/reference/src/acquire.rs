@@ -185,6 +185,7 @@ impl Model {
             actor: acquire.actor.clone(),
             principal: self.principal_name(),
             lock_delay_ms: acquire.lock_delay_ms,
+            min_hold_ms: acquire.min_hold_ms,
             value: acquire.value.clone(),
             lease_target: match acquire.lease {
                 LeaseRequest::Dedicated { ttl_ms } => LeaseTarget::Dedicated { ttl_ms },
@@ -227,6 +228,9 @@ impl Model {
         if grant.mode == claim.locks[0].mode || matches!(grant.mode, Mode::Permits { .. }) {
             return Err(invalid_field("locks[0].mode"));
         }
+        if grant.min_hold_ms > 0 {
+            return Err(invalid_field("replaces"));
+        }
         if claim.actor.is_some() && claim.actor != grant.actor {
             return Err(invalid_field("actor"));
         }
@@ -242,9 +246,9 @@ impl Model {
         for lock in &claim.locks {
             let Mode::Permits { limit: requested, .. } = lock.mode else { continue };
             let key = (claim.namespace.clone(), lock.name.clone());
-            let holders = self.tables.holders(&key).map(|(_, grant)| grant.mode);
+            let occupants = self.tables.occupants(&key).map(|(_, grant)| grant.mode);
             let waiters = self.tables.queue(&key).map(|(_, waiter)| waiter.claim.mode_for(&key.1));
-            for mode in holders.chain(waiters) {
+            for mode in occupants.chain(waiters) {
                 if let Mode::Permits { limit, .. } = mode
                     && limit != requested
                 {
@@ -259,25 +263,24 @@ impl Model {
     /// Rejects a request that would exceed a capacity limit now or when granted. A conversion needs no capacity.
     fn check_capacity_limits(&self, claim: &Claim) -> Option<Outcome> {
         let limits = self.limits_of(&claim.namespace);
-        match claim.lease_target {
-            LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. }
-                if self.tables.lease_count_in(&claim.namespace) >= limits.leases_max =>
-            {
-                return Some(limit_reached("leases_max", limits.leases_max));
+        let counts_as_lease = claim.lease().is_none() || claim.min_hold_ms > 0;
+        if counts_as_lease && self.tables.lease_count_in(&claim.namespace) >= limits.leases_max {
+            return Some(limit_reached("leases_max", limits.leases_max));
+        }
+        if let LeaseTarget::Session(session) = claim.lease_target {
+            let lease = &self.tables.leases[&session];
+            let waiters = lease.waiters.iter().map(|waiter_id| &self.tables.waiters[waiter_id].claim);
+            // An upgrade's lock is already counted with the grant that it converts.
+            let waiters = waiters.filter(|claim| claim.converted_token().is_none());
+            let queued: usize = waiters.map(|claim| claim.locks.len()).sum();
+            let locks = lease.grants.len() + queued + claim.locks.len();
+            let max = u64::from(limits.locks_per_lease_max);
+            if locks as u64 > max {
+                return Some(limit_reached("locks_per_lease_max", max));
             }
-            LeaseTarget::Session(session) => {
-                let lease = &self.tables.leases[&session];
-                let waiters = lease.waiters.iter().map(|waiter_id| &self.tables.waiters[waiter_id].claim);
-                // An upgrade's lock is already counted with the grant that it converts.
-                let waiters = waiters.filter(|claim| claim.converted_token().is_none());
-                let queued: usize = waiters.map(|claim| claim.locks.len()).sum();
-                let locks = lease.grants.len() + queued + claim.locks.len();
-                let max = u64::from(limits.locks_per_lease_max);
-                if locks as u64 > max {
-                    return Some(limit_reached("locks_per_lease_max", max));
-                }
-            }
-            LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. } | LeaseTarget::Convert { .. } => {}
+        }
+        if claim.min_hold_ms > 0 && self.tables.reservations.len() >= self.bounds.reservations_max {
+            return Some(limit_reached("reservations_max", self.bounds.reservations_max as u64));
         }
         let max = self.bounds.lock_delays_max;
         let is_over_limit =
@@ -335,6 +338,7 @@ impl Model {
             waiter_count: self.tables.queue_length(key) as u32,
             by_self: self.tables.holders(key).any(|(_, grant)| Some(grant.lease) == requester_lease),
             delay_left_ms: self.lock_delay_left_ms(key),
+            min_hold_left_ms: self.reservation_views(key).first().map_or(0, |first| first.left_ms),
         }
     }
 

@@ -36,6 +36,7 @@ impl Model {
                 ExpiryItem::Request(request) => self.tables.remove_request(request),
                 ExpiryItem::LowWaterMark(client) => self.tables.remove_low_water_mark(client),
                 ExpiryItem::LockDelay(_, lock) => self.tables.end_lock_delay(&lock),
+                ExpiryItem::Reservation(token) => self.tables.remove_reservation(token),
             }
         }
     }
@@ -67,13 +68,14 @@ impl Model {
         }
     }
 
-    /// Expires a lock's overdue lock delay, holders and pending upgrade. Other waiters are checked only if neither the
-    /// holders nor a lock delay block `mode`.
+    /// Expires a lock's overdue lock delay, reservations, holders and pending upgrade. Other waiters are checked only
+    /// if no holder, reservation or lock delay blocks `mode`.
     pub(crate) fn expire_overdue_on_lock(&mut self, key: &LockKey, mode: Mode) {
         if self.side_effect_budget > 0 && self.tables.lock_delays.get(key).is_some_and(|delay| delay.ends_at < self.now)
         {
             self.tables.end_lock_delay(key);
         }
+        self.expire_overdue_reservations(key);
         let first = self.tables.holders(key).take(self.bounds.expiry_checks_per_lock_max);
         let holders: Vec<u64> = first.map(|(token, _)| token).collect();
         for token in holders {
@@ -82,7 +84,7 @@ impl Model {
             }
         }
         let is_blocked = self.tables.lock_delays.contains_key(key)
-            || !is_compatible(self.tables.holders(key).map(|(_, grant)| grant.mode), mode);
+            || !is_compatible(self.tables.occupants(key).map(|(_, grant)| grant.mode), mode);
         let (upgrades, queue): (Vec<_>, Vec<_>) =
             self.tables.queue(key).partition(|(_, waiter)| waiter.claim.converted_token().is_some());
         let first = if is_blocked { 0 } else { self.bounds.expiry_checks_per_lock_max };

@@ -16,6 +16,7 @@ mod dedup;
 mod end_records;
 mod expiry;
 mod hold;
+mod min_hold;
 mod queue;
 mod renew;
 mod rows;
@@ -27,12 +28,12 @@ mod tokens;
 mod validate;
 mod views;
 
-pub use queue::are_compatible;
+pub use queue::{are_compatible, is_compatible};
 
 use leasehold_state_machine::{
     Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_HOLDS, LEVEL_MIN,
-    LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SHORTEN_GRACE_PERIOD,
-    LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, Rejection, Revision,
+    LEVEL_MIN_HOLD, LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE,
+    LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,9 +181,11 @@ impl Model {
 /// Level 1 has exclusive locks with dedicated leases, single-token releases, and renewals that never shorten a lease.
 /// Level 2 adds the rest of the lock model, such as sessions and the other modes. Level 3 adds abandoned calls,
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
-/// raising the counters.
+/// raising the counters. Level 5 adds the minimum hold.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
+        Operation::Acquire(acquire) if acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,
+        Operation::Hold(hold) if hold.acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,
         Operation::Acquire(acquire) if matches!(acquire.lease, LeaseRequest::Hold { .. }) => return LEVEL_HOLDS,
         Operation::Acquire(acquire) => {
             !matches!(acquire.lease, LeaseRequest::Dedicated { .. })

@@ -1,11 +1,13 @@
 //! Mode compatibility, queue order and granting.
 //!
 //! A waiter is granted when, on each of its locks, it is compatible with the holders and with the waiters ahead of it.
+//! Reservations count as holders.
 
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LeaseId, LossReason, Mode, RequestId,
+    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LEVEL_PERMIT_SLOTS, LeaseId, LossReason,
+    Mode, RequestId,
 };
 
 use crate::Model;
@@ -13,7 +15,8 @@ use crate::access::ClientIdentity;
 use crate::rows::{Claim, Grant, Lease, LeaseTarget, LockKey, RequestState};
 
 /// Returns whether `mode` is compatible with all of `others` together.
-pub(crate) fn is_compatible(mut others: impl Iterator<Item = Mode>, mode: Mode) -> bool {
+#[must_use]
+pub fn is_compatible(mut others: impl Iterator<Item = Mode>, mode: Mode) -> bool {
     match mode {
         Mode::Exclusive => others.next().is_none(),
         Mode::Shared => others.all(|other| other == Mode::Shared),
@@ -44,12 +47,12 @@ impl Model {
             return false;
         }
         let replaced = claim.converted_token();
-        let holders = self.tables.holders(key).filter(|(token, _)| Some(*token) != replaced);
+        let occupants = self.tables.occupants(key).filter(|(token, _)| Some(*token) != replaced);
         let ahead = self.tables.queue(key).take_while(|(waiter_id, _)| Some(*waiter_id) != queued_waiter_id);
         // An upgrade goes ahead of all waiters.
         let ahead = ahead.take(if replaced.is_some() { 0 } else { usize::MAX });
         let ahead = ahead.map(|(_, waiter)| waiter.claim.mode_for(&key.1));
-        is_compatible(holders.map(|(_, grant)| grant.mode).chain(ahead), claim.mode_for(&key.1))
+        is_compatible(occupants.map(|(_, grant)| grant.mode).chain(ahead), claim.mode_for(&key.1))
     }
 
     /// Returns whether a request can be granted on all its locks. A downgrade is always grantable.
@@ -139,8 +142,10 @@ impl Model {
         };
         let first_token = self.next_token;
         for lock in &claim.locks {
+            let key = (claim.namespace.clone(), lock.name.clone());
             let grant = Grant {
-                lock: (claim.namespace.clone(), lock.name.clone()),
+                slot: self.lowest_free_slot(&key, lock.mode),
+                lock: key,
                 mode: lock.mode,
                 lease,
                 request: claim.request,
@@ -150,6 +155,7 @@ impl Model {
                 actor: claim.actor.clone(),
                 principal: claim.principal.clone(),
                 lock_delay_ms: claim.lock_delay_ms,
+                min_hold_ms: claim.min_hold_ms,
                 version: 0,
                 value: claim.value.clone(),
                 is_converted: false,
@@ -159,6 +165,15 @@ impl Model {
         }
         self.tables.set_request_state(claim.request, RequestState::Granted { first_token });
         self.emit_granted(claim);
+    }
+
+    /// Returns `None` if a grant in this mode has no slot.
+    fn lowest_free_slot(&self, key: &LockKey, mode: Mode) -> Option<u32> {
+        if self.level < LEVEL_PERMIT_SLOTS || !matches!(mode, Mode::Permits { permits: 1, .. }) {
+            return None;
+        }
+        let used: BTreeSet<u32> = self.tables.occupants(key).filter_map(|(_, grant)| grant.slot).collect();
+        (0..u32::MAX).find(|slot| !used.contains(slot))
     }
 
     fn create_dedicated_lease(&mut self, lease: Lease) -> LeaseId {
@@ -204,15 +219,16 @@ impl Model {
     pub(crate) fn grant_outcome(&self, request: RequestId) -> GrantOutcome {
         let tokens = self.tokens_of(request);
         let grants = tokens.iter().map(|token| (*token, &self.tables.grants[token]));
-        let lease = self.tables.grants[&tokens[0]].lease;
+        let Grant { lease, min_hold_ms, .. } = self.tables.grants[&tokens[0]];
         let row = &self.tables.leases[&lease];
         let locks = grants.map(|(token, grant)| GrantedLock {
             name: grant.lock.1.clone(),
             mode: grant.mode,
+            slot: grant.slot,
             token: FencingToken(token),
         });
         let confirm = row.needs_confirmation;
         let left_ms = if confirm { 0 } else { row.deadline.saturating_sub(self.now) };
-        GrantOutcome { lease, grants: locks.collect(), left_ms, confirm, forced: row.forced_releases }
+        GrantOutcome { lease, grants: locks.collect(), left_ms, confirm, forced: row.forced_releases, min_hold_ms }
     }
 }

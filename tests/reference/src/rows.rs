@@ -29,6 +29,7 @@ pub(crate) enum ExpiryItem {
     LowWaterMark(u64),
     /// Ordered by when the delay started.
     LockDelay(u64, LockKey),
+    Reservation(u64),
 }
 
 #[derive(Debug, Clone, Default)]
@@ -66,6 +67,7 @@ impl Lease {
 pub(crate) struct Grant {
     pub(crate) lock: LockKey,
     pub(crate) mode: Mode,
+    pub(crate) slot: Option<u32>,
     pub(crate) lease: LeaseId,
     pub(crate) request: RequestId,
     pub(crate) granted_at: u64,
@@ -74,10 +76,18 @@ pub(crate) struct Grant {
     pub(crate) actor: Option<String>,
     pub(crate) principal: String,
     pub(crate) lock_delay_ms: u64,
+    pub(crate) min_hold_ms: u64,
     pub(crate) version: u64,
     pub(crate) value: Bytes,
     /// Whether this grant replaced another one in a conversion.
     pub(crate) is_converted: bool,
+}
+
+impl Grant {
+    /// Returns the last log time of the minimum hold.
+    pub(crate) fn min_hold_end(&self) -> u64 {
+        self.granted_at + self.min_hold_ms
+    }
 }
 
 /// The holders in token order and the waiters in queue order.
@@ -106,6 +116,7 @@ pub(crate) struct Claim {
     pub(crate) actor: Option<String>,
     pub(crate) principal: String,
     pub(crate) lock_delay_ms: u64,
+    pub(crate) min_hold_ms: u64,
     pub(crate) value: Bytes,
     pub(crate) lease_target: LeaseTarget,
 }

@@ -14,6 +14,8 @@ use crate::rows::{
 pub(crate) struct Tables {
     pub(crate) leases: BTreeMap<LeaseId, Lease>,
     pub(crate) grants: BTreeMap<u64, Grant>,
+    /// Grants that ended before their minimum hold, by token.
+    pub(crate) reservations: BTreeMap<u64, Grant>,
     pub(crate) locks: BTreeMap<LockKey, Lock>,
     /// Keyed by waiter ID, which follows log order.
     pub(crate) waiters: BTreeMap<u64, Waiter>,
@@ -26,10 +28,10 @@ pub(crate) struct Tables {
     pub(crate) released_leases: BTreeSet<LeaseId>,
     /// Locks with a non-empty queue.
     pub(crate) contended_locks: BTreeSet<LockKey>,
-    /// Locks that lost a holder, waiter or lock delay since waiters were last granted. Only their waiters can have
-    /// become grantable.
+    /// Locks that lost a holder, waiter, reservation or lock delay since waiters were last granted. Only their waiters
+    /// can have become grantable.
     pub(crate) locks_to_recheck: BTreeSet<LockKey>,
-    /// Number of leases per namespace, including waiters that will create one.
+    /// Number of leases per namespace, including reservations and waiters that will create one.
     lease_counts: BTreeMap<String, u64>,
     /// Number of grants and queued lock requests that have a lock delay configured.
     potential_lock_delays: usize,
@@ -87,6 +89,28 @@ impl Tables {
         self.clean_up_lock(&grant.lock);
         self.locks_to_recheck.insert(grant.lock.clone());
         Some(grant)
+    }
+
+    pub(crate) fn add_reservation(&mut self, token: u64, grant: Grant) {
+        self.deadlines.insert((grant.min_hold_end(), ExpiryItem::Reservation(token)));
+        *self.lease_counts.entry(grant.lock.0.clone()).or_default() += 1;
+        self.reservations.insert(token, grant);
+    }
+
+    pub(crate) fn remove_reservation(&mut self, token: u64) {
+        let grant = self.reservations.remove(&token).expect("the reservation exists");
+        self.deadlines.remove(&(grant.min_hold_end(), ExpiryItem::Reservation(token)));
+        self.decrement_lease_count(&grant.lock.0);
+        self.locks_to_recheck.insert(grant.lock);
+    }
+
+    pub(crate) fn reservations_of(&self, key: &LockKey) -> impl Iterator<Item = (u64, &Grant)> {
+        self.reservations.iter().filter(move |(_, grant)| grant.lock == *key).map(|(token, grant)| (*token, grant))
+    }
+
+    /// Iterates over a lock's holders and reservations.
+    pub(crate) fn occupants(&self, key: &LockKey) -> impl Iterator<Item = (u64, &Grant)> {
+        self.holders(key).chain(self.reservations_of(key))
     }
 
     pub(crate) fn get_lock(&self, key: &LockKey) -> Option<&Lock> {

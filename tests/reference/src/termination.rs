@@ -57,6 +57,7 @@ impl Model {
         if grant.lock_delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
             self.tables.start_or_extend_delay(&grant.lock, self.now + grant.lock_delay_ms);
         }
+        self.reserve_if_ended_early(token, &grant, reason);
         if reason == LossReason::Forced {
             self.tables.leases.get_mut(&grant.lease).expect("the grant's lease exists").forced_releases += 1;
         }

@@ -126,6 +126,10 @@ impl Model {
             Ok(outcome) => outcome,
             Err(rejection) => return rejection,
         };
+        if self.tables.reservations_of(&key).any(|(token, _)| token == force.token.0) {
+            self.tables.remove_reservation(force.token.0);
+            return Outcome::ForceReleased(ReleaseOutcome { released: true, reason: None, still_held: false });
+        }
         self.end_grant(force.token.0, LossReason::Forced, &force.reason);
         Outcome::ForceReleased(outcome)
     }

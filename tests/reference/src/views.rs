@@ -106,7 +106,9 @@ impl Model {
             queue.map(|((_, waiter), position)| self.waiter_view(waiter, name, position)).collect();
         let last_lost = self.tables.lost_grants.get_by_lock(&key).map(|loss| self.loss_view(loss));
         let has_delay = self.tables.lock_delays.contains_key(&key);
-        let exists = !holders.is_empty() || !waiters.is_empty() || last_lost.is_some() || has_delay;
+        let reservations = self.reservation_views(&key);
+        let is_in_use = !holders.is_empty() || !waiters.is_empty() || !reservations.is_empty();
+        let exists = is_in_use || last_lost.is_some() || has_delay;
         exists.then(|| LockView {
             namespace: key.0.clone(),
             name: key.1.clone(),
@@ -116,13 +118,16 @@ impl Model {
             waiters,
             delay_left_ms: self.lock_delay_left_ms(&key),
             last_lost,
+            reservations,
         })
     }
 
-    /// Returns a namespace's locks that have a holder, a waiter or a lock delay, in name order.
+    /// Returns a namespace's locks that have a holder, a waiter, a reservation or a lock delay, in name order.
     #[must_use]
     pub fn locks(&self, namespace: &str) -> Vec<LockView> {
-        let keys: BTreeSet<&LockKey> = self.tables.locks.keys().chain(self.tables.lock_delays.keys()).collect();
+        let reserved = self.tables.reservations.values().map(|grant| &grant.lock);
+        let keys: BTreeSet<&LockKey> =
+            self.tables.locks.keys().chain(self.tables.lock_delays.keys()).chain(reserved).collect();
         keys.into_iter().filter(|key| key.0 == namespace).filter_map(|key| self.lock_view(&key.0, &key.1)).collect()
     }
 
@@ -133,7 +138,12 @@ impl Model {
 
     /// Returns the holders to list in the outcome of a denied try-lock.
     pub(crate) fn holders_for_denial(&self, key: &LockKey) -> Vec<HolderView> {
-        let to_view = |(token, grant)| HolderView { principal: String::new(), ..self.holder_view(token, grant) };
+        let to_view = |(token, grant)| HolderView {
+            principal: String::new(),
+            slot: None,
+            min_hold_ms: 0,
+            ..self.holder_view(token, grant)
+        };
         self.tables.holders(key).take(HOLDER_LIST_LEN_MAX).map(to_view).collect()
     }
 
@@ -150,6 +160,8 @@ impl Model {
             version: grant.version,
             value: grant.value.clone(),
             principal: grant.principal.clone(),
+            slot: grant.slot,
+            min_hold_ms: grant.min_hold_ms,
         }
     }
 

@@ -4,7 +4,6 @@
 //! Each benchmark counts one entry as one operation. A node can apply nothing else while it applies that entry, and 100
 //! million instructions take about 30 ms.
 
-use bytes::Bytes;
 use leasehold_state_machine::{
     Acquire, CancelAcquire, CloseLease, EventKind, FencingToken, HeldLock, LeaseId, LeaseRequest, LockRequest, Mode,
     Operation, Outcome, Release, Renew, RenewLease, RequestId, Wait,
@@ -47,12 +46,9 @@ fn acquire(client_id: u64, locks: Vec<LockRequest>, lease: LeaseRequest, wait: W
         namespace: "a".to_owned(),
         locks,
         owner: "a".to_owned(),
-        metadata: String::new(),
         lease,
         wait,
-        actor: None,
-        lock_delay_ms: 0,
-        value: Bytes::new(),
+        ..Default::default()
     }
 }
 

@@ -67,12 +67,9 @@ fn acquire_op(client_id: u64, round: u64, name: String, lease: LeaseRequest, wai
         namespace: "default".to_owned(),
         locks: vec![LockRequest { name, mode: Mode::Exclusive }],
         owner: "bench".to_owned(),
-        metadata: String::new(),
         lease,
         wait,
-        actor: None,
-        lock_delay_ms: 0,
-        value: Bytes::new(),
+        ..Default::default()
     })
 }
 

@@ -1,7 +1,6 @@
 //! Hand-written logs that run through both the state machine and the model. They cover the most basic rules, and cases
 //! that random logs rarely reach.
 
-use bytes::Bytes;
 use leasehold_reference::Model;
 use leasehold_state_machine::{
     AbandonAcquire, Acquire, Batch, Bounds, CancelAcquire, CancelOutcome, Command, Deadlock, DeadlockStep, EntryId,
@@ -81,12 +80,10 @@ impl Harness {
             namespace: "app".into(),
             locks: locks.iter().map(|(name, mode)| LockRequest { name: (*name).into(), mode: *mode }).collect(),
             owner: if is_conversion { String::new() } else { "owner".into() },
-            metadata: String::new(),
             lease,
             wait,
             actor: actor.map(Into::into),
-            lock_delay_ms: 0,
-            value: Bytes::new(),
+            ..Default::default()
         }
     }
 

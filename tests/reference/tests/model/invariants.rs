@@ -60,7 +60,7 @@ fn check_holders_compatible(lock: &LockView) -> CheckResult {
 
 /// Returns whether the modes can be held together: there is at most one, all are shared, or all are permits that fit
 /// within the same limit.
-fn are_all_compatible(modes: &[Mode]) -> bool {
+pub fn are_all_compatible(modes: &[Mode]) -> bool {
     let permits = |mode: &Mode| match mode {
         Mode::Permits { permits, limit } => Some((u64::from(*permits), *limit)),
         Mode::Exclusive | Mode::Shared => None,
@@ -73,8 +73,8 @@ fn are_all_compatible(modes: &[Mode]) -> bool {
     modes.len() <= 1 || modes.iter().all(|mode| *mode == Mode::Shared) || semaphore
 }
 
-/// Checks that every waiter is blocked, on at least one of its locks, by a lock delay or by a conflict with the holders
-/// and earlier waiters.
+/// Checks that every waiter is blocked, on at least one of its locks, by a lock delay or by a conflict with the
+/// holders, reservations and earlier waiters.
 fn check_no_unblocked_waiter(locks: &[LockView]) -> CheckResult {
     let mut blocked: BTreeSet<RequestId> = BTreeSet::new();
     let mut waiting: BTreeSet<RequestId> = BTreeSet::new();
@@ -95,7 +95,9 @@ fn check_no_unblocked_waiter(locks: &[LockView]) -> CheckResult {
 fn is_grantable(lock: &LockView, position: usize, waiter: &WaiterView) -> bool {
     let holders = lock.holders.iter().filter(|holder| Some(holder.token) != waiter.converted_token);
     let ahead = lock.waiters[..position].iter().map(|other| other.mode);
-    let modes: Vec<Mode> = holders.map(|holder| holder.mode).chain(ahead).chain([waiter.mode]).collect();
+    let reserved = lock.reservations.iter().map(|reservation| reservation.mode);
+    let modes: Vec<Mode> =
+        holders.map(|holder| holder.mode).chain(reserved).chain(ahead).chain([waiter.mode]).collect();
     are_all_compatible(&modes)
 }
 

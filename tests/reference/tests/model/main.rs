@@ -6,6 +6,7 @@ mod calls;
 mod coverage;
 mod handwritten;
 mod invariants;
+mod occupancy;
 mod random_logs;
 mod resolve;
 mod run;

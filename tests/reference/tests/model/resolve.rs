@@ -87,6 +87,7 @@ const INVALID_ACQUIRE_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.actor = Some(String::new()),
     |a| a.actor = Some("long".into()),
     |a| a.lock_delay_ms = 501,
+    |a| a.min_hold_ms = u64::MAX,
     |a| a.value = Bytes::from_static(b"long"),
     |a| a.wait = Wait::For { wait_ms: 0 },
     |a| a.wait = Wait::For { wait_ms: 2_001 },
@@ -100,6 +101,7 @@ const INVALID_CONVERT_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.owner = "owner".into(),
     |a| a.metadata = "m".into(),
     |a| a.lock_delay_ms = 1,
+    |a| a.min_hold_ms = 1,
     |a| a.value = Bytes::from_static(b"v"),
     |a| a.actor = Some("long".into()),
     |a| a.wait = Wait::For { wait_ms: 2_001 },
@@ -172,7 +174,6 @@ impl StepResolver {
                     namespace: held.0.0,
                     locks: vec![LockRequest { name: held.0.1, mode: mode_override.map_or(other, resolve_mode) }],
                     owner: String::new(),
-                    metadata: String::new(),
                     lease: LeaseRequest::Convert { token: held.1 },
                     wait: to_wait(*wait_ms),
                     // No actor, the grant's actor, or a possibly different one.
@@ -181,8 +182,7 @@ impl StepResolver {
                         Some(0) => Some(ACTORS[0].into()),
                         Some(_) => model.grant_view(held.1).map(|grant| grant.actor).filter(|actor| !actor.is_empty()),
                     },
-                    lock_delay_ms: 0,
-                    value: Bytes::new(),
+                    ..Default::default()
                 };
                 apply_mutation(&mut acquire, mutation.as_ref(), INVALID_CONVERT_MUTATIONS);
                 self.acquires.push(acquire.clone());
@@ -196,7 +196,9 @@ impl StepResolver {
                 if let Some(wait_ms) = wait_ms {
                     acquire.wait = to_wait(*wait_ms);
                 }
-                if *change_body {
+                if *change_body && acquire.min_hold_ms > 0 {
+                    acquire.min_hold_ms -= 1;
+                } else if *change_body {
                     acquire.metadata.push('x');
                 } else {
                     self.acquires.push(acquire.clone());
@@ -296,6 +298,7 @@ impl StepResolver {
             wait: to_wait(step.wait_ms),
             actor: actor.map(|actor| ACTORS[actor].into()),
             lock_delay_ms: step.lock_delay_ms,
+            min_hold_ms: step.min_hold_ms,
             value: value_bytes(step.value),
         };
         apply_mutation(&mut acquire, step.mutation.as_ref(), INVALID_ACQUIRE_MUTATIONS);
@@ -408,6 +411,16 @@ fn resolve_token(token: &TokenSelector, model: &Model) -> ((String, String), Fen
     let (index, use_wrong_lock) = match token {
         TokenSelector::Held(index) => (index, false),
         TokenSelector::WrongLock(index) => (index, true),
+        TokenSelector::Reserved(index) => {
+            let locks = model.locks(NAMESPACES[0]);
+            let reserved: Vec<_> =
+                locks.iter().flat_map(|lock| lock.reservations.iter().map(move |found| (lock, found.token))).collect();
+            if !reserved.is_empty() {
+                let (lock, token) = *index.get(&reserved);
+                return ((lock.namespace.clone(), lock.name.clone()), token);
+            }
+            (index, false)
+        }
         TokenSelector::Recent(nth_last) => {
             let token = FencingToken(model.next_token().0.saturating_sub(*nth_last));
             let lock = model.lock_of_lost_token(token).unwrap_or((NAMESPACES[0].into(), LOCK_NAMES[0].into()));

@@ -11,6 +11,7 @@ use leasehold_state_machine::{
 };
 
 use crate::coverage::Coverage;
+use crate::occupancy::OccupancyChecker;
 use crate::resolve::{StepResolver, session_id};
 use crate::steps::{
     EntrySpec, LOCK_NAMES, LogSpec, NAMESPACES, PostCheck, SESSION_COUNT, Sender, Step, TimeSpec, TimestampSource,
@@ -66,6 +67,7 @@ fn tight_bounds() -> Bounds {
         end_records_max: 3,
         limited_namespaces_max: 1,
         lock_delays_max: 2,
+        reservations_max: 2,
         access_entries_max: 2,
     }
 }
@@ -77,6 +79,7 @@ pub struct ComparisonRun {
     leader: LeaderStamp,
     index: u64,
     resolver: StepResolver,
+    occupancy: OccupancyChecker,
     /// The rows accumulated from `take_changes`.
     checkpoint_rows: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Entries applied since the last checkpoint.
@@ -103,6 +106,7 @@ impl ComparisonRun {
             leader: LeaderStamp { term: 1, node: 1 },
             index: 0,
             resolver: StepResolver::default(),
+            occupancy: OccupancyChecker::default(),
             checkpoint_rows: BTreeMap::new(),
             log: Vec::new(),
             coverage: Coverage::default(),
@@ -199,6 +203,7 @@ impl ComparisonRun {
                 return Err(format!("a try that needed no entry, as it could only be refused, came to {outcome:?}"));
             }
         }
+        self.occupancy.check_entry(&batch, &actual, &mut self.coverage)?;
         let expected = self.model.apply(id, &batch, &actual.outcomes);
         for (index, (actual, expected)) in actual.outcomes.iter().zip(&expected.outcomes).enumerate() {
             ensure_equal(
@@ -231,6 +236,7 @@ impl ComparisonRun {
         let Operation::Acquire(acquire) = &batch.commands.first()?.operation else { return None };
         let held = self.machine.precheck_try_lock(acquire, batch.time)?;
         Some(match held.holders.first().map(|holder| holder.mode) {
+            None if held.min_hold_left_ms > 0 => "a reservation",
             None => "a lock-delay",
             Some(Mode::Exclusive) => "exclusive",
             Some(Mode::Shared) => "shared",

@@ -205,6 +205,7 @@ pub struct AcquireSpec {
     pub low_water_mark_lag: u64,
     pub actor: Option<usize>,
     pub lock_delay_ms: u64,
+    pub min_hold_ms: u64,
     pub value: u8,
     pub mutation: Option<Index>,
 }
@@ -235,6 +236,8 @@ pub enum TokenSelector {
     Held(Index),
     /// The token `next_token - n`, so 1 is the last one issued.
     Recent(u64),
+    /// The token of a reservation, or a held token if there is none.
+    Reserved(Index),
     /// A held token, paired with the name of a different lock.
     WrongLock(Index),
 }

@@ -1,6 +1,6 @@
 //! Proptest strategies for random logs.
 
-use leasehold_state_machine::Limits;
+use leasehold_state_machine::{LEVEL_MAX, Limits};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -19,6 +19,7 @@ pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
         6 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(false), grace_period_ms(0.08), anonymous_steps(step_strategy())),
         // Slow down time so that queues can build up.
         4 => log_strategy_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
+        1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => slot_step()])),
         3 => log_strategy_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
     ]
 }
@@ -34,7 +35,7 @@ fn log_strategy_with(
     grace_period_ms: impl Strategy<Value = Option<u64>>,
     step: impl Strategy<Value = (Sender, Step)>,
 ) -> impl Strategy<Value = LogSpec> {
-    let level = prop_oneof![24 => Just(4u32), 4 => Just(3u32), 4 => Just(2u32), 2 => Just(1u32)];
+    let level = prop_oneof![21 => Just(5u32), 3 => Just(4u32), 4 => Just(3u32), 4 => Just(2u32), 2 => Just(1u32)];
     (
         tight_bounds,
         time_divisor,
@@ -73,11 +74,19 @@ fn deadlock_step() -> impl Strategy<Value = Step> {
                 low_water_mark_lag: 0,
                 actor: Some(actor),
                 lock_delay_ms: 0,
+                min_hold_ms: 0,
                 value: 0,
                 mutation: None,
             })
         },
     )
+}
+
+/// Generates acquires that compete for the slots of one semaphore, half of them with a minimum hold.
+fn slot_step() -> impl Strategy<Value = Step> {
+    (acquire_strategy(), prop_oneof![Just(0u64), 1..1_000u64]).prop_map(|(acquire, min_hold_ms)| {
+        Step::Acquire(AcquireSpec { locks: vec![(0, ModeSpec::Permits(1, 3))], min_hold_ms, ..acquire })
+    })
 }
 
 fn entry_strategy(step: impl Strategy<Value = (Sender, Step)>) -> impl Strategy<Value = EntrySpec> {
@@ -201,7 +210,7 @@ fn step_strategy() -> impl Strategy<Value = Step> {
             .prop_map(|(namespace, limits, mutation)| Step::SetLimits { namespace, limits, mutation }),
         2 => (prop::option::weighted(0.8, 0..NAMESPACES.len()), limit_changes(), mutation())
             .prop_map(|(namespace, changes, mutation)| Step::ChangeLimits { namespace, changes, mutation }),
-        1 => (1..5u32).prop_map(|level| Step::SetLevel { level }),
+        1 => (1..=LEVEL_MAX).prop_map(|level| Step::SetLevel { level }),
         1 => (-10..2_000i64).prop_map(|delta| Step::RaiseCounters { delta }),
         1 => (-40_000..1_000i64).prop_map(|delta_ms| Step::ShortenGracePeriod { delta_ms }),
         1 => Just(Step::Bootstrap),
@@ -224,14 +233,19 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
             .prop_map(|(open_session_index, session, sets_owner)| LeaseRequestSpec::Session { open_session_index, session, sets_owner }),
     ];
     let lock_delay_ms = prop_oneof![5 => Just(0u64), 1 => 1..400u64];
+    // The fixed value produces reservations that end at the same time.
+    let min_hold_ms = prop_oneof![18 => Just(0u64), 1 => Just(100u64), 2 => 1..2_000u64];
     let value = prop_oneof![8 => Just(0u8), 1 => 1..3u8];
     let mutation = prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
     (
         (client_strategy(), namespace_strategy(), locks, lease, wait_strategy()),
-        (low_water_mark_lag(), actor_strategy(), lock_delay_ms, value, mutation),
+        (low_water_mark_lag(), actor_strategy(), lock_delay_ms, min_hold_ms, value, mutation),
     )
         .prop_map(
-            |((client, namespace, locks, lease, wait_ms), (mark_distance, actor, lock_delay_ms, value, mutation))| {
+            |(
+                (client, namespace, locks, lease, wait_ms),
+                (mark_distance, actor, lock_delay_ms, min_hold_ms, value, mutation),
+            )| {
                 AcquireSpec {
                     client,
                     namespace,
@@ -241,6 +255,7 @@ fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
                     low_water_mark_lag: mark_distance,
                     actor,
                     lock_delay_ms,
+                    min_hold_ms,
                     value,
                     mutation,
                 }
@@ -292,6 +307,7 @@ fn token_strategy() -> impl Strategy<Value = TokenSelector> {
     prop_oneof![
         30 => any::<Index>().prop_map(TokenSelector::Held),
         4 => (0..8u64).prop_map(TokenSelector::Recent),
+        4 => any::<Index>().prop_map(TokenSelector::Reserved),
         1 => any::<Index>().prop_map(TokenSelector::WrongLock),
     ]
 }

@@ -111,6 +111,9 @@ fn format_acquire(acquire: &Acquire) -> String {
     if acquire.lock_delay_ms > 0 {
         let _ = write!(text, " lock-delay {}", acquire.lock_delay_ms);
     }
+    if acquire.min_hold_ms > 0 {
+        let _ = write!(text, " min-hold {}", acquire.min_hold_ms);
+    }
     if !acquire.value.is_empty() {
         let _ = write!(text, " value {:?}", acquire.value);
     }
