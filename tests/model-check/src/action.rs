@@ -35,7 +35,7 @@ pub(super) enum Action {
     Release { client: u8, task: u8, tokens: Vec<u64> },
     /// A client renews its session or a dedicated lease.
     Renew { client: u8, lease: u128 },
-    /// A client looks up a holder of the lock and force-releases that grant.
+    /// A client looks up a holder or reservation of the lock and force-releases it.
     ForceRelease { client: u8, lock: LockIndex, token: u64 },
     /// A message is applied in an entry that advances time by `time_steps`.
     Deliver { message: Message, time_steps: u8 },
@@ -92,8 +92,10 @@ fn push_client_actions(scenario: &Scenario, state: &State, client: u8, out: &mut
         out.extend(leases().map(|lease| Action::Renew { client, lease }));
     }
     if let Some(lock) = plan.force_release_target.filter(|_| !client_state.has_force_released) {
-        let holders = &state.machine_state.view.locks[usize::from(lock)].holders;
-        out.extend(holders.iter().map(|holder| Action::ForceRelease { client, lock, token: holder.token }));
+        let target = &state.machine_state.view.locks[usize::from(lock)];
+        let reserved = target.reservations.iter().map(|reservation| reservation.token.0);
+        let tokens = target.holders.iter().map(|holder| holder.token).chain(reserved);
+        out.extend(tokens.map(|token| Action::ForceRelease { client, lock, token }));
     }
     for task in 0..client_state.tasks.len() as u8 {
         push_task_actions(scenario, state, client, task, out);

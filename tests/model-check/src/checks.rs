@@ -160,8 +160,8 @@ fn are_holders_compatible(lock: &LockState) -> bool {
     })
 }
 
-/// Returns a waiting request that is not blocked by a lock delay, a holder or an earlier waiter in any of its queues.
-/// `delays` indicates for each lock whether a lock delay is active.
+/// Returns a waiting request that is not blocked by a lock delay, a holder, a reservation or an earlier waiter in any
+/// of its queues. `delays` indicates for each lock whether a lock delay is active.
 fn find_unblocked_waiter(view: &MachineView, delays: &[bool]) -> Option<RequestKey> {
     view.locks.iter().flat_map(|lock| &lock.waiters).map(|waiter| waiter.request).find(|request| {
         view.locks.iter().zip(delays).all(|(lock, delayed)| {
@@ -173,7 +173,9 @@ fn find_unblocked_waiter(view: &MachineView, delays: &[bool]) -> Option<RequestK
 
 fn is_grantable_to(lock: &LockState, waiter: &Waiter, ahead: &[Waiter]) -> bool {
     let holders = lock.holders.iter().filter(|holder| waiter.converted_token != Some(holder.token));
-    is_compatible(waiter.mode, holders.map(|holder| holder.mode).chain(ahead.iter().map(|other| other.mode)))
+    let reserved = lock.reservations.iter().map(|reservation| reservation.mode);
+    let occupied = holders.map(|holder| holder.mode).chain(reserved);
+    is_compatible(waiter.mode, occupied.chain(ahead.iter().map(|other| other.mode)))
 }
 
 /// The changes that one entry made to the queues.
@@ -261,7 +263,7 @@ mod tests {
     use super::*;
 
     fn holder(token: u64, mode: Mode) -> Holder {
-        Holder { token, lease: u128::from(token), mode, actor: String::new() }
+        Holder { token, lease: u128::from(token), mode, slot: None, actor: String::new() }
     }
 
     fn waiter(client: u8, mode: Mode) -> Waiter {
@@ -270,7 +272,7 @@ mod tests {
 
     fn build_view(holders: Vec<Holder>, waiters: Vec<Waiter>) -> MachineView {
         let leases = holders.iter().map(|holder| holder.lease).collect();
-        let locks = [LockState { holders, waiters }, LockState::default()];
+        let locks = [LockState { holders, waiters, ..LockState::default() }, LockState::default()];
         MachineView { locks, leases, ..MachineView::default() }
     }
 

@@ -50,6 +50,16 @@ pub enum CoveragePoint {
     ForceReleased,
     StaleForceRelease,
     ExpiryDeferred,
+    ReservedAfterRelease,
+    ReservedAfterExpiry,
+    ReservedAfterClose,
+    MinHoldOverridden,
+    BlockedByReservation,
+    GrantAfterReservation,
+    ReservationForceReleased,
+    HeldSlotSkipped,
+    ReservedSlotSkipped,
+    LowerSlotReused,
 }
 
 impl CoveragePoint {
@@ -97,6 +107,16 @@ impl CoveragePoint {
         Self::ForceReleased,
         Self::StaleForceRelease,
         Self::ExpiryDeferred,
+        Self::ReservedAfterRelease,
+        Self::ReservedAfterExpiry,
+        Self::ReservedAfterClose,
+        Self::MinHoldOverridden,
+        Self::BlockedByReservation,
+        Self::GrantAfterReservation,
+        Self::ReservationForceReleased,
+        Self::HeldSlotSkipped,
+        Self::ReservedSlotSkipped,
+        Self::LowerSlotReused,
     ];
 }
 

@@ -8,7 +8,7 @@ use super::machine_state::MachineState;
 use super::message::{Message, MessageKind};
 use super::run::Context;
 use super::state::State;
-use super::{checks, events, outcomes};
+use super::{checks, events, occupancy, outcomes};
 
 /// A message and the number of time steps by which its entry advances log time.
 #[derive(Clone, Copy)]
@@ -29,6 +29,7 @@ pub(super) fn apply_entry(run: &Context, state: &mut State, message: Option<&Mes
     };
     state.machine_state = Arc::clone(machine_state);
     state.now += time_steps;
+    occupancy::check_entry(run, state, message, &effects.events);
     events::handle_events(run, state, &before.view, &effects.events);
     if let (Some(message), Some(outcome)) = (message, effects.outcomes.first()) {
         outcomes::handle_outcome(run, state, Delivery { message, time_steps, before: &before }, outcome);

@@ -152,7 +152,7 @@ pub(super) fn plan_of<'a>(scenario: &'a Scenario, state: &State, key: RequestKey
     plan_indexes_of(state, key).map(|(task, acquire_index)| scenario.acquire_plan(key.0, task, acquire_index))
 }
 
-fn lock_index(name: &str) -> LockIndex {
+pub(super) fn lock_index(name: &str) -> LockIndex {
     LOCK_NAMES.iter().position(|lock| *lock == name).map_or(LockIndex::MAX, |index| index as LockIndex)
 }
 

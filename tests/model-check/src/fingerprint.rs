@@ -35,7 +35,8 @@ const RELEASED_TOKENS_TAG: u8 = 12;
 ///   included, because an ended session cannot be reopened.
 /// - Renewal counts are reduced to whether the lease was renewed. They matter only for exact renewals, which the model
 ///   never sends.
-/// - All log times in the past are treated as equal, as are all times after the end of the scenario.
+/// - All log times in the past are treated as equal, as are all times after the end of the scenario. The time of a
+///   grant determines the end of its minimum hold, but the ghost state distinguishes those.
 pub(super) fn fingerprint(scenario: &Scenario, rows: &[(Vec<u8>, Vec<u8>)], step: u8) -> u128 {
     let mut hash = Hasher128::default();
     hash.update(&step);

@@ -39,6 +39,12 @@ pub enum Invariant {
     EverythingEventuallyExpires,
     /// After an expiry or a force-release, a lock is not granted until its lock delay has passed.
     LockDelaysAreEnforced,
+    /// No conflicting grant is made until a grant's minimum hold has passed, unless it was force-released or cancelled.
+    MinHoldsAreEnforced,
+    /// A lock is reserved only during the minimum hold of a grant that has ended.
+    ReservationsAreJustified,
+    /// A single permit gets the lowest slot that is neither held nor reserved, and keeps it. Other grants get none.
+    SlotsAreUnique,
     /// A command from a correct client is never rejected as invalid, as a misuse, or as below the low-water mark.
     ValidCommandsAreAccepted,
     /// The state machine does not panic and can be restored from its rows.
@@ -64,6 +70,9 @@ impl Invariant {
             Self::NoUndetectedDeadlocks => "no cycle stands",
             Self::EverythingEventuallyExpires => "time frees everything",
             Self::LockDelaysAreEnforced => "delays are kept",
+            Self::MinHoldsAreEnforced => "minimum holds are enforced",
+            Self::ReservationsAreJustified => "reservations are justified",
+            Self::SlotsAreUnique => "slots are unique",
             Self::ValidCommandsAreAccepted => "honest commands are served",
             Self::StateMachineDoesNotPanic => "the machine stands",
         }

@@ -30,6 +30,7 @@ mod liveness;
 mod machine_state;
 mod message;
 mod modes;
+mod occupancy;
 mod outcomes;
 mod run;
 mod scenario;

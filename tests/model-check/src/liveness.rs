@@ -33,12 +33,12 @@ pub(super) fn find_violation(scenario: &Scenario, machine_state: &MachineState) 
 }
 
 /// Returns an upper bound on how long locks can stay held or have waiters once messages stop. In the worst case, each
-/// request in turn holds its lock for its TTL and lock delay, or waits until its deadline.
+/// request in turn holds its lock for its TTL, lock delay and minimum hold, or waits until its deadline.
 fn drain_time_bound_ms(scenario: &Scenario) -> u64 {
     let sessions = scenario.clients.iter().filter_map(|client| client.session).map(|session| session.ttl_steps);
     let durations = scenario.acquire_plans().map(|plan| match plan.lease {
-        LeasePlan::Dedicated(ttl) => ttl + plan.lock_delay_steps + 2,
-        LeasePlan::Session | LeasePlan::Convert => plan.lock_delay_steps + 2,
+        LeasePlan::Dedicated(ttl) => ttl + plan.lock_delay_steps + plan.min_hold_steps + 2,
+        LeasePlan::Session | LeasePlan::Convert => plan.lock_delay_steps + plan.min_hold_steps + 2,
     });
     let longest_wait = scenario.acquire_plans().map(|plan| plan.wait_steps).max().unwrap_or(0);
     durations.chain(sessions.map(|ttl| ttl + 1)).map(|steps| scenario.steps_to_ms(steps)).sum::<u64>()

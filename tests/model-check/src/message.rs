@@ -148,6 +148,7 @@ impl Message {
             _ => tasks[usize::from(task)].actor,
         };
         let lock_delay = if scenario.seeded_bug == Some(SeededBug::DropsLockDelay) { 0 } else { plan.lock_delay_steps };
+        let min_hold = if scenario.seeded_bug == Some(SeededBug::DropsMinHold) { 0 } else { plan.min_hold_steps };
         let wait_ms = scenario.steps_to_ms(plan.wait_steps);
         Operation::Acquire(Acquire {
             request: request_id((client, counter)),
@@ -156,12 +157,12 @@ impl Message {
             namespace: NAMESPACE.into(),
             locks: plan.locks.iter().map(request).collect(),
             owner: if has_dedicated_lease { format!("client-{client}") } else { String::new() },
-            metadata: String::new(),
             lease,
             wait: if plan.wait_steps == 0 { Wait::Try } else { Wait::For { wait_ms } },
             actor: actor.map(str::to_owned),
             lock_delay_ms: scenario.steps_to_ms(lock_delay),
-            value: Default::default(),
+            min_hold_ms: scenario.steps_to_ms(min_hold),
+            ..Default::default()
         })
     }
 }

@@ -164,6 +164,9 @@ fn handle_acquire_outcome(run: &Context, state: &mut State, delivery: Delivery<'
             grant_response(&run.scenario, state, key, granted)
         }
         Outcome::Held(held) => {
+            if held.holders.is_empty() && held.min_hold_left_ms > 0 {
+                run.coverage.record(CoveragePoint::BlockedByReservation);
+            }
             let is_delayed = held.delay_left_ms > 0;
             let point = if is_delayed { CoveragePoint::BlockedByLockDelay } else { CoveragePoint::TryLockDenied };
             run.coverage.record(point);

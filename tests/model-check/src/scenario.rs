@@ -154,7 +154,7 @@ pub struct ClientPlan {
     pub may_crash: bool,
     /// Whether the client may close its session or a dedicated lease.
     pub may_close: bool,
-    /// A lock whose holder the client may look up and force-release once.
+    /// A lock whose holder or reservation the client may look up and force-release once.
     pub force_release_target: Option<LockIndex>,
 }
 
@@ -181,6 +181,8 @@ pub struct AcquirePlan {
     pub attempts_max: u8,
     /// The lock delay, in steps. See [`leasehold_state_machine::Acquire::lock_delay_ms`].
     pub lock_delay_steps: u8,
+    /// The minimum hold, in steps. See [`leasehold_state_machine::Acquire::min_hold_ms`].
+    pub min_hold_steps: u8,
     pub may_cancel: bool,
     /// Whether a call may be aborted. The node then cancels the attempt, and the client sends the next one to another
     /// node.
@@ -257,6 +259,7 @@ impl AcquirePlan {
             wait_steps,
             attempts_max: 1,
             lock_delay_steps: 0,
+            min_hold_steps: 0,
             may_cancel: false,
             may_abort: false,
             sends_per_attempt_max: 0,
@@ -294,6 +297,11 @@ impl AcquirePlan {
     #[must_use]
     pub fn with_lock_delay(self, lock_delay_steps: u8) -> Self {
         Self { lock_delay_steps, ..self }
+    }
+
+    #[must_use]
+    pub fn with_min_hold(self, min_hold_steps: u8) -> Self {
+        Self { min_hold_steps, ..self }
     }
 
     #[must_use]

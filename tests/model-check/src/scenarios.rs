@@ -45,6 +45,8 @@ pub fn all_scenarios(size: ScenarioSize) -> Vec<Scenario> {
         actors_in_one_session(size),
         lock_delays(size),
         force_releases(size),
+        min_holds(size),
+        slots(size),
         full_queue(size),
         deferred_expiry(size),
         low_water_marks(size),
@@ -366,6 +368,34 @@ pub fn force_releases(size: ScenarioSize) -> Scenario {
     let clients = size.pick(vec![second.clone(), third.clone()], vec![first, second, third]);
     let points = [ForceReleased, StaleForceRelease, RenewalReportsForceRelease, BlockedByLockDelay, GrantAfterWait];
     Scenario::new("force", 4, clients).require_coverage(&points)
+}
+
+/// A grant with a minimum hold ends in every possible way, while another client tries the lock, waits for it or
+/// force-releases it.
+#[must_use]
+pub fn min_holds(size: ScenarioSize) -> Scenario {
+    let first = dedicated(LOCK_A, EXCLUSIVE, 1, 0).with_min_hold(2).allow_cancel().allow_release();
+    let first = client(first.with_attempts(size.pick(1, 2))).allow_close();
+    let second = vec![dedicated(LOCK_A, SHARED, 1, 0), dedicated(LOCK_A, EXCLUSIVE, 1, 2)];
+    let second = ClientPlan::without_session(second).allow_force_release(LOCK_A);
+    Scenario::new("minimum holds", size.pick(3, 4), vec![first, second]).at_level(LEVEL_MAX).require_coverage(&[
+        ReservedAfterRelease,
+        ReservedAfterExpiry,
+        ReservedAfterClose,
+        MinHoldOverridden,
+        BlockedByReservation,
+        GrantAfterReservation,
+        ReservationForceReleased,
+    ])
+}
+
+/// Three clients compete for two slots. One of them has a minimum hold, which keeps its slot reserved.
+#[must_use]
+pub fn slots(size: ScenarioSize) -> Scenario {
+    let permit = |wait| dedicated(LOCK_A, permits_mode(1), 1, wait);
+    let acquires = [permit(0).with_min_hold(1).allow_release(), permit(size.pick(0, 1)).allow_release(), permit(2)];
+    let points = [HeldSlotSkipped, ReservedSlotSkipped, LowerSlotReused, GrantAfterReservation];
+    Scenario::new("slots", size.pick(2, 3), acquires.map(client).into()).at_level(LEVEL_MAX).require_coverage(&points)
 }
 
 /// A queue that is limited to one waiter.

@@ -27,6 +27,8 @@ pub enum SeededBug {
     IgnoresForceRelease,
     /// The lock delay is dropped from acquires.
     DropsLockDelay,
+    /// The minimum hold is dropped from acquires.
+    DropsMinHold,
     /// A client uses the same request ID for all its acquires.
     ReusesRequestIds,
     /// The state machine is reset to its bootstrap state whenever time advances.

@@ -7,6 +7,7 @@ use super::client::{AcquirePhase, CallId, Client, SessionState, Task};
 use super::invariant::{Invariant, Violation};
 use super::machine_state::{self, MachineState};
 use super::message::{Message, MessageKind, RequestKey};
+use super::occupancy::Occupant;
 use super::run::Context;
 use super::scenario::{LOCK_NAMES, Scenario};
 
@@ -33,6 +34,8 @@ pub(super) struct GhostState {
     pub(super) force_released_tokens: BTreeSet<u64>,
     /// The step at which each lock's lock delay ends, inclusive.
     pub(super) lock_delay_deadlines: [Option<u8>; LOCK_NAMES.len()],
+    /// The grants that have a slot or a minimum hold and still occupy their lock, by token.
+    pub(super) occupants: BTreeMap<u64, Occupant>,
     /// Clients whose sessions have ended.
     pub(super) ended_sessions: BTreeSet<u8>,
     /// The deadline of each open session, in steps, by client index.

@@ -1,6 +1,8 @@
 //! A view of the state machine through its public read API, which is all that the invariant checks use.
 
-use leasehold_state_machine::{HolderView, LeaseId, LossReason, Mode, RequestView, StateMachine, WaiterView};
+use leasehold_state_machine::{
+    HolderView, LeaseId, LossReason, Mode, RequestView, ReservationView, StateMachine, WaiterView,
+};
 
 use super::machine_state::NAMESPACE;
 use super::message::{RequestKey, request_id, request_key, session_id};
@@ -24,6 +26,7 @@ pub(super) struct LockState {
     pub(super) holders: Vec<Holder>,
     /// In queue order.
     pub(super) waiters: Vec<Waiter>,
+    pub(super) reservations: Vec<ReservationView>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +34,7 @@ pub(super) struct Holder {
     pub(super) token: u64,
     pub(super) lease: u128,
     pub(super) mode: Mode,
+    pub(super) slot: Option<u32>,
     /// Empty if the holder has no actor.
     pub(super) actor: String,
 }
@@ -58,9 +62,9 @@ impl MachineView {
         self.requests.iter().find(|(key, _)| *key == request).map(|(_, status)| status)
     }
 
-    /// Returns whether there are no holders, waiters or open sessions.
+    /// Returns whether there are no holders, waiters, reservations or open sessions.
     pub(super) fn is_idle(&self) -> bool {
-        self.leases.is_empty() && self.locks.iter().all(|lock| lock.holders.is_empty() && lock.waiters.is_empty())
+        self.leases.is_empty() && self.locks.iter().all(|lock| *lock == LockState::default())
     }
 }
 
@@ -70,8 +74,13 @@ pub(super) fn read_view(scenario: &Scenario, machine: &StateMachine) -> MachineV
     for (lock, name) in machine_view.locks.iter_mut().zip(LOCK_NAMES) {
         let Some(lock_view) = machine.get_lock(NAMESPACE, name) else { continue };
         assert_eq!(lock_view.waiter_count, lock_view.waiters.len(), "small queues are listed in full");
-        let to_holder =
-            |h: &HolderView| Holder { token: h.token.0, lease: h.lease.0, mode: h.mode, actor: h.actor.clone() };
+        let to_holder = |h: &HolderView| Holder {
+            token: h.token.0,
+            lease: h.lease.0,
+            mode: h.mode,
+            slot: h.slot,
+            actor: h.actor.clone(),
+        };
         let to_waiter = |w: &WaiterView| Waiter {
             request: request_key(w.request),
             mode: w.mode,
@@ -81,6 +90,7 @@ pub(super) fn read_view(scenario: &Scenario, machine: &StateMachine) -> MachineV
         };
         lock.holders = lock_view.holders.iter().map(to_holder).collect();
         lock.waiters = lock_view.waiters.iter().map(to_waiter).collect();
+        lock.reservations = lock_view.reservations;
     }
     for (client, plan) in (0..).zip(&scenario.clients) {
         let acquire_count: usize = plan.tasks.iter().map(|task| task.acquires.len()).sum();

@@ -174,6 +174,23 @@ fn detects_dropped_lock_delay() {
 }
 
 #[test]
+fn detects_grant_within_minimum_hold() {
+    assert_bug_detected(
+        scenarios::min_holds(ScenarioSize::Small),
+        SeededBug::DropsMinHold,
+        &[Invariant::MinHoldsAreEnforced],
+    );
+}
+
+#[test]
+fn detects_reuse_of_reserved_slot() {
+    let mut scenario = scenarios::slots(ScenarioSize::Small);
+    // Two clients cannot exceed the two permits, so only the slot can be wrong.
+    scenario.clients.truncate(2);
+    assert_bug_detected(scenario, SeededBug::DropsMinHold, &[Invariant::SlotsAreUnique]);
+}
+
+#[test]
 fn detects_client_that_ignores_force_release() {
     assert_bug_detected(
         scenarios::force_releases(ScenarioSize::Small),
