@@ -2,7 +2,7 @@
 //!
 //! - [`cluster`] runs processes of the real binary. [`workload`] drives them through the client library and records
 //!   every call against a shared clock ([`history`]). [`dump`] reads the nodes' logs afterwards.
-//! - [`checker`] checks histories and logs against the invariants C1 to C15 in docs/correctness.md.
+//! - [`checker`] checks histories and logs against the invariants in docs/correctness.md.
 //! - [`sim`] runs whole nodes on one thread, with a simulated network, disks and clocks.
 //! - [`chaos`] injects faults into real processes, on a schedule derived from a seed. [`disk`], [`corruption`] and
 //!   [`failpoints`] inject faults into a single node.

@@ -31,6 +31,16 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
     assert!(changes.len() >= 4, "too few kinds of membership change: {summary}");
     let changes = summary["caller_changes"].as_object().unwrap();
     assert!(changes.len() >= 4, "too few kinds of access change: {summary}");
+    for case in [
+        "waited-for-reservation",
+        "held-slot-skipped",
+        "reserved-slot-skipped",
+        "slot-reused",
+        "min-hold-through-follower",
+        "slot-through-follower",
+    ] {
+        assert!(summary["cases"][case].as_u64() > Some(0), "{case}: {}", summary["cases"]);
+    }
 }
 
 /// Takes longer than 5 s: runs full simulations until one fails.

@@ -185,7 +185,6 @@ impl fmt::Display for ExclusionVerdict {
 mod tests {
     use super::*;
     use crate::history::{Acquire, Release, Renew};
-    use leasehold_state_machine::Mode;
 
     const TTL_MS: u64 = 100;
 
@@ -200,19 +199,9 @@ mod tests {
     }
 
     fn grant(worker: u32, token: u64, requested_at: u64, from: u64) -> Record {
-        let acquire = Acquire {
-            request: None,
-            attempts: 1,
-            ttl_ms: TTL_MS,
-            wait_ms: Some(1_000),
-            mode: Mode::Exclusive,
-            session: None,
-            replaces: None,
-            lock_delay_ms: 0,
-            lock_count: 1,
-        };
+        let acquire = Acquire { ttl_ms: TTL_MS, wait_ms: Some(1_000), ..Acquire::default() };
         let lease = token.to_string().into();
-        let response = Response::Granted { token, lease, left_ms: TTL_MS, needs_confirmation: false };
+        let response = Response::granted(token, lease, TTL_MS);
         make_record(worker, requested_at, from, Call::Acquire(acquire), response)
     }
 

@@ -177,7 +177,6 @@ impl<'a> GrantEndTimes<'a> {
 mod tests {
     use super::*;
     use crate::history::{Acquire, Release};
-    use leasehold_state_machine::Mode;
 
     fn make_record(worker: u32, from: u64, until: u64, call: Call, response: Response) -> Record {
         let (invoked_at, completed_at) = (Moment(0).plus_ms(from), Some(Moment(0).plus_ms(until)));
@@ -193,19 +192,8 @@ mod tests {
     }
 
     fn grant_record(worker: u32, token: u64, from: u64, until: u64) -> Record {
-        let acquire = Acquire {
-            request: None,
-            attempts: 1,
-            ttl_ms: 1_000,
-            wait_ms: Some(5_000),
-            mode: Mode::Exclusive,
-            session: None,
-            replaces: None,
-            lock_delay_ms: 0,
-            lock_count: 1,
-        };
-        let response =
-            Response::Granted { token, lease: token.to_string().into(), left_ms: 1_000, needs_confirmation: false };
+        let acquire = Acquire { wait_ms: Some(5_000), ..Acquire::default() };
+        let response = Response::granted(token, token.to_string().into(), 1_000);
         make_record(worker, from, until, Call::Acquire(acquire), response)
     }
 

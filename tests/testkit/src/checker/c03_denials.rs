@@ -1,5 +1,5 @@
 //! C3: denials are linearizable too. A try-lock may return "held" only if, at some point during the call, the lock may
-//! have had a holder, a waiter or an active lock delay.
+//! have had a holder, a waiter, a reservation or an active lock delay.
 //!
 //! Denials are not necessarily logged, so this check is based on the client history. It uses the log only for requests
 //! whose outcome the client never received.
@@ -42,12 +42,12 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
         (Some(request_ends), Some(request)) => request_ends.get(&request).map(|(end, may_delay)| {
             // A conversion inherits the lock delay of the grant it replaces.
             let delays = *may_delay && (acquire.lock_delay_ms > 0 || acquire.replaces.is_some());
-            if delays { FOREVER } else { *end }
+            if delays || acquire.min_hold_ms > 0 { FOREVER } else { *end }
         }),
         // Without the log, a completed cancel marks the end of the request, except in two cases. A cancel does not undo
-        // a conversion that was already granted. And if the lease expired before the cancel, its lock delay still
-        // applies.
-        _ if acquire.replaces.is_some() || acquire.lock_delay_ms > 0 => Some(FOREVER),
+        // a conversion that was already granted. And if the lease expired before the cancel, its lock delay and
+        // minimum hold still apply.
+        _ if acquire.replaces.is_some() || acquire.may_block_after_end() => Some(FOREVER),
         (_, request) => request.and_then(|request| cancelled.get(&request).copied()).or(Some(FOREVER)),
     };
     let mut busy: BTreeMap<&str, Vec<(Moment, Moment)>> = BTreeMap::new();
@@ -56,7 +56,7 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
         let end = match &record.response {
             Response::Granted { token, .. } => {
                 let ended = facts.tokens.get(token).map_or(FOREVER, |history| observed_end_bound(facts, history));
-                let ended = if acquire.lock_delay_ms > 0 { FOREVER } else { ended };
+                let ended = if acquire.may_block_after_end() { FOREVER } else { ended };
                 Some(ended.min(superseded.get(token).copied().unwrap_or(FOREVER)))
             }
             // One attempt failed, but another may still be waiting for the lock or holding it.

@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn wait_ending_with_grant_passes() {
-        let granted = Response::Granted { token: 2, lease: "2".into(), left_ms: 0, needs_confirmation: true };
+        let granted = Response::granted(2, "2".into(), 0);
         with_wait(waiter_grant_fixture(), 1, Some(40), granted).assert_holds_with_valid_log(C14);
     }
 

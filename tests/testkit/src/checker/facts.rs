@@ -49,6 +49,24 @@ impl<'a> TokenHistory<'a> {
         self.acquires.first().copied()
     }
 
+    /// Returns a time before which the grant's minimum hold cannot have passed. Returns `None` if it has no minimum, or
+    /// if a force-release or a cancel may have overridden it.
+    pub(super) fn earliest_min_hold_end(&self) -> Option<Moment> {
+        let record = self.first_acquire()?;
+        let min_hold_ms = record.as_grant()?.0.min_hold_ms;
+        (min_hold_ms > 0 && !self.may_be_forced_or_cancelled()).then(|| record.sent_at().plus_ms(min_hold_ms))
+    }
+
+    pub(super) fn may_be_forced_or_cancelled(&self) -> bool {
+        self.ending_calls.iter().any(|record| matches!(record.call, Call::ForceRelease(_) | Call::Cancel(_)))
+    }
+
+    /// Returns whether a release of the grant had succeeded before `moment`.
+    pub(super) fn was_released_before(&self, moment: Moment) -> bool {
+        let mut releases = self.ending_calls.iter().filter(|record| record.response == Response::Released(true));
+        releases.any(|record| record.completed_at.is_some_and(|at| at < moment))
+    }
+
     /// Returns the earliest call that may have ended the grant, given that `release` reported success. A call without a
     /// response is retried. If the leader changes in between, the retry may report success for the effect of the first
     /// call, or of another client's force-release.

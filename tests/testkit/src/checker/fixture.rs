@@ -35,17 +35,7 @@ pub(super) fn session_id() -> LeaseId {
 
 /// Returns a try-lock of one exclusive lock with its own 1,000 ms lease.
 pub(super) fn default_acquire(counter: u64) -> Acquire {
-    Acquire {
-        request: Some(request_id(counter)),
-        attempts: 1,
-        ttl_ms: 1_000,
-        wait_ms: None,
-        mode: Mode::Exclusive,
-        session: None,
-        replaces: None,
-        lock_delay_ms: 0,
-        lock_count: 1,
-    }
+    Acquire { request: Some(request_id(counter)), ..Acquire::default() }
 }
 
 impl Fixture {
@@ -87,14 +77,13 @@ impl Fixture {
         customize(&mut acquire);
         let lease =
             acquire.session.clone().unwrap_or_else(|| lease_id_string(acquire.replaces.unwrap_or(token)).into());
-        let response = Response::Granted { token, lease, left_ms: 1_000, needs_confirmation: false };
+        let response = Response::granted(token, lease, 1_000);
         self.with_call(lock, sent, Some(completed), Call::Acquire(acquire), response)
     }
 
     pub(super) fn with_grant_after_wait(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
         let acquire = Acquire { wait_ms: Some(30_000), ..default_acquire(token) };
-        let response =
-            Response::Granted { token, lease: lease_id_string(token).into(), left_ms: 0, needs_confirmation: true };
+        let response = Response::granted(token, lease_id_string(token).into(), 0);
         self.with_call(lock, sent, Some(completed), Call::Acquire(acquire), response)
     }
 
@@ -124,6 +113,16 @@ impl Fixture {
     pub(super) fn replace_last_token(mut self, other: u64) -> Self {
         if let Some(Record { response: Response::Granted { token, .. }, .. }) = self.input.history.records.last_mut() {
             *token = other;
+        }
+        self
+    }
+
+    /// Sets the slot and the echoed minimum hold of the last call, if that call was granted.
+    pub(super) fn replace_last_slot_and_min_hold(mut self, new_slot: Option<u32>, echoed_ms: u64) -> Self {
+        if let Some(Record { response: Response::Granted { slot, min_hold_ms, .. }, .. }) =
+            self.input.history.records.last_mut()
+        {
+            (*slot, *min_hold_ms) = (new_slot, echoed_ms);
         }
         self
     }
@@ -331,12 +330,9 @@ pub(super) fn acquire_op_with(
         namespace: "default".into(),
         locks: vec![LockRequest { name: lock.into(), mode: Mode::Exclusive }],
         owner: "o".into(),
-        metadata: String::new(),
         lease: LeaseRequest::Dedicated { ttl_ms: 1_000 },
         wait: wait.map_or(Wait::Try, |wait_ms| Wait::For { wait_ms }),
-        actor: None,
-        lock_delay_ms: 0,
-        value: Default::default(),
+        ..Default::default()
     };
     customize(&mut acquire);
     Operation::Acquire(acquire)
@@ -352,8 +348,8 @@ pub(super) fn granted_outcome(lock: &str, token: u64) -> Outcome {
 }
 
 pub(super) fn granted_outcome_with(lock: &str, token: u64, mode: Mode, lease: LeaseId, left_ms: u64) -> Outcome {
-    let grants = [GrantedLock { name: lock.into(), mode, token: FencingToken(token) }].into();
-    Outcome::Granted(GrantOutcome { lease, grants, left_ms, confirm: false, forced: 0 })
+    let grants = [GrantedLock { name: lock.into(), mode, token: FencingToken(token), slot: None }].into();
+    Outcome::Granted(GrantOutcome { lease, grants, left_ms, confirm: false, forced: 0, min_hold_ms: 0 })
 }
 
 pub(super) fn queued_outcome(ahead: u32, deadline: u64) -> Outcome {

@@ -20,6 +20,8 @@ mod c12_reads;
 mod c13_progress;
 mod c14_notification;
 mod c15_revocation;
+mod c17_min_hold;
+mod c18_slots;
 mod entry_times;
 mod facts;
 #[cfg(test)]
@@ -99,6 +101,8 @@ pub fn check(input: &CheckerInput) -> Report {
     c12_reads::check(&facts, &mut report);
     c14_notification::check(&facts, &mut report);
     c15_revocation::check(&facts, &mut report);
+    c17_min_hold::check(&facts, &mut report);
+    c18_slots::check(&facts, &mut report);
     linearizable::check(&facts, &mut report);
     report
 }

@@ -22,6 +22,8 @@ pub enum Invariant {
     C13,
     C14,
     C15,
+    C17,
+    C18,
     Linearizable,
 }
 
@@ -43,6 +45,8 @@ impl Invariant {
             Self::C13 => "without faults there is progress",
             Self::C14 => "whoever waits is told of the grant",
             Self::C15 => "a revoked caller is gone from one entry on",
+            Self::C17 => "no conflicting grant is made during a minimum hold",
+            Self::C18 => "a slot has one holder",
             Self::Linearizable => "each lock has one order of all that was done to it",
         }
     }
@@ -77,6 +81,7 @@ const LISTED_VIOLATIONS_MAX: usize = 10;
 pub struct Report {
     violations: Vec<Violation>,
     counts: BTreeMap<Invariant, CheckCounts>,
+    cases: BTreeMap<&'static str, u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -111,6 +116,16 @@ impl Report {
 
     pub(super) fn record_passed(&mut self, invariant: Invariant, checks: usize) {
         self.counts.entry(invariant).or_default().checked += checks;
+    }
+
+    /// Counts a situation that a run must reach for a check to be meaningful.
+    pub(super) fn record_case(&mut self, case: &'static str) {
+        *self.cases.entry(case).or_default() += 1;
+    }
+
+    /// Returns how often the run reached each of the situations that the checks depend on.
+    pub(crate) fn cases(&self) -> &BTreeMap<&'static str, u64> {
+        &self.cases
     }
 
     /// Counts checks that could not be performed.

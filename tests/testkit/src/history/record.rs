@@ -99,6 +99,11 @@ impl Record {
 }
 
 impl Acquire {
+    /// Returns whether the lock may stay unavailable after the grant has ended.
+    pub(crate) fn may_block_after_end(&self) -> bool {
+        self.lock_delay_ms > 0 || self.min_hold_ms > 0
+    }
+
     fn coverage_kinds(&self) -> Vec<&'static str> {
         let candidates = [
             ("granted", true),
@@ -174,8 +179,30 @@ pub struct Acquire {
     pub replaces: Option<u64>,
     /// How long the lock cannot be granted after an expiry or a force-release.
     pub lock_delay_ms: u64,
+    /// The requested minimum hold, or 0.
+    #[serde(default)]
+    pub min_hold_ms: u64,
     /// Number of locks in the request.
     pub lock_count: u32,
+}
+
+/// A try-lock of one exclusive lock with its own 1,000 ms lease.
+#[cfg(test)]
+impl Default for Acquire {
+    fn default() -> Self {
+        Self {
+            request: None,
+            attempts: 1,
+            ttl_ms: 1_000,
+            wait_ms: None,
+            mode: Mode::Exclusive,
+            session: None,
+            replaces: None,
+            lock_delay_ms: 0,
+            min_hold_ms: 0,
+            lock_count: 1,
+        }
+    }
 }
 
 /// See [`Call::OpenSession`].
@@ -218,6 +245,11 @@ pub enum Response {
         left_ms: u64,
         /// Whether the grant followed a wait. The TTL then cannot be measured from when the request was sent.
         needs_confirmation: bool,
+        /// The slot of a single permit.
+        slot: Option<u32>,
+        /// The minimum hold that the server echoed, or 0.
+        #[serde(default)]
+        min_hold_ms: u64,
     },
     /// A try-lock was denied.
     Held,
@@ -267,6 +299,14 @@ pub enum Response {
         /// The error reported by the client.
         error: Arc<str>,
     },
+}
+
+#[cfg(test)]
+impl Response {
+    /// Returns a grant without a slot or a minimum hold. It needs confirmation if `left_ms` is 0.
+    pub(crate) fn granted(token: u64, lease: Arc<str>, left_ms: u64) -> Self {
+        Self::Granted { token, lease, left_ms, needs_confirmation: left_ms == 0, slot: None, min_hold_ms: 0 }
+    }
 }
 
 /// A holder returned by a read.

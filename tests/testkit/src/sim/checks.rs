@@ -102,6 +102,9 @@ impl SimRun<'_> {
         bounds.tick_ms += ROUND_TRIPS_PER_LEADER_CHANGE * round_trip_ms;
         let mut report = check(&CheckerInput { history, node_logs, bounds });
         check_progress(recovery, &mut report);
+        for (case, count) in report.cases() {
+            self.env.monitor.record_cases(case, *count);
+        }
         for violation in report.violations() {
             self.env.monitor.record_violation(violation.to_string());
         }

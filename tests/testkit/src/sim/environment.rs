@@ -9,7 +9,9 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use leasehold_client::{CancellationToken, ClientOptions};
 use leasehold_consensus::{LEVEL_MAX, Node, Tuning};
-use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_HOLD_SEND_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_RESEND_TRACKING};
+use leasehold_state_machine::{
+    LEVEL_ACCESS, LEVEL_HOLD_SEND_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_RESEND_TRACKING,
+};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
@@ -17,6 +19,7 @@ use turmoil::Sim;
 use super::access::AccessAdmin;
 use super::clock::{HostClock, SkewedClock};
 use super::disk::{CrashKind, DiskContents, DiskOptions, SimDisk};
+use super::forwarded_grants::ForwardedGrantCounter;
 use super::hold_client::{self, HoldClient};
 use super::host::{ClientHost, NodeHost, client_name, client_options, data_dir, node_name};
 use super::links::{HostPair, LinkFault, LinkFaults};
@@ -160,6 +163,8 @@ impl SimEnv<'_> {
         let mut workload = WorkloadOptions::new(options.seed);
         workload.lock_count = random.random_range(LOCK_COUNT_RANGE);
         workload.sends_duplicates = cluster_level >= LEVEL_RESEND_TRACKING;
+        workload.sends_min_holds = cluster_level >= LEVEL_MIN_HOLD && options.includes_min_holds();
+        workload.try_lock_observer = Some(Arc::new(ForwardedGrantCounter(env.monitor.clone())));
         for number in 0..options.clients {
             env.add_client(number, &workload, random);
         }

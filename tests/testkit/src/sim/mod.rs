@@ -13,6 +13,7 @@ mod disk;
 mod dns;
 mod environment;
 mod faults;
+mod forwarded_grants;
 mod hold_client;
 mod host;
 mod links;

@@ -18,6 +18,8 @@ struct MonitorState {
     /// All events in order. Two runs of the same seed produce byte-identical traces.
     trace: String,
     violations: Vec<String>,
+    /// See [`SimOutcome::cases`](super::SimOutcome::cases).
+    cases: BTreeMap<String, u64>,
     /// State hash and log time by log index.
     states_by_index: BTreeMap<u64, (u128, u64)>,
     /// Terms of the applied entries.
@@ -60,6 +62,14 @@ impl Monitor {
 
     pub(super) fn violations(&self) -> Vec<String> {
         self.0.lock().violations.clone()
+    }
+
+    pub(super) fn record_cases(&self, case: &str, count: u64) {
+        *self.0.lock().cases.entry(case.to_owned()).or_default() += count;
+    }
+
+    pub(super) fn cases(&self) -> BTreeMap<String, u64> {
+        self.0.lock().cases.clone()
     }
 
     pub(super) fn trace_text(&self) -> String {

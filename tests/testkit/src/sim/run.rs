@@ -79,6 +79,11 @@ impl SimOptions {
         self.seed.is_multiple_of(3)
     }
 
+    /// Returns whether clients request minimum holds. The other seeds concentrate their load on the remaining locks.
+    pub(super) fn includes_min_holds(&self) -> bool {
+        self.seed % 5 >= 2
+    }
+
     /// Default for `clock_ppm`: half of the server's `drift-max`, so that no two clocks drift apart faster than that
     /// limit.
     pub const CLOCK_PPM_DEFAULT: u32 = 500;
@@ -149,6 +154,8 @@ pub struct SimOutcome {
     pub access_changes: BTreeMap<AccessChangeKind, u64>,
     /// Number of WebSocket client events, by kind. Empty if the run had no such clients.
     pub websocket_events: BTreeMap<WebSocketEvent, u64>,
+    /// How often the run reached each situation that the checks of minimum holds and slots depend on.
+    pub cases: BTreeMap<String, u64>,
     /// The phases that locks were in when each fault was injected.
     pub coverage_cells: Vec<(InjectedFault, Phase)>,
     /// Total number of steps.
@@ -250,6 +257,7 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
         membership_changes: run.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default(),
         access_changes: run.env.access_admin.as_ref().map(AccessAdmin::change_counts).unwrap_or_default(),
         websocket_events: run.env.websocket_checker.as_ref().map(HoldChecker::event_counts).unwrap_or_default(),
+        cases: run.env.monitor.cases(),
         coverage_cells,
         steps: run.step,
         calls,

@@ -81,6 +81,7 @@ fn to_acquire_call(sends: &[SentAcquire<'_>], request: &v1::AcquireRequest, lock
         session: (!request.session.is_empty()).then(|| Arc::from(request.session.as_str())),
         replaces: (request.replaces != 0).then_some(request.replaces),
         lock_delay_ms: request.lock_delay_ms,
+        min_hold_ms: request.min_hold_ms,
         lock_count: u32::try_from(request.locks.len()).unwrap_or(u32::MAX),
     }
 }
@@ -143,6 +144,8 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
                 lease: granted.lease.as_str().into(),
                 left_ms: granted.ttl_ms,
                 needs_confirmation: granted.confirm,
+                slot: grant.slot,
+                min_hold_ms: granted.min_hold_ms,
             },
             // This is the response to a duplicate request, and this lock had already been released by then.
             None => Response::Ended { reason: "no longer among the grants".into() },

@@ -2,6 +2,7 @@
 //! some use raw gRPC.
 
 mod acquires;
+mod jobs;
 mod raw_grpc;
 mod wire_recorder;
 mod worker;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use leasehold_client::{CancellationToken, Client, ClientOptions};
+use leasehold_proto::v1;
 use tokio::task::JoinSet;
 
 use crate::cluster::{CLUSTER_TIMEOUT, eventually};
@@ -40,6 +42,12 @@ pub struct ResourceVersions {
     pub unfenced_version: u64,
 }
 
+/// Observes which node served a try-lock. The history does not record that.
+pub trait TryLockObserver: fmt::Debug + Send + Sync + 'static {
+    /// Called with the response from the endpoint at this index.
+    fn on_response(&self, endpoint_index: usize, response: &v1::AcquireResponse);
+}
+
 /// The parameters of a workload.
 #[derive(Debug, Clone)]
 pub struct WorkloadOptions {
@@ -60,6 +68,10 @@ pub struct WorkloadOptions {
     /// cannot distinguish such duplicates: if the client drops one, the node that was serving it cancels the grant that
     /// the client received through another.
     pub sends_duplicates: bool,
+    /// Whether clients request minimum holds, which needs format level 5.
+    pub sends_min_holds: bool,
+    /// Receives the responses to the try-locks of raw gRPC clients.
+    pub try_lock_observer: Option<Arc<dyn TryLockObserver>>,
     /// The resources that clients update while they hold an exclusive lock.
     pub external_resources: Option<Arc<dyn ExternalResources>>,
 }
@@ -76,6 +88,8 @@ impl WorkloadOptions {
             pinned_client_per_endpoint: false,
             seed,
             sends_duplicates: true,
+            sends_min_holds: false,
+            try_lock_observer: None,
             external_resources: None,
         }
     }

@@ -23,6 +23,7 @@ pub(super) struct Summary {
     membership_changes: BTreeMap<MembershipChange, u64>,
     access_changes: BTreeMap<AccessChangeKind, u64>,
     websocket_events: BTreeMap<WebSocketEvent, u64>,
+    cases: BTreeMap<String, u64>,
     coverage_cells: BTreeMap<(InjectedFault, Phase), u64>,
     steps: u64,
     calls: u64,
@@ -70,6 +71,9 @@ impl Summary {
         }
         for (event, count) in &outcome.websocket_events {
             *self.websocket_events.entry(*event).or_default() += count;
+        }
+        for (case, count) in &outcome.cases {
+            *self.cases.entry(case.clone()).or_default() += count;
         }
         for cell in &outcome.coverage_cells {
             *self.coverage_cells.entry(*cell).or_default() += 1;
@@ -132,6 +136,7 @@ impl Summary {
         println!("changes of members: {:?}", self.membership_changes);
         println!("changes of callers: {:?}", self.access_changes);
         println!("holds on the WebSocket: {:?}", self.websocket_events);
+        println!("minimum holds and slots: {:?}", self.cases);
         println!("{:<14} {:<9} {:>8} {:>8?}", "fault", "role", "hits", Phase::ALL.map(Phase::name));
         for (injected, count) in &self.fault_counts {
             let phases = Phase::ALL.map(|phase| self.coverage_cells.get(&(*injected, phase)).copied().unwrap_or(0));
@@ -164,7 +169,7 @@ impl Summary {
             "hits": fault_counts, "cells": coverage_cells,
             "never_hit": self.uncovered_cells(), "member_changes": self.membership_changes,
             "caller_changes": self.access_changes, "websocket_events": self.websocket_events,
-            "broken": failed_seeds,
+            "cases": self.cases, "broken": failed_seeds,
         });
         Ok(serde_json::to_string_pretty(&summary)?)
     }

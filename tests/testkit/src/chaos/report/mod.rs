@@ -19,7 +19,9 @@ use super::phase::Phase;
 use super::run::ReportInput;
 use super::to_millis;
 use super::verify::phases_hit_by;
-use crate::checker::Invariant::{self, C1, C2, C3, C4, C5, C6, C7, C8, C9, C10, C11, C12, C13, C14, C15, Linearizable};
+use crate::checker::Invariant::{
+    self, C1, C2, C3, C4, C5, C6, C7, C8, C9, C10, C11, C12, C13, C14, C15, C18, Linearizable,
+};
 use crate::clock::Moment;
 use crate::history::{Record, Response};
 
@@ -114,7 +116,8 @@ pub struct InvariantRow {
     pub violated: bool,
 }
 
-const INVARIANTS: [Invariant; 16] = [C1, C2, C3, C4, C5, C6, C7, C8, C9, C10, C11, C12, C13, C14, C15, Linearizable];
+const INVARIANTS: [Invariant; 17] =
+    [C1, C2, C3, C4, C5, C6, C7, C8, C9, C10, C11, C12, C13, C14, C15, C18, Linearizable];
 
 impl RunReport {
     pub(super) fn new(data: &ReportInput<'_>, capabilities: &Capabilities, leaders: &[LeaderChange]) -> Self {

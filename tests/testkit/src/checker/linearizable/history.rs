@@ -245,23 +245,23 @@ fn is_single_try_lock(acquire: &Acquire) -> bool {
 }
 
 /// Returns the intervals during which something outside the model may have blocked the lock: a waiter, a grant whose
-/// response was lost, or a lock delay.
+/// response was lost, a lock delay or a reservation.
 fn unobserved_blockers(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&Record]) -> BusyIntervals {
     let mut blockers = Vec::new();
     for record in records {
         let Call::Acquire(acquire) = &record.call else { continue };
         let until = match &record.response {
-            // The request may have blocked others while it was waiting. With a lock delay, it may also block them after
-            // its grant has ended.
-            Response::Granted { .. } if acquire.lock_delay_ms > 0 => END_OF_TIME,
+            // The request may have blocked others while it was waiting. With a lock delay or a minimum hold, it may
+            // also block them after its grant has ended.
+            Response::Granted { .. } if acquire.may_block_after_end() => END_OF_TIME,
             Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(END_OF_TIME),
             Response::Granted { .. } => continue,
             Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => continue,
             Response::Held | Response::Deadlock | Response::WaitEnded | Response::Failed { .. } => {
                 record.completed_at.unwrap_or(END_OF_TIME)
             }
-            // The lease may have expired and started the lock delay.
-            _ if acquire.lock_delay_ms > 0 => END_OF_TIME,
+            // The lease may have expired and started a lock delay or a reservation.
+            _ if acquire.may_block_after_end() => END_OF_TIME,
             Response::Ended { .. } => record.completed_at.unwrap_or(END_OF_TIME),
             _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(END_OF_TIME),
         };

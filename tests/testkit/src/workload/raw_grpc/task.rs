@@ -18,6 +18,7 @@ use super::send::{ResponseHandling, SendPlan};
 use crate::clock::Moment;
 use crate::history::{Record, RecordSink};
 use crate::workload::WorkloadOptions;
+use crate::workload::jobs::Job;
 
 /// Delay between two sends of an acquire. It is short enough that the first response is usually still in flight.
 const RESEND_DELAY_MS: Range<u64> = 0..12;
@@ -96,6 +97,9 @@ impl ClientTask {
     }
 
     async fn step(&mut self) {
+        if let Some(job) = Job::choose(&self.options, &mut self.random) {
+            return self.run_job(job).await;
+        }
         match self.random.random_range(0..20) {
             0..2 => self.acquire_with_defaults().await,
             2..5 => self.acquire_in_session().await,
@@ -145,6 +149,18 @@ impl ClientTask {
         }
     }
 
+    async fn run_job(&mut self, job: Job) {
+        let mut lock = v1::LockRequest { name: job.lock.to_owned(), ..Default::default() };
+        if let Some(limit) = job.permit_limit {
+            (lock.mode, lock.permits, lock.limit) = (v1::Mode::Permits.into(), 1, limit);
+        }
+        let (ttl_ms, min_hold_ms) = (self.options.ttl_range_ms.0, job.min_hold_ms);
+        let request = v1::AcquireRequest { locks: vec![lock], ttl_ms, min_hold_ms, ..self.random_request() };
+        if let Some(held) = self.acquire(request).await {
+            self.hold_grants(held).await;
+        }
+    }
+
     async fn acquire_in_session(&mut self) {
         let session = format!("{:032x}", random::rng().random_range(SESSION_ID_MIN..=u128::MAX));
         let ttl_ms = u64::try_from(self.options.session_ttl.as_millis()).unwrap_or(u64::MAX);
@@ -189,9 +205,14 @@ impl ClientTask {
             }
             let (send, acquire_number) = (self.random_send_plan(node), self.acquire_count);
             let call = Arc::clone(&self.client).acquire(send, request.clone(), Arc::clone(&first_sent_at));
-            duplicate_sends.push(
-                self.send_tasks.spawn(async move { SendResult { acquire_number, response: Box::pin(call).await } }),
-            );
+            let observer = self.options.try_lock_observer.clone().filter(|_| request.wait_ms.is_none());
+            duplicate_sends.push(self.send_tasks.spawn(async move {
+                let response = Box::pin(call).await;
+                if let (Some(observer), Some(response)) = (observer, &response) {
+                    observer.on_response(node, response);
+                }
+                SendResult { acquire_number, response }
+            }));
             in_flight += 1;
         }
         if granted.is_none() {
