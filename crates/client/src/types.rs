@@ -27,7 +27,7 @@ pub struct HeldInfo {
 
 impl From<v1::Held> for HeldInfo {
     fn from(held: v1::Held) -> Self {
-        let v1::Held { name, holders, waiters, by_self, delay_left_ms } = held;
+        let v1::Held { name, holders, waiters, by_self, delay_left_ms, .. } = held;
         Self { name, holders, waiters, by_self, delay_left: Duration::from_millis(delay_left_ms) }
     }
 }

@@ -217,6 +217,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
         ttl_ms: 30_000,
         wait_ms: Some(500),
         lock_delay_ms: 10,
+        min_hold_ms: 0,
         value: vec![1, 2],
         ..Default::default()
     };

@@ -1,6 +1,8 @@
 //! JSON for locks, with their holders, waiters and most recent loss.
 
-use leasehold_proto::v1::{Grant, Holder, LockInfo, Loss, Mode, Waiter};
+use std::num::NonZeroU64;
+
+use leasehold_proto::v1::{Grant, Holder, LockInfo, Loss, Mode, Reservation, Waiter};
 use serde::Serialize;
 
 use crate::{ValueJson, mode_name, non_empty, reason_name};
@@ -22,6 +24,10 @@ pub struct HolderJson<'a> {
     version: u64,
     #[serde(flatten)]
     value: ValueJson,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_hold_ms: Option<NonZeroU64>,
 }
 
 impl<'a> From<&'a Holder> for HolderJson<'a> {
@@ -38,6 +44,8 @@ impl<'a> From<&'a Holder> for HolderJson<'a> {
             principal: non_empty(&holder.principal),
             version: holder.version,
             value: holder.value.as_slice().into(),
+            slot: holder.slot,
+            min_hold_ms: NonZeroU64::new(holder.min_hold_ms),
         }
     }
 }
@@ -68,20 +76,28 @@ pub struct GrantJson<'a> {
     #[serde(flatten)]
     mode: ModeJson,
     token: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u32>,
 }
 
 impl<'a> GrantJson<'a> {
     /// Creates the JSON for a lock that is held under `token`.
     #[must_use]
     pub fn new(name: &'a str, mode: ModeJson, token: u64) -> Self {
-        Self { name, mode, token: token.to_string() }
+        Self { name, mode, token: token.to_string(), slot: None }
+    }
+
+    /// Adds the slot number of a single permit.
+    #[must_use]
+    pub fn with_slot(self, slot: Option<u32>) -> Self {
+        Self { slot, ..self }
     }
 }
 
 impl<'a> From<&'a Grant> for GrantJson<'a> {
     fn from(grant: &'a Grant) -> Self {
         let mode = if grant.mode() == Mode::Unspecified { Mode::Exclusive } else { grant.mode() };
-        Self::new(&grant.name, ModeJson::new(mode, grant.permits, grant.limit), grant.token)
+        Self::new(&grant.name, ModeJson::new(mode, grant.permits, grant.limit), grant.token).with_slot(grant.slot)
     }
 }
 
@@ -116,6 +132,29 @@ impl<'a> From<&'a Waiter> for WaiterJson<'a> {
     }
 }
 
+#[derive(Debug, Serialize)]
+struct ReservationJson<'a> {
+    token: String,
+    owner: &'a str,
+    #[serde(flatten)]
+    mode: ModeJson,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u32>,
+    left_ms: u64,
+}
+
+impl<'a> From<&'a Reservation> for ReservationJson<'a> {
+    fn from(reservation: &'a Reservation) -> Self {
+        Self {
+            token: reservation.token.to_string(),
+            owner: &reservation.owner,
+            mode: ModeJson::new(reservation.mode(), reservation.permits, reservation.limit),
+            slot: reservation.slot,
+            left_ms: reservation.left_ms,
+        }
+    }
+}
+
 /// How a lock was lost.
 #[derive(Debug, Serialize)]
 pub struct LossJson<'a> {
@@ -142,6 +181,8 @@ pub struct LockJson<'a> {
     waiters: Vec<WaiterJson<'a>>,
     waiter_count: u32,
     delay_left_ms: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reservations: Vec<ReservationJson<'a>>,
     #[serde(rename = "last_lost")]
     last_loss: Option<LossJson<'a>>,
     revision: u64,
@@ -157,6 +198,7 @@ impl<'a> From<&'a LockInfo> for LockJson<'a> {
             waiters: lock.waiters.iter().map(Into::into).collect(),
             waiter_count: lock.waiter_count,
             delay_left_ms: lock.delay_left_ms,
+            reservations: lock.reservations.iter().map(Into::into).collect(),
             last_loss: lock.loss.as_ref().map(Into::into),
             revision: lock.revision,
         }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_HOLDS,
-    LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SHORTEN_GRACE_PERIOD,
-    LeaderStamp, LeaseId, Limit, Limits, LogTime, RequestId, text,
+    LEVEL_MIN_HOLD, LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE,
+    LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime, RequestId, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -215,9 +215,34 @@ pub struct Acquire {
     /// The initial value (version 0) of each grant. Must be empty for a conversion, which keeps the grant's value and
     /// version.
     pub value: Bytes,
+    /// The time after the grant for which each lock stays unavailable even if the grant ends, in ms of log time (M104).
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub min_hold_ms: u64,
 }
 
-tail!(Acquire {});
+tail!(Acquire { 1 => min_hold_ms since LEVEL_MIN_HOLD, });
+
+/// The first attempt of a try-lock, without an id, locks or options. Tests start from it, so that a new field does not
+/// affect them.
+impl Default for Acquire {
+    fn default() -> Self {
+        Self {
+            request: RequestId::default(),
+            attempt: 1,
+            lowest_unanswered: 0,
+            namespace: String::new(),
+            locks: Vec::new(),
+            owner: String::new(),
+            metadata: String::new(),
+            lease: LeaseRequest::Dedicated { ttl_ms: 0 },
+            wait: Wait::Try,
+            actor: None,
+            lock_delay_ms: 0,
+            value: Bytes::new(),
+            min_hold_ms: 0,
+        }
+    }
+}
 
 impl Acquire {
     fn required_level(&self) -> u32 {

@@ -69,6 +69,8 @@ pub const NAMESPACE_BYTES_MAX: usize = 128;
 pub const RENEWALS_MAX: usize = 10_000;
 /// Lock delays that are running, or set on held and queued locks. Further acquires with a lock delay are rejected.
 pub const LOCK_DELAYS_MAX: usize = 1_000_000;
+/// Reservations: grants that ended before their minimum hold. Further acquires with a minimum hold are rejected.
+pub const RESERVATIONS_MAX: usize = 1_000_000;
 /// Holders or waiters listed in a view of a lock, and grants listed in a view of a session. Views also report the total
 /// counts.
 pub const LISTED_MAX: usize = 1_000;
@@ -140,7 +142,7 @@ pub const EARLY_RELEASE_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// retained only for [`REQUEST_RETENTION_MS`], so that they cannot fill the table.
 pub const EARLY_RELEASE_CAPACITY_DIVISOR: usize = 8;
 /// The highest format level that this build can apply.
-pub const LEVEL_MAX: u32 = 4;
+pub const LEVEL_MAX: u32 = 5;
 /// The lowest format level. A new cluster starts at the highest level that all its initial members support.
 ///
 /// - Level 1: exclusive locks with their own leases
@@ -149,6 +151,7 @@ pub const LEVEL_MAX: u32 = 4;
 ///   [`LEVEL_RELEASED_TOKENS`], [`LEVEL_RENEWAL_COUNTS`], [`LEVEL_RESTORE`], [`LEVEL_ACCESS`] and [`LEVEL_HOLDS`]
 /// - Level 4: [`LEVEL_RAISE_COUNTERS`], [`LEVEL_SHORTEN_GRACE_PERIOD`], [`LEVEL_HOLD_SEND_ORDER`],
 ///   [`LEVEL_GRANT_PRINCIPALS`] and [`LEVEL_SHARED_DETAILS`]
+/// - Level 5: [`LEVEL_MIN_HOLD`] and [`LEVEL_PERMIT_SLOTS`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -180,6 +183,10 @@ pub const LEVEL_HOLD_SEND_ORDER: u32 = 4;
 pub const LEVEL_GRANT_PRINCIPALS: u32 = 4;
 /// From this level on, the metadata and value of a request for several locks are stored once.
 pub const LEVEL_SHARED_DETAILS: u32 = 4;
+/// From this level on, an acquire can request a minimum hold.
+pub const LEVEL_MIN_HOLD: u32 = 5;
+/// From this level on, a grant of one permit has a slot number.
+pub const LEVEL_PERMIT_SLOTS: u32 = 5;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

@@ -78,6 +78,9 @@ pub struct GrantOutcome {
     /// The number of the lease's grants that have been force-released so far, as in [`RenewOutcome::Alive`]. If the
     /// holder has already seen a higher count, this outcome is stale and may describe one of those grants.
     pub forced: u64,
+    /// The minimum hold of the grants in ms, or 0.
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub min_hold_ms: u64,
 }
 
 /// One of the locks granted to an acquire.
@@ -86,6 +89,9 @@ pub struct GrantedLock {
     pub name: String,
     pub mode: Mode,
     pub token: FencingToken,
+    /// The slot number of a single permit (M108).
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub slot: Option<u32>,
 }
 
 /// See [`Outcome::Queued`].
@@ -111,6 +117,9 @@ pub struct HeldOutcome {
     pub by_self: bool,
     /// The remaining lock delay in ms of log time, or 0 if there is none.
     pub delay_left_ms: u64,
+    /// The time until the lock's first reservation ends in ms of log time, or 0 if it has none.
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub min_hold_left_ms: u64,
 }
 
 /// A holder of a lock.
@@ -135,6 +144,12 @@ pub struct HolderView {
     /// are exchanged between nodes of different builds.
     #[serde(skip)]
     pub principal: String,
+    /// The slot number of a single permit. Always `None` in outcomes.
+    #[serde(skip)]
+    pub slot: Option<u32>,
+    /// The minimum hold in ms, or 0. Always 0 in outcomes.
+    #[serde(skip)]
+    pub min_hold_ms: u64,
 }
 
 /// The maximum number of holders listed when a try-lock is denied.

@@ -142,8 +142,21 @@ pub fn check_acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection
         let problem = format!("{} is above the maximum of {}", acquire.lock_delay_ms, limits.lock_delay_ms_max);
         return Err(invalid_field("lock_delay_ms", problem));
     }
+    check_min_hold(acquire, limits)?;
     check_value(&acquire.value, limits)?;
     check_wait(acquire.wait, limits)
+}
+
+fn check_min_hold(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection> {
+    let (min_hold_ms, max) = (acquire.min_hold_ms, limits.ttl_ms_max);
+    if min_hold_ms > max {
+        let problem = format!("{min_hold_ms} is above the maximum of {max}: use less, or raise the ttl-max limit");
+        return Err(invalid_field("min_hold_ms", problem));
+    }
+    if min_hold_ms > 0 && matches!(acquire.lease, LeaseRequest::Convert { .. }) {
+        return Err(invalid_field("min_hold_ms", "must be omitted in a conversion"));
+    }
+    Ok(())
 }
 
 fn check_locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Attempt, EndedOutcome, FencingToken, GrantOutcome, HolderView, LeaseId, LossReason, Mode, RequestId};
 
 /// A read-only view of a lock.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LockView {
     pub namespace: String,
     pub name: String,
@@ -23,6 +23,20 @@ pub struct LockView {
     pub delay_left_ms: u64,
     /// The most recent loss of the lock.
     pub last_lost: Option<LossView>,
+    /// The reservations, starting with the one that ends first. Truncated like `holders`.
+    pub reservations: Vec<ReservationView>,
+}
+
+/// The remainder of the minimum hold of a grant that has ended (M105).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReservationView {
+    /// The token of the grant.
+    pub token: FencingToken,
+    pub owner: String,
+    pub mode: Mode,
+    pub slot: Option<u32>,
+    /// The remaining time in ms of log time, at least 1.
+    pub left_ms: u64,
 }
 
 /// Subtracts `ms` from a remaining lock delay. An active delay never drops below 1 ms, because it blocks the lock until
@@ -42,6 +56,9 @@ impl LockView {
             (waiter.waited_ms, waiter.left_ms) = (waiter.waited_ms + ms, waiter.left_ms.saturating_sub(ms));
         }
         self.delay_left_ms = delay_left_after(self.delay_left_ms, ms);
+        for reservation in &mut self.reservations {
+            reservation.left_ms = delay_left_after(reservation.left_ms, ms);
+        }
         if let Some(lost) = &mut self.last_lost {
             lost.ago_ms += ms;
         }
@@ -74,9 +91,9 @@ pub struct GrantView {
 pub enum HolderSummary {
     /// The lock has no holder. An acquire would succeed unless there are waiters ahead of it.
     Free,
-    /// The lock has no holder but cannot be acquired until its lock delay ends.
+    /// The lock has no holder but cannot be acquired until its lock delay and its reservations end.
     Delayed {
-        /// The remaining lock delay, in ms of log time.
+        /// The remaining time, in ms of log time.
         left_ms: u64,
     },
     /// The lock has a single holder in [`Mode::Exclusive`].
@@ -255,7 +272,7 @@ pub struct TableSizes {
     pub grants: usize,
     /// Queued requests.
     pub waits: usize,
-    /// Locks that have a holder, a waiter or a lock delay.
+    /// Locks that have a holder, a waiter, a reservation or a lock delay.
     pub locks: usize,
     /// Leases, including sessions.
     pub leases: usize,

@@ -29,6 +29,7 @@ fn sample_command() -> Command {
             actor: Some("task 1".into()),
             lock_delay_ms: 5,
             value: Bytes::from_static(b"\0value"),
+            ..Acquire::default()
         }),
     }
 }

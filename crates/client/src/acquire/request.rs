@@ -157,6 +157,7 @@ impl AcquireHandle {
             replaces,
             actor: spec.actor.clone(),
             lock_delay_ms: spec.lock_delay_ms,
+            min_hold_ms: 0,
             value: spec.value.clone(),
         })
     }

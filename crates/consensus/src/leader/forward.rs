@@ -186,7 +186,7 @@ pub(crate) fn deliver_results(message: pb::ForwardResponse, pending: &mut Pendin
 
 pub(crate) fn result_from_pb(result: Option<Wire>) -> ProposalResult {
     match result {
-        Some(Wire::Outcome(bytes)) => match codec::decode(&bytes) {
+        Some(Wire::Outcome(bytes)) => match codec::decode_outcome(&bytes) {
             Ok(outcome) => ProposalResult::Applied(outcome),
             Err(error) => {
                 tracing::error!(%error, "cannot decode the leader's response to a forwarded command");
@@ -248,7 +248,7 @@ pub(crate) fn pack_results(results: &mut Vec<(u64, ProposalResult)>) -> Vec<pb::
 pub(crate) fn result_to_pb(id: u64, proposal_result: ProposalResult) -> pb::ForwardedOutcome {
     let not_proposed = |reason: pb::not_proposed::Reason| Wire::NotProposed(pb::NotProposed { reason: reason.into() });
     let result = match proposal_result {
-        ProposalResult::Applied(outcome) => Wire::Outcome(Bytes::from(codec::encode(&outcome))),
+        ProposalResult::Applied(outcome) => Wire::Outcome(Bytes::from(codec::encode_outcome(&outcome))),
         ProposalResult::NotLeader => not_proposed(pb::not_proposed::Reason::NotLeader),
         ProposalResult::Busy => not_proposed(pb::not_proposed::Reason::Busy),
         ProposalResult::LevelTooLow => not_proposed(pb::not_proposed::Reason::AboveLevel),

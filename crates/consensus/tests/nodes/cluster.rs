@@ -319,9 +319,7 @@ impl Cluster {
             metadata: String::new(),
             lease: LeaseRequest::Dedicated { ttl_ms: 600_000 },
             wait: Wait::Try,
-            actor: None,
-            lock_delay_ms: 0,
-            value: Default::default(),
+            ..Acquire::default()
         })
     }
 

@@ -26,7 +26,7 @@ use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 /// Maximum duration of a long poll, so that proxies do not consider the connection dead.
-const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
+pub(super) const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// Margin for clock drift, in thousandths of the TTL. Clients normally subtract it from every TTL themselves, but for
 /// holds the node does so.
 const DRIFT_MARGIN_PER_MILLE: u64 = 2;
@@ -203,8 +203,8 @@ impl CallHandler {
             // This request was delayed, and a later one has superseded it.
             Outcome::Rejected(Rejection::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
             Outcome::Rejected(Rejection::BodyMismatch) => {
-                let problem = "already in use by a hold with a different lock set, namespace, lock delay, actor or \
-                     principal: use a new id";
+                let problem = "already in use by a hold with a different lock set, namespace, lock delay, minimum \
+                     hold, value, actor or principal: use a new id";
                 Err(CallError::invalid("id", problem))
             }
             other => Err(CallError::from_outcome(other, "Hold")),
@@ -304,7 +304,7 @@ fn force_release_note(
 fn held_state(granted: &GrantOutcome, names: &[String], ttl_ms: u64) -> State {
     let mut grants = convert::grants(&granted.grants);
     grants.sort_by_key(|grant| names.iter().position(|name| *name == grant.name));
-    State::Held(v1::HoldHeld { grants, ttl_ms: minus_drift(ttl_ms) })
+    State::Held(v1::HoldHeld { grants, ttl_ms: minus_drift(ttl_ms), min_hold_ms: granted.min_hold_ms })
 }
 
 fn lost_state(reason: Option<LossReason>, note: String) -> State {

@@ -133,9 +133,7 @@ fn snapshot_with_grant() -> StateMachine {
         metadata: String::new(),
         lease: LeaseRequest::Dedicated { ttl_ms: 10_000 },
         wait: leasehold_state_machine::Wait::Try,
-        actor: None,
-        lock_delay_ms: 0,
-        value: Default::default(),
+        ..Acquire::default()
     };
     let commands = vec![command(Operation::Bootstrap(bootstrap)), command(Operation::Acquire(acquire))];
     let mut state = StateMachine::new();

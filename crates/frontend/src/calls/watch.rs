@@ -1,6 +1,7 @@
 //! Starts watches, and ends them when their clients lose read access.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_consensus::Node;
 use leasehold_proto::v1;
@@ -8,6 +9,7 @@ use leasehold_state_machine::{Revision, Role, StateMachine};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
+use super::hold::POLL_TIMEOUT_MAX;
 use super::read::applied_index;
 use super::redaction::redact_lease_ids;
 use super::{CallHandler, CallTiming};
@@ -103,6 +105,28 @@ impl CallHandler {
         })
     }
 
+    /// Waits up to `wait` for the events after `message.after`. Returns them, and the revision to resume after.
+    pub(crate) async fn poll_watch(
+        &self,
+        message: v1::WatchRequest,
+        wait: Duration,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<(Vec<v1::WatchEvent>, v1::Revision)> {
+        let is_resumed = message.after.is_some();
+        let mut watch = self.watch(message, time, client).await?;
+        let mut response = watch.next().await?;
+        if is_resumed {
+            watch.watcher.report_progress_at(time.started_at() + wait.min(POLL_TIMEOUT_MAX));
+            response = watch.next().await?;
+            // The watch ends with this response, so the throttle cannot delay a later one.
+            watch.wait_for_throttle().await?;
+        }
+        let last_event = response.events.last().and_then(|event| event.revision);
+        let revision = last_event.or(response.progress).or(response.from).expect("every message has a revision");
+        Ok((response.events, revision))
+    }
+
     /// Waits until this node has applied a revision that the client may have received from another node. Rejects a
     /// revision beyond the end of the log: it comes from a different log, and would refer to a different entry in this
     /// one.
@@ -120,8 +144,7 @@ impl CallHandler {
 }
 
 impl AuthorizedWatch {
-    /// Returns the next message. No event is lost if the future is dropped before it resolves.
-    pub(crate) async fn next(&mut self) -> CallResult<v1::WatchResponse> {
+    async fn wait_for_throttle(&mut self) -> CallResult<()> {
         if let Some(until) = self.paused_until {
             // Yield even if the pause is over, so that a watch that always has events does not starve other tasks.
             tokio::task::yield_now().await;
@@ -131,6 +154,12 @@ impl AuthorizedWatch {
                 () = tokio::time::sleep_until(until) => self.paused_until = None,
             }
         }
+        Ok(())
+    }
+
+    /// Returns the next message. No event is lost if the future is dropped before it resolves.
+    pub(crate) async fn next(&mut self) -> CallResult<v1::WatchResponse> {
+        self.wait_for_throttle().await?;
         let mut message = loop {
             tokio::select! {
                 biased;

@@ -23,17 +23,19 @@ pub(crate) fn granted_response(granted: GrantOutcome) -> v1::AcquireResponse {
         ttl_ms: if granted.confirm { 0 } else { granted.left_ms },
         confirm: granted.confirm,
         forced: granted.forced,
+        min_hold_ms: granted.min_hold_ms,
     }))
 }
 
 pub(crate) fn grants(grants: &[GrantedLock]) -> Vec<v1::Grant> {
-    grants.iter().map(|lock| grant(lock.name.clone(), lock.mode, lock.token)).collect()
+    grants.iter().map(|lock| v1::Grant { slot: lock.slot, ..grant(lock.name.clone(), lock.mode, lock.token) }).collect()
 }
 
 pub(crate) fn held_response(held: HeldOutcome) -> v1::AcquireResponse {
-    let HeldOutcome { name, holders, waiter_count, by_self, delay_left_ms } = held;
+    let HeldOutcome { name, holders, waiter_count, by_self, delay_left_ms, min_hold_left_ms } = held;
     let holders = holders.into_iter().map(holder).collect();
-    acquire_response(AcquireResult::Held(v1::Held { name, holders, waiters: waiter_count, by_self, delay_left_ms }))
+    let held = v1::Held { name, holders, waiters: waiter_count, by_self, delay_left_ms, min_hold_left_ms };
+    acquire_response(AcquireResult::Held(held))
 }
 
 pub(crate) fn ended_response(ended: EndedOutcome) -> v1::AcquireResponse {

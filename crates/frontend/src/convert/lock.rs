@@ -1,7 +1,7 @@
 //! Converts views of locks and fencing tokens to protobuf messages.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{GrantView, HolderView, LockView, TokenView, WaiterView};
+use leasehold_state_machine::{GrantView, HolderView, LockView, ReservationView, TokenView, WaiterView};
 use prost::Message;
 
 use super::{WireMode, loss, loss_reason, saturating_u32, wire_mode};
@@ -23,16 +23,7 @@ fn convert_within_limit<V, M: Message>(views: Vec<V>, convert: impl Fn(V) -> M) 
 
 /// Returns the view of a lock that has no holders, waiters or recorded loss.
 pub(crate) fn free_lock_view(namespace: String, name: String) -> LockView {
-    LockView {
-        namespace,
-        name,
-        holders: Vec::new(),
-        holder_count: 0,
-        waiters: Vec::new(),
-        waiter_count: 0,
-        delay_left_ms: 0,
-        last_lost: None,
-    }
+    LockView { namespace, name, ..LockView::default() }
 }
 
 pub(crate) fn lock_info(view: LockView, revision: u64) -> v1::LockInfo {
@@ -48,6 +39,7 @@ pub(crate) fn lock_info(view: LockView, revision: u64) -> v1::LockInfo {
         revision,
         delay_left_ms: view.delay_left_ms,
         loss: view.last_lost.map(loss),
+        reservations: convert_within_limit(view.reservations, reservation),
     }
 }
 
@@ -72,9 +64,17 @@ pub(super) fn holder(view: HolderView) -> v1::Holder {
         version: view.version,
         value: view.value.into(),
         principal: view.principal,
+        slot: view.slot,
+        min_hold_ms: view.min_hold_ms,
         permits,
         limit,
     }
+}
+
+fn reservation(view: ReservationView) -> v1::Reservation {
+    let ReservationView { token, owner, mode, slot, left_ms } = view;
+    let WireMode { mode, permits, limit } = wire_mode(mode);
+    v1::Reservation { token: token.0, owner, mode, permits, limit, slot, left_ms }
 }
 
 fn waiter(view: WaiterView) -> v1::Waiter {
@@ -125,16 +125,15 @@ mod tests {
             version: 0,
             value: vec![7; 4096].into(),
             principal: "p".repeat(128),
+            slot: None,
+            min_hold_ms: 0,
         };
         let view = LockView {
             namespace: "default".into(),
             name: "a".into(),
             holders: (1..=1_000).map(holder).collect(),
             holder_count: 5_000,
-            waiters: vec![],
-            waiter_count: 0,
-            delay_left_ms: 0,
-            last_lost: None,
+            ..LockView::default()
         };
         let lock = lock_info(view, 9);
         assert!(lock.encoded_len() < LIST_BYTES_MAX + 16 * 1024, "{}", lock.encoded_len());

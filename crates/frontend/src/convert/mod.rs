@@ -43,7 +43,7 @@ fn wire_mode(mode: Mode) -> WireMode {
 
 fn grant(name: String, mode: Mode, token: FencingToken) -> v1::Grant {
     let WireMode { mode, permits, limit } = wire_mode(mode);
-    v1::Grant { name, mode, token: token.0, permits, limit }
+    v1::Grant { name, mode, token: token.0, permits, limit, slot: None }
 }
 
 pub(crate) fn loss_reason(reason: Option<LossReason>) -> v1::LossReason {

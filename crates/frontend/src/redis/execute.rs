@@ -413,7 +413,9 @@ impl Execution<'_> {
                 }
                 Ok(EffectOutcome::Applied(guard))
             }
-            Some(AcquireResult::Held(held)) if held.holders.is_empty() && held.delay_left_ms == 0 => {
+            Some(AcquireResult::Held(held))
+                if held.holders.is_empty() && held.delay_left_ms.max(held.min_hold_left_ms) == 0 =>
+            {
                 Ok(EffectOutcome::ReservedForWaiters(held.name))
             }
             Some(AcquireResult::Held(_)) => Ok(EffectOutcome::Conflict),

@@ -27,6 +27,7 @@ pub(crate) fn acquire_request(
         actor: (!message.actor.is_empty()).then_some(message.actor),
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
+        min_hold_ms: message.min_hold_ms,
     };
     rules::check_id_and_attempt(&acquire)?;
     rules::check_acquire(&acquire, limits)?;

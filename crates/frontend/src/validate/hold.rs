@@ -71,7 +71,8 @@ pub(crate) fn hold_request(
         wait: message.wait_ms.map_or(Wait::Try, |_| Wait::For { wait_ms: ttl_ms.min(limits.wait_ms_max) }),
         actor,
         lock_delay_ms: message.lock_delay_ms,
-        value: Default::default(),
+        value: message.value.into(),
+        min_hold_ms: message.min_hold_ms,
     };
     rules::check_acquire(&acquire, limits)?;
     Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)) })

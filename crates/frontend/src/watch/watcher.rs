@@ -67,6 +67,11 @@ impl Watcher {
         }
     }
 
+    /// Sets the time of the next progress message, which is sent unless an event matches before then.
+    pub(crate) fn report_progress_at(&mut self, deadline: Instant) {
+        self.next_progress_at = deadline;
+    }
+
     /// Returns the revision of the first unread event in `chunk` that matches the filter.
     fn first_match(&self, chunk: &EventChunk) -> Option<Revision> {
         let mut matched = Vec::new();

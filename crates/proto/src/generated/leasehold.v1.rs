@@ -47,6 +47,8 @@ pub struct AcquireRequest {
     pub lock_delay_ms: u64,
     #[prost(bytes = "vec", tag = "14")]
     pub value: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, tag = "15")]
+    pub min_hold_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Grant {
@@ -60,6 +62,8 @@ pub struct Grant {
     pub permits: u32,
     #[prost(uint32, tag = "5")]
     pub limit: u32,
+    #[prost(uint32, optional, tag = "6")]
+    pub slot: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AcquireResponse {
@@ -112,6 +116,8 @@ pub struct Granted {
     pub confirm: bool,
     #[prost(uint64, tag = "5")]
     pub forced: u64,
+    #[prost(uint64, tag = "6")]
+    pub min_hold_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Held {
@@ -125,6 +131,8 @@ pub struct Held {
     pub by_self: bool,
     #[prost(uint64, tag = "5")]
     pub delay_left_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub min_hold_left_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WaitEnded {
@@ -570,6 +578,25 @@ pub struct LockInfo {
     pub loss: ::core::option::Option<Loss>,
     #[prost(uint32, tag = "11")]
     pub holder_count: u32,
+    #[prost(message, repeated, tag = "12")]
+    pub reservations: ::prost::alloc::vec::Vec<Reservation>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reservation {
+    #[prost(uint64, tag = "1")]
+    pub token: u64,
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(enumeration = "Mode", tag = "3")]
+    pub mode: i32,
+    #[prost(uint32, tag = "4")]
+    pub permits: u32,
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+    #[prost(uint32, optional, tag = "6")]
+    pub slot: ::core::option::Option<u32>,
+    #[prost(uint64, tag = "7")]
+    pub left_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Loss {
@@ -610,6 +637,10 @@ pub struct Holder {
     pub limit: u32,
     #[prost(string, tag = "13")]
     pub principal: ::prost::alloc::string::String,
+    #[prost(uint32, optional, tag = "14")]
+    pub slot: ::core::option::Option<u32>,
+    #[prost(uint64, tag = "15")]
+    pub min_hold_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Waiter {
@@ -3905,6 +3936,10 @@ pub struct HoldRequest {
     pub actor: ::prost::alloc::string::String,
     #[prost(uint64, tag = "12")]
     pub lock_delay_ms: u64,
+    #[prost(uint64, tag = "13")]
+    pub min_hold_ms: u64,
+    #[prost(bytes = "vec", tag = "14")]
+    pub value: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HoldResponse {
@@ -3931,6 +3966,8 @@ pub struct HoldHeld {
     pub grants: ::prost::alloc::vec::Vec<Grant>,
     #[prost(uint64, tag = "2")]
     pub ttl_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub min_hold_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldWaiting {

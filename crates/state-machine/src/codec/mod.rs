@@ -5,8 +5,10 @@
 //! them. FORMAT.md describes the layout of all stored data.
 
 mod batch;
+mod outcome;
 pub(crate) mod tail;
 mod value;
 
 pub use batch::*;
+pub use outcome::*;
 pub use value::*;

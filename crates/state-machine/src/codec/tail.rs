@@ -25,12 +25,15 @@ pub(crate) trait Tail {
 ///
 /// `tail!(Acquire { 1 => label since LEVEL_LABELS, });`
 ///
+/// A leading `..field,` includes the extension fields of a nested value, whose tags must be lower.
+///
 /// The second form delegates to a nested value if `self` matches the pattern.
 macro_rules! tail {
-    ($type:ty { $($tag:literal => $field:ident since $level:expr,)* }) => {
+    ($type:ty { $(..$nested:ident,)? $($tag:literal => $field:ident since $level:expr,)* }) => {
         impl $crate::codec::tail::Tail for $type {
             fn write_tail(&self, _out: &mut Vec<u8>) {
                 const { assert!($crate::codec::tail::are_ascending(&[$($tag),*]), "tags must ascend from 1") };
+                $($crate::codec::tail::Tail::write_tail(&self.$nested, _out);)?
                 $($crate::codec::tail::write_field(_out, $tag, &self.$field);)*
             }
 
@@ -39,10 +42,12 @@ macro_rules! tail {
                     return $crate::codec::tail::read_field(_input, &mut self.$field);
                 })*
                 Err($crate::codec::DecodeError::UnknownField(tag))
+                    $(.or_else(|_| $crate::codec::tail::Tail::read_field(&mut self.$nested, tag, _input)))?
             }
 
             fn tail_level(&self) -> u32 {
                 0_u32$(.max(if $crate::codec::tail::is_default(&self.$field) { 0 } else { $level }))*
+                    $(.max($crate::codec::tail::Tail::tail_level(&self.$nested)))?
             }
         }
     };
@@ -67,6 +72,22 @@ macro_rules! tail {
     };
 }
 pub(crate) use tail;
+
+/// Replaces `#[serde(skip)]` for an extension field that the JSON of `leasehold debug log` must show. The field takes
+/// no space among the fixed fields of the binary format.
+pub(crate) mod text_only {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(crate) fn serialize<T: Serialize, S: Serializer>(field: &T, to: S) -> Result<S::Ok, S::Error> {
+        if to.is_human_readable() { field.serialize(to) } else { to.serialize_unit() }
+    }
+
+    pub(crate) fn deserialize<'de, T: Deserialize<'de> + Default, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<T, D::Error> {
+        if from.is_human_readable() { T::deserialize(from) } else { Ok(T::default()) }
+    }
+}
 
 pub(crate) const fn are_ascending(tags: &[u8]) -> bool {
     match tags {

@@ -179,14 +179,19 @@ impl StateMachine {
     /// Returns a rejection for the first capacity limit that the request would exceed, whether it is granted or queued.
     fn check_capacity_limits(&self, acquire: &Acquire, session: Option<LeaseId>, locks: usize) -> Option<Rejection> {
         let limits = self.tables.limits(&acquire.namespace);
+        let may_reserve = acquire.min_hold_ms > 0;
+        let needs_lease = session.is_none() || may_reserve;
         match session {
-            None if self.tables.lease_count_in(&acquire.namespace) >= limits.leases_max => {
+            _ if needs_lease && self.tables.lease_count_in(&acquire.namespace) >= limits.leases_max => {
                 return Some(limit_reached("leases_max", limits.leases_max));
             }
             Some(session) if self.tables.session_lock_count(session) + locks > limits.locks_per_lease_max as usize => {
                 return Some(limit_reached("locks_per_lease_max", u64::from(limits.locks_per_lease_max)));
             }
             _ => {}
+        }
+        if may_reserve && self.tables.reservations().len() >= self.bounds.reservations_max {
+            return Some(limit_reached("reservations_max", self.bounds.reservations_max as u64));
         }
         let delays_max = self.bounds.lock_delays_max;
         let delays = if acquire.lock_delay_ms == 0 { 0 } else { locks };

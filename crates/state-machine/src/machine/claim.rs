@@ -40,6 +40,7 @@ impl StateMachine {
             value: acquire.value.as_ref().into(),
             principal,
             is_shared: is_worth_sharing && self.level() >= LEVEL_SHARED_DETAILS,
+            min_hold_ms: acquire.min_hold_ms,
         };
         Claim {
             request: acquire.request,

@@ -29,6 +29,9 @@ impl StateMachine {
             }
             _ => return Err(invalid_field("locks[0].mode", "the lock is already held in this mode")),
         }
+        if grant.details.min_hold_ms > 0 {
+            return Err(invalid_field("replaces", "a grant with a minimum hold cannot be converted"));
+        }
         // Changing the actor would move the grant within the wait-for graph, and no search would detect a resulting
         // cycle.
         if acquire.actor.is_some() && acquire.actor.as_deref() != grant.details.actor() {

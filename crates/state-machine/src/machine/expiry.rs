@@ -40,6 +40,7 @@ impl StateMachine {
                     let lock = self.tables.delays_by_number().get(&number).expect("a lock-delay has a lock").clone();
                     self.end_delay(&lock);
                 }
+                ExpiryItem::Reservation(token) => self.end_reservation(token),
             }
         }
     }

@@ -6,10 +6,12 @@ use super::state::StateMachine;
 use crate::containers::slab::SlotId;
 use crate::tables::change_tracker::{BodyHash, DirtyState};
 use crate::tables::owners::PrincipalId;
+use crate::tables::permit_slots::PermitSlot;
+use crate::tables::queue::Lock;
 use crate::tables::rows::{Claim, Grant, GrantSlots, Lease, RenewalState, Request, RequestState, RequestedLock};
 use crate::{
-    Attempt, EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LeaseId, LeaseRequest, LogTime,
-    LossReason, RequestId,
+    Attempt, EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LEVEL_PERMIT_SLOTS, LeaseId,
+    LeaseRequest, LogTime, LossReason, Mode, RequestId,
 };
 
 impl StateMachine {
@@ -52,13 +54,14 @@ impl StateMachine {
         let tokens = (first.0..).map(FencingToken);
         let lock = |(token, requested): (_, &RequestedLock)| {
             let name = requested.lock.name().to_owned();
-            GrantedLock { name, mode: requested.mode, token }
+            GrantedLock { name, mode: requested.mode, token, slot: self.next_slot(requested).map(PermitSlot::number) }
         };
         let grants = tokens.clone().zip(&claim.locks).map(lock).collect();
         for (token, requested) in tokens.zip(claim.locks) {
             let grant = Grant {
                 slots: GrantSlots { lease, request, ..GrantSlots::default() },
                 mode: requested.mode,
+                permit_slot: self.next_slot(&requested),
                 granted_at: self.now(),
                 owner: claim.owner.clone(),
                 details: claim.details.clone(),
@@ -66,10 +69,20 @@ impl StateMachine {
             };
             self.tables.insert_grant(token, &requested.lock, grant);
         }
-        let granted = self.grant_outcome(lease, grants);
+        let granted = self.grant_outcome(lease, grants, claim.details.min_hold_ms);
         let kind = EventKind::Granted { request: claim.request, attempt, grant: granted.clone(), owner: claim.owner };
         self.emit_event(claim.namespace, kind);
         granted
+    }
+
+    /// Returns the slot that a new grant of this lock gets, if any (M108).
+    fn next_slot(&self, requested: &RequestedLock) -> Option<PermitSlot> {
+        let Mode::Permits { permits: 1, limit } = requested.mode else { return None };
+        (self.level() >= LEVEL_PERMIT_SLOTS).then(|| {
+            let slot = self.tables.locks().get(&requested.lock).map_or(PermitSlot::FIRST, Lock::lowest_free_slot);
+            assert!(slot.number() < limit, "a semaphore with a free permit has a free slot");
+            slot
+        })
     }
 
     /// Marks a request as granted and returns the slot of its record.
@@ -94,21 +107,21 @@ impl StateMachine {
 
     /// Returns the grants that a request still holds, with the current remaining TTL.
     pub(super) fn current_grant_outcome(&self, id: RequestId) -> Option<GrantOutcome> {
-        let lease = self.live_grants(id).next()?.1.slots.lease;
+        let (_, first) = self.live_grants(id).next()?;
         let lock = |(token, grant): (_, &Grant)| {
             let name = self.tables.lock_of(grant).name().to_owned();
-            GrantedLock { name, mode: grant.mode, token }
+            GrantedLock { name, mode: grant.mode, token, slot: grant.permit_slot.map(PermitSlot::number) }
         };
-        Some(self.grant_outcome(lease, self.live_grants(id).map(lock).collect()))
+        Some(self.grant_outcome(first.slots.lease, self.live_grants(id).map(lock).collect(), first.details.min_hold_ms))
     }
 
     /// Builds the outcome for these grants of a lease, with the current remaining TTL.
-    pub(super) fn grant_outcome(&self, lease: SlotId, grants: Arc<[GrantedLock]>) -> GrantOutcome {
+    fn grant_outcome(&self, lease: SlotId, grants: Arc<[GrantedLock]>, min_hold_ms: u64) -> GrantOutcome {
         let row = self.tables.leases().row(lease);
         let (id, lease) = (row.key, &row.value);
         let confirm = lease.renewal_state == RenewalState::UNCONFIRMED;
         let left_ms = if confirm { 0 } else { self.now().ms_until(lease.deadline) };
-        GrantOutcome { lease: id, grants, left_ms, confirm, forced: lease.force_release_count.into() }
+        GrantOutcome { lease: id, grants, left_ms, confirm, forced: lease.force_release_count.into(), min_hold_ms }
     }
 
     /// Replaces a grant with a new one on the same lease. The lock is never free in between.
@@ -142,9 +155,9 @@ impl StateMachine {
         // A downgrade may unblock waiters.
         self.freed_locks.insert(lock.clone());
         let (owner, lease) = (grant.owner.clone(), grant.slots.lease);
-        let converted = GrantedLock { name, mode: grant.mode, token };
+        let converted = GrantedLock { name, mode: grant.mode, token, slot: None };
         self.tables.insert_grant(token, &lock, grant);
-        let granted = self.grant_outcome(lease, [converted].into());
+        let granted = self.grant_outcome(lease, [converted].into(), 0);
         let kind = EventKind::Granted { request: claim.request, attempt, grant: granted.clone(), owner };
         self.emit_event(claim.namespace.clone(), kind);
         granted

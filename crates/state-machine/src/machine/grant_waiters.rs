@@ -75,8 +75,9 @@ impl StateMachine {
         }
     }
 
-    /// Expires the due holders, waiters and lock delays of these locks, and grants any freed locks to waiters. Once the
-    /// entry's side-effect budget is exhausted, the remaining items count as alive until a later entry expires them.
+    /// Expires the due lock delays, reservations, holders and waiters of these locks, and grants any freed locks to
+    /// waiters. Once the entry's side-effect budget is exhausted, the remaining items count as alive until a later
+    /// entry expires them.
     pub(super) fn expire_due_items_for(&mut self, requested: &[RequestedLock]) {
         // Fast path; a lock can have a very large number of holders.
         if self.is_nothing_due() {
@@ -88,6 +89,7 @@ impl StateMachine {
             if self.side_effects_left > 0 {
                 self.expire_delay_if_due(&requested.lock);
             }
+            self.expire_reservations_if_due(&requested.lock);
             let Some(lock) = self.tables.lock_mut(&requested.lock) else { continue };
             for token in lock.next_holders_to_scan(entry, max) {
                 if self.side_effects_left > 0 {

@@ -25,6 +25,7 @@ mod grant_lookup;
 mod grant_waiters;
 mod hold;
 mod longest_lease;
+mod min_hold;
 mod open_session;
 mod persist;
 mod principal_grants;

@@ -69,12 +69,14 @@ impl StateMachine {
         let tokens = lock.map_or(&[][..], |lock| lock.holders());
         let waiters = lock.map_or(0, |lock| lock.waiter_count());
         let holders = tokens.iter().take(max).filter_map(|token| self.holder_view(*token));
+        let without_extensions = |holder| HolderView { principal: String::new(), slot: None, min_hold_ms: 0, ..holder };
         HeldOutcome {
             name: key.name().to_owned(),
-            holders: holders.map(|holder| HolderView { principal: String::new(), ..holder }).collect(),
+            holders: holders.map(without_extensions).collect(),
             waiter_count: u32::try_from(waiters).unwrap_or(u32::MAX),
             by_self: requester_lease.is_some_and(|lease| self.tables.is_held_by_lease(lease, key)),
             delay_left_ms: self.delay_left_ms(key),
+            min_hold_left_ms: self.reservation_views(key).next().map_or(0, |first| first.left_ms),
         }
     }
 }

@@ -84,6 +84,9 @@ impl StateMachine {
         if delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
             self.tables.start_or_extend_delay(lock.clone(), self.now().plus_ms(delay_ms));
         }
+        if grant.details.min_hold_ms > 0 {
+            self.reserve_lock(&lock, token, &grant, reason);
+        }
         self.tables.record_loss(lock, token, reason, note, self.bounds.end_records_max);
         self.record_lost_grant(slots.request, reason);
         grant

@@ -2,6 +2,7 @@
 
 use super::claim::requested_locks;
 use super::state::StateMachine;
+use crate::codec::tail::Tail as _;
 use crate::tables::keys::LockKey;
 use crate::tables::occupancy::Occupancy;
 use crate::{Acquire, FencingToken, HOLDER_LIST_LEN_MAX, HeldOutcome, LeaseRequest, LogTime, Mode, Wait};
@@ -37,7 +38,7 @@ impl StateMachine {
             }),
             LeaseRequest::Convert { .. } => false,
         };
-        if !is_first_attempt || !is_eligible {
+        if !is_first_attempt || !is_eligible || acquire.tail_level() > self.level() {
             return None;
         }
         let requested = requested_locks(acquire);
@@ -47,7 +48,7 @@ impl StateMachine {
             .then(|| self.describe_holders(acquire, &requested, HOLDER_LIST_LEN_MAX))
     }
 
-    /// Returns whether the lock blocks `mode`, ignoring holders and lock delays that are due at `leader_time`.
+    /// Returns whether the lock blocks `mode`, ignoring everything that is due at `leader_time`.
     fn is_blocked_at(&self, key: &LockKey, mode: Mode, leader_time: LogTime) -> bool {
         let Some(lock) = self.tables.locks().get(key) else { return false };
         if lock.is_delayed() && self.tables.delays().get(key).is_some_and(|delay| delay.until >= leader_time) {
@@ -58,7 +59,9 @@ impl StateMachine {
             let grant = self.tables.grants().get(token)?;
             (self.tables.lease_of(grant).value.deadline >= leader_time).then_some(grant.mode)
         };
-        lock.holders().iter().take(HOLDERS_EXAMINED_MAX).filter_map(live_mode).any(|held| {
+        let reservations = self.tables.reservations_of(key).take(HOLDERS_EXAMINED_MAX);
+        let reserved = reservations.filter_map(|(_, found)| (found.until >= leader_time).then_some(found.mode));
+        lock.holders().iter().take(HOLDERS_EXAMINED_MAX).filter_map(live_mode).chain(reserved).any(|held| {
             occupancy.add(held);
             !occupancy.admits(mode)
         })

@@ -35,7 +35,7 @@ impl StateMachine {
 
     /// Returns the usage of the fixed cluster-wide capacity limits.
     #[must_use]
-    pub fn cluster_usage(&self) -> [ClusterUsage; 5] {
+    pub fn cluster_usage(&self) -> [ClusterUsage; 6] {
         let (tables, bounds) = (&self.tables, &self.bounds);
         let usage = |limit, used: usize, max: usize| ClusterUsage { limit, used: used as u64, max: max as u64 };
         [
@@ -44,6 +44,7 @@ impl StateMachine {
             usage("requests_max", tables.requests().len(), bounds.requests_max),
             usage("lock_delays_max", *tables.lock_delay_count(), bounds.lock_delays_max),
             usage("limited_namespaces_max", tables.limit_overrides().len(), bounds.limited_namespaces_max),
+            usage("reservations_max", tables.reservations().len(), bounds.reservations_max),
         ]
     }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::state::StateMachine;
 use crate::containers::table::Row;
 use crate::tables::keys::{LockKey, WaiterId};
+use crate::tables::permit_slots::PermitSlot;
 use crate::tables::queue::Lock;
 use crate::tables::rows::{self, LossRecord, RequestState, RequestedLock, Waiter};
 use crate::{
@@ -68,8 +69,10 @@ impl StateMachine {
         let Some(lock) = self.tables.locks().get(&key) else { return HolderSummary::Free };
         let non_exclusive = |holder_count| HolderSummary::NonExclusive { holder_count };
         match lock.holders() {
-            [] if lock.is_delayed() => HolderSummary::Delayed { left_ms: self.delay_left_ms(&key) },
-            [] => HolderSummary::Free,
+            [] => match self.reservation_views(&key).next_back().map_or(0, |last| last.left_ms) {
+                0 if !lock.is_delayed() => HolderSummary::Free,
+                reserved_ms => HolderSummary::Delayed { left_ms: reserved_ms.max(self.delay_left_ms(&key)) },
+            },
             [token] => self.exclusive_holder(*token).map_or(non_exclusive(1), HolderSummary::Exclusive),
             holder_count => non_exclusive(holder_count.len()),
         }
@@ -220,6 +223,8 @@ impl StateMachine {
             version: grant.details.version,
             value: Bytes::copy_from_slice(&grant.details.value),
             principal: grant.details.principal.clone(),
+            slot: grant.permit_slot.map(PermitSlot::number),
+            min_hold_ms: grant.details.min_hold_ms,
         })
     }
 
@@ -245,6 +250,7 @@ impl StateMachine {
             waiter_count: lock.map_or(0, Lock::waiter_count),
             delay_left_ms: self.delay_left_ms(key),
             last_lost: self.tables.losses().get_by_lock(key).map(|loss| self.loss_view(loss)),
+            reservations: self.reservation_views(key).take(listed_max).collect(),
         }
     }
 

@@ -9,7 +9,7 @@ use std::fmt;
 
 use super::keys::WaiterId;
 use crate::containers::small_map::SmallMap;
-use crate::{LeaseId, LogTime, RequestId};
+use crate::{FencingToken, LeaseId, LogTime, RequestId};
 
 /// An item that can expire. Items with the same deadline are ordered by variant, then by ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +21,7 @@ pub(crate) enum ExpiryItem {
     ClientInstance(u64),
     /// A lock delay, identified by a number assigned when it starts.
     LockDelay(u64),
+    Reservation(FencingToken),
 }
 
 impl ExpiryItem {

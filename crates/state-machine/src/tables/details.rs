@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::codec::DecodeError;
 use crate::codec::tail::{Tail, tail};
-use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_SHARED_DETAILS};
+use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_MIN_HOLD, LEVEL_SHARED_DETAILS};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GrantDetails {
@@ -20,14 +20,16 @@ pub(crate) struct GrantDetails {
     pub(crate) value: Vec<u8>,
     /// Name of the requesting principal. Kept even after the principal is revoked.
     pub(crate) principal: String,
-    /// Whether the fixed fields (all except `principal` and `is_shared`) are stored once in the request's row and
-    /// omitted from the rows of its grants.
+    /// Whether the fixed fields (those before `principal`) are stored once in the request's row and omitted from the
+    /// rows of its grants.
     pub(crate) is_shared: bool,
+    pub(crate) min_hold_ms: u64,
 }
 
 tail!(GrantDetails {
     1 => principal since LEVEL_GRANT_PRINCIPALS,
     2 => is_shared since LEVEL_SHARED_DETAILS,
+    3 => min_hold_ms since LEVEL_MIN_HOLD,
 });
 
 static DEFAULT_DETAILS: GrantDetails = GrantDetails {
@@ -38,6 +40,7 @@ static DEFAULT_DETAILS: GrantDetails = GrantDetails {
     value: Vec::new(),
     principal: String::new(),
     is_shared: false,
+    min_hold_ms: 0,
 };
 
 impl GrantDetails {
@@ -83,12 +86,11 @@ impl CowDetails {
         self
     }
 
-    /// Returns details with the extension fields of `self` (`principal` and `is_shared`) and all other fields from
-    /// `other`.
+    /// Returns details with the extension fields of `self` and the fixed fields of `other`.
     pub(super) fn with_fixed_fields(&self, other: &GrantDetails) -> Self {
         let GrantDetails { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
-        let (principal, is_shared) = (self.principal.clone(), self.is_shared);
-        GrantDetails { metadata, actor, lock_delay_ms, version, value, principal, is_shared }.into()
+        let principal = self.principal.clone();
+        GrantDetails { metadata, actor, lock_delay_ms, version, value, principal, ..**self }.into()
     }
 }
 

@@ -28,7 +28,9 @@ impl Tables {
                 let instance = self.instances.get_mut(&client).expect("an instance with a deadline exists");
                 (instance.retain_until, &mut instance.indexed_deadline)
             }
-            ExpiryItem::Waiter(_) | ExpiryItem::Request(_) | ExpiryItem::LockDelay(_) => return false,
+            ExpiryItem::Waiter(_) | ExpiryItem::Request(_) | ExpiryItem::LockDelay(_) | ExpiryItem::Reservation(_) => {
+                return false;
+            }
         };
         *indexed_deadline = deadline;
         self.deadlines.reschedule(Some(old_deadline), Some(deadline), item);

@@ -124,6 +124,7 @@ pub(crate) enum RowKey {
     LeaseOwner(LeaseId),
     /// The principal that owns a waiter.
     WaiterOwner(WaiterId),
+    Reservation(FencingToken),
 }
 
 /// Key of the header row, which sorts before all other keys.
@@ -177,6 +178,7 @@ impl RowKey {
             Self::AccessSettings => tagged_key(15, &[]),
             Self::LeaseOwner(lease) => tagged_key(16, &lease.0.to_be_bytes()),
             Self::WaiterOwner(waiter) => tagged_key(17, &waiter.0.to_be_bytes()),
+            Self::Reservation(token) => tagged_key(18, &token.0.to_be_bytes()),
         }
     }
 
@@ -201,6 +203,7 @@ impl RowKey {
             15 if key.is_empty() => Self::AccessSettings,
             16 => Self::LeaseOwner(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
             17 => Self::WaiterOwner(WaiterId(parse_u64(key)?)),
+            18 => Self::Reservation(FencingToken(parse_u64(key)?)),
             _ => return None,
         })
     }

@@ -18,7 +18,9 @@ use std::ops::Bound;
 
 use super::keys::WaiterId;
 use super::occupancy::Occupancy;
-use crate::{FencingToken, Mode};
+use super::permit_slots::{PermitSlot, UsedSlots};
+use super::reservations::Reservation;
+use crate::{FencingToken, LogTime, Mode};
 
 /// The permit limit shared by a lock's holders and waiters. It is dropped with the last of them, because an unused lock
 /// has no state.
@@ -28,12 +30,12 @@ struct PermitLimit {
     ref_count: u32,
 }
 
-/// A lock that has a holder, a waiter or a lock delay. Derived entirely from the grant, waiter and lock delay rows.
+/// A lock that has a holder, a waiter, a reservation or a lock delay. Derived entirely from their rows.
 #[derive(Debug, Default)]
 pub(crate) enum Lock {
     #[default]
     Free,
-    /// One holder and no contention since it was granted. This is the common case, so it avoids an allocation.
+    /// One holder without a slot, and no contention since it was granted. This common case avoids an allocation.
     SingleHolder(FencingToken, Mode),
     WithQueue(Box<LockQueue>),
 }
@@ -90,8 +92,11 @@ pub(crate) struct LockQueue {
     /// Sorted in ascending order. Elements before `first_holder_index` are stale.
     holders: Vec<FencingToken>,
     first_holder_index: usize,
-    /// Combined occupancy of the holders.
+    /// Ordered by their end.
+    reservations: BTreeSet<(LogTime, FencingToken)>,
+    /// Combined occupancy of the holders and reservations.
     occupancy: Occupancy,
+    used_slots: UsedSlots,
     permit_limit: PermitLimit,
     /// Whether a lock delay is active, which prevents all grants.
     has_lock_delay: bool,
@@ -166,7 +171,7 @@ impl LockQueue {
         }
     }
 
-    fn add_holder(&mut self, token: FencingToken, mode: Mode) {
+    fn add_holder(&mut self, token: FencingToken, mode: Mode, slot: Option<PermitSlot>) {
         assert!(self.holders.last().is_none_or(|last| *last < token), "tokens must increase");
         if !self.unblocked_prefix.admits(mode, self.occupancy) {
             // An upgrade was granted. The waiters in the prefix were compatible with its shared grant, but conflict
@@ -174,8 +179,19 @@ impl LockQueue {
             self.unblocked_prefix = UnblockedPrefix::default();
         }
         self.holders.push(token);
+        self.occupy(mode, slot);
+    }
+
+    fn occupy(&mut self, mode: Mode, slot: Option<PermitSlot>) {
         self.occupancy.add(mode);
         self.retain_permit_limit(mode);
+        slot.into_iter().for_each(|slot| self.used_slots.insert(slot));
+    }
+
+    fn vacate(&mut self, mode: Mode, slot: Option<PermitSlot>) {
+        self.occupancy.remove(mode);
+        self.release_permit_limit(mode);
+        slot.into_iter().for_each(|slot| self.used_slots.remove(slot));
     }
 }
 
@@ -192,7 +208,7 @@ impl Lock {
         if !matches!(self, Self::WithQueue(_)) {
             let mut queue = Box::<LockQueue>::default();
             if let Self::SingleHolder(token, mode) = *self {
-                queue.add_holder(token, mode);
+                queue.add_holder(token, mode, None);
             }
             *self = Self::WithQueue(queue);
         }
@@ -204,7 +220,12 @@ impl Lock {
         match self {
             Self::Free => true,
             Self::SingleHolder(..) => false,
-            Self::WithQueue(queue) => queue.holders().is_empty() && self.waiter_count() == 0 && !queue.has_lock_delay,
+            Self::WithQueue(queue) => {
+                queue.holders().is_empty()
+                    && queue.reservations.is_empty()
+                    && self.waiter_count() == 0
+                    && !queue.has_lock_delay
+            }
         }
     }
 
@@ -217,7 +238,7 @@ impl Lock {
         }
     }
 
-    /// Returns the combined occupancy of the holders.
+    /// Returns the combined occupancy of the holders and reservations.
     pub(crate) fn occupancy(&self) -> Occupancy {
         match self {
             Self::Free => Occupancy::default(),
@@ -297,23 +318,46 @@ impl Lock {
     }
 
     /// Adds a holder. Its token must be greater than those of all other holders.
-    pub(super) fn add_holder(&mut self, token: FencingToken, mode: Mode) {
+    pub(super) fn add_holder(&mut self, token: FencingToken, mode: Mode, slot: Option<PermitSlot>) {
         match self {
-            Self::Free => *self = Self::SingleHolder(token, mode),
-            Self::SingleHolder(..) | Self::WithQueue(_) => self.ensure_queue().add_holder(token, mode),
+            Self::Free if slot.is_none() => *self = Self::SingleHolder(token, mode),
+            _ => self.ensure_queue().add_holder(token, mode, slot),
         }
     }
 
-    pub(super) fn remove_holder(&mut self, token: FencingToken, mode: Mode) {
+    pub(super) fn remove_holder(&mut self, token: FencingToken, mode: Mode, slot: Option<PermitSlot>) {
         match self {
             Self::Free => {}
             Self::SingleHolder(..) => *self = Self::Free,
             Self::WithQueue(queue) => {
                 queue.remove_holder(token);
-                queue.occupancy.remove(mode);
-                queue.release_permit_limit(mode);
+                queue.vacate(mode, slot);
             }
         }
+    }
+
+    pub(super) fn reservations(&self) -> impl DoubleEndedIterator<Item = FencingToken> {
+        self.as_queue().into_iter().flat_map(|queue| &queue.reservations).map(|(_, token)| *token)
+    }
+
+    pub(super) fn add_reservation(&mut self, token: FencingToken, reservation: &Reservation) {
+        let queue = self.ensure_queue();
+        queue.reservations.insert((reservation.until, token));
+        queue.occupy(reservation.mode, reservation.permit_slot);
+    }
+
+    pub(super) fn remove_reservation(&mut self, token: FencingToken, reservation: &Reservation) {
+        let queue = self.ensure_queue();
+        queue.reservations.remove(&(reservation.until, token));
+        queue.vacate(reservation.mode, reservation.permit_slot);
+    }
+
+    pub(crate) fn lowest_free_slot(&self) -> PermitSlot {
+        self.as_queue().map_or(PermitSlot::FIRST, |queue| queue.used_slots.lowest_free())
+    }
+
+    pub(super) fn uses_slot(&self, slot: PermitSlot) -> bool {
+        self.as_queue().is_some_and(|queue| queue.used_slots.contains(slot))
     }
 
     pub(super) fn enqueue(&mut self, waiter: WaiterId, mode: Mode, upgrade: bool) {

@@ -3,7 +3,8 @@
 use super::change_tracker::DirtyState;
 use super::deadlines::ExpiryItem;
 use super::details::CowDetails;
-use super::keys::WaiterId;
+use super::keys::{LockKey, WaiterId};
+use super::permit_slots::PermitSlot;
 use super::restore_error::{RestoreError, inconsistency_error};
 use super::rows::{Claim, Grant, GrantSlots, Lease, RequestState};
 use super::schema::Tables;
@@ -19,6 +20,7 @@ impl Tables {
         self.rebuild_leases()?;
         self.rebuild_requests()?;
         self.rebuild_grants(grants)?;
+        self.rebuild_reservations()?;
         self.rebuild_waiters()?;
         self.check_losses()?;
         self.rebuild_delays()?;
@@ -87,7 +89,7 @@ impl Tables {
             let lease = lease.ok_or_else(|| inconsistency_error(format!("grant {token} refers to a missing lease")))?;
             let is_inside = **self.namespace_of(self.leases.value_at(lease)) == *grant.lock.namespace();
             ensure_consistent(is_inside, || format!("grant {token} is outside its lease's namespace"))?;
-            let admitted = self.locks.get(&grant.lock).is_none_or(|lock| lock.occupancy().admits(grant.mode));
+            let admitted = self.has_room_for(&grant.lock, grant.mode, grant.permit_slot);
             ensure_consistent(admitted, || format!("grant {token} conflicts with another grant on {:?}", grant.lock))?;
             let request_mismatch = || inconsistency_error(format!("grant {token} does not match its request"));
             let request = self.requests.find(&grant.request).ok_or_else(request_mismatch)?;
@@ -114,6 +116,7 @@ impl Tables {
             let restored = Grant {
                 slots: GrantSlots { lease, request, ..GrantSlots::default() },
                 mode: grant.mode,
+                permit_slot: grant.permit_slot,
                 granted_at: grant.granted_at,
                 owner: self.owner_interner.intern(&grant.owner),
                 details: details.clone(),
@@ -122,6 +125,27 @@ impl Tables {
             self.index_grant(token, &grant.lock, restored);
         }
         Ok(())
+    }
+
+    fn rebuild_reservations(&mut self) -> Result<(), RestoreError> {
+        for (token, reservation) in std::mem::take(&mut self.reservations).into_sorted() {
+            let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);
+            ensure_consistent(ended, || format!("reservation {token} belongs to a grant that never ended"))?;
+            let admitted = self.has_room_for(&reservation.lock, reservation.mode, reservation.permit_slot);
+            ensure_consistent(admitted, || format!("reservation {token} conflicts with another use of its lock"))?;
+            self.index_reservation(token, reservation);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a grant or reservation has a valid slot, and is compatible with those restored so far.
+    fn has_room_for(&self, lock: &LockKey, mode: Mode, slot: Option<PermitSlot>) -> bool {
+        let lock = self.locks.get(lock);
+        let is_available = |slot: PermitSlot| {
+            matches!(mode, Mode::Permits { permits: 1, limit } if slot.number() < limit)
+                && lock.is_none_or(|lock| !lock.uses_slot(slot))
+        };
+        slot.is_none_or(is_available) && lock.is_none_or(|lock| lock.occupancy().admits(mode))
     }
 
     fn rebuild_waiters(&mut self) -> Result<(), RestoreError> {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::change_tracker::{BodyHash, DirtyState};
 use super::details::CowDetails;
 use super::keys::{LockKey, WaiterId};
+use super::permit_slots::PermitSlot;
 use crate::codec::tail::tail;
 use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
@@ -155,6 +156,7 @@ pub(crate) struct Session {
 pub(crate) struct Grant {
     pub(crate) slots: GrantSlots,
     pub(crate) mode: Mode,
+    pub(crate) permit_slot: Option<PermitSlot>,
     pub(crate) granted_at: LogTime,
     pub(crate) owner: Arc<str>,
     pub(crate) details: CowDetails,

@@ -16,16 +16,17 @@ use super::loss_records::LossRecords;
 use super::owners::OwnerTable;
 use super::queue::Lock;
 use super::requests::RequestTable;
+use super::reservations::Reservation;
 use super::rows::{ClientInstance, Grant, Header, Lease, LockDelay, RestoreRecord, Waiter};
 use crate::containers::interner::StringInterner;
 use crate::containers::slab::SlotId;
 use crate::containers::table::Table;
 use crate::{FencingToken, LeaseId, LogTime, RequestId};
 
-/// A namespace with leases or waiters.
+/// A namespace with leases, reservations or waiters.
 #[derive(Debug, Default)]
 pub(crate) struct Namespace {
-    /// Number of leases, plus the number of waiters that will create a lease when granted.
+    /// Number of leases and reservations, plus the number of waiters that will create a lease when granted.
     pub(crate) lease_count: u64,
     pub(crate) sessions: BTreeSet<LeaseId>,
 }
@@ -60,6 +61,7 @@ pub(crate) struct Tables {
     pub(super) released_leases: Bitmap<u64>,
     pub(super) released_tokens: Bitmap<ReleasedTokensKey>,
     pub(super) delays: Table<LockKey, LockDelay>,
+    pub(super) reservations: Table<FencingToken, Reservation>,
     pub(super) limit_overrides: Table<Arc<str>, LimitOverridesRow>,
     pub(super) restore_record: Option<RestoreRecord>,
     pub(super) access: AccessTable,
@@ -103,6 +105,7 @@ impl Tables {
         instances: Table<u64, ClientInstance>,
         losses: LossRecords,
         delays: Table<LockKey, LockDelay>,
+        reservations: Table<FencingToken, Reservation>,
         limit_overrides: Table<Arc<str>, LimitOverridesRow>,
         restore_record: Option<RestoreRecord>,
         access: AccessTable,

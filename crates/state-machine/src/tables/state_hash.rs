@@ -37,6 +37,7 @@ impl Tables {
             RowKey::AccessSettings => self.access.settings.as_ref().map(codec::encode),
             RowKey::LeaseOwner(lease) => Some(codec::encode(&self.owners.leases.get(lease)?.principal_id)),
             RowKey::WaiterOwner(waiter) => Some(codec::encode(&self.owners.waiters.get(waiter)?.principal_id)),
+            RowKey::Reservation(token) => self.reservations.get(token).map(tail::encode),
         }
     }
 
@@ -61,6 +62,7 @@ impl Tables {
             RowKey::AccessSettings => &mut self.access.settings.as_mut()?.dirty_state,
             RowKey::LeaseOwner(lease) => &mut self.owners.leases.get_mut(lease)?.dirty_state,
             RowKey::WaiterOwner(waiter) => &mut self.owners.waiters.get_mut(waiter)?.dirty_state,
+            RowKey::Reservation(token) => &mut self.reservations.get_mut(token)?.dirty_state,
         })
     }
 
@@ -128,5 +130,6 @@ impl Tables {
             .chain(self.access.settings.iter().map(|_| RowKey::AccessSettings))
             .chain(self.owners.leases.keys().copied().map(RowKey::LeaseOwner))
             .chain(self.owners.waiters.keys().copied().map(RowKey::WaiterOwner))
+            .chain(self.reservations.keys().copied().map(RowKey::Reservation))
     }
 }

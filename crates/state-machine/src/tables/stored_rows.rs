@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::details::{CowDetails, GrantDetails};
 use super::keys::LockKey;
+use super::permit_slots::PermitSlot;
 use super::rows::{Grant, Lease, RenewalState, Request, Session};
 use super::schema::{LeaseTable, NamespaceTable};
 use super::{locks::LockTable, requests::RequestTable};
 use crate::codec::tail::{self, tail};
-use crate::{LEVEL_SHARED_DETAILS, LeaseId, LogTime, Mode, RequestId};
+use crate::{LEVEL_PERMIT_SLOTS, LEVEL_SHARED_DETAILS, LeaseId, LogTime, Mode, RequestId};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredLease<'a> {
@@ -51,9 +52,11 @@ pub(crate) struct StoredGrant {
     pub(crate) granted_at: LogTime,
     pub(crate) owner: Arc<str>,
     pub(crate) details: CowDetails,
+    #[serde(skip)]
+    pub(crate) permit_slot: Option<PermitSlot>,
 }
 
-tail!(StoredGrant: StoredGrant { details: extras, .. } => extras);
+tail!(StoredGrant { ..details, 64 => permit_slot since LEVEL_PERMIT_SLOTS, });
 
 impl Grant {
     pub(crate) fn encode(&self, locks: &LockTable, leases: &LeaseTable, requests: &RequestTable) -> Vec<u8> {
@@ -63,6 +66,7 @@ impl Grant {
             lease: leases.row(self.slots.lease).key,
             request: requests.row(self.slots.request).key,
             mode: self.mode,
+            permit_slot: self.permit_slot,
             granted_at: self.granted_at,
             owner: self.owner.clone(),
             details: if extras.is_shared { extras.with_fixed_fields(&GrantDetails::default()) } else { extras.clone() },

@@ -1,7 +1,6 @@
 //! A test harness that applies entries to a state machine, and helpers for building commands.
 #![allow(unreachable_pub, dead_code)]
 
-use bytes::Bytes;
 use leasehold_state_machine::{
     Acquire, ApplyEffects, Batch, BootstrapCluster, Bounds, CancelAcquire, CancelOutcome, ClusterId, Command, EntryId,
     Event, EventKind, FencingToken, ForceRelease, GrantOutcome, HeldLock, LEVEL_MAX, LeaderStamp, LeaseId,
@@ -177,9 +176,7 @@ pub fn new_acquire(request: RequestId, names: &[&str], ttl_ms: u64, wait: Wait) 
         metadata: String::new(),
         lease: LeaseRequest::Dedicated { ttl_ms },
         wait,
-        actor: None,
-        lock_delay_ms: 0,
-        value: Bytes::new(),
+        ..Acquire::default()
     }
 }
 

@@ -17,6 +17,7 @@ mod limits;
 mod log;
 mod log_time;
 mod longest_lease;
+mod min_hold;
 mod queue_order;
 mod releases;
 mod renewals;

@@ -214,6 +214,7 @@ fn gen_acquire(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Opera
         actor: (under_session && choices.one_in(2)).then(|| choices.pick(&["x", "y", "z", ""]).to_owned()),
         lock_delay_ms: if choices.one_in(6) { choices.next_u64(1..=400) } else { 0 },
         value: if choices.one_in(8) { choices.take(5).to_vec().into() } else { Vec::new().into() },
+        min_hold_ms: if choices.one_in(6) { choices.next_u64(1..=400) } else { 0 },
     };
     push_recent(&mut history.acquires, acquire.clone());
     Operation::Acquire(acquire)
@@ -238,8 +239,7 @@ fn gen_conversion(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Op
         lease: LeaseRequest::Convert { token },
         wait: gen_wait(choices),
         actor: choices.one_in(4).then(|| choices.pick(&["x", "y", "z"]).to_owned()),
-        lock_delay_ms: 0,
-        value: Vec::new().into(),
+        ..Acquire::default()
     };
     push_recent(&mut history.acquires, acquire.clone());
     Operation::Acquire(acquire)

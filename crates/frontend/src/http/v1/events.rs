@@ -1,7 +1,8 @@
-//! Streams watch events as server-sent events in the response to a POST.
+//! Watch events, as a stream of server-sent events or by long polling.
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName};
@@ -19,14 +20,28 @@ use super::fields::JsonFields;
 use super::{EndpointResult, LabeledResponse, RequestHandler};
 use crate::error::CallError;
 
+#[derive(Debug, Serialize)]
+struct EventsJson<'a> {
+    events: Vec<EventJson<'a>>,
+    /// The `after` of the next request.
+    revision: String,
+}
+
 impl RequestHandler<'_> {
+    /// Returns the next events after a revision. Without one, returns the current revision immediately.
+    pub(super) async fn poll_events(&self, mut fields: JsonFields) -> EndpointResult {
+        let message = parse_watch_request(&mut fields)?;
+        let wait = Duration::from_millis(fields.take_u64("wait_ms")?.unwrap_or_default());
+        fields.finish()?;
+        let _permit = self.limiter.try_acquire(self.calls.quota_class(self.client.identity.principal))?;
+        let (events, revision) = self.calls.poll_watch(message, wait, self.timing, self.client.identity).await?;
+        let events = events.iter().map(Into::into).collect();
+        Ok(LabeledResponse::ok(&EventsJson { events, revision: RevisionText(revision).to_string() }))
+    }
+
     /// Starts an event stream. The stream holds its permit and its watch until it ends or the client disconnects.
     pub(super) async fn stream_events(&self, mut fields: JsonFields) -> EndpointResult {
-        let message = v1::WatchRequest {
-            namespace: fields.take_string("namespace")?,
-            target: parse_target(&mut fields)?,
-            after: parse_after(&mut fields)?,
-        };
+        let message = parse_watch_request(&mut fields)?;
         fields.finish()?;
         let permit = self.limiter.try_acquire(self.calls.quota_class(self.client.identity.principal))?;
         let watch = self.calls.watch(message, self.timing, self.client.identity).await?;
@@ -47,6 +62,11 @@ impl RequestHandler<'_> {
         ];
         Ok(LabeledResponse { result_label: "ok", response: (headers, Body::from_stream(events)).into_response() })
     }
+}
+
+fn parse_watch_request(fields: &mut JsonFields) -> Result<v1::WatchRequest, CallError> {
+    let namespace = fields.take_string("namespace")?;
+    Ok(v1::WatchRequest { namespace, target: parse_target(fields)?, after: parse_after(fields)? })
 }
 
 fn parse_target(fields: &mut JsonFields) -> Result<Option<Target>, CallError> {

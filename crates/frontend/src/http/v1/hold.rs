@@ -1,6 +1,8 @@
 //! The `hold` and `release` endpoints. This module only converts between JSON and protobuf, and [`crate::calls`] does
 //! the rest.
 
+use std::num::NonZeroU64;
+
 use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson, reason_name};
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_refused::Reason;
@@ -16,17 +18,37 @@ use crate::error::CallError;
 #[derive(Debug, Serialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub(super) enum HoldJson<'a> {
-    Held { locks: Vec<GrantJson<'a>>, ttl_ms: u64 },
-    Waiting { ahead: u32, ttl_ms: u64 },
-    Lost { reason: String, note: &'a str },
+    Held {
+        locks: Vec<GrantJson<'a>>,
+        ttl_ms: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        min_hold_ms: Option<NonZeroU64>,
+    },
+    Waiting {
+        ahead: u32,
+        ttl_ms: u64,
+    },
+    Lost {
+        reason: String,
+        note: &'a str,
+    },
     Refused(RejectionJson<'a>),
 }
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "reason", rename_all = "lowercase")]
 pub(super) enum RejectionJson<'a> {
-    Held { name: &'a str, holders: Vec<HolderJson<'a>>, waiters: u32, delay_left_ms: u64 },
-    Deadlock { cycle: Vec<DeadlockStepJson<'a>> },
+    Held {
+        name: &'a str,
+        holders: Vec<HolderJson<'a>>,
+        waiters: u32,
+        delay_left_ms: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        min_hold_left_ms: Option<NonZeroU64>,
+    },
+    Deadlock {
+        cycle: Vec<DeadlockStepJson<'a>>,
+    },
 }
 
 #[derive(Debug, Serialize)]
@@ -78,9 +100,11 @@ fn reason_or_unknown(reason: v1::LossReason) -> String {
 impl<'a> From<&'a State> for HoldJson<'a> {
     fn from(state: &'a State) -> Self {
         match state {
-            State::Held(held) => {
-                Self::Held { locks: held.grants.iter().map(Into::into).collect(), ttl_ms: held.ttl_ms }
-            }
+            State::Held(held) => Self::Held {
+                locks: held.grants.iter().map(Into::into).collect(),
+                ttl_ms: held.ttl_ms,
+                min_hold_ms: NonZeroU64::new(held.min_hold_ms),
+            },
             State::Waiting(waiting) => Self::Waiting { ahead: waiting.ahead, ttl_ms: waiting.ttl_ms },
             State::Lost(lost) => Self::Lost { reason: reason_or_unknown(lost.reason()), note: &lost.note },
             State::Refused(refused) => Self::Refused(match &refused.reason {
@@ -92,8 +116,15 @@ impl<'a> From<&'a State> for HoldJson<'a> {
                     holders: held.holders.iter().map(Into::into).collect(),
                     waiters: held.waiters,
                     delay_left_ms: held.delay_left_ms,
+                    min_hold_left_ms: NonZeroU64::new(held.min_hold_left_ms),
                 },
-                None => RejectionJson::Held { name: "", holders: Vec::new(), waiters: 0, delay_left_ms: 0 },
+                None => RejectionJson::Held {
+                    name: "",
+                    holders: Vec::new(),
+                    waiters: 0,
+                    delay_left_ms: 0,
+                    min_hold_left_ms: None,
+                },
             }),
         }
     }
@@ -119,6 +150,8 @@ pub(super) fn parse_hold_request(mut fields: JsonFields) -> Result<v1::HoldReque
         client: fields.take_string("client")?,
         actor: fields.take_string("actor")?,
         lock_delay_ms: fields.take_u64("lock_delay_ms")?.unwrap_or_default(),
+        min_hold_ms: fields.take_u64("min_hold_ms")?.unwrap_or_default(),
+        value: fields.take_string("value")?.into_bytes(),
     };
     fields.finish()?;
     Ok(message)

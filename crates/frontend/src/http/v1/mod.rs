@@ -41,7 +41,7 @@ const OPENAPI_SPEC: &str = include_str!("openapi.json");
 const OPENAPI_FILE_NAME: &str = "openapi.json";
 
 /// The endpoints, by their path under `/v1/`.
-const ENDPOINTS: [(&str, Endpoint); 10] = [
+const ENDPOINTS: [(&str, Endpoint); 11] = [
     ("hold", Endpoint::Hold),
     ("release", Endpoint::Release),
     ("locks", Endpoint::ListLocks),
@@ -49,6 +49,7 @@ const ENDPOINTS: [(&str, Endpoint); 10] = [
     ("history", Endpoint::History),
     ("sessions", Endpoint::ListSessions),
     ("events", Endpoint::Events),
+    ("watch", Endpoint::Watch),
     ("cluster", Endpoint::ClusterStatus),
     ("force-release", Endpoint::ForceRelease),
     ("session/close", Endpoint::CloseSession),
@@ -63,6 +64,7 @@ enum Endpoint {
     History,
     ListSessions,
     Events,
+    Watch,
     ClusterStatus,
     ForceRelease,
     CloseSession,
@@ -171,6 +173,7 @@ impl HttpApiState {
             Endpoint::History => Box::pin(handler.history(fields)).await,
             Endpoint::ListSessions => Box::pin(handler.list_sessions(fields)).await,
             Endpoint::Events => Box::pin(handler.stream_events(fields)).await,
+            Endpoint::Watch => Box::pin(handler.poll_events(fields)).await,
             Endpoint::ClusterStatus => Box::pin(handler.cluster_status(fields)).await,
             Endpoint::ForceRelease => Box::pin(handler.force_release(fields)).await,
             Endpoint::CloseSession => Box::pin(handler.close_session(fields)).await,
@@ -191,6 +194,7 @@ impl Endpoint {
             Self::History => "history",
             Self::ListSessions => "list_sessions",
             Self::Events => "watch",
+            Self::Watch => "watch_wait",
             Self::ClusterStatus => "status",
             Self::ForceRelease => "force_release",
             Self::CloseSession => "close_lease",

@@ -118,3 +118,23 @@ async fn long_lived_requests_cannot_use_all_connections() {
     assert_eq!((rejected.status, rejected.reason()), (503, "LIMIT_REACHED"));
     call_ok(&server, "lock", json!({"name": "a"})).await;
 }
+
+#[tokio::test]
+async fn long_poll_returns_each_matching_event_once() {
+    let server = Server::start().await;
+    let poll = |previous: &Value, wait_ms: u64| {
+        call_ok(&server, "watch", json!({"name": "a", "after": previous["revision"], "wait_ms": wait_ms}))
+    };
+    let types = |response: &Value| -> Vec<Value> {
+        response["events"].as_array().unwrap().iter().map(|event| event["type"].clone()).collect()
+    };
+    let started = call_ok(&server, "watch", json!({"name": "a"})).await;
+    server.hold_lock("b").await;
+    let idle = poll(&started, 0).await;
+    assert!(types(&started).is_empty() && types(&idle).is_empty());
+    let (granted, (grant, _)) = tokio::join!(poll(&idle, 10_000), server.hold_lock("a"));
+    assert_eq!(types(&granted), ["granted"]);
+    server.release("a", grant.token).await;
+    assert_eq!(types(&poll(&granted, 10_000).await), ["released"]);
+    assert_eq!(types(&poll(&started, 10_000).await), ["granted", "released"]);
+}

@@ -30,7 +30,8 @@ async fn requests_and_responses_match_openapi_spec() {
     server.lock_client().open_session(open_session_request(1)).await.unwrap();
     let full = json!({
         "id": hold_id(2), "locks": ["b", {"name": "c", "mode": "permits", "permits": 1, "limit": 5}], "ttl_ms": 60_000, "wait_ms": 100,
-        "send": 1, "namespace": "default", "owner": "me", "metadata": "host-3", "client": "c1", "actor": "main", "lock_delay_ms": 10
+        "send": 1, "namespace": "default", "owner": "me", "metadata": "host-3", "client": "c1", "actor": "main", "lock_delay_ms": 10,
+        "min_hold_ms": 60_000, "value": "10.0.0.7"
     });
     let calls: Vec<(&str, Value)> = vec![
         ("hold", hold_body(1, "a")),
@@ -47,6 +48,10 @@ async fn requests_and_responses_match_openapi_spec() {
         ("session/close", json!({"session": session_id(1)})),
         ("release", json!({"id": hold_id(1)})),
         ("release", json!({"id": hold_id(1)})),
+        ("release", json!({"id": hold_id(2)})),
+        ("lock", json!({"name": "c"})),
+        ("hold", hold_body(4, "b")),
+        ("watch", json!({"namespace": "default", "prefix": "", "wait_ms": 1})),
     ];
     for (name, body) in &calls {
         let post = &OPENAPI_SPEC["paths"][format!("/v1/{name}")]["post"];

@@ -52,9 +52,7 @@ impl TestLog {
                 metadata: String::new(),
                 lease: LeaseRequest::Dedicated { ttl_ms },
                 wait: Wait::For { wait_ms: 5_000 },
-                actor: None,
-                lock_delay_ms: 0,
-                value: bytes::Bytes::new(),
+                ..Acquire::default()
             }),
         );
     }

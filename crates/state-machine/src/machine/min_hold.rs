@@ -1,0 +1,56 @@
+//! The minimum hold: starts, ends and describes reservations (RULES.md, M104 to M107).
+
+use super::state::StateMachine;
+use crate::tables::change_tracker::DirtyState;
+use crate::tables::keys::LockKey;
+use crate::tables::permit_slots::PermitSlot;
+use crate::tables::reservations::Reservation;
+use crate::tables::rows::Grant;
+use crate::{FencingToken, LossReason, ReservationView};
+
+impl StateMachine {
+    /// Reserves the lock of a grant that has just ended, for the rest of its minimum hold. A cancelled grant was never
+    /// used, and its reservation would block the next attempt of the same request.
+    pub(super) fn reserve_lock(&mut self, lock: &LockKey, token: FencingToken, grant: &Grant, reason: LossReason) {
+        let until = grant.granted_at.plus_ms(grant.details.min_hold_ms);
+        if self.tables.is_due(until) || matches!(reason, LossReason::Forced | LossReason::Cancelled) {
+            return;
+        }
+        let reservation = Reservation {
+            lock: lock.clone(),
+            mode: grant.mode,
+            permit_slot: grant.permit_slot,
+            owner: grant.owner.clone(),
+            until,
+            dirty_state: DirtyState::default(),
+        };
+        self.tables.insert_reservation(token, reservation);
+    }
+
+    pub(super) fn end_reservation(&mut self, token: FencingToken) {
+        let reservation = self.tables.remove_reservation(token);
+        self.freed_locks.insert(reservation.lock);
+    }
+
+    /// Ends the due reservations of a lock, as far as the entry's side-effect budget allows.
+    pub(super) fn expire_reservations_if_due(&mut self, lock: &LockKey) {
+        while self.side_effects_left > 0 {
+            let first = self.tables.reservations_of(lock).next();
+            let Some((token, _)) = first.filter(|(_, first)| self.tables.is_due(first.until)) else { return };
+            self.consume_side_effect_budget(1);
+            self.end_reservation(token);
+        }
+    }
+
+    /// Iterates over the reservations of a lock, starting with the one that ends first.
+    pub(super) fn reservation_views(&self, lock: &LockKey) -> impl DoubleEndedIterator<Item = ReservationView> {
+        self.tables.reservations_of(lock).map(|(token, reservation)| ReservationView {
+            token,
+            owner: reservation.owner.to_string(),
+            mode: reservation.mode,
+            slot: reservation.permit_slot.map(PermitSlot::number),
+            // The deadline is inclusive.
+            left_ms: self.now().ms_until(reservation.until) + 1,
+        })
+    }
+}
