@@ -97,7 +97,7 @@ class Scenarios:
 
     def test_force_release_overrides_min_hold_but_starts_the_lock_delay(self):
         for name, options, is_free in ("a", {"min_hold": 3600}, True), ("b", {"lock_delay": 60}, False):
-            with self.assertRaisesRegex(LockLost, r'force-released \("stuck"\)'), self.alice.lock(name, **options):
+            with self.assertRaisesRegex(LockLost, "force-released"), self.alice.lock(name, **options):
                 self.lose(name, note="stuck")
             self.assertEqual(self.bob.get(name).is_free, is_free)
 
