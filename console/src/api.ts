@@ -7,6 +7,7 @@ export interface Mode {
   mode: string;
   permits?: number;
   limit?: number;
+  slot?: number;
 }
 
 export interface Holder extends Mode {
@@ -31,6 +32,13 @@ export interface Waiter extends Mode {
   converts: string | null;
 }
 
+/** The rest of the minimum hold of a grant that has ended. */
+export interface Reservation extends Mode {
+  token: string;
+  owner: string;
+  left_ms: number;
+}
+
 export interface Lock {
   namespace: string;
   name: string;
@@ -39,6 +47,7 @@ export interface Lock {
   waiters: Waiter[];
   waiter_count: number;
   delay_left_ms: number;
+  reservations?: Reservation[];
   last_lost: { token: string; reason: string | null; note: string; ago_ms: number } | null;
 }
 

@@ -12,7 +12,8 @@ export const PAGE_SIZE = 100;
 const POLL_MS = 3_000;
 
 /** Formats a mode as a suffix such as ` shared` or ` 2 of 5 permits`. Returns an empty string for exclusive mode. */
-export function formatMode({ mode, permits, limit }: { mode: string; permits?: number; limit?: number }): string {
+export function formatMode({ mode, permits, limit, slot }: { mode: string; permits?: number; limit?: number; slot?: number }): string {
+  if (slot !== undefined) return ` ${permits} of ${limit} permits, slot ${slot}`;
   return mode === "exclusive" ? "" : mode === "permits" ? ` ${permits} of ${limit} permits` : ` ${mode}`;
 }
 
@@ -32,10 +33,12 @@ function HeldBy({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
       </>
     );
   }
-  if (!lock.delay_left_ms) return <small>not held</small>;
+  const reservedMs = lock.reservations?.[0]?.left_ms ?? 0;
+  const leftMs = Math.max(lock.delay_left_ms, reservedMs);
+  if (!leftMs) return <small>not held</small>;
   return (
     <small>
-      lock delay, <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> left
+      {leftMs === reservedMs ? "minimum hold" : "lock delay"}, <Duration ms={leftMs} at={fetchedAt} isCountdown /> left
     </small>
   );
 }

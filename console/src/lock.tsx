@@ -95,7 +95,7 @@ function ForceReleaseOutcome({
           It cannot be acquired for another <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> (lock delay).
         </>
       ) : (
-        !lock.holders.length && "It is now free."
+        !lock.holders.length && !lock.reservations && "It is now free."
       )}
     </p>
   );
@@ -172,6 +172,16 @@ function LockDetails({ lock, fetchedAt, contended }: { lock: Lock; fetchedAt: nu
             </p>
           )}
           {!lock.holders.length && !lock.delay_left_ms && <p>Not held.</p>}
+          {lock.reservations && (
+            <ExpandableList of={lock.reservations} count={lock.reservations.length}>
+              {(reservation) => (
+                <li key={reservation.token} class="warn">
+                  Reserved for another <Duration ms={reservation.left_ms} at={fetchedAt} isCountdown /> (minimum hold of{" "}
+                  <Text of={reservation.owner} />, token {reservation.token}).<small>{formatMode(reservation)}</small>
+                </li>
+              )}
+            </ExpandableList>
+          )}
           <ExpandableList of={lock.holders} count={lock.holder_count}>
             {(holder) => (
               <HolderCard

@@ -40,7 +40,7 @@ export function BlockingChain({ start, contended }: { start: LockSnapshot; conte
           const isRoot = index === links.length - 1 && !isCycle;
           return (
             <li key={lockId(link.lock)} class={isRoot ? "at-root" : ""}>
-              {link.holder ? <Text of={link.holder.owner} /> : link.lock.delay_left_ms ? "a lock delay" : "the queue"}
+              {link.holder ? <Text of={link.holder.owner} /> : link.lock.delay_left_ms ? "a lock delay" : link.lock.reservations ? "a minimum hold" : "the queue"}
               {isRoot && link.holder && <mark>root blocker</mark>}{" "}
               <small>
                 <HeldLock link={link} isOpen={!index} />

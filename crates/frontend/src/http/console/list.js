@@ -8,7 +8,9 @@ import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { shellOperands } from "./words.js";
 export const PAGE_SIZE = 100;
 const POLL_MS = 3_000;
-export function formatMode({ mode, permits, limit }) {
+export function formatMode({ mode, permits, limit, slot }) {
+ if (slot !== undefined)
+  return ` ${permits} of ${limit} permits, slot ${slot}`;
  return mode === "exclusive" ? "" : mode === "permits" ? ` ${permits} of ${limit} permits` : ` ${mode}`;
 }
 export const longestWait = (lock) => Math.max(0, ...lock.waiters.map((waiter) => waiter.waited_ms));
@@ -22,11 +24,14 @@ function HeldBy({ lock, fetchedAt }) {
     formatMode(first),
     others > 0 && ` and ${others} more`)));
  }
- if (!lock.delay_left_ms)
+ const reservedMs = lock.reservations?.[0]?.left_ms ?? 0;
+ const leftMs = Math.max(lock.delay_left_ms, reservedMs);
+ if (!leftMs)
   return h("small", null, "not held");
  return (h("small", null,
-  "lock delay, ",
-  h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
+  leftMs === reservedMs ? "minimum hold" : "lock delay",
+  ", ",
+  h(Duration, { ms: leftMs, at: fetchedAt, isCountdown: true }),
   " left"));
 }
 export function LockName({ lock }) {

@@ -58,7 +58,7 @@ function ForceReleaseOutcome({ result: { previousHolder, wasReleased }, lock, fe
    " now holds it.")) : lock.delay_left_ms ? (h(Fragment, null,
    "It cannot be acquired for another ",
    h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
-   " (lock delay).")) : (!lock.holders.length && "It is now free.")));
+   " (lock delay).")) : (!lock.holders.length && !lock.reservations && "It is now free.")));
 }
 function ForceReleaseDialog({ lock, holder, onDone, onClose, }) {
  const { namespace } = route.value;
@@ -101,6 +101,16 @@ function LockDetails({ lock, fetchedAt, contended }) {
      h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
      " (lock delay).")),
     !lock.holders.length && !lock.delay_left_ms && h("p", null, "Not held."),
+    lock.reservations && (h(ExpandableList, { of: lock.reservations, count: lock.reservations.length }, (reservation) => (h("li", { key: reservation.token, class: "warn" },
+     "Reserved for another ",
+     h(Duration, { ms: reservation.left_ms, at: fetchedAt, isCountdown: true }),
+     " (minimum hold of",
+     " ",
+     h(Text, { of: reservation.owner }),
+     ", token ",
+     reservation.token,
+     ").",
+     h("small", null, formatMode(reservation)))))),
     h(ExpandableList, { of: lock.holders, count: lock.holder_count }, (holder) => (h(HolderCard, { key: holder.token, holder: holder, fetchedAt: fetchedAt, lastRenewal: lastRenewalOf(holder), onForceRelease: () => select(holder) })))),
    h(NonShrinkingSection, null, lock.waiter_count > 0 && h(BlockingChain, { start: { lock, fetchedAt }, contended: contended })),
    h(NonShrinkingSection, null,

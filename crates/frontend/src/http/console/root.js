@@ -29,7 +29,7 @@ export function BlockingChain({ start, contended }) {
    links.map((link, index) => {
     const isRoot = index === links.length - 1 && !isCycle;
     return (h("li", { key: lockId(link.lock), class: isRoot ? "at-root" : "" },
-     link.holder ? h(Text, { of: link.holder.owner }) : link.lock.delay_left_ms ? "a lock delay" : "the queue",
+     link.holder ? h(Text, { of: link.holder.owner }) : link.lock.delay_left_ms ? "a lock delay" : link.lock.reservations ? "a minimum hold" : "the queue",
      isRoot && link.holder && h("mark", null, "root blocker"),
      " ",
      h("small", null,
