@@ -128,6 +128,7 @@ fn to_flag_error(field: &str, message: &str) -> String {
     let flag = match last {
         "ttl_ms" => "--ttl",
         "wait_ms" => "--wait",
+        "min_hold_ms" => "--min-hold",
         "lock_delay_ms" => "--lock-delay",
         "owner" | "metadata" | "value" | "actor" | "permits" | "limit" | "session" | "reason" | "version"
         | "namespace" | "after" | "level" => return format!("--{last}: {problem}"),

@@ -31,6 +31,12 @@ impl Clock {
         Self(source)
     }
 
+    /// Returns the clock of tokio's timers, which a test can pause.
+    #[expect(clippy::disallowed_methods, reason = "this is the clock module")]
+    pub(crate) fn tokio() -> Self {
+        Self(Arc::new(TokioTimeSource(tokio::time::Instant::now())))
+    }
+
     /// Returns the current time.
     #[must_use]
     pub fn now(&self) -> Moment {
@@ -65,6 +71,14 @@ impl Moment {
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
+    }
+}
+
+struct TokioTimeSource(tokio::time::Instant);
+
+impl TimeSource for TokioTimeSource {
+    fn boottime(&self) -> Duration {
+        self.0.elapsed()
     }
 }
 

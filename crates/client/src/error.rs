@@ -147,6 +147,8 @@ impl fmt::Display for Deadlock {
         }
         if self.more > 0 {
             write!(f, ", and {} more", self.more)?;
+        } else if self.cycle.len() == 1 {
+            f.write_str(", which it already holds: use `Client::reentrant` for nested calls")?;
         }
         Ok(())
     }

@@ -134,7 +134,7 @@ fn response_seeds() -> Vec<Vec<u8>> {
     let grant =
         |name: &str, mode: v1::Mode| v1::Grant { name: name.into(), mode: mode.into(), token: 5, ..Default::default() };
     let granted = |lease: &str, confirm, grants| {
-        let granted = v1::Granted { lease: lease.into(), grants, ttl_ms: 30_000, confirm, forced: 0 };
+        let granted = v1::Granted { lease: lease.into(), grants, ttl_ms: 30_000, confirm, ..Default::default() };
         Answer::Acquire(v1::AcquireResponse { result: Some(v1::acquire_response::Result::Granted(granted)) })
     };
     let released = v1::ReleasedLock { released: true, ..Default::default() };

@@ -37,7 +37,11 @@
 //!   fails with [`Error::Deadlock`].
 //! - **Reentrant locks:** [`Client::reentrant`].
 //! - **Leader election:** [`Client::election`]. See `examples/election.rs`.
-//! - **Events:** [`Client::watch`].
+//! - **Reading locks and their events:** [`Client::get`], [`Client::list`] and [`Client::watch`].
+//! - **Running a job at most once per period:** [`LockBuilder::min_hold`].
+//! - **One of several numbered resources:** [`Guard::slot`].
+//! - **Metrics:** [`Client::on_lock`].
+//! - **Unit tests without a cluster:** [`Fake`].
 //! - **Encryption:** [`ClientOptions::with_secret_file`] or [`ClientOptions::with_authority_file`].
 //! - **Authentication:** [`ClientOptions::with_token_file`].
 //! - **Graceful shutdown:** [`Client::shutdown`] releases all locks immediately.
@@ -48,19 +52,22 @@
 //! - Every future is safe to drop. The client then cancels the request, and retries the cancellation in the background
 //!   until it is acknowledged. Any further effect of dropping a future is documented on its method.
 //! - Sessions, shared locks, permits, values and similar features need format level 2. Below that level, only exclusive
-//!   locks with their own leases are available, and everything else fails with [`Error::Refused`].
+//!   locks with their own leases are available, and everything else fails with [`Error::Refused`]. Minimum holds and
+//!   slots need level 5.
 //! - The crate is tested on Linux, and also compiles for macOS and Windows. Deadlines use a clock that keeps running
 //!   during suspend ([`clock`]), never the wall clock.
 //! - The client does not poll for a lock: the cluster responds when the lock is granted.
-//! - The client does not infer the holder from the current thread or task. You specify the [`Actor`].
+//! - The client does not infer the holder from the current thread or task. You specify the [`Actor`]. A task that waits
+//!   for a lock that it acquired itself only logs a warning, through `tracing`.
 
-// Dependencies run in one direction: `api`, `acquire`, `lease`, `wire`. Of the other top-level modules, only `fuzzing`
-// depends on these four.
+// Dependencies run in one direction: `api`, `acquire`, `lease`, `wire`. Of the other top-level modules, only `fake` and
+// `fuzzing` depend on these four.
 mod acquire;
 mod actor;
 mod api;
 pub mod clock;
 mod error;
+mod fake;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -71,6 +78,7 @@ mod mode;
 mod observer;
 mod options;
 mod process;
+mod report;
 mod runtime;
 mod types;
 mod wire;
@@ -94,6 +102,7 @@ pub use api::session::Session;
 pub use api::session_builder::SessionBuilder;
 pub use api::watch::{Watch, WatchTarget};
 pub use error::{Deadlock, Error};
+pub use fake::Fake;
 pub use ids::{LeaseId, SessionId, Token};
 /// How a grant was lost, as recorded by the cluster.
 pub use leasehold_proto::v1::Loss as LossInfo;
@@ -104,7 +113,7 @@ pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType, GetLimitsResponse,
     GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange, LimitChanged, LimitInfo,
     LimitUnit, ListAccessResponse, LockInfo, LossReason, Mode, NodeStatus, PrincipalLock, RaiseLevelResponse,
-    RequireAccess, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
+    RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
     StatusResponse, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
@@ -112,7 +121,14 @@ pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Pe
 pub use observer::Observer;
 pub use options::{ClientOptions, ENDPOINTS_MAX, TTL_DEFAULT};
 pub use process::default_owner;
+pub use report::{LockOutcome, LockReport};
 pub use tokio_util::sync::CancellationToken;
-pub use types::{Acquired, Acquisition, Convert, HeldInfo, LeaseClosed, Released, ReleasedLock, Renewed, ValueSet};
+pub use types::{
+    Acquired, Acquisition, Convert, HeldInfo, LeaseClosed, LockInfoExt, Released, ReleasedLock, Renewed, ValueSet,
+};
 pub use wire::request_ids::ACQUIRES_MAX;
 pub use wire::resumable_watch::WatchItem;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -41,6 +41,35 @@ pub enum LockMode {
     },
 }
 
+impl LockMode {
+    /// Returns whether a lock can be held in this mode while it has holders in the modes `others`.
+    pub fn is_compatible_with(self, others: impl IntoIterator<Item = Self>) -> bool {
+        let mut used = 0;
+        others.into_iter().all(|other| match (self, other) {
+            (Self::Shared, Self::Shared) => true,
+            (Self::Permits { permits, limit }, Self::Permits { permits: held, .. }) => {
+                used += u64::from(held);
+                used + u64::from(permits) <= u64::from(limit)
+            }
+            _ => false,
+        })
+    }
+
+    fn from_wire(mode: v1::Mode, permits: u32, limit: u32) -> Self {
+        match mode {
+            v1::Mode::Shared => Self::Shared,
+            v1::Mode::Permits => Self::Permits { permits, limit },
+            v1::Mode::Exclusive | v1::Mode::Unspecified => Self::Exclusive,
+        }
+    }
+}
+
+impl From<&v1::Holder> for LockMode {
+    fn from(holder: &v1::Holder) -> Self {
+        Self::from_wire(holder.mode(), holder.permits, holder.limit)
+    }
+}
+
 /// A lock to acquire, and its mode.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LockSpec {
@@ -94,13 +123,24 @@ pub struct GrantInfo {
     pub token: Token,
 }
 
+/// The slots of an acquire's grants, by lock name. They are kept outside [`GrantInfo`], because a new field would break
+/// code that uses an exhaustive struct literal.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Slots(Box<[(String, u32)]>);
+
+impl Slots {
+    pub(crate) fn from_wire(grants: &[v1::Grant]) -> Self {
+        Self(grants.iter().filter_map(|grant| grant.slot.map(|slot| (grant.name.clone(), slot))).collect())
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<u32> {
+        self.0.iter().find(|(lock, _)| lock == name).map(|(_, slot)| *slot)
+    }
+}
+
 impl From<&v1::Grant> for GrantInfo {
     fn from(grant: &v1::Grant) -> Self {
-        let mode = match grant.mode() {
-            v1::Mode::Shared => LockMode::Shared,
-            v1::Mode::Permits => LockMode::Permits { permits: grant.permits, limit: grant.limit },
-            v1::Mode::Exclusive | v1::Mode::Unspecified => LockMode::Exclusive,
-        };
+        let mode = LockMode::from_wire(grant.mode(), grant.permits, grant.limit);
         Self { name: grant.name.clone(), mode, token: Token(grant.token) }
     }
 }

@@ -47,6 +47,19 @@ impl Spawner {
     }
 }
 
+/// Identifies a spawned task, or the thread that runs `block_on`.
+#[derive(Debug, Clone, Copy, Hash)]
+pub(crate) enum TaskId {
+    Spawned(tokio::task::Id),
+    Thread(std::thread::ThreadId),
+}
+
+impl TaskId {
+    pub(crate) fn current() -> Self {
+        tokio::task::try_id().map_or_else(|| Self::Thread(std::thread::current().id()), Self::Spawned)
+    }
+}
+
 pub(crate) async fn wait_for_zero(count: &watch::Sender<usize>) {
     // Cannot fail, because the caller holds the sender.
     let _ = count.subscribe().wait_for(|count| *count == 0).await;

@@ -8,14 +8,33 @@ use crate::clock::Moment;
 use crate::error::Deadlock;
 use crate::ids::{LeaseId, Token};
 use crate::loss::reason_if_known;
-use crate::mode::GrantInfo;
+use crate::mode::{GrantInfo, Slots};
+
+/// Summarizes the result of [`Client::get`](crate::Client::get).
+pub trait LockInfoExt {
+    /// Returns whether the lock has a holder.
+    fn is_held(&self) -> bool;
+    /// Returns whether the lock has no holder, waiter, reservation or lock delay.
+    fn is_free(&self) -> bool;
+}
+
+impl LockInfoExt for v1::LockInfo {
+    fn is_held(&self) -> bool {
+        self.holder_count > 0 || !self.holders.is_empty()
+    }
+
+    fn is_free(&self) -> bool {
+        !self.is_held() && self.waiter_count == 0 && self.reservations.is_empty() && self.delay_left_ms == 0
+    }
+}
 
 /// Why a lock could not be acquired.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HeldInfo {
     /// The first lock that could not be acquired.
     pub name: String,
-    /// Up to 16 holders. Empty if the lock is free but in a lock delay, or other requests are ahead in the queue.
+    /// Up to 16 holders. Empty if the lock is in a lock delay, other requests are ahead in the queue, or it is reserved
+    /// for a minimum hold. [`Client::get`](crate::Client::get) lists the reservations.
     pub holders: Vec<v1::Holder>,
     /// The number of queued requests.
     pub waiters: u32,
@@ -61,15 +80,25 @@ pub struct Acquired {
     pub deadline: Moment,
     /// All locks, in the order requested.
     pub grants: Vec<GrantInfo>,
+    /// The minimum hold that the cluster confirmed, or zero.
+    pub min_hold: Duration,
+    pub(crate) slots: Slots,
     /// The number of force-released grants under the lease or session at the time of this grant.
     pub(crate) force_release_count: u64,
 }
 
 impl Acquired {
+    /// Returns the slot of one of the locks; see [`Guard::slot`](crate::Guard::slot).
+    #[must_use]
+    pub fn slot_of(&self, name: &str) -> Option<u32> {
+        self.slots.get(name)
+    }
+
     /// Creates the result from `grants`, which must not be empty.
     pub(crate) fn new(grants: Vec<GrantInfo>, lease: LeaseId, ttl: Duration, deadline: Moment) -> Self {
         let GrantInfo { name, token, .. } = grants[0].clone();
-        Self { name, token, lease, ttl, deadline, grants, force_release_count: 0 }
+        let (min_hold, slots) = (Duration::ZERO, Slots::default());
+        Self { name, token, lease, ttl, deadline, grants, min_hold, slots, force_release_count: 0 }
     }
 }
 

@@ -34,6 +34,8 @@ pub(crate) struct Cli {
 /// Help text that describes the environment, signals and exit code of the child command.
 const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK (lock names, one per line), \
  LEASEHOLD_TOKEN (the fencing token, if there is only one lock), LEASEHOLD_TOKENS (one \"TOKEN NAME\" line per lock), \
+ LEASEHOLD_SLOT (with --permits 1 and only one lock: the number of the permit, from 0), LEASEHOLD_SLOTS (with \
+ --permits 1: one \"SLOT NAME\" line per lock), LEASEHOLD_ENCLOSING_TOKENS (lets a nested call detect a deadlock), \
  LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
  any. CMD runs in its own process group. Signals are forwarded to that group, and CMD's NOTIFY_SOCKET messages are \
  relayed to systemd. When CMD exits or the lock is about to be lost, every process CMD started gets SIGTERM, then \
@@ -239,6 +241,10 @@ pub(crate) struct LockRequestArgs {
     /// How long the lock stays unavailable after it expires or is force-released
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(crate) lock_delay: Option<Duration>,
+    /// Keep the lock unavailable for this long after the grant, even if it is released or expires sooner; keeps a job
+    /// scheduled on several hosts from running twice
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
+    pub(crate) min_hold: Option<Duration>,
     #[command(flatten)]
     pub(crate) holder: HolderArgs,
 }

@@ -46,7 +46,8 @@ const RENAMED_VARIABLES: [(&str, &str); 1] = [("LEASEHOLD_GRACE_PERIOD", "LEASEH
 const VARIABLE_PREFIX: &str = "LEASEHOLD_";
 /// Variables that have no flag: the log filter, those that `lock` sets for its command, and the binary path used by the
 /// scripts in `deploy`.
-const VARIABLES_WITHOUT_FLAG: [&str; 6] = ["LOG", "LOCK", "LEASE", "TOKEN", "TOKENS", "BIN"];
+const VARIABLES_WITHOUT_FLAG: [&str; 9] =
+    ["LOG", "LOCK", "LEASE", "TOKEN", "TOKENS", "ENCLOSING_TOKENS", "SLOT", "SLOTS", "BIN"];
 
 /// Returns the value of an environment variable.
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<OsString>;

@@ -10,12 +10,14 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::lease::client_core::ClientCore;
 use crate::lease::guard_core::GuardCore;
-use crate::lease::held_lease::{HeldLease, LeaseKind};
 use crate::lease::inner::ClientInner;
+use crate::lease::reporting::PendingReport;
 use crate::lease::session::SessionCore;
+use crate::lease::task_locks::warn_on_self_wait;
 use crate::loss::Loss;
 use crate::mode::LockSpec;
 use crate::options::TTL_DEFAULT;
+use crate::report::LockOutcome;
 use crate::types::{Acquired, HeldInfo};
 use crate::wire::call::ceil_millis;
 
@@ -79,6 +81,10 @@ impl AcquireBuilder {
         self.spec.lock_delay_ms = if delay.is_zero() { 0 } else { ceil_millis(delay) };
     }
 
+    pub(crate) fn set_min_hold(&mut self, min_hold: Duration) {
+        self.spec.min_hold_ms = if min_hold.is_zero() { 0 } else { ceil_millis(min_hold) };
+    }
+
     /// Builds the request, filling in the client's owner if the locks have their own lease. The cluster enforces the
     /// limits.
     pub(crate) fn build_spec(&self) -> Result<AcquireSpec, Error> {
@@ -117,7 +123,24 @@ impl AcquireBuilder {
         }
     }
 
-    async fn run(self, wait: Wait) -> Result<GuardOutcome, Error> {
+    async fn run(&self, wait: Wait) -> Result<GuardOutcome, Error> {
+        let report = PendingReport::start(self.inner(), &self.spec.locks);
+        let _warning = if wait == Wait::Try { None } else { warn_on_self_wait(self.inner(), &self.spec.locks) };
+        let mut result = self.acquire_under_lease(wait).await;
+        if let Some(mut report) = report {
+            match &mut result {
+                Ok(GuardOutcome::Acquired(core)) => {
+                    report.report_acquired();
+                    core.attach_report(report);
+                }
+                Ok(_) | Err(Error::Deadlock(_)) => report.outcome = LockOutcome::Busy,
+                Err(_) => report.outcome = LockOutcome::Failed,
+            }
+        }
+        result
+    }
+
+    async fn acquire_under_lease(&self, wait: Wait) -> Result<GuardOutcome, Error> {
         let wait_deadline = deadline_for_wait(self.inner(), wait);
         let spec = self.build_spec()?;
         match &self.lease_source {
@@ -126,8 +149,7 @@ impl AcquireBuilder {
                 let acquiring = async {
                     let outcome = execute_acquire(inner, &spec, wait, wait_deadline, None).await?;
                     to_guard_outcome(outcome, |acquired| {
-                        let lease = HeldLease::new(LeaseKind::OwnLease, acquired.lease, *ttl, acquired.deadline);
-                        GuardCore::with_own_lease(inner, spec.namespace.clone(), Arc::new(lease), acquired.grants)
+                        GuardCore::with_own_lease(inner, spec.namespace.clone(), *ttl, acquired)
                     })
                 };
                 inner.shutdown_gate.run_unless_closed(Box::pin(acquiring)).await

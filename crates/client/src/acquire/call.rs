@@ -11,7 +11,7 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::ids::LeaseId;
 use crate::lease::inner::{ClientInner, RenewalOutcome};
-use crate::mode::GrantInfo;
+use crate::mode::{GrantInfo, Slots};
 use crate::runtime::{sleep, with_timeout};
 use crate::types::Acquired;
 use crate::wire::call::{INITIAL_RESEND_TIMEOUT, RetryState, ceil_millis, next_attempt_timeout};
@@ -277,6 +277,18 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
+    /// Undoes a grant from an older node that ignored the minimum hold, and returns the error for the caller.
+    pub(crate) async fn reject_grant_without_min_hold(&self, request: AcquireHandle) -> Error {
+        // After a failure, the cancellation continues in the background.
+        let _ = request.cancel(CANCEL_TIMEOUT).await;
+        let message = format!(
+            "cannot acquire {} with a minimum hold, because the node is too old: upgrade the nodes and run \
+             `leasehold cluster raise-level`",
+            self.spec.format_names()
+        );
+        Error::Refused { reason: "LEVEL_TOO_LOW".to_owned(), message, over_limit: false }
+    }
+
     /// Returns the grant with a local deadline that the caller can rely on, renewing the lease first if necessary
     /// (RULES.md, M50).
     pub(crate) async fn confirm_grant(
@@ -313,7 +325,8 @@ impl<'a> AcquireCall<'a> {
             }
         }
         let acquired = Acquired::new(grants, lease, ttl, deadline);
-        Ok(AcquireOutcome::Acquired(Acquired { force_release_count: granted.forced, ..acquired }))
+        let (min_hold, slots) = (Duration::from_millis(granted.min_hold_ms), Slots::from_wire(&granted.grants));
+        Ok(AcquireOutcome::Acquired(Acquired { force_release_count: granted.forced, min_hold, slots, ..acquired }))
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) struct AcquireSpec {
     pub(crate) lease: LeaseSpec,
     pub(crate) actor: String,
     pub(crate) lock_delay_ms: u64,
+    pub(crate) min_hold_ms: u64,
     pub(crate) value: Vec<u8>,
     /// The lease or session that the grants are attached to, if it can outlive this request.
     pub(crate) parent_lease: Option<ParentLease>,
@@ -55,6 +56,7 @@ impl AcquireSpec {
             lease,
             actor: String::new(),
             lock_delay_ms: 0,
+            min_hold_ms: 0,
             value: Vec::new(),
             parent_lease: None,
         }
@@ -157,8 +159,8 @@ impl AcquireHandle {
             replaces,
             actor: spec.actor.clone(),
             lock_delay_ms: spec.lock_delay_ms,
-            min_hold_ms: 0,
             value: spec.value.clone(),
+            min_hold_ms: spec.min_hold_ms,
         })
     }
 

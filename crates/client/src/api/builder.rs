@@ -123,6 +123,17 @@ impl<M, L> LockBuilder<M, L> {
         self
     }
 
+    /// Sets a minimum hold: if the grant is released or expires sooner than this after it was made, the cluster
+    /// reserves the lock (or its permits and slot) for the remainder. No client can acquire it meanwhile, including
+    /// this one. Releasing does not wait, and a force-release overrides the minimum.
+    ///
+    /// The minimum must not exceed the cluster's `ttl-max`, and needs format level 5. The grant cannot be upgraded or
+    /// downgraded.
+    pub fn min_hold(mut self, min_hold: Duration) -> Self {
+        self.builder.set_min_hold(min_hold);
+        self
+    }
+
     /// Sets a lock delay: after the grant expires or is force-released, the lock cannot be acquired for this long. The
     /// default is none.
     pub fn lock_delay(mut self, delay: Duration) -> Self {

@@ -117,8 +117,8 @@ impl Client {
         self.inner().set_value(self.namespace(), name, token, version, value.into()).await
     }
 
-    /// Force-releases a grant, and reports `reason` to its holder. The token ensures that a later grant is not
-    /// affected.
+    /// Force-releases a grant and reports `reason` to its holder, or ends the reservation that the grant left. The
+    /// token ensures that a later grant is not affected.
     pub async fn force_release(&self, name: &str, token: Token, reason: &str) -> Result<Released, Error> {
         let (namespace, name, reason) = (self.namespace().to_owned(), name.to_owned(), reason.to_owned());
         let request = v1::ForceReleaseRequest { namespace, name, token: token.0, reason };
@@ -128,7 +128,8 @@ impl Client {
         }
     }
 
-    /// Returns the holders and waiters of the lock `name`, and why it was last lost. The read is linearizable.
+    /// Returns the holders, reservations and waiters of the lock `name`, and why it was last lost. The read is
+    /// linearizable. See also [`LockInfoExt`](crate::LockInfoExt).
     pub async fn get(&self, name: &str) -> Result<v1::LockInfo, Error> {
         self.inner().get_lock(self.namespace(), name).await
     }

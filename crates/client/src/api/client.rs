@@ -24,6 +24,7 @@ use crate::lease::inner::ClientInner;
 use crate::lease::session::SessionCore;
 use crate::mode::LockSpec;
 use crate::options::ClientOptions;
+use crate::report::{Hook, LockReport};
 use crate::runtime::with_timeout;
 use crate::wire::connection::Connection;
 use crate::wire::resumable_watch::ResumableWatch;
@@ -74,6 +75,16 @@ impl Client {
     #[must_use]
     pub fn known_endpoints(&self) -> Vec<String> {
         self.inner().endpoints.addresses()
+    }
+
+    /// Sets the hook for metrics and traces, for all later acquires of this client and its clones. It replaces any
+    /// earlier hook. It is called once when an acquire ends, and once when its guard is released or lost. Re-entries,
+    /// conversions and acquires without a guard are not reported.
+    ///
+    /// The hook runs on its own thread, in order, so it can block or panic without affecting any lock. Reports are
+    /// dropped, with a warning, while 65,536 are queued. [`Client::settle`] and [`Client::shutdown`] flush the queue.
+    pub fn on_lock(&self, hook: impl FnMut(LockReport) + Send + 'static) {
+        self.inner().set_hook(Hook::start(hook));
     }
 
     /// Returns a builder for the lock `name`. By default, the lock is exclusive and attached to the client's session.
@@ -159,9 +170,15 @@ impl Client {
     }
 
     /// Waits up to `timeout` for background releases and cancellations to be acknowledged, and returns whether they
-    /// were. Call it before the process exits.
+    /// were. Also waits for the [`on_lock`](Self::on_lock) hook. Call it before the process exits.
     pub async fn settle(&self, timeout: Duration) -> bool {
-        with_timeout(timeout, self.inner().spawner.wait_for_tracked_tasks()).await.is_some()
+        let inner = self.inner();
+        let deadline = inner.clock.now().after(timeout);
+        let is_settled = with_timeout(timeout, inner.spawner.wait_for_tracked_tasks()).await.is_some();
+        if let Some(hook) = inner.hook() {
+            hook.flush(inner.time_until(deadline)).await;
+        }
+        is_settled
     }
 
     /// Shuts the client down gracefully and releases all its locks. Returns whether everything was acknowledged within

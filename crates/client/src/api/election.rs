@@ -108,7 +108,13 @@ impl Election {
     /// Streams the leaders and their values, starting with the current one. The stream survives reconnects and
     /// failover, and never goes back to an older token or version. Rapid changes may be coalesced.
     pub fn observe(&self) -> Observe {
-        Observe::new(&self.client, &self.name)
+        Observe::without_vacancies(&self.client, &self.name)
+    }
+
+    /// Like [`observe`](Self::observe), but also yields `None` when there is no leader. The first item is therefore
+    /// always the current state.
+    pub fn watch_leader(&self) -> Observe<Option<Leader>> {
+        Observe::with_vacancies(&self.client, &self.name)
     }
 }
 

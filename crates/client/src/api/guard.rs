@@ -143,8 +143,8 @@ impl<M> Guard<M> {
 }
 
 impl Guard<Exclusive> {
-    /// Downgrades the lock to shared without releasing it. This is always possible while the lock is held. The grant
-    /// gets a new token. If you drop the future, the lock is released.
+    /// Downgrades the lock to shared without releasing it. This is always possible while the lock is held, unless it
+    /// has a minimum hold. The grant gets a new token. If you drop the future, the lock is released.
     pub async fn downgrade(self) -> Result<Guard<Shared>, NotDowngraded> {
         crate::api::convert::downgrade(self).await
     }
@@ -197,6 +197,13 @@ impl Guard<Shared> {
 }
 
 impl Guard<Permits> {
+    /// Returns the number of the permit, from 0 to the limit minus 1: the lowest that was free when it was granted. No
+    /// other holder has the same slot. Returns `None` for a grant of several permits, and below format level 5.
+    #[must_use]
+    pub fn slot(&self) -> Option<u32> {
+        self.core.grants.slots.get(self.name())
+    }
+
     /// Returns how many permits are held.
     #[must_use]
     pub fn permits(&self) -> u32 {
@@ -229,7 +236,7 @@ impl<M> fmt::Debug for Guard<M> {
 pub enum TryAcquire<G = Guard> {
     /// The caller holds the lock.
     Acquired(G),
-    /// Another client holds the lock, or others are ahead in its queue.
+    /// The lock is held or reserved, or others are ahead in its queue.
     Held(HeldInfo),
 }
 

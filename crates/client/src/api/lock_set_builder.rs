@@ -82,6 +82,12 @@ impl<L> LockSetBuilder<L> {
         self
     }
 
+    /// Sets a minimum hold; see [`LockBuilder::min_hold`](crate::LockBuilder::min_hold).
+    pub fn min_hold(mut self, min_hold: Duration) -> Self {
+        self.builder.set_min_hold(min_hold);
+        self
+    }
+
     /// Sets a lock delay: after these grants expire or are force-released, the locks cannot be acquired for this long.
     /// The default is none.
     pub fn lock_delay(mut self, delay: Duration) -> Self {

@@ -37,6 +37,12 @@ impl MultiGuard {
         self.grants().iter().find(|grant| grant.name == name).map(|grant| grant.token)
     }
 
+    /// Returns the slot of one of the locks; see [`Guard::slot`](crate::Guard::slot).
+    #[must_use]
+    pub fn slot_of(&self, name: &str) -> Option<u32> {
+        self.core.grants.slots.get(name)
+    }
+
     /// Returns the lease or session that the locks are attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {

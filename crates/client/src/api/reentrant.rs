@@ -15,6 +15,7 @@ use crate::api::builder::LockBuilder;
 use crate::api::client::Client;
 use crate::api::guard::{Guard, TryAcquire};
 use crate::error::Error;
+use crate::loss::Loss;
 use crate::runtime::with_timeout;
 use crate::types::{HeldInfo, Released};
 
@@ -41,11 +42,20 @@ use crate::types::{HeldInfo, Released};
 pub struct ReentrantLock {
     client: Client,
     name: Arc<str>,
+    fails_if_lost: bool,
 }
 
 impl ReentrantLock {
     pub(crate) fn new(client: Client, name: String) -> Self {
-        Self { client, name: name.into() }
+        Self { client, name: name.into(), fails_if_lost: false }
+    }
+
+    /// Makes re-entry through this handle fail while the holder has a guard of a lost lock, with [`Error::NotHeld`] or
+    /// [`Error::SessionLost`]. By default, the lock is acquired again under a new token, and only the earlier guards
+    /// report the loss.
+    #[must_use]
+    pub fn fail_if_lost(self) -> Self {
+        Self { fails_if_lost: true, ..self }
     }
 
     /// Returns the name of the lock.
@@ -59,7 +69,7 @@ impl ReentrantLock {
     pub async fn acquire(&self, holder: &Actor) -> Result<ReentrantGuard, Error> {
         let entry = self.slot_ref(holder);
         let mut slot = entry.slot.lock().await;
-        if let Some(held) = try_reenter(&slot) {
+        if let Some(held) = self.try_reenter(&slot)? {
             return Ok(held);
         }
         Ok(self.store_guard(&entry, &mut slot, self.builder(holder).acquire().await?))
@@ -73,7 +83,7 @@ impl ReentrantLock {
             let held = HeldInfo { name: self.name.to_string(), ..HeldInfo::default() };
             return Ok(TryAcquire::Held(held));
         };
-        if let Some(held) = try_reenter(&slot) {
+        if let Some(held) = self.try_reenter(&slot)? {
             return Ok(TryAcquire::Acquired(held));
         }
         let outcome = self.builder(holder).try_acquire().await?;
@@ -86,13 +96,25 @@ impl ReentrantLock {
         let deadline = deadline_for_wait(inner, Wait::For(wait)).unwrap_or_else(|| inner.clock.now());
         let entry = self.slot_ref(holder);
         let Some(mut slot) = with_timeout(wait, entry.slot.lock()).await else { return Ok(None) };
-        if let Some(held) = try_reenter(&slot) {
+        if let Some(held) = self.try_reenter(&slot)? {
             return Ok(Some(held));
         }
         // Waiting for another task of the same actor may have used up the timeout. Send the request anyway.
         let remaining = inner.time_until(deadline).max(Duration::from_millis(1));
         let acquired = self.builder(holder).acquire_timeout(remaining).await?;
         Ok(acquired.map(|guard| self.store_guard(&entry, &mut slot, guard)))
+    }
+
+    /// Returns another guard if the actor still holds the lock.
+    fn try_reenter(&self, slot: &Weak<SharedGuard>) -> Result<Option<ReentrantGuard>, Error> {
+        let Some(shared_guard) = slot.upgrade() else { return Ok(None) };
+        let guard = ReentrantGuard { shared_guard };
+        match guard.loss() {
+            None => Ok(Some(guard)),
+            Some(_) if !self.fails_if_lost => Ok(None),
+            Some(Loss::Ended { reason, .. }) => Err(Error::NotHeld { reason }),
+            Some(loss) => Err(Error::SessionLost { loss }),
+        }
     }
 
     fn builder(&self, holder: &Actor) -> LockBuilder {
@@ -114,13 +136,6 @@ impl fmt::Debug for ReentrantLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("ReentrantLock").field(&self.name).finish()
     }
-}
-
-/// Returns another guard if the actor still holds the lock.
-fn try_reenter(slot: &Weak<SharedGuard>) -> Option<ReentrantGuard> {
-    let shared_guard = slot.upgrade()?;
-    let guard = ReentrantGuard { shared_guard };
-    guard.is_held().then_some(guard)
 }
 
 /// A guard for one acquisition of a reentrant lock. The holder may have several at a time. Dereferences to [`Guard`].

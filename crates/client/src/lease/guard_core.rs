@@ -10,8 +10,9 @@ use crate::error::Error;
 use crate::ids::{LeaseId, SessionId};
 use crate::lease::background_releases::PendingRelease;
 use crate::lease::held_grants::HeldGrants;
-use crate::lease::held_lease::{HeldLease, ParentLease};
+use crate::lease::held_lease::{HeldLease, LeaseKind, ParentLease};
 use crate::lease::inner::ClientInner;
+use crate::lease::reporting::{LossReporter, PendingReport};
 use crate::lease::session::{InFlightRequest, SessionCore};
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
@@ -27,6 +28,8 @@ pub(crate) struct GuardCore {
     parent_lease: LeaseHandle,
     /// Whether the release is unnecessary, or is handled by another part of the client.
     skip_release: bool,
+    /// Set if the client has a hook.
+    loss_reporter: Option<Box<LossReporter>>,
 }
 
 #[derive(Debug, Clone)]
@@ -38,30 +41,46 @@ enum LeaseHandle {
 }
 
 impl GuardCore {
+    fn new(inner: Arc<ClientInner>, namespace: String, grants: Arc<HeldGrants>, parent_lease: LeaseHandle) -> Self {
+        inner.task_locks.insert(&grants);
+        Self { inner, namespace, grants, parent_lease, skip_release: false, loss_reporter: None }
+    }
+
     pub(crate) fn with_own_lease(
         inner: &Arc<ClientInner>,
         namespace: String,
-        lease: Arc<HeldLease>,
-        grants: Vec<GrantInfo>,
+        ttl: Duration,
+        acquired: Acquired,
     ) -> Self {
+        let lease = Arc::new(HeldLease::new(LeaseKind::OwnLease, acquired.lease, ttl, acquired.deadline));
         let key = inner.renewer.register(lease.clone());
-        let grants = Arc::new(HeldGrants::new(lease, grants));
+        let grants = Arc::new(HeldGrants::new(lease, acquired.grants).with_slots(acquired.slots));
         // A single lock needs no monitor: it ends together with its lease, which the renewals detect.
         let stop = CancellationToken::new();
         if grants.grants.len() > 1 {
             let monitor = monitor_grants(inner.clone(), namespace.clone(), grants.clone(), stop.clone());
             inner.spawner.spawn(monitor);
         }
-        let parent_lease = LeaseHandle::OwnLease(key, stop);
-        Self { inner: inner.clone(), namespace, grants, parent_lease, skip_release: false }
+        Self::new(inner.clone(), namespace, grants, LeaseHandle::OwnLease(key, stop))
     }
 
     pub(crate) fn in_session(core: Arc<SessionCore>, namespace: String, acquired: Acquired) -> Self {
-        let grants = Arc::new(HeldGrants::new(core.lease().clone(), acquired.grants));
+        let grants = Arc::new(HeldGrants::new(core.lease().clone(), acquired.grants).with_slots(acquired.slots));
         core.tracker.track(&grants);
         core.lease().check_missed_force_releases(acquired.force_release_count);
-        let inner = core.inner.clone();
-        Self { inner, namespace, grants, parent_lease: LeaseHandle::Session(core), skip_release: false }
+        Self::new(core.inner.clone(), namespace, grants, LeaseHandle::Session(core))
+    }
+
+    /// Sends `report` when the locks are released or lost.
+    pub(crate) fn attach_report(&mut self, report: Box<PendingReport>) {
+        self.loss_reporter = Some(Box::new(LossReporter::start(&self.inner, self.grants.clone(), report)));
+    }
+
+    /// Ends the hold time, and returns the report unless it has been sent. Dropping the report sends it.
+    fn end_report(&mut self) -> Option<Box<PendingReport>> {
+        let mut report = self.loss_reporter.take()?.stop()?;
+        report.end_hold(self.loss());
+        Some(report)
     }
 
     /// Returns the lease id and marks the lease as shared, because the caller may pass the id to other clients.
@@ -116,12 +135,16 @@ impl GuardCore {
             // triggers a recheck.
             core.lease().check_missed_force_releases(0);
         }
-        let (inner, namespace, parent_lease) = (self.inner.clone(), self.namespace.clone(), self.parent_lease.clone());
-        Self { inner, namespace, grants, parent_lease, skip_release: false }
+        let mut converted = Self::new(self.inner.clone(), self.namespace.clone(), grants, self.parent_lease.clone());
+        if let Some(report) = self.loss_reporter.take().and_then(|reporter| reporter.stop()) {
+            converted.attach_report(report);
+        }
+        converted
     }
 
     /// Stops renewing and tracking the locks. The caller must release them.
     pub(crate) fn detach(&mut self) {
+        drop(self.end_report());
         self.skip_release = true;
         self.stop_tracking();
     }
@@ -141,6 +164,7 @@ impl GuardCore {
     /// Releases all locks and waits for the response. If the future is dropped or the request times out, the release
     /// continues in the background.
     pub(crate) async fn release(mut self) -> Result<Vec<ReleasedLock>, Error> {
+        let report = self.end_report();
         self.detach();
         let (result_tx, result_rx) = oneshot::channel();
         let (inner, namespace, grants) = (self.inner.clone(), self.namespace.clone(), self.grants.clone());
@@ -149,6 +173,11 @@ impl GuardCore {
         self.inner.spawner.spawn_tracked(async move {
             let _in_flight = in_flight;
             let result = inner.release_grants(&namespace, &grants.grants, inner.call_deadline()).await;
+            if let Some(mut report) = report {
+                // The response can reveal a loss that no renewal or event has reported yet.
+                let lost = result.iter().flatten().find(|lock| !lock.released);
+                report.end_hold(lost.map(|lock| Loss::Ended { reason: lock.reason, note: String::new() }));
+            }
             let should_retry = result.as_ref().is_err_and(Error::is_retryable);
             // Compute this before sending the result. The caller may then drop the last reference to the session, which
             // closes it.
@@ -167,6 +196,7 @@ impl GuardCore {
     }
 
     fn spawn_release(&mut self, pending: Option<PendingRelease>) {
+        drop(self.end_report());
         if std::mem::replace(&mut self.skip_release, true) || !self.stop_tracking() {
             return;
         }
@@ -187,6 +217,7 @@ impl GuardCore {
 
 impl Drop for GuardCore {
     fn drop(&mut self) {
+        self.inner.task_locks.remove(&self.grants);
         self.spawn_release(None);
     }
 }

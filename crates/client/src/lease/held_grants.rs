@@ -9,7 +9,8 @@ use crate::clock::Clock;
 use crate::ids::Token;
 use crate::lease::held_lease::{HeldLease, LeaseKind};
 use crate::loss::Loss;
-use crate::mode::GrantInfo;
+use crate::mode::{GrantInfo, Slots};
+use crate::runtime::TaskId;
 
 /// The grants of one acquire, shared by their guard and the session that tracks them.
 #[derive(Debug)]
@@ -17,6 +18,9 @@ pub(crate) struct HeldGrants {
     pub(crate) lease: Arc<HeldLease>,
     /// The grants as returned by the cluster. Never empty.
     pub(crate) grants: Vec<GrantInfo>,
+    pub(crate) slots: Slots,
+    /// The task that acquired the grants.
+    pub(crate) task: TaskId,
     /// Grants that were lost while the lease was still alive, in the order in which the losses were detected.
     losses: Mutex<Vec<(Token, Loss)>>,
     /// Cancelled when any of the grants, or the lease, is lost.
@@ -27,7 +31,11 @@ impl HeldGrants {
     pub(crate) fn new(lease: Arc<HeldLease>, grants: Vec<GrantInfo>) -> Self {
         assert!(!grants.is_empty(), "no grants given");
         let loss_token = lease.loss_token().child_token();
-        Self { lease, grants, losses: Mutex::default(), loss_token }
+        Self { lease, grants, slots: Slots::default(), task: TaskId::current(), losses: Mutex::default(), loss_token }
+    }
+
+    pub(crate) fn with_slots(self, slots: Slots) -> Self {
+        Self { slots, ..self }
     }
 
     /// Returns a copy in which `grant` replaces the single existing grant. Tasks that are waiting for the loss of the

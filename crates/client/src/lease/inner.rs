@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::{self, operation::Operation};
+use parking_lot::RwLock;
 
 use crate::clock::Moment;
 use crate::error::Error;
@@ -15,8 +16,10 @@ use crate::lease::held_lease::ParentLease;
 use crate::lease::in_flight_releases::InFlightReleases;
 use crate::lease::renewer::{Renewer, renew_request};
 use crate::lease::shutdown_gate::ShutdownGate;
+use crate::lease::task_locks::TaskLocks;
 use crate::loss::{Loss, reason_if_known};
 use crate::mode::GrantInfo;
+use crate::report::Hook;
 use crate::runtime::{sleep, with_timeout};
 use crate::types::{LeaseClosed, Released, ReleasedLock, ValueSet};
 use crate::wire::backoff::Backoff;
@@ -38,6 +41,8 @@ pub(crate) struct ClientInner {
     pub(crate) in_flight_releases: InFlightReleases,
     pub(crate) background_releases: BackgroundReleases,
     pub(crate) shutdown_gate: ShutdownGate,
+    pub(crate) task_locks: TaskLocks,
+    hook: RwLock<Option<Arc<Hook>>>,
 }
 
 /// Lets handles make calls directly on the shared connection.
@@ -63,10 +68,24 @@ impl ClientInner {
     pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
         let Connection { options, spawner, endpoints, stop_token, .. } = &*connection;
         let renewer = Renewer::start(options, endpoints.clone(), spawner, stop_token);
-        let request_ids = RequestIdAllocator::new();
-        let (in_flight_releases, background_releases) = (InFlightReleases::default(), BackgroundReleases::default());
-        let shutdown_gate = ShutdownGate::default();
-        Arc::new(Self { connection, request_ids, renewer, in_flight_releases, background_releases, shutdown_gate })
+        Arc::new(Self {
+            connection,
+            request_ids: RequestIdAllocator::new(),
+            renewer,
+            in_flight_releases: InFlightReleases::default(),
+            background_releases: BackgroundReleases::default(),
+            shutdown_gate: ShutdownGate::default(),
+            task_locks: TaskLocks::default(),
+            hook: RwLock::default(),
+        })
+    }
+
+    pub(crate) fn hook(&self) -> Option<Arc<Hook>> {
+        self.hook.read().clone()
+    }
+
+    pub(crate) fn set_hook(&self, hook: Arc<Hook>) {
+        *self.hook.write() = Some(hook);
     }
 
     pub(crate) async fn renew(&self, lease: &LeaseId, ttl_ms: u64, deadline: Moment) -> Result<RenewalOutcome, Error> {

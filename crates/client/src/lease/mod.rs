@@ -11,5 +11,7 @@ pub(crate) mod held_lease;
 pub(crate) mod in_flight_releases;
 pub(crate) mod inner;
 pub(crate) mod renewer;
+pub(crate) mod reporting;
 pub(crate) mod session;
 pub(crate) mod shutdown_gate;
+pub(crate) mod task_locks;

@@ -80,7 +80,7 @@ struct EndpointState {
 #[derive(Debug, Clone)]
 pub(crate) struct LiveStream {
     pub(crate) stream: Arc<Stream>,
-    /// `None` in tests without a network.
+    /// `None` without a network: in the fake, and in tests.
     pub(crate) channel: Option<AuthChannel>,
 }
 
@@ -130,7 +130,6 @@ impl Endpoints {
     }
 
     /// Creates a single endpoint from an existing stream.
-    #[cfg(any(test, fuzzing))]
     pub(crate) fn from_stream(stream: Arc<Stream>) -> Arc<Self> {
         let endpoints = Self::new(&[String::new()], 0, 0);
         endpoints.record_connected(0, LiveStream { stream, channel: None });

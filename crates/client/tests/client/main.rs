@@ -7,6 +7,7 @@ mod background_release;
 mod convert;
 mod discovery;
 mod dns;
+mod fake;
 mod grant_loss;
 mod guard;
 mod older_nodes;

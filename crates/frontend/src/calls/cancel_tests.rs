@@ -89,7 +89,8 @@ impl CancelFixture {
 }
 
 fn granted_outcome() -> Outcome {
-    let granted = GrantOutcome { lease: LeaseId(1), grants: Arc::new([]), left_ms: 1, confirm: false, forced: 0 };
+    let granted =
+        GrantOutcome { lease: LeaseId(1), grants: Arc::new([]), left_ms: 1, confirm: false, forced: 0, min_hold_ms: 0 };
     Outcome::Granted(granted)
 }
 

@@ -14,7 +14,7 @@ fn event(kind: EventKind) -> Event {
 }
 
 fn grant_outcome() -> GrantOutcome {
-    GrantOutcome { lease: LeaseId(5), grants: [].into(), left_ms: 10, confirm: true, forced: 0 }
+    GrantOutcome { lease: LeaseId(5), grants: [].into(), left_ms: 10, confirm: true, forced: 0, min_hold_ms: 0 }
 }
 
 fn granted_event(attempt: Attempt) -> Event {

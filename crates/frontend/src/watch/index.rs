@@ -159,13 +159,15 @@ mod tests {
     }
 
     fn sample_events() -> Vec<Event> {
-        let lock = |name: &str| GrantedLock { name: name.into(), mode: Mode::Shared, token: FencingToken(4) };
+        let lock =
+            |name: &str| GrantedLock { name: name.into(), mode: Mode::Shared, token: FencingToken(4), slot: None };
         let granted = GrantOutcome {
             lease: LeaseId(1 << 90),
             grants: [lock("a/1"), lock("b")].into(),
             left_ms: 1,
             confirm: false,
             forced: 0,
+            min_hold_ms: 0,
         };
         let grant = || EventKind::Granted {
             request: RequestId::default(),

@@ -46,6 +46,9 @@ pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
     if let Some(delay) = request_args.lock_delay {
         request = request.lock_delay(delay);
     }
+    if let Some(min_hold) = request_args.min_hold {
+        request = request.min_hold(min_hold);
+    }
     let (locks, is_quiet) = (request_args.lock_specs(&names), request_args.wait.quiet);
     let owner = request_args.holder.owner.as_deref().unwrap_or(&client.options().owner);
     let reporter = WaitReporter { client: &client, locks: &locks, owner, is_quiet };

@@ -1,18 +1,17 @@
 //! Prints the result of an acquire or a convert.
 
-use std::time::Duration;
-
 use leasehold_cli::exit::{Exit, Failure, format_deadlock};
 use leasehold_cli::output::{self, Format, print_notice};
-use leasehold_client::{Acquired, Acquisition, Client, Deadlock, GrantInfo, HeldInfo, LockInfo, LockSpec};
+use leasehold_client::{Acquired, Acquisition, Deadlock, GrantInfo};
 use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson};
 use serde::Serialize;
 
-use super::lock_format::{busy_lock_text, grant_json, lock_mode_text};
+use super::busy_lock::BusyLock;
+use super::lock_format::{grant_json, lock_mode_text, min_hold_cell, slot_cell};
 use super::wait_reporter::WaitReporter;
 use super::{print_result, to_millis};
 
-/// The JSON output. All fields except `omitted_steps` are always present.
+/// The JSON output.
 #[derive(Debug, Default, Serialize)]
 struct AcquisitionJson<'a> {
     acquired: bool,
@@ -20,6 +19,11 @@ struct AcquisitionJson<'a> {
     token: Option<String>,
     lease: Option<&'a str>,
     ttl_ms: Option<u64>,
+    /// The slot, if exactly one lock was requested and its grant has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_hold_ms: Option<u64>,
     grants: Vec<GrantJson<'a>>,
     /// Why the lock was not acquired: `held`, `timed_out` or `deadlock`.
     reason: Option<&'static str>,
@@ -30,6 +34,9 @@ struct AcquisitionJson<'a> {
     #[serde(rename = "by_self")]
     held_by_self: bool,
     delay_left_ms: u64,
+    /// The time until the lock's first reservation ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    min_hold_left_ms: Option<u64>,
     cycle: Vec<DeadlockStepJson<'a>>,
     /// The number of steps omitted from `cycle`.
     #[serde(rename = "cycle_more", skip_serializing_if = "is_zero")]
@@ -51,11 +58,12 @@ pub(super) async fn print(
     match acquisition {
         Acquisition::Acquired(acquired) => print_acquired(acquired, format)?,
         Acquisition::Held(held) => {
-            print_busy("held", &without_own_grant(held.clone(), own_token), reporter.is_quiet, format)?
+            let busy = BusyLock::after_try_lock(reporter.client, held.clone()).await;
+            print_busy("held", &without_own_grant(busy, own_token), reporter.is_quiet, format)?;
         }
         Acquisition::TimedOut => {
-            let held = first_blocking_lock(reporter.client, reporter.locks).await;
-            print_busy("timed_out", &without_own_grant(held, own_token), reporter.is_quiet, format)?;
+            let busy = BusyLock::first_of(reporter.client, reporter.locks).await;
+            print_busy("timed_out", &without_own_grant(busy, own_token), reporter.is_quiet, format)?;
         }
         Acquisition::Deadlock(deadlock) => print_deadlock(deadlock, format)?,
     }
@@ -64,55 +72,42 @@ pub(super) async fn print(
 }
 
 /// Removes the grant being converted from the list of holders.
-fn without_own_grant(mut held: HeldInfo, own_token: Option<u64>) -> HeldInfo {
+fn without_own_grant(mut busy: BusyLock, own_token: Option<u64>) -> BusyLock {
     if own_token.is_some() {
-        held.holders.retain(|holder| Some(holder.token) != own_token);
-        held.by_self = false;
+        busy.held.holders.retain(|holder| Some(holder.token) != own_token);
+        busy.held.by_self = false;
     }
-    held
-}
-
-/// Returns the first of `locks` that is held, has waiters or is in its lock delay. Errors from the cluster are ignored.
-pub(super) async fn first_blocking_lock(client: &Client, locks: &[LockSpec]) -> HeldInfo {
-    for LockSpec { name, .. } in locks {
-        if let Ok(lock) = client.get(name).await
-            && (!lock.holders.is_empty() || lock.waiter_count > 0 || lock.delay_left_ms > 0)
-        {
-            return to_held_info(lock);
-        }
-    }
-    let names: Vec<&str> = locks.iter().map(|lock| lock.name.as_str()).collect();
-    HeldInfo { name: names.join(", "), ..HeldInfo::default() }
-}
-
-pub(super) fn to_held_info(lock: LockInfo) -> HeldInfo {
-    let delay_left = Duration::from_millis(lock.delay_left_ms);
-    HeldInfo { name: lock.name, holders: lock.holders, waiters: lock.waiter_count, by_self: false, delay_left }
+    busy
 }
 
 fn print_acquired(acquired: &Acquired, format: Format) -> Result<(), Failure> {
-    let Acquired { token, lease, ttl, grants, .. } = acquired;
+    let Acquired { name, token, lease, ttl, grants, min_hold, .. } = acquired;
+    let min_hold_ms = to_millis(*min_hold);
     let json = AcquisitionJson {
         acquired: true,
         token: (grants.len() == 1).then(|| token.to_string()),
         lease: Some(lease.as_str()),
         ttl_ms: Some(to_millis(*ttl)),
-        grants: grants.iter().map(grant_json).collect(),
+        slot: acquired.slot_of(name).filter(|_| grants.len() == 1),
+        min_hold_ms: (min_hold_ms > 0).then_some(min_hold_ms),
+        grants: grants.iter().map(|grant| grant_json(grant).with_slot(acquired.slot_of(&grant.name))).collect(),
         ..AcquisitionJson::default()
     };
     let row = |grant: &GrantInfo| {
-        let mode = lock_mode_text(grant.mode);
-        [grant.name.clone(), mode, grant.token.to_string(), lease.to_string(), output::format_duration(*ttl)]
+        let (mode, ttl) = (lock_mode_text(grant.mode), output::format_duration(*ttl));
+        let (slot, min_hold) = (slot_cell(acquired.slot_of(&grant.name)), min_hold_cell(min_hold_ms));
+        [grant.name.clone(), mode, grant.token.to_string(), lease.to_string(), ttl, slot, min_hold]
     };
-    let header = ["LOCK", "MODE", "TOKEN", "LEASE", "TTL"];
-    print_result(format, &json, || output::print_table(header, grants.iter().map(row)))
+    let header = ["LOCK", "MODE", "TOKEN", "LEASE", "TTL", "SLOT", "MIN HOLD"];
+    print_result(format, &json, || output::print_compact_table(5, header, grants.iter().map(row)))
 }
 
-fn print_busy(reason: &'static str, held: &HeldInfo, is_quiet: bool, format: Format) -> Result<(), Failure> {
+fn print_busy(reason: &'static str, busy: &BusyLock, is_quiet: bool, format: Format) -> Result<(), Failure> {
     if !is_quiet {
-        print_notice(&format!("leasehold: {}", busy_lock_text(held)));
+        print_notice(&format!("leasehold: {busy}"));
     }
     if format == Format::Json {
+        let BusyLock { held, reservation } = busy;
         output::print_json(&AcquisitionJson {
             reason: Some(reason),
             name: Some(&held.name),
@@ -120,6 +115,7 @@ fn print_busy(reason: &'static str, held: &HeldInfo, is_quiet: bool, format: For
             waiters: held.waiters,
             held_by_self: held.by_self,
             delay_left_ms: to_millis(held.delay_left),
+            min_hold_left_ms: reservation.as_ref().map(|reservation| reservation.left_ms),
             ..AcquisitionJson::default()
         })?;
     }

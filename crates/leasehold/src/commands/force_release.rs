@@ -1,4 +1,4 @@
-//! `leasehold force-release`: releases a lock that another client holds.
+//! `leasehold force-release`: releases a lock that another client holds, or ends a reservation.
 
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
@@ -13,7 +13,7 @@ use super::{print_result, reason_suffix};
 pub(crate) struct ForceReleaseArgs {
     /// Lock name
     name: String,
-    /// Fencing token of the grant to release, as shown by `get`; a later grant is not affected
+    /// Fencing token of the grant or reservation to end, as shown by `get`; a later grant is not affected
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     token: u64,
     /// Reason, which is logged and shown to the holder

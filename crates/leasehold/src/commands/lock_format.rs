@@ -1,7 +1,7 @@
 //! Formats locks as JSON and as text, consistently across all subcommands.
 
-use leasehold_cli::output::{format_duration, format_duration_ms, sanitize};
-use leasehold_client::{GrantInfo, HeldInfo, Holder, LockMode, Loss, LossInfo, LossReason, Mode};
+use leasehold_cli::output::{format_duration_ms, sanitize};
+use leasehold_client::{GrantInfo, LockMode, Loss, LossInfo, LossReason, Mode};
 use leasehold_json::{GrantJson, ModeJson, mode_name};
 
 pub(super) fn grant_json(grant: &GrantInfo) -> GrantJson<'_> {
@@ -51,25 +51,12 @@ pub(super) fn loss_reason_text(loss: &Loss) -> String {
     sanitize(&loss.to_string())
 }
 
-/// Describes the holders, the lock delay and the queue of a busy lock.
-pub(super) fn busy_lock_text(held: &HeldInfo) -> String {
-    let name = sanitize(&held.name);
-    let queue = match held.waiters {
-        0 => String::new(),
-        count => format!("; {count} queued"),
-    };
-    let delay = match held.delay_left.is_zero() {
-        true => String::new(),
-        false => format!("; lock delay ends in {}", format_duration(held.delay_left)),
-    };
-    let by_self = if held.by_self { "; this session already holds it" } else { "" };
-    let others = match held.holders.len() {
-        0 | 1 => String::new(),
-        count => format!(" and {} more", count - 1),
-    };
-    let Some(Holder { owner, token, left_ms, .. }) = held.holders.first() else {
-        return format!("{name} was not acquired{delay}{queue}");
-    };
-    let (owner, left) = (sanitize(owner), format_duration_ms(*left_ms));
-    format!("{name} is held by {owner} (token {token}, {left} left){others}{by_self}{delay}{queue}")
+/// Formats a slot as a table cell, which is empty for a grant without one.
+pub(super) fn slot_cell(slot: Option<u32>) -> String {
+    slot.map(|slot| slot.to_string()).unwrap_or_default()
+}
+
+/// Formats a minimum hold as a table cell, which is empty for a grant without one.
+pub(super) fn min_hold_cell(min_hold_ms: u64) -> String {
+    if min_hold_ms == 0 { String::new() } else { format_duration_ms(min_hold_ms) }
 }

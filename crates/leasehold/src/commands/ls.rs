@@ -6,7 +6,7 @@ use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format, StreamingTable, format_duration_ms, print_notice};
-use leasehold_client::LockInfo;
+use leasehold_client::{LockInfo, Reservation};
 use leasehold_json::LockJson;
 
 use super::lock_format::mode_text;
@@ -91,11 +91,14 @@ impl Printer {
     fn print_page(&mut self, locks: &[LockInfo], is_last: bool) -> Result<bool, Failure> {
         let has_printed_lock = match self {
             Self::Table { table, visible_columns } => {
-                if locks.iter().flat_map(|lock| &lock.holders).all(|holder| holder.principal.is_empty()) {
-                    table.hide_column_title("PRINCIPAL");
+                let rows: Vec<Row> = locks.iter().map(full_row).collect();
+                for (at, title) in HEADER.into_iter().enumerate() {
+                    if matches!(title, "PRINCIPAL" | "DETAILS") && rows.iter().all(|row| row[at].is_empty()) {
+                        table.hide_column_title(title);
+                    }
                 }
-                let cells = |row: [String; 9]| visible_columns.iter().map(move |at| row[*at].clone());
-                return Ok(table.print(locks.iter().map(full_row).map(cells)));
+                let cells = |row: Row| visible_columns.iter().map(move |at| row[*at].clone());
+                return Ok(table.print(rows.into_iter().map(cells)));
             }
             Self::Json(has_printed_lock) => has_printed_lock,
         };
@@ -113,16 +116,37 @@ impl Printer {
     }
 }
 
-const HEADER: [&str; 9] =
-    ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT", "PRINCIPAL"];
+const HEADER: [&str; 10] =
+    ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT", "PRINCIPAL", "DETAILS"];
 
-fn full_row(lock: &LockInfo) -> [String; 9] {
+type Row = [String; HEADER.len()];
+
+fn full_row(lock: &LockInfo) -> Row {
     // The first waiter is not always the oldest, because an upgrade goes to the front of the queue.
     let longest = format_duration_ms(lock.waiters.iter().map(|waiter| waiter.waited_ms).max().unwrap_or_default());
     let [name, mode, owner, token, left, waiters] = base_row(lock);
     let principals: BTreeSet<&str> = lock.holders.iter().map(|holder| &*holder.principal).collect();
     let principals = principals.into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
-    [lock.namespace.clone(), name, mode, owner, token, left, waiters, longest, principals]
+    [lock.namespace.clone(), name, mode, owner, token, left, waiters, longest, principals, details(lock)]
+}
+
+/// Describes the held slots, the longest minimum hold and the reservations, as in `slots 0-2,5; 1 reserved`.
+fn details(lock: &LockInfo) -> String {
+    let mut slots: Vec<u32> = lock.holders.iter().filter_map(|holder| holder.slot).collect();
+    slots.sort_unstable();
+    let format_range = |range: &[u32]| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => range[0].to_string(),
+    };
+    let ranges: Vec<String> = slots.chunk_by(|slot, next| next - slot == 1).map(format_range).collect();
+    let noun = if slots.len() == 1 { "slot" } else { "slots" };
+    let min_hold_ms = lock.holders.iter().map(|holder| holder.min_hold_ms).max().unwrap_or_default();
+    let parts = [
+        (!slots.is_empty()).then(|| format!("{noun} {}", ranges.join(","))),
+        (min_hold_ms > 0).then(|| format!("min hold {}", format_duration_ms(min_hold_ms))),
+        (!lock.reservations.is_empty()).then(|| format!("{} reserved", lock.reservations.len())),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
 fn base_row(lock: &LockInfo) -> [String; 6] {
@@ -132,7 +156,12 @@ fn base_row(lock: &LockInfo) -> [String; 6] {
         [] if lock.delay_left_ms > 0 => {
             [name, "delayed".to_owned(), none(), none(), format_duration_ms(lock.delay_left_ms), waiters]
         }
-        [] => [name, none(), none(), none(), none(), waiters],
+        [] => match lock.reservations.iter().min_by_key(|reservation| reservation.left_ms) {
+            Some(Reservation { owner, token, left_ms, .. }) => {
+                [name, "reserved".to_owned(), owner.clone(), token.to_string(), format_duration_ms(*left_ms), waiters]
+            }
+            None => [name, none(), none(), none(), none(), waiters],
+        },
         [one] => {
             let mode = mode_text(one.mode(), one.permits, one.limit);
             [name, mode, one.owner.clone(), one.token.to_string(), format_duration_ms(one.left_ms), waiters]

@@ -17,6 +17,7 @@ pub(crate) mod acquire;
 mod acquisition;
 pub(crate) mod backup;
 pub(crate) mod bundle;
+mod busy_lock;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod convert;

@@ -23,6 +23,12 @@ pub(crate) struct ObserveArgs {
     /// Exit after printing this many updates (a new leader or a new value)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     events: Option<u64>,
+    /// Print the current leader, or "no leader" (JSON: null), and exit
+    #[arg(long, conflicts_with = "events")]
+    once: bool,
+    /// Also print "no leader" (JSON: null) whenever the election has none
+    #[arg(long)]
+    vacancies: bool,
     #[command(flatten)]
     client: ClientArgs,
     #[command(flatten)]
@@ -43,22 +49,35 @@ struct LeaderJson<'a> {
 
 pub(super) async fn run(args: ObserveArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
-    let mut leaders = client.election(&args.name).observe();
+    let election = client.election(&args.name);
+    if args.once {
+        print_leader(&args, election.leader().await?.as_ref())?;
+        return Ok(Exit::Ok);
+    }
+    let mut leaders = election.watch_leader();
     let mut left = args.events;
     let mut monitor = OutageMonitor::new(&args.client.connection, IDLE_TIMEOUT);
     while left != Some(0) {
         let Some(leader) = monitor.wait_for_item(leaders.next()).await? else { break };
         let leader = leader?;
-        let has_reader = match args.output.output {
-            Format::Json => output::print_json(&leader_json(&args.name, &leader))?,
-            Format::Table => output::print_output(&leader_line(&args.name, &leader)),
-        };
-        if !has_reader {
+        if leader.is_none() && !args.vacancies {
+            continue;
+        }
+        if !print_leader(&args, leader.as_ref())? {
             break;
         }
         left = left.map(|left| left - 1);
     }
     Ok(Exit::Ok)
+}
+
+/// Returns whether stdout still has a reader.
+fn print_leader(args: &ObserveArgs, leader: Option<&Leader>) -> Result<bool, Failure> {
+    match (args.output.output, leader) {
+        (Format::Json, _) => output::print_json(&leader.map(|leader| leader_json(&args.name, leader))),
+        (Format::Table, Some(leader)) => Ok(output::print_output(&leader_line(&args.name, leader))),
+        (Format::Table, None) => Ok(output::print_output(&format!("{}  no leader", sanitize(&args.name)))),
+    }
 }
 
 fn leader_json<'a>(name: &'a str, leader: &'a Leader) -> LeaderJson<'a> {

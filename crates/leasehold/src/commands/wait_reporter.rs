@@ -6,16 +6,22 @@ use std::time::Duration;
 use leasehold_cli::broken_pipe;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{print_notice, sanitize};
-use leasehold_client::{Client, HeldInfo, LockMode, LockSpec, Mode};
+use leasehold_client::{Client, LockInfo, LockInfoExt, LockMode, LockSpec};
 use leasehold_platform::settings;
 
-use super::acquisition::to_held_info;
-use super::lock_format::busy_lock_text;
+use super::busy_lock::BusyLock;
 
 /// How long a request must wait before the wait is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// The variable in which an enclosing `leasehold lock` passes its lease id to its command.
 const LEASE_VARIABLE: &str = "LEASEHOLD_LEASE";
+/// The variable that lists the fencing tokens of every enclosing `leasehold lock`, separated by spaces.
+pub(super) const ENCLOSING_TOKENS_VARIABLE: &str = "LEASEHOLD_ENCLOSING_TOKENS";
+
+pub(super) fn enclosing_tokens() -> Vec<u64> {
+    let tokens = std::env::var(ENCLOSING_TOKENS_VARIABLE).unwrap_or_default();
+    tokens.split(' ').filter_map(|token| token.parse().ok()).collect()
+}
 
 /// Reports on a request that may have to wait for locks.
 #[derive(Debug, Clone, Copy)]
@@ -52,28 +58,42 @@ impl WaitReporter<'_> {
             let Ok(found) = self.client.get(&lock.name).await else { continue };
             let position =
                 found.waiters.iter().filter(|waiter| waiter.owner == self.owner).map(|waiter| waiter.position).max();
-            if found.holders.is_empty() && found.delay_left_ms == 0 && position.is_none_or(|position| position <= 1) {
+            let is_occupied = found.is_held() || !found.reservations.is_empty() || found.delay_left_ms > 0;
+            if !is_occupied && position.is_none_or(|position| position <= 1) {
                 continue;
             }
             let position = position.map_or(String::new(), |position| format!("; position {position} in the queue"));
             // Omit the waiter count, because it includes this request.
-            return Some(busy_lock_text(&HeldInfo { waiters: 0, ..to_held_info(found) }) + &position);
+            return Some(BusyLock::from(LockInfo { waiter_count: 0, ..found }).to_string() + &position);
         }
         None
     }
 
-    /// Fails if a requested lock is held by the `leasehold lock` that runs this command. Waiting would deadlock,
+    /// Fails if a requested lock is held by a `leasehold lock` that encloses this command. Waiting would deadlock,
     /// because that lock is released only after this command exits.
     pub(super) async fn check_not_held_by_parent(self) -> Result<(), Failure> {
         let Ok(Some(lease)) = settings::read_env_var(LEASE_VARIABLE) else { return Ok(()) };
+        let tokens = enclosing_tokens();
         for lock in self.locks {
             let Ok(found) = self.client.get(&lock.name).await else { continue };
-            let Some(holder) = found.holders.iter().find(|holder| holder.lease == lease.text) else { continue };
-            let is_shared = lock.mode == LockMode::Shared && holder.mode() == Mode::Shared;
-            if is_shared || matches!(lock.mode, LockMode::Permits { .. }) {
+            // Other processes in the parent's session may hold permits, and release them independently.
+            let wants_permits = matches!(lock.mode, LockMode::Permits { .. });
+            let enclosing = found
+                .holders
+                .iter()
+                .filter(|holder| tokens.contains(&holder.token) || (holder.lease == lease.text && !wants_permits));
+            let Some(holder) = enclosing.clone().next() else { continue };
+            let (name, token) = (sanitize(&lock.name), holder.token);
+            if lock.mode.is_compatible_with(enclosing.map(LockMode::from)) {
+                // This is not an error, because the request ahead may time out.
+                if found.waiters.iter().any(|waiter| waiter.mode != holder.mode) {
+                    print_notice(&format!(
+                        "leasehold: possible deadlock: a request ahead in the queue of {name} waits for the enclosing \
+                         `leasehold lock` (token {token}), which waits for this command"
+                    ));
+                }
                 continue;
             }
-            let (name, token) = (sanitize(&lock.name), holder.token);
             let message = format!(
                 "{name} is already held by the enclosing `leasehold lock` (token {token}), so waiting would \
                      deadlock: acquire it in either the outer or the inner command, not both"

@@ -4,6 +4,7 @@
 mod access;
 mod bench;
 mod bundle;
+mod client_scenarios;
 mod cluster_health;
 mod commands;
 mod commands_cluster;
@@ -21,6 +22,9 @@ mod lock_killed;
 mod lock_modes;
 mod lock_terminal;
 mod lock_transparency;
+mod min_hold_and_slots;
+mod nested_locks;
+mod observe;
 mod serve;
 mod settings;
 mod shutdown;

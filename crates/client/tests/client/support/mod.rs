@@ -294,6 +294,7 @@ impl ReceivedCall {
             name: lock.name.clone(),
             mode: if lock.mode == 0 { v1::Mode::Exclusive.into() } else { lock.mode },
             token,
+            slot: None,
             permits: lock.permits,
             limit: lock.limit,
         };
@@ -303,6 +304,7 @@ impl ReceivedCall {
         self.reply_acquire_result(v1::acquire_response::Result::Granted(v1::Granted {
             lease,
             grants,
+            min_hold_ms: 0,
             ttl_ms,
             confirm,
             forced: 0,

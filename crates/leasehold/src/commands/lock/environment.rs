@@ -4,14 +4,20 @@ use leasehold_cli::args::ClientArgs;
 use leasehold_client::MultiGuard;
 use leasehold_platform::settings;
 
+use crate::commands::wait_reporter::{ENCLOSING_TOKENS_VARIABLE, enclosing_tokens};
+
 /// Variables to set. A value of `None` removes the variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Environment(pub(super) Vec<(&'static str, Option<String>)>);
 
-/// Returns the variables for the lock names, the tokens, the lease and the connection settings.
+/// Returns the variables for the lock names, the tokens, the slots, the lease and the connection settings.
 pub(super) fn command_env(guard: &MultiGuard, client: &ClientArgs) -> Environment {
     let grants: Vec<(&str, u64)> = guard.grants().iter().map(|grant| (grant.name.as_str(), grant.token.0)).collect();
     let mut variables = lock_variables(&grants);
+    variables.extend(slot_variables(guard));
+    let tokens = enclosing_tokens().into_iter().chain(grants.iter().map(|(_, token)| *token));
+    let tokens: Vec<String> = tokens.map(|token| token.to_string()).collect();
+    variables.push((ENCLOSING_TOKENS_VARIABLE, Some(tokens.join(" "))));
     variables.push(("LEASEHOLD_LEASE", Some(guard.lease().to_string())));
     variables.push(("LEASEHOLD_ENDPOINTS", Some(client.connection.endpoints.join(","))));
     // Discovery is on by default.
@@ -50,6 +56,18 @@ fn lock_variables(grants: &[(&str, u64)]) -> Vec<(&'static str, Option<String>)>
         ("LEASEHOLD_TOKEN", token),
         ("LEASEHOLD_TOKENS", Some(lines(|(name, token)| format!("{token} {name}")))),
     ]
+}
+
+/// Returns the variables for the slots, in the same form as those for the tokens. They are removed if the grants have
+/// no slots, so that the command cannot mistake an inherited slot for its own.
+fn slot_variables(guard: &MultiGuard) -> [(&'static str, Option<String>); 2] {
+    let slot = match guard.grants() {
+        [grant] => guard.slot_of(&grant.name).map(|slot| slot.to_string()),
+        _ => None,
+    };
+    let lines: Option<Vec<String>> =
+        guard.grants().iter().map(|grant| Some(format!("{} {}", guard.slot_of(&grant.name)?, grant.name))).collect();
+    [("LEASEHOLD_SLOT", slot), ("LEASEHOLD_SLOTS", lines.map(|lines| lines.join("\n")))]
 }
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, Error, LockSetBuilder, LockSpec, MultiGuard, SessionId, TryAcquire, Wait};
 use rustix::process::{Signal, kill_current_process_group};
 
-use super::acquisition::first_blocking_lock;
-use super::lock_format::{busy_lock_text, loss_reason_text};
+use super::busy_lock::BusyLock;
+use super::lock_format::loss_reason_text;
 use super::reason_suffix;
 use super::wait_reporter::WaitReporter;
 use crate::cli::{HolderArgs, LockRequestArgs};
@@ -40,8 +40,8 @@ pub(crate) struct LockArgs {
     pub(crate) names: Vec<String>,
     #[command(flatten)]
     request: LockRequestArgs,
-    /// Hold the lock at least this long, even if CMD exits sooner; keeps a job scheduled on several hosts from
-    /// running twice because of clock skew
+    /// Keep running and hold the lock at least this long, even if CMD exits sooner; unlike --min-hold, this ends
+    /// early if leasehold is stopped
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     at_least: Option<Duration>,
     #[command(flatten)]
@@ -59,13 +59,14 @@ pub(super) struct LockJob {
     pub(super) wait: Wait,
     /// Suppresses the message that names the holder of a busy lock.
     pub(super) is_quiet: bool,
-    /// The locks are held at least this long, even if the command exits sooner.
-    pub(super) hold_time_min: Duration,
+    /// This process holds the locks at least this long, even if the command exits sooner.
+    pub(super) at_least: Duration,
     pub(super) ttl: Duration,
     /// An existing session to use instead of opening a new one.
     pub(super) session: Option<SessionId>,
     pub(super) actor: Option<String>,
     pub(super) lock_delay: Option<Duration>,
+    pub(super) min_hold: Option<Duration>,
     pub(super) holder: HolderArgs,
     pub(super) client: ClientArgs,
     pub(super) command: Vec<OsString>,
@@ -85,11 +86,12 @@ pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
         locks: request.lock_specs(&names),
         wait: request.wait.wait(),
         is_quiet: request.wait.quiet,
-        hold_time_min: at_least.unwrap_or_default(),
+        at_least: at_least.unwrap_or_default(),
         ttl: request.ttl(),
         session: request.session,
         actor: request.actor,
         lock_delay: request.lock_delay,
+        min_hold: request.min_hold,
         holder: request.holder,
         client,
         command,
@@ -162,7 +164,9 @@ async fn acquire_locks(client: &Client, job: &mut LockJob) -> Result<Option<Mult
     }
     match send_acquire(client, job, client.locks(locks.clone())).await {
         // During an upgrade, the cluster may not support sessions yet. Fall back to a dedicated lease.
-        Err(Error::Refused { reason, .. }) if reason == LEVEL_TOO_LOW => {
+        Err(Error::Refused { reason, .. })
+            if reason == LEVEL_TOO_LOW && job.min_hold.is_none_or(|min| min.is_zero()) =>
+        {
             send_acquire(client, job, client.locks(locks).own_lease().ttl(job.ttl)).await
         }
         result => result,
@@ -187,12 +191,15 @@ async fn send_acquire<L>(
     if let Some(delay) = job.lock_delay {
         request = request.lock_delay(delay);
     }
+    if let Some(min_hold) = job.min_hold {
+        request = request.min_hold(min_hold);
+    }
     match job.wait {
         Wait::Try => match request.try_acquire().await? {
             TryAcquire::Acquired(guard) => Ok(Some(guard)),
             TryAcquire::Held(held) => {
                 if !job.is_quiet {
-                    print_notice(&format!("leasehold: {}", busy_lock_text(&held)));
+                    print_notice(&format!("leasehold: {}", BusyLock::after_try_lock(client, held).await));
                 }
                 Ok(None)
             }
@@ -200,9 +207,9 @@ async fn send_acquire<L>(
         Wait::For(timeout) => {
             let guard = job.wait_reporter(client).report_while_waiting(request.acquire_timeout(timeout)).await?;
             if guard.is_none() && !job.is_quiet {
-                let held = first_blocking_lock(client, &job.locks).await;
+                let busy = BusyLock::first_of(client, &job.locks).await;
                 let timeout = output::format_duration(timeout);
-                print_notice(&format!("leasehold: not acquired within {timeout}: {}", busy_lock_text(&held)));
+                print_notice(&format!("leasehold: not acquired within {timeout}: {busy}"));
             }
             Ok(guard)
         }
@@ -216,7 +223,7 @@ async fn run_and_release(
     guard: MultiGuard,
     signals: &mut Signals,
 ) -> Result<Result<Exit, Signal>, Failure> {
-    let hold_deadline = Clock::system().now().after(job.hold_time_min);
+    let hold_deadline = Clock::system().now().after(job.at_least);
     let mut environment = environment::command_env(&guard, &job.client);
     environment.0.extend(notify::start_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
     let connection = job.client.connection.settings();
@@ -242,7 +249,7 @@ async fn run_and_release(
         return Ok(Ok(Exit::LockLost));
     }
     let stop_signal = if is_stop_requested { None } else { hold_until(job, &guard, hold_deadline, signals).await };
-    if !job.hold_time_min.is_zero() && guard.loss().is_some() {
+    if !job.at_least.is_zero() && guard.loss().is_some() {
         // The command finished before the lock was lost, so its exit status stands. `hold_until` has already reported
         // the loss.
         return Ok(exit);

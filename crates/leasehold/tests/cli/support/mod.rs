@@ -30,6 +30,7 @@ pub(crate) fn leasehold() -> Command {
         "LOCK",
         "TOKEN",
         "TOKENS",
+        "ENCLOSING_TOKENS",
         "LEASE",
         "SECRET_FILE",
         "TLS_CA",
