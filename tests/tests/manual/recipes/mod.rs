@@ -4,6 +4,7 @@ mod cron;
 mod deploy;
 mod host;
 mod leader;
+mod metrics;
 mod migrations;
 mod minimal_clients;
 mod page;

@@ -12,6 +12,7 @@ pub(crate) const MIGRATIONS_HEADING: &str = "Migrations at pod startup";
 pub(crate) const CRON_HEADING: &str = "Cron jobs and scripts";
 pub(crate) const DEPLOY_HEADING: &str = "Deploys and Terraform";
 pub(crate) const LEADER_HEADING: &str = "Leader election";
+pub(crate) const METRICS_HEADING: &str = "Lock metrics with OpenTelemetry";
 
 pub(crate) fn page_code_blocks(page: &str) -> Result<Vec<CodeBlock>> {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
@@ -44,7 +45,8 @@ impl Drop for Recipe {
 fn every_recipe_is_tested() -> Result<()> {
     let on_page: BTreeSet<String> = page_code_blocks("recipes.md")?.into_iter().map(|block| block.heading).collect();
     let tested = BTreeSet::from(
-        [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING].map(str::to_owned),
+        [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING, METRICS_HEADING]
+            .map(str::to_owned),
     );
     ensure!(on_page == tested, "the page has {on_page:?}, the tests {tested:?}");
     Ok(())
