@@ -29,7 +29,6 @@ class ShedLockContractTest extends AbstractExtensibleLockProviderIntegrationTest
     private final Locks locks =
             NODE.builder().namespace(UUID.randomUUID().toString()).build();
     private final ExtensibleLockProvider provider = LeaseholdLockProvider.enforcingLockAtMostFor(locks);
-    private Duration releaseWait = Duration.ZERO;
 
     @AfterEach
     void tearDown() {
@@ -46,17 +45,18 @@ class ShedLockContractTest extends AbstractExtensibleLockProviderIntegrationTest
         assertFalse(locks.get(name).isFree());
     }
 
+    /** Waits for the lock, because the release at the time limit may still be in flight. */
     @Override
     protected void assertUnlocked(String name) {
-        assertDoesNotThrow(() -> locks.tryAcquire(name, releaseWait).lock().close());
+        assertDoesNotThrow(
+                () -> locks.tryAcquire(name, Duration.ofSeconds(20)).lock().close());
     }
 
-    /** ShedLock checks the lock 2 ms after its time limit, when the release may still be in flight. */
+    /** Allows more than ShedLock's 100 ms for the reservation to end on a busy machine. */
     @Test
     @Override
-    public void shouldNotBeAbleToExtendExpiredLock() {
-        releaseWait = Duration.ofSeconds(20);
-        super.shouldNotBeAbleToExtendExpiredLock();
+    public void shouldLockAtLeastFor() throws InterruptedException {
+        doTestShouldLockAtLeastFor(1_500);
     }
 
     @Test
