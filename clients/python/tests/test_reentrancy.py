@@ -6,7 +6,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
-from leasehold_client import LeaseholdError, LockLost, shared
+from leasehold_client import LeaseholdError, LockLost, permits, shared
 from leasehold_client.testing import AsyncFakeLocks, FakeLocks
 
 
@@ -28,6 +28,14 @@ class ReentrancyTest(unittest.TestCase):
             self.assertFalse(self.lock("a", client=FakeLocks(share=self.locks)).acquire())
             self.assertFalse(self.lock("b").acquire())
             self.assertFalse(self.lock("a", "c").acquire())
+
+    def test_shared_request_reenters_an_exclusive_lock_but_not_a_semaphore(self):
+        with self.lock("a", permits("pool", limit=1)) as outer:
+            with self.lock(shared("a")) as inner:
+                self.assertEqual(inner.token, outer.token)
+            outer.check()
+            self.assertRaises(LeaseholdError, self.lock(shared("pool")).__enter__)
+        self.assertTrue(self.locks.get("a").is_free)
 
     def test_only_the_holding_task_reenters(self):
         locks = AsyncFakeLocks()

@@ -40,7 +40,7 @@ export interface LockClient extends Locker, AsyncDisposable {
   watch(name: string, options?: ReadOptions): Promise<Watch<LockEvent>>;
   /** Like {@link watch}, for all locks whose names start with `prefix`. */
   watchPrefix(prefix: string, options?: ReadOptions): Promise<Watch<LockEvent>>;
-  /** Yields the current {@link leader}, then each change. A leader that is replaced before it is read is skipped. */
+  /** Yields the current {@link leader}, then changes. A leader that is replaced quickly may be skipped. */
   watchLeader(name: string, options?: ReadOptions): Promise<Watch<Holder | null>>;
   /**
    * Waits up to 3 s for background releases, and closes the WebSockets once they are idle. Held locks and watches are unaffected, and the

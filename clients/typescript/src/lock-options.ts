@@ -49,6 +49,7 @@ export interface LockOptions extends LockMode {
 export type WaitingOptions = LockOptions & { readonly ifAvailable?: false | undefined };
 
 const DEFAULT_TTL_MS = 30_000;
+const MIN_HOLD_MISSPELLINGS = ["minHold", "min_hold", "min_hold_ms", "minHoldMS"];
 
 /** The fields that identify the requester. */
 interface Requester {
@@ -61,6 +62,8 @@ interface Requester {
 /** Translates the arguments of an acquire into the fields of the HTTP API. */
 export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): HoldSpec {
   const { metadata, value, actor, minHoldMs = 0, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false } = options;
+  const misspelling = MIN_HOLD_MISSPELLINGS.find((key) => (options as Record<string, unknown>)[key] !== undefined);
+  if (misspelling) throw new TypeError(`${misspelling} is not an option: use minHoldMs, in milliseconds`);
   // The node validates the other options. These two are checked here because the client computes deadlines from them.
   if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is not a positive number of milliseconds`);
   if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);

@@ -15,8 +15,8 @@ export interface LockReport {
   readonly outcome: LockOutcome;
   /** The duration of the acquire. */
   readonly waitMs: number;
-  /** 0 unless the outcome is `released` or `lost`. */
-  readonly holdMs: number;
+  /** Undefined unless the outcome is `released` or `lost`. */
+  readonly holdMs?: number | undefined;
   readonly lossReason?: LossReason | undefined;
 }
 
@@ -56,7 +56,7 @@ export class LockReporter {
     else void this.#report(error instanceof DeadlockError ? "busy" : "failed");
   }
 
-  async #report(outcome: LockOutcome, holdMs = 0, lossReason?: LossReason): Promise<void> {
+  async #report(outcome: LockOutcome, holdMs?: number, lossReason?: LossReason): Promise<void> {
     this.#waitMs ??= this.#clock.now() - this.#startedAt;
     try {
       await this.#hook({ name: this.#names[0] ?? "", names: this.#names, outcome, waitMs: this.#waitMs, holdMs, lossReason });

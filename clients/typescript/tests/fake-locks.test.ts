@@ -23,6 +23,18 @@ test("lose takes effect synchronously", async () => {
   assert.deepEqual(await locks.list(), []);
 });
 
+test("lose throws for a lock that is not held", () => {
+  assert.throws(() => new FakeLocks().lose("typo"), /cannot lose typo: it is not held/);
+});
+
+test("misspellings of minHoldMs are rejected, and other unknown options are accepted", async () => {
+  const request = (key: string) => new FakeLocks().request("cron", { [key]: 60_000 }, Boolean);
+  for (const key of ["minHold", "min_hold", "min_hold_ms", "minHoldMS"]) {
+    await assert.rejects(request(key), { name: "TypeError", message: /minHoldMs/ });
+  }
+  assert.equal(await request("other"), true);
+});
+
 test("a hook that throws, rejects or never resolves does not affect locking", async (context) => {
   const warn = context.mock.method(console, "warn", () => {});
   for (const onLock of [() => assert.fail(), async () => assert.fail(), () => new Promise(() => {})]) {

@@ -172,7 +172,8 @@ const SCENARIOS: Record<string, (fixture: Fixture) => Promise<void>> = {
     await assert.rejects(locks.request(name, forceRelease), FORCED);
     assert.equal(reports.map(({ outcome }) => outcome).join(" "), "acquired busy busy busy cancelled failed released acquired lost");
     const [acquired, , timedOut, , , , released, , lost] = reports;
-    assert(timedOut && released && timedOut.waitMs > 0 && released.holdMs >= timedOut.waitMs);
+    assert(timedOut && released && timedOut.waitMs > 0 && (released.holdMs ?? 0) >= timedOut.waitMs);
+    assert.equal(timedOut.holdMs, undefined);
     assert.deepEqual([released.name, released.waitMs, lost?.lossReason], [name, acquired?.waitMs, "forced"]);
   },
 };

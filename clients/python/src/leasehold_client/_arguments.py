@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Hashable, Mapping, Union
+from typing import Hashable, List, Mapping, Union
 
 
 Name = Union[str, int]
@@ -45,6 +45,11 @@ def lock_key(lock: Named) -> Hashable:
     """Returns a value that is equal for requests of the same lock in the same mode."""
     fields = lock if isinstance(lock, Mapping) else {}
     return lock_name(lock), fields.get("mode") == "shared", fields.get("permits"), fields.get("limit")
+
+
+def covered_locks(held: List[Named]) -> List[Named]:
+    """Returns the requests that can re-enter `held`. An exclusive lock also covers a shared request."""
+    return held + [shared(lock_name(lock)) for lock in held if lock_key(lock) == lock_key(lock_name(lock))]
 
 
 def check_seconds(**times: float) -> None:

@@ -69,7 +69,7 @@ class AsyncLocks(BaseLocks):
         return AsyncWatch(Reader(self, prefix, is_prefix=True).watch())
 
     def watch_leader(self, name: Name) -> AsyncWatch[Optional[Holder]]:
-        """Yields the current leader or None, and then each change. A leader that is replaced immediately may be skipped."""
+        """Yields the current leader or None, and then changes. A leader that is replaced quickly may be skipped."""
         return AsyncWatch(Reader(self, name).watch_leader())
 
     async def close(self) -> None:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
 from ._actor import Actor, current_acquirer, current_actor
-from ._arguments import Named, check_seconds, check_ttl, lock_key, lock_name, normalize_lock
+from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
 from ._client import BaseLocks
 from ._hold import Hold
 from ._messages import UPGRADE_HINT
@@ -135,7 +135,7 @@ class BaseLock:
 
     def _reenter(self, is_with_block: bool) -> bool:
         """Joins a reentrant hold of this thread or task, and returns whether there was one. Raises LockLost if that hold is lost."""
-        acquirer, keys = current_acquirer(), self._reentry_keys()
+        acquirer, keys = current_acquirer(), self._reentry_keys(self._names)
         acquirer.reentries = [reentry for reentry in acquirer.reentries if reentry.is_active]
         reentry = next((reentry for reentry in acquirer.reentries if reentry.covers(keys)), None)
         previous = self._reentry
@@ -152,9 +152,9 @@ class BaseLock:
         self._attach(reentry.hold, is_with_block, reentry)
         return reentry.enter(self._handle)
 
-    def _reentry_keys(self) -> FrozenSet[Hashable]:
+    def _reentry_keys(self, locks: List[Named]) -> FrozenSet[Hashable]:
         """The keys include the thread or greenlet, because all greenlets of a thread see the same current task."""
-        return frozenset((self._client, current_actor().number, lock_key(lock)) for lock in self._names)
+        return frozenset((self._client, current_actor().number, lock_key(lock)) for lock in locks)
 
     def _leave_nested(self) -> bool:
         """Undoes one acquire of a reentrant lock, and returns whether others remain. If so, raises LockLost after a loss."""
@@ -240,7 +240,7 @@ class BaseLock:
             with suppress(ValueError):  # Another thread may have removed it.
                 self._holds.remove(other)
         if self._is_reentrant and reentry is None:
-            reentry = Reentry(hold, self._reentry_keys(), self._handle)
+            reentry = Reentry(hold, self._reentry_keys(covered_locks(self._names)), self._handle)
             current_acquirer().reentries.append(reentry)
         self._reentry, self._hold, self._is_with_block = reentry, hold, is_with_block
 

@@ -13,7 +13,7 @@ class Reentry:
     """The unreleased acquires that share one hold. Only the thread or task that acquired it may enter; any thread may leave."""
 
     def __init__(self, hold: Hold, keys: FrozenSet[Hashable], handle: object) -> None:
-        """`keys` has one element for each lock. `handle` identifies the lock object, so that it can only undo its own acquires."""
+        """`keys` are the requests that can re-enter. `handle` identifies the lock object, so that it can only undo its own acquires."""
         self.hold, self._keys = hold, keys
         self._handles: List[object] = [handle]
 

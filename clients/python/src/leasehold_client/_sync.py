@@ -70,7 +70,7 @@ class Locks(BaseLocks):
         return Watch(Reader(self, prefix, is_prefix=True).watch())
 
     def watch_leader(self, name: Name) -> Watch[Optional[Holder]]:
-        """Yields the current leader or None, and then each change. A leader that is replaced immediately may be skipped."""
+        """Yields the current leader or None, and then changes. A leader that is replaced quickly may be skipped."""
         return Watch(Reader(self, name).watch_leader())
 
     def close(self) -> None:

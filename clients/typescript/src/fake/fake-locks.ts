@@ -30,7 +30,7 @@ export class FakeLocks extends Locks {
     this.#table.release(`busy/${name}`);
   }
 
-  /** Force-releases the lock and its reservations. Its holders' signals abort before this call returns. */
+  /** Force-releases the lock and its reservations, or throws if it is free. Its holders' signals abort before this call returns. */
   lose(name: string): void {
     this.#table.forceRelease(name, LOSS_NOTE);
     for (const renewer of [...(this.#held.get(name) ?? [])]) renewer.forceRelease(LOSS_NOTE);

@@ -65,6 +65,9 @@ export class LockTable {
   }
 
   forceRelease(name: string, note: string): void {
+    if (!this.#claimsOn(name).some(({ state }) => state === "held" || state === "reserved")) {
+      throw new Error(`cannot lose ${name}: it is not held; call lose while the code under test holds the lock`);
+    }
     for (const claim of this.#claimsOn(name)) {
       if (claim.state === "reserved") this.#remove(claim);
       if (claim.state !== "held") continue;
