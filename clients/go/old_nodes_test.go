@@ -15,7 +15,7 @@ func TestMinHoldOnOldClusterFailsWithUpgradeAdvice(t *testing.T) {
 		respondWith(409, `{"reason": "LEVEL_TOO_LOW", "message": "the cluster is at level 4"}`),
 	} {
 		node.intercept(intercept)
-		wantMessage(t, errorOf(locks.Acquire(testContext(t), "orders", MinHold(time.Microsecond))), upgradeAdvice)
+		wantMessage(t, errorOf(locks.Acquire(testContext(t), "orders", MinHold(time.Millisecond))), upgradeAdvice)
 		cluster.waitUntil("the lock is released", func() bool { return cluster.holds[0].reason == "released" })
 	}
 }

@@ -72,9 +72,12 @@ func Value(text string) Option {
 // several machines, so that clock skew does not make a short job run twice.
 //
 // Acquire returns a [*RejectedError] if the duration exceeds the cluster's ttl-max, or the cluster is below format level 5.
+// A positive duration must be at least 1ms.
 func MinHold(duration time.Duration) Option {
-	roundedUp := saturatingAdd(max(duration, 0), time.Millisecond-1).Truncate(time.Millisecond)
-	return optionFunc(func(spec *acquireSpec) { spec.minHold = roundedUp })
+	if duration >= time.Millisecond { // validate rejects a shorter one
+		duration = saturatingAdd(duration, time.Millisecond-1).Truncate(time.Millisecond)
+	}
+	return optionFunc(func(spec *acquireSpec) { spec.minHold = max(duration, 0) })
 }
 
 // AtLeast makes [Lock.Release] block until the lock has been held for the given time, unless the lock is lost or the context passed to
@@ -135,6 +138,9 @@ func (spec *acquireSpec) deadline(now time.Duration) time.Duration {
 func (spec *acquireSpec) validate() error {
 	if spec.ttl < 100*time.Millisecond || spec.ttl > 24*time.Hour {
 		return fmt.Errorf("leasehold: TTL %s is not between 100ms and 24h", spec.ttl)
+	}
+	if spec.minHold > 0 && spec.minHold < time.Millisecond {
+		return fmt.Errorf("leasehold: MinHold %s is less than 1ms: multiply it by a unit, such as time.Second", spec.minHold)
 	}
 	if !utf8.ValidString(spec.value) {
 		return errors.New("leasehold: the value is not valid UTF-8: encode binary data, for example as base64")

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 const reentrantAdvice = "to re-enter the lock, pass one leasehold.NewReentrant() handle to both acquires"
@@ -15,8 +16,9 @@ const reentrantAdvice = "to re-enter the lock, pass one leasehold.NewReentrant()
 // the handle already holds, without a request to the cluster. Each acquire returns its own [Lock] with the same fencing token, and the
 // last release frees the lock. Re-entering a lost lock returns the [*LostError].
 //
-// Only the options of the first acquire apply. A re-entry can name any of the locks that were acquired together, each in the same mode,
-// or as [Shared] if it is held exclusively. Any other request that includes a held lock fails with [ErrDeadlock].
+// Only the options of the first acquire apply, and a re-entry with a longer [MinHold] fails. A re-entry can name any of the locks that
+// were acquired together, each in the same mode, or as [Shared] if it is held exclusively. Any other request that includes a held lock
+// fails with [ErrDeadlock].
 //
 // A handle identifies one holder: create one per task, and pass it to nested calls as an argument. Goroutines that share a handle do not
 // exclude each other.
@@ -33,6 +35,7 @@ func (r *Reentrant) apply(spec *acquireSpec) { spec.reentrant = r }
 // reentrantGrant tracks the acquires that share one lock.
 type reentrantGrant struct {
 	handle  *Reentrant
+	minHold time.Duration
 	lock    *Lock                             // never returned to the application
 	entries map[*Lock]context.CancelCauseFunc // the unreleased acquires; guarded by lock.hold.mu
 }
@@ -45,7 +48,7 @@ func (r *Reentrant) acquire(ctx context.Context, client *Locks, spec *acquireSpe
 	if err != nil {
 		return nil, err
 	}
-	g := &reentrantGrant{handle: r, lock: lock, entries: map[*Lock]context.CancelCauseFunc{}}
+	g := &reentrantGrant{handle: r, minHold: spec.minHold, lock: lock, entries: map[*Lock]context.CancelCauseFunc{}}
 	g.forwardCancellation()
 	entry := g.enter(ctx, spec)
 	r.mu.Lock()
@@ -74,6 +77,10 @@ func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpe
 		}
 		if err != nil {
 			return nil, fmt.Errorf("leasehold: re-entering %s: %w", strings.Join(spec.names(), ", "), err)
+		}
+		if spec.minHold > g.minHold {
+			names := strings.Join(spec.names(), ", ")
+			return nil, fmt.Errorf("leasehold: cannot re-enter %s with a longer minimum hold: request it in the outermost acquire", names)
 		}
 		return g.enter(ctx, spec), nil
 	}

@@ -32,6 +32,15 @@ func TestReentryMustBeCoveredByFirstAcquire(t *testing.T) {
 	wantError(t, errorOf(locks.Acquire(testContext(t), "orders", task)), ErrClosed)
 }
 
+func TestReentryRejectsLongerMinHold(t *testing.T) {
+	locks, task := newTestFake(t).Client(Config{}), NewReentrant()
+	outer := acquire(t, locks, "orders", task, MinHold(time.Minute))
+	wantMessage(t, errorOf(locks.Acquire(testContext(t), "orders", task, MinHold(time.Hour))), "orders with a longer minimum hold")
+	must(t, acquire(t, locks, "orders", task, MinHold(time.Minute)).Release())
+	must(t, outer.Release())
+	wantEqual(t, len(get(t, locks, "orders").Holders), 0)
+}
+
 func TestWaitingForOwnLockSuggestsReentrantHandle(t *testing.T) {
 	var log output
 	locks := newTestFake(t).Client(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})

@@ -138,6 +138,7 @@ func forceReleaseStartsLockDelay(t *testing.T, b backend, locks *Locks, name str
 }
 
 func invalidRequestsAreRejected(t *testing.T, _ backend, locks *Locks, name string) {
+	wantMessage(t, errorOf(locks.Acquire(testContext(t), name, MinHold(60))), "MinHold 60ns is less than 1ms")
 	long := strings.Repeat("x", 4097)
 	for _, option := range []Option{MinHold(25 * time.Hour), Value(long), Metadata(long), Permits(3, 2), And(name)} {
 		wantMessage(t, errorOf(locks.Acquire(testContext(t), name, option)), "INVALID_FIELD")

@@ -37,6 +37,11 @@ class ReentrancyTest(unittest.TestCase):
             self.assertRaises(LeaseholdError, self.lock(shared("pool")).__enter__)
         self.assertTrue(self.locks.get("a").is_free)
 
+    def test_reentry_rejects_a_longer_min_hold(self):
+        with self.lock("a", min_hold=60), self.lock("a", min_hold=60):
+            self.assertRaisesRegex(ValueError, "cannot re-enter a with a longer minimum hold", self.lock("a", min_hold=61).acquire)
+        self.assertFalse(self.locks.get("a").is_held)
+
     def test_only_the_holding_task_reenters(self):
         locks = AsyncFakeLocks()
 

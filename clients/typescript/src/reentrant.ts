@@ -8,6 +8,7 @@ import type { Grant } from "./reply.js";
 interface CountedLock {
   readonly lock: BaseLock;
   readonly modes: readonly NamedMode[];
+  readonly minHoldMs: number;
   count: number;
 }
 
@@ -26,10 +27,11 @@ export class ReentrantLocker extends BaseLocker {
   async acquire(locks: Wanted | readonly Wanted[], options: LockOptions = {}): Promise<Lock | null> {
     const modes = toNamedModes(locks, options);
     const names = namesOf(locks);
+    const minHoldMs = options.minHoldMs ?? 0;
     const held = [...this.#held].find((each) => each.modes.some(({ name }) => names.includes(name)));
     if (held === undefined) {
       const lock = (await this.#client.acquire(locks, options)) as BaseLock | null;
-      return lock && this.#enter({ lock, modes, count: 0 }, names);
+      return lock && this.#enter({ lock, modes, minHoldMs, count: 0 }, names);
     }
     options.signal?.throwIfAborted();
     if (!held.lock.isHeld) throw held.lock.createError();
@@ -37,6 +39,9 @@ export class ReentrantLocker extends BaseLocker {
     if (missing !== undefined) {
       const cause = `the outer request did not acquire ${JSON.stringify(missing.name)} in this mode`;
       throw new TypeError(`cannot re-enter ${names.join(", ")}: ${cause}; request it there`);
+    }
+    if (minHoldMs > held.minHoldMs) {
+      throw new TypeError(`cannot re-enter ${names.join(", ")} with a longer minimum hold: request it in the outermost acquire`);
     }
     return this.#enter(held, names);
   }

@@ -136,6 +136,15 @@ const SCENARIOS: Record<string, (fixture: Fixture) => Promise<void>> = {
     await assert.rejects(pending, { name: "AbortError" });
   },
 
+  async "a re-entry rejects a longer minimum hold"({ locks, name }) {
+    const task = locks.reentrant();
+    await task.request(name, { minHoldMs: 100 }, async () => {
+      await assert.rejects(task.acquire(name, { minHoldMs: 101 }), /TypeError: cannot re-enter .* longer minimum hold/);
+      await task.request(name, { minHoldMs: 100 }, Boolean);
+    });
+    assert.deepEqual((await locks.get(name)).holders, []);
+  },
+
   async "only the same handle re-enters, and the last release frees the lock"({ locks, name, reports }) {
     const task = locks.reentrant();
     await using outer = await task.acquire([{ name: `${name}/read`, mode: "shared" }, name]);

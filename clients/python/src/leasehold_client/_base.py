@@ -149,6 +149,9 @@ class BaseLock:
             raise LeaseholdError(f"{self}: another thread or task is using this object; call lock(...) for each use")
         if reentry is None:
             return False
+        if self._min_hold and self._min_hold > (reentry.min_hold or 0) and reentry.hold.state() != LOST:
+            names = ", ".join(map(lock_name, self._names))
+            raise ValueError(f"cannot re-enter {names} with a longer minimum hold: request it in the outermost acquire")
         self._attach(reentry.hold, is_with_block, reentry)
         return reentry.enter(self._handle)
 
@@ -240,7 +243,7 @@ class BaseLock:
             with suppress(ValueError):  # Another thread may have removed it.
                 self._holds.remove(other)
         if self._is_reentrant and reentry is None:
-            reentry = Reentry(hold, self._reentry_keys(covered_locks(self._names)), self._handle)
+            reentry = Reentry(hold, self._reentry_keys(covered_locks(self._names)), self._handle, self._min_hold)
             current_acquirer().reentries.append(reentry)
         self._reentry, self._hold, self._is_with_block = reentry, hold, is_with_block
 

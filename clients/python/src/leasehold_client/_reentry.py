@@ -12,9 +12,9 @@ from ._state_machine import HELD
 class Reentry:
     """The unreleased acquires that share one hold. Only the thread or task that acquired it may enter; any thread may leave."""
 
-    def __init__(self, hold: Hold, keys: FrozenSet[Hashable], handle: object) -> None:
+    def __init__(self, hold: Hold, keys: FrozenSet[Hashable], handle: object, min_hold: float) -> None:
         """`keys` are the requests that can re-enter. `handle` identifies the lock object, so that it can only undo its own acquires."""
-        self.hold, self._keys = hold, keys
+        self.hold, self._keys, self.min_hold = hold, keys, min_hold
         self._handles: List[object] = [handle]
 
     @property

@@ -229,6 +229,10 @@ public final class LockRequest {
         return toAttempt(driver);
     }
 
+    long minHoldMs() {
+        return (Long) options.getOrDefault(Hold.MIN_HOLD, 0L);
+    }
+
     private LockRequest withLock(String name, Object lock) {
         Objects.requireNonNull(name, "name");
         return new LockRequest(engine, settings, append(names, name), append(locks, lock), options, ttl);

@@ -11,8 +11,9 @@ import java.util.concurrent.locks.Lock;
  * A distributed lock that belongs to a thread, which can lock it again. The last {@link #unlock} releases it.
  *
  * <p>The client keeps the count, so all its reentrant locks with the same names and modes are interchangeable. The
- * options of the outermost call apply. Re-entering a lost lock throws a {@link LockLostException} and leaves the count
- * unchanged. The last {@code unlock} throws one, too.
+ * options of the outermost call apply, and a re-entry with a longer minimum hold throws an
+ * {@link IllegalArgumentException}. Re-entering a lost lock throws a {@link LockLostException}, as does the last
+ * {@code unlock}. A failed re-entry leaves the count unchanged.
  */
 public final class ReentrantClusterLock implements Lock {
     record Key(Thread thread, Set<Object> locks) {}
@@ -20,10 +21,12 @@ public final class ReentrantClusterLock implements Lock {
     /** Confined to the thread of its key. */
     static final class Entry {
         private final HeldLock lock;
+        private final long minHoldMs;
         private int count = 1;
 
-        private Entry(HeldLock lock) {
+        private Entry(HeldLock lock, long minHoldMs) {
             this.lock = lock;
+            this.minHoldMs = minHoldMs;
         }
     }
 
@@ -116,13 +119,17 @@ public final class ReentrantClusterLock implements Lock {
         var entry = entries.get(key());
         if (entry != null) {
             entry.lock.check();
+            if (request.minHoldMs() > entry.minHoldMs) {
+                throw new IllegalArgumentException("cannot re-enter " + request
+                        + " with a longer minimum hold: request it in the outermost acquire");
+            }
             entry.count++;
         }
         return entry != null;
     }
 
     private void enter(HeldLock lock) {
-        entries.put(key(), new Entry(lock.outliveClient()));
+        entries.put(key(), new Entry(lock.outliveClient(), request.minHoldMs()));
     }
 
     private boolean enter(Attempt attempt) {

@@ -175,6 +175,18 @@ abstract class Scenarios {
     }
 
     @Test
+    void reentryRejectsLongerMinHold() {
+        var lock = alice.exclusive("a").minHold(Duration.ofMillis(1)).reentrantLock();
+        lock.lock();
+        lock.lock();
+        var longer = alice.exclusive("a").minHold(Duration.ofMillis(2)).reentrantLock();
+        assertThrows(IllegalArgumentException.class, longer::lock);
+        assertEquals(2, lock.holdCount());
+        lock.unlock();
+        lock.unlock();
+    }
+
+    @Test
     void reenteringLostLockThrows() throws Exception {
         var lock = alice.reentrantLock("a");
         lock.lock();
