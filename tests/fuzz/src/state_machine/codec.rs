@@ -1,6 +1,6 @@
 //! Fuzzes the decoders for batches, commands and outcomes. Any input that decodes must survive a round trip.
 
-use leasehold_state_machine::{Command, Outcome, codec};
+use leasehold_state_machine::codec;
 
 use super::apply;
 
@@ -13,12 +13,12 @@ pub fn run(data: &[u8]) -> bool {
     }
     let command = codec::decode_command(data);
     if let Ok(command) = &command {
-        assert_eq!(codec::decode::<Command>(&codec::encode(command)).as_ref(), Ok(command));
+        assert_eq!(codec::decode_command(&codec::encode_command(command)).as_ref(), Ok(command));
         assert!(command.operation.required_level() >= 1);
     }
-    let outcome = codec::decode::<Outcome>(data);
+    let outcome = codec::decode_outcome(data);
     if let Ok(outcome) = &outcome {
-        assert_eq!(codec::decode::<Outcome>(&codec::encode(outcome)).as_ref(), Ok(outcome));
+        assert_eq!(codec::decode_outcome(&codec::encode_outcome(outcome)).as_ref(), Ok(outcome));
     }
     batch.is_ok() || command.is_ok() || outcome.is_ok()
 }
@@ -29,7 +29,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         let commands: Vec<_> = entry.batch.commands.iter().map(codec::encode_command).collect();
         seeds.push(codec::encode_batch(entry.batch.time, entry.batch.stamped_by, &commands).to_vec());
         seeds.extend(commands.iter().map(|bytes| bytes.to_vec()));
-        seeds.extend(entry.effects.outcomes.iter().map(codec::encode));
+        seeds.extend(entry.effects.outcomes.iter().map(codec::encode_outcome));
     }
     seeds
 }

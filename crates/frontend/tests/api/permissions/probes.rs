@@ -267,7 +267,7 @@ impl Probe<'_> {
         let (body, expected) = match call {
             "/livez" | "/readyz" | "/metrics" | "/version" | "/v1.0/metadata" => (None, ""),
             "/v1/cluster" => (Some(json!({})), "peer_address"),
-            "/v1/locks" | "/v1/sessions" | "/v1/events" => (Some(json!({})), ""),
+            "/v1/locks" | "/v1/sessions" | "/v1/events" | "/v1/watch" => (Some(json!({})), ""),
             "/v1/lock" | "/v1/history" => (Some(json!({"name": name})), ""),
             "/v1/hold" => (Some(json!({"id": session_id(self.id), "lock": name})), r#""held""#),
             "/v1/release" => (Some(json!({"id": self.prepare_hold().await})), r#""released":true"#),

@@ -34,6 +34,7 @@ enum CallName {
     Unknown,
 }
 
+#[expect(clippy::large_enum_variant, reason = "it is never stored, and boxing would allocate for every hold")]
 pub(super) enum Operation {
     Hold(v1::HoldRequest),
     Release(v1::EndHoldRequest),
