@@ -41,6 +41,8 @@ final class GracefulShutdown implements Runnable {
     /** Implements {@link Locks#close}. */
     void closeClient() {
         engine.rejectRequests();
+        // End the waits first, so that they are not granted the locks that this client releases.
+        engine.holds().stream().filter(hold -> !hold.isInUse()).forEach(HoldDriver::abandon);
         Predicate<HoldDriver> isRunning = hold -> hold.holderThread() != Thread.currentThread() && isInUse(hold);
         for (var hold : engine.holds()) {
             if (!isRunning.test(hold)) {
