@@ -71,6 +71,11 @@ pub const RENEWALS_MAX: usize = 10_000;
 pub const LOCK_DELAYS_MAX: usize = 1_000_000;
 /// Reservations: grants that ended before their minimum hold. Further acquires with a minimum hold are rejected.
 pub const RESERVATIONS_MAX: usize = 1_000_000;
+/// Latches. A further one evicts the oldest, because a release must not be rejected.
+pub const LATCHES_MAX: usize = 250_000;
+pub const LATCH_TTL_MS_MAX: u64 = 300_000;
+/// Room for the longest lock name, a prefix and a request id.
+pub const LATCH_NAME_BYTES_MAX: usize = 1_024;
 /// Holders or waiters listed in a view of a lock, and grants listed in a view of a session. Views also report the total
 /// counts.
 pub const LISTED_MAX: usize = 1_000;
@@ -151,7 +156,7 @@ pub const LEVEL_MAX: u32 = 5;
 ///   [`LEVEL_RELEASED_TOKENS`], [`LEVEL_RENEWAL_COUNTS`], [`LEVEL_RESTORE`], [`LEVEL_ACCESS`] and [`LEVEL_HOLDS`]
 /// - Level 4: [`LEVEL_RAISE_COUNTERS`], [`LEVEL_SHORTEN_GRACE_PERIOD`], [`LEVEL_HOLD_SEND_ORDER`],
 ///   [`LEVEL_GRANT_PRINCIPALS`] and [`LEVEL_SHARED_DETAILS`]
-/// - Level 5: [`LEVEL_MIN_HOLD`] and [`LEVEL_PERMIT_SLOTS`]
+/// - Level 5: [`LEVEL_MIN_HOLD`], [`LEVEL_PERMIT_SLOTS`], [`LEVEL_GRANT_UPDATES`] and [`LEVEL_SETTINGS`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -187,6 +192,10 @@ pub const LEVEL_SHARED_DETAILS: u32 = 4;
 pub const LEVEL_MIN_HOLD: u32 = 5;
 /// From this level on, a grant of one permit has a slot number.
 pub const LEVEL_PERMIT_SLOTS: u32 = 5;
+/// From this level on, grants can be updated conditionally, with a latch.
+pub const LEVEL_GRANT_UPDATES: u32 = 5;
+/// From this level on, the cluster stores [`crate::Setting`]s.
+pub const LEVEL_SETTINGS: u32 = 5;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

@@ -49,6 +49,8 @@ pub enum Outcome {
     LimitsChanged(Vec<LimitChangeOutcome>),
     /// Result of `ChangeAccess`: the change is in effect. Also returned for a repeated command.
     AccessChanged,
+    /// Result of `UpdateGrant`.
+    GrantUpdated(SetValueOutcome),
 }
 
 /// An element of [`Outcome::LimitsChanged`], with the effective values for the namespace or the cluster.

@@ -206,7 +206,7 @@ fn check_conversion(acquire: &Acquire) -> Result<(), Rejection> {
     }
 }
 
-fn check_ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Rejection> {
+pub(crate) fn check_ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Rejection> {
     let (min, max) = (limits.ttl_ms_min, limits.ttl_ms_max);
     if (min..=max).contains(&ttl_ms) { Ok(()) } else { Err(ttl_out_of_range(ttl_ms, min, max)) }
 }

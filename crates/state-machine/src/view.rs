@@ -134,6 +134,17 @@ pub struct ExclusiveHolder {
     pub left_ms: u64,
     /// See [`crate::StateMachine::renewal_count`].
     pub renewal_count: u32,
+    /// The version of `value`.
+    pub version: u64,
+    pub value: Vec<u8>,
+}
+
+/// See [`crate::SetLatch`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LatchView {
+    pub result: i64,
+    /// In ms of log time.
+    pub left_ms: u64,
 }
 
 /// A record of how a grant ended. Conversions are not recorded as losses.

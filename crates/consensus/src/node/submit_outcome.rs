@@ -41,6 +41,7 @@ fn may_hide_earlier_effect(outcome: &Outcome) -> bool {
         Outcome::Renewed(leases) => leases.iter().any(|lease| !matches!(lease, RenewOutcome::Alive { .. })),
         Outcome::LeaseClosed(lease) => !lease.closed,
         Outcome::ValueSet(set) => matches!(set, SetValueOutcome::Conflict { .. }),
+        Outcome::GrantUpdated(update) => !matches!(update, SetValueOutcome::Set { .. }),
         // These report the state of a request id, which all attempts share (M17, M26).
         Outcome::Granted(_)
         | Outcome::Queued(_)

@@ -46,8 +46,10 @@ pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
     match &mut outcome {
         Outcome::Granted(granted) => {
             granted.min_hold_ms = min_hold_ms;
-            for (lock, slot) in Arc::make_mut(&mut granted.grants).iter_mut().zip(slots) {
-                lock.slot = slot;
+            if !slots.is_empty() {
+                for (lock, slot) in Arc::make_mut(&mut granted.grants).iter_mut().zip(slots) {
+                    lock.slot = slot;
+                }
             }
         }
         Outcome::Held(held) => held.min_hold_left_ms = min_hold_ms,

@@ -27,7 +27,7 @@ pub(crate) trait Tail {
 ///
 /// A leading `..field,` includes the extension fields of a nested value, whose tags must be lower.
 ///
-/// The second form delegates to a nested value if `self` matches the pattern.
+/// The second form delegates to a nested value if `self` matches one of the patterns.
 macro_rules! tail {
     ($type:ty { $(..$nested:ident,)? $($tag:literal => $field:ident since $level:expr,)* }) => {
         impl $crate::codec::tail::Tail for $type {
@@ -51,22 +51,28 @@ macro_rules! tail {
             }
         }
     };
-    ($type:ty: $pattern:pat => $part:ident) => {
-        #[allow(irrefutable_let_patterns, unused_parens)]
+    ($type:ty: $($pattern:pat => $part:ident),+) => {
+        #[allow(unreachable_patterns)]
         impl $crate::codec::tail::Tail for $type {
             fn write_tail(&self, out: &mut Vec<u8>) {
-                if let $pattern = self {
-                    $crate::codec::tail::Tail::write_tail($part, out);
+                match self {
+                    $($pattern => $crate::codec::tail::Tail::write_tail($part, out),)+
+                    _ => {}
                 }
             }
 
             fn read_field(&mut self, tag: u8, input: &mut &[u8]) -> Result<(), $crate::codec::DecodeError> {
-                let ($pattern) = self else { return Err($crate::codec::DecodeError::UnknownField(tag)) };
-                $crate::codec::tail::Tail::read_field($part, tag, input)
+                match self {
+                    $($pattern => $crate::codec::tail::Tail::read_field($part, tag, input),)+
+                    _ => Err($crate::codec::DecodeError::UnknownField(tag)),
+                }
             }
 
             fn tail_level(&self) -> u32 {
-                if let $pattern = self { $crate::codec::tail::Tail::tail_level($part) } else { 0 }
+                match self {
+                    $($pattern => $crate::codec::tail::Tail::tail_level($part),)+
+                    _ => 0,
+                }
             }
         }
     };

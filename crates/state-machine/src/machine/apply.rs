@@ -102,6 +102,9 @@ impl StateMachine {
             Operation::EndHold(end) => self.end_hold(end),
             Operation::RaiseCounters(raise) => Ok(self.raise_counters(*raise)),
             Operation::ShortenGracePeriod(shorten) => Ok(self.shorten_grace_period(shorten.until)),
+            Operation::UpdateGrant(update) => self.update_grant(update).map(Outcome::GrantUpdated),
+            Operation::DeleteLatch(latch) => self.delete_latch(latch),
+            Operation::ChangeSetting(change) => self.change_setting(change),
         });
         self.grant_freed_locks();
         outcome.unwrap_or_else(Outcome::Rejected)

@@ -115,6 +115,14 @@ impl StateMachine {
                 self.check_role(identity, Role::Use, &set.namespace)?;
                 self.check_grant_owner(identity, set.token, OwnerAction::Modify)
             }
+            Operation::UpdateGrant(update) => {
+                if identity != ClientIdentity::Unauthenticated {
+                    self.check_role(identity, Role::Use, &update.namespace)?;
+                }
+                self.check_grant_owner(identity, update.token, OwnerAction::RenewOrRelease)
+            }
+            Operation::DeleteLatch(latch) => self.check_role(identity, Role::Use, &latch.namespace),
+            Operation::ChangeSetting(_) => self.check_role(identity, Role::Admin, "*"),
             Operation::CancelAcquire(cancel) => self.check_cancel(identity, cancel.request),
             Operation::Hold(hold) => self.check_role(identity, Role::Use, &hold.acquire.namespace),
             Operation::EndHold(end) => self.check_cancel(identity, end.request),

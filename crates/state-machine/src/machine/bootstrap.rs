@@ -5,6 +5,7 @@
 //! whether all nodes have joined.
 
 use super::state::StateMachine;
+use crate::codec::tail::Tail as _;
 use crate::tables::limit_overrides::LimitOverrides;
 use crate::{BootstrapCluster, LEVEL_MIN, LEVEL_RESTORE, LogTime, Outcome, Rejection, ReplacedCluster, RestoreCluster};
 
@@ -28,13 +29,17 @@ impl StateMachine {
         if self.cluster().is_none() {
             self.bootstrap(&command.bootstrap);
             let tables = &mut self.tables;
-            tables.header_mut().level = tables.header().level.max(LEVEL_RESTORE);
+            tables.header_mut().level = tables.header().level.max(LEVEL_RESTORE).max(command.tail_level());
             for (namespace, overrides) in command.limit_overrides.iter().filter(|(_, overrides)| !overrides.is_empty())
             {
                 tables.set_limit_overrides(namespace, Some(LimitOverrides::Partial(overrides.clone())));
             }
             tables.import_access_entries(&command.access_entries, command.token_required);
             tables.set_restore_record(tables.now().plus_ms(command.grace_period_ms), command.replaced_clusters.clone());
+            for setting in &command.settings {
+                // As with principals, an invalid item must not prevent the restore.
+                let _skipped = self.add_setting(setting);
+            }
         }
         Outcome::Bootstrapped
     }

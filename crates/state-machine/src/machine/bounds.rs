@@ -2,9 +2,9 @@
 
 use crate::{
     ACCESS_ENTRIES_MAX, COMMAND_ENTRY_EXPIRIES_MAX, Command, END_RECORDS_MAX, EXPIRIES_PER_COMMAND,
-    EXPIRIES_PER_ENTRY_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LARGE_ENTRY_EXPIRIES_MAX, LEASES_MAX,
-    LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX, LOCK_DELAYS_MAX, Operation,
-    PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, RESERVATIONS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX,
+    EXPIRIES_PER_ENTRY_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LARGE_ENTRY_EXPIRIES_MAX, LATCHES_MAX,
+    LEASES_MAX, LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX, LOCK_DELAYS_MAX,
+    Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, RESERVATIONS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX,
 };
 
 /// Table capacities and work bounds. These are fixed at build time; only tests override them.
@@ -36,6 +36,8 @@ pub struct Bounds {
     pub lock_delays_max: usize,
     /// See [`RESERVATIONS_MAX`].
     pub reservations_max: usize,
+    /// See [`LATCHES_MAX`].
+    pub latches_max: usize,
     /// See [`ACCESS_ENTRIES_MAX`].
     pub access_entries_max: usize,
 }
@@ -56,6 +58,7 @@ impl Default for Bounds {
             limited_namespaces_max: LIMITED_NAMESPACES_MAX,
             lock_delays_max: LOCK_DELAYS_MAX,
             reservations_max: RESERVATIONS_MAX,
+            latches_max: LATCHES_MAX,
             access_entries_max: ACCESS_ENTRIES_MAX,
         }
     }

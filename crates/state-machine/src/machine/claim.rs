@@ -41,6 +41,7 @@ impl StateMachine {
             principal,
             is_shared: is_worth_sharing && self.level() >= LEVEL_SHARED_DETAILS,
             min_hold_ms: acquire.min_hold_ms,
+            update_id: 0,
         };
         Claim {
             request: acquire.request,

@@ -90,6 +90,10 @@ impl StateMachine {
             Operation::SetValue(set) => {
                 foreign_grant_target(set.token).unwrap_or((Some(&set.namespace), Some(&set.name)))
             }
+            Operation::UpdateGrant(update) => {
+                foreign_grant_target(update.token).unwrap_or((Some(&update.namespace), Some(&update.name)))
+            }
+            Operation::DeleteLatch(latch) => (Some(&*latch.namespace), None),
             Operation::OpenSession(open) => (Some(&*open.namespace), None),
             Operation::CloseLease(close) => self.lease_target(close.lease),
             Operation::Renew(renew) => {

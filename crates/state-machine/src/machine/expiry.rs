@@ -21,6 +21,7 @@ impl StateMachine {
     /// charged for all its grants and waits, and the last lease may exceed the budget. Freed locks are not granted yet.
     pub(super) fn expire_due_items(&mut self, commands: &[Command]) {
         let mut budget = self.bounds.expiry_budget(commands, self.level());
+        self.tables.prune_latches(budget);
         while budget > 0 {
             let Some(item) = self.tables.first_due_item(self.now()) else { return };
             budget -= 1;

@@ -9,6 +9,7 @@ mod authorization;
 mod bootstrap;
 mod bounds;
 mod cancel;
+mod change_setting;
 mod claim;
 mod close_lease;
 mod contention;
@@ -38,6 +39,7 @@ mod settings;
 mod state;
 mod termination;
 mod try_lock_precheck;
+mod update_grant;
 mod usage;
 mod views;
 

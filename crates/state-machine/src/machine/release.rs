@@ -29,7 +29,7 @@ impl StateMachine {
         Ok(Outcome::Released(released))
     }
 
-    fn release_grant(&mut self, token: FencingToken, status: GrantStatus) -> ReleaseOutcome {
+    pub(super) fn release_grant(&mut self, token: FencingToken, status: GrantStatus) -> ReleaseOutcome {
         match status {
             GrantStatus::Ended(reason) => ReleaseOutcome { released: false, reason, still_held: false },
             GrantStatus::Held => {

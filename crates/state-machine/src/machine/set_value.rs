@@ -1,7 +1,9 @@
+use bytes::Bytes;
+
 use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
 use crate::validate;
-use crate::{EventKind, Outcome, Rejection, SetValue, SetValueOutcome};
+use crate::{EventKind, FencingToken, Outcome, Rejection, SetValue, SetValueOutcome};
 
 impl StateMachine {
     /// Replaces the value of a grant if the command specifies the current version. A repeated command finds its own
@@ -13,7 +15,7 @@ impl StateMachine {
             return Ok(Outcome::ValueSet(SetValueOutcome::NotHeld { reason }));
         }
         let grant = self.tables.grants().get(&set.token).expect("a held token has a grant");
-        let (version, lease) = (grant.details.version, self.tables.lease_of(grant).key);
+        let version = grant.details.version;
         let next = set.version.saturating_add(1);
         if version != set.version {
             let is_resend = version == next && grant.details.value == set.value;
@@ -21,10 +23,15 @@ impl StateMachine {
                 if is_resend { SetValueOutcome::Set { version } } else { SetValueOutcome::Conflict { version } };
             return Ok(Outcome::ValueSet(outcome));
         }
-        self.tables.set_value(set.token, next, &set.value);
-        let (name, value) = (set.name.clone(), set.value.clone());
-        let namespace = self.tables.intern_namespace(&set.namespace);
-        self.emit_event(namespace, EventKind::ValueSet { name, token: set.token, lease, version: next, value });
+        self.replace_value(set.token, next, set.value.clone(), 0);
         Ok(Outcome::ValueSet(SetValueOutcome::Set { version: next }))
+    }
+
+    pub(super) fn replace_value(&mut self, token: FencingToken, version: u64, value: Bytes, update_id: u64) {
+        self.tables.set_value(token, version, &value, update_id);
+        let grant = self.tables.grants().get(&token).expect("a held token has a grant");
+        let (name, lease) = (self.tables.lock_of(grant).name().to_owned(), self.tables.lease_of(grant));
+        let namespace = self.tables.namespace_of(&lease.value).clone();
+        self.emit_event(namespace, EventKind::ValueSet { name, token, lease: lease.key, version, value });
     }
 }

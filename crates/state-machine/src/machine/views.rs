@@ -89,6 +89,8 @@ impl StateMachine {
             lease_grant_count: lease.grants.as_slice().len(),
             left_ms: self.now().ms_until(lease.deadline),
             renewal_count: lease.renewal_state.renewal_count(),
+            version: grant.details.version,
+            value: grant.details.value.clone(),
         })
     }
 

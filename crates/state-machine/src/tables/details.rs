@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::codec::DecodeError;
 use crate::codec::tail::{Tail, tail};
-use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_MIN_HOLD, LEVEL_SHARED_DETAILS};
+use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_GRANT_UPDATES, LEVEL_MIN_HOLD, LEVEL_SHARED_DETAILS};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GrantDetails {
@@ -24,12 +24,15 @@ pub(crate) struct GrantDetails {
     /// rows of its grants.
     pub(crate) is_shared: bool,
     pub(crate) min_hold_ms: u64,
+    /// The id of the `UpdateGrant` command that set `value`, or 0.
+    pub(crate) update_id: u64,
 }
 
 tail!(GrantDetails {
     1 => principal since LEVEL_GRANT_PRINCIPALS,
     2 => is_shared since LEVEL_SHARED_DETAILS,
     3 => min_hold_ms since LEVEL_MIN_HOLD,
+    4 => update_id since LEVEL_GRANT_UPDATES,
 });
 
 static DEFAULT_DETAILS: GrantDetails = GrantDetails {
@@ -41,6 +44,7 @@ static DEFAULT_DETAILS: GrantDetails = GrantDetails {
     principal: String::new(),
     is_shared: false,
     min_hold_ms: 0,
+    update_id: 0,
 };
 
 impl GrantDetails {
@@ -73,9 +77,10 @@ impl CowDetails {
         Arc::make_mut(self.0.get_or_insert_default())
     }
 
-    pub(super) fn set_value(&mut self, version: u64, value: &[u8]) {
+    pub(super) fn set_value(&mut self, version: u64, value: &[u8], update_id: u64) {
         let details = self.to_mut();
         (details.version, details.value, details.is_shared) = (version, value.into(), false);
+        details.update_id = update_id;
     }
 
     /// Clears `is_shared`, for a grant that moves to another request.

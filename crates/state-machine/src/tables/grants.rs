@@ -58,12 +58,12 @@ impl Tables {
         grant
     }
 
-    pub(crate) fn set_value(&mut self, token: FencingToken, version: u64, value: &[u8]) {
+    pub(crate) fn set_value(&mut self, token: FencingToken, version: u64, value: &[u8], update_id: u64) {
         let slot = self.grants.find(&token).expect("the grant exists");
         let grant = &mut self.grants.row_mut(slot).value;
         let encoded = || grant.encode(&self.locks, &self.leases, &self.requests);
         grant.dirty_state = self.tracker.record_update(grant.dirty_state, || RowKey::Grant(token), encoded);
-        grant.details.set_value(version, value);
+        grant.details.set_value(version, value, update_id);
     }
 
     pub(super) fn update_actor(&mut self, actor: Actor, change: impl FnOnce(&mut ActorState)) {

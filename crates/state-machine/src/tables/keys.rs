@@ -125,6 +125,7 @@ pub(crate) enum RowKey {
     /// The principal that owns a waiter.
     WaiterOwner(WaiterId),
     Reservation(FencingToken),
+    Latch(u64),
 }
 
 /// Key of the header row, which sorts before all other keys.
@@ -136,12 +137,12 @@ pub(crate) const ROWS_PER_PAGE: u8 = 16;
 /// Returns the key of a row's page and the row's position in it, or `None` if the row is not paged. Pages sort in the
 /// same order as their rows.
 ///
-/// Leases, grants, waiters, requests and losses are numbered sequentially. Adjacent rows are usually updated and
+/// Leases, grants, waiters, requests, losses and latches are numbered sequentially. Adjacent rows are usually updated and
 /// removed together, so storing them under one key saves work.
 pub(crate) fn page_position(key: &[u8]) -> Option<(Vec<u8>, u8)> {
     let length = match key.first()? {
         2 | 5 | 16 => 1 + 16,
-        3 | 4 | 7 | 17 => 1 + 8,
+        3 | 4 | 7 | 17 | 19 => 1 + 8,
         _ => return None,
     };
     let mut page_key = key.to_vec();
@@ -179,6 +180,7 @@ impl RowKey {
             Self::LeaseOwner(lease) => tagged_key(16, &lease.0.to_be_bytes()),
             Self::WaiterOwner(waiter) => tagged_key(17, &waiter.0.to_be_bytes()),
             Self::Reservation(token) => tagged_key(18, &token.0.to_be_bytes()),
+            Self::Latch(number) => tagged_key(19, &number.to_be_bytes()),
         }
     }
 
@@ -204,6 +206,7 @@ impl RowKey {
             16 => Self::LeaseOwner(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
             17 => Self::WaiterOwner(WaiterId(parse_u64(key)?)),
             18 => Self::Reservation(FencingToken(parse_u64(key)?)),
+            19 => Self::Latch(parse_u64(key)?),
             _ => return None,
         })
     }

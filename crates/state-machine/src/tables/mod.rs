@@ -13,6 +13,7 @@ mod due_items;
 mod end_records;
 mod grants;
 pub(crate) mod keys;
+mod latches;
 mod lease_ends;
 mod leases;
 pub(crate) mod limit_overrides;

@@ -33,7 +33,8 @@ impl Tables {
         &self,
         lock: &LockKey,
     ) -> impl DoubleEndedIterator<Item = (FencingToken, &Reservation)> {
-        let tokens = self.locks.get(lock).into_iter().flat_map(|lock| lock.reservations());
+        let lock = if self.reservations.len() == 0 { None } else { self.locks.get(lock) };
+        let tokens = lock.into_iter().flat_map(|lock| lock.reservations());
         tokens.map(|token| (token, self.reservations.get(&token).expect("a lock's reservations exist")))
     }
 

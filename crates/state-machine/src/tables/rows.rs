@@ -18,8 +18,8 @@ use crate::codec::tail::tail;
 use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
 use crate::{
-    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_RENEWAL_COUNTS, LeaseId, LeaseRequest,
-    Limits, LogTime, LossReason, Mode, Rejection, ReplacedCluster, RequestId,
+    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId,
+    LeaseRequest, Limits, LogTime, LossReason, Mode, Rejection, ReplacedCluster, RequestId, Setting,
 };
 
 /// Placeholder for the session ID in the `Actor` key of a hold (`LeaseRequest::Hold`). Each hold has its own lease, so
@@ -41,9 +41,12 @@ pub(crate) struct Header {
     pub(crate) next_delay_id: u64,
     /// The cluster-wide limits, which apply unless a namespace overrides them.
     pub(crate) limits: Limits,
+    /// Sorted.
+    #[serde(skip)]
+    pub(crate) settings: Vec<Setting>,
 }
 
-tail!(Header {});
+tail!(Header { 1 => settings since LEVEL_SETTINGS, });
 
 impl Default for Header {
     fn default() -> Self {
@@ -59,6 +62,7 @@ impl Default for Header {
             next_sequence: 1,
             next_delay_id: 1,
             limits: Limits::default(),
+            settings: Vec::new(),
         }
     }
 }

@@ -9,6 +9,7 @@ use super::change_tracker::ChangeTracker;
 use super::deadlines::DeadlineIndex;
 use super::details::CowDetails;
 use super::keys::{LockKey, ReleasedTokensKey, WaiterId};
+use super::latches::Latches;
 use super::lease_ends::LeaseEndTable;
 use super::limit_overrides::LimitOverridesRow;
 use super::locks::LockTable;
@@ -62,6 +63,7 @@ pub(crate) struct Tables {
     pub(super) released_tokens: Bitmap<ReleasedTokensKey>,
     pub(super) delays: Table<LockKey, LockDelay>,
     pub(super) reservations: Table<FencingToken, Reservation>,
+    pub(super) latches: Latches,
     pub(super) limit_overrides: Table<Arc<str>, LimitOverridesRow>,
     pub(super) restore_record: Option<RestoreRecord>,
     pub(super) access: AccessTable,

@@ -38,6 +38,7 @@ impl Tables {
             RowKey::LeaseOwner(lease) => Some(codec::encode(&self.owners.leases.get(lease)?.principal_id)),
             RowKey::WaiterOwner(waiter) => Some(codec::encode(&self.owners.waiters.get(waiter)?.principal_id)),
             RowKey::Reservation(token) => self.reservations.get(token).map(tail::encode),
+            RowKey::Latch(number) => self.latches.by_number.get(number).map(tail::encode),
         }
     }
 
@@ -63,6 +64,7 @@ impl Tables {
             RowKey::LeaseOwner(lease) => &mut self.owners.leases.get_mut(lease)?.dirty_state,
             RowKey::WaiterOwner(waiter) => &mut self.owners.waiters.get_mut(waiter)?.dirty_state,
             RowKey::Reservation(token) => &mut self.reservations.get_mut(token)?.dirty_state,
+            RowKey::Latch(number) => &mut self.latches.by_number.get_mut(number)?.dirty_state,
         })
     }
 
@@ -131,5 +133,6 @@ impl Tables {
             .chain(self.owners.leases.keys().copied().map(RowKey::LeaseOwner))
             .chain(self.owners.waiters.keys().copied().map(RowKey::WaiterOwner))
             .chain(self.reservations.keys().copied().map(RowKey::Reservation))
+            .chain(self.latches.by_number.keys().copied().map(RowKey::Latch))
     }
 }
