@@ -5,6 +5,8 @@ mod parse;
 mod sentinel;
 mod table;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 pub use parse::parse;
@@ -12,7 +14,7 @@ pub use sentinel::SentinelCommand;
 pub(crate) use table::CommandSpec;
 
 use crate::{
-    CommandRejection, Entry, Evaluation, Protocol, Reply, Sha1,
+    CommandRejection, Entry, Environment, Evaluation, Protocol, Reply, Sha1,
     keyspace::Keyspace,
     operation::{KeyOperation, Operation},
 };
@@ -28,7 +30,7 @@ pub enum Command {
         user: Option<Bytes>,
         password: Bytes,
     },
-    /// `SELECT 0`. Database 0 is the only one.
+    /// `SELECT 0`.
     Select,
     /// `SELECT` with a nonzero database number.
     SelectNonZero(i32),
@@ -68,6 +70,8 @@ pub enum Command {
     },
     /// A command that reads or modifies keys.
     Keyspace(KeyCommand),
+    /// `BLPOP list timeout`, which waits until `lock` is free.
+    BlockingPop { list: Bytes, lock: Bytes, timeout: Option<Duration> },
     /// `MULTI`.
     Multi,
     /// `EXEC`.
@@ -186,6 +190,7 @@ impl Command {
             Self::Eval { .. } => "eval",
             Self::EvalSha { .. } => "evalsha",
             Self::Keyspace(command) => command.name,
+            Self::BlockingPop { .. } => "blpop",
             Self::Multi => "multi",
             Self::Exec => "exec",
             Self::Discard => "discard",
@@ -203,6 +208,7 @@ impl Command {
         match self {
             Self::Keyspace(command) => command.keys(),
             Self::Eval { keys, .. } | Self::EvalSha { keys, .. } | Self::Watch(keys) => keys,
+            Self::BlockingPop { lock, .. } => std::slice::from_ref(lock),
             _ => &[],
         }
     }
@@ -229,8 +235,11 @@ impl KeyCommand {
     /// Returns whether the command never has an effect, regardless of the state of its keys.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        use Operation::{Exists, Get, GetRange, Mget, Strlen, Ttl};
-        matches!(self.key_operation.operation, Get | Mget | GetRange { .. } | Strlen | Exists | Ttl { .. })
+        use Operation::{Exists, Get, GetHoldCount, GetRange, HasHoldCount, Mget, Strlen, Token, Ttl};
+        matches!(
+            self.key_operation.operation,
+            Get | Mget | GetRange { .. } | Strlen | Exists | Ttl { .. } | Token(_) | HasHoldCount(_) | GetHoldCount(_)
+        )
     }
 
     pub(crate) fn key_operation(&self) -> &KeyOperation {
@@ -242,8 +251,13 @@ impl KeyCommand {
     /// # Panics
     /// If the number of entries differs from the number of keys.
     pub fn evaluate(&self, entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
+        self.evaluate_in(entries, Environment::default())
+    }
+
+    /// Like [`Self::evaluate`], but with an explicit environment.
+    pub fn evaluate_in(&self, entries: &[Entry], environment: Environment) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), self.keys.len(), "one entry for each key");
-        let mut keyspace = Keyspace::new(&self.keys, entries);
+        let mut keyspace = Keyspace::new(&self.keys, entries, environment);
         let reply = keyspace.execute(&self.key_operation.operation, &self.key_indices, true)?;
         keyspace.finish(reply)
     }

@@ -15,6 +15,8 @@ pub enum Effect {
         value: Bytes,
         /// `None` requests a lock without a TTL, which a policy must allow.
         ttl_ms: Option<u64>,
+        /// See [`crate::HeldKey::hold_count`]. If set, there is exactly one key.
+        hold_count: Option<i64>,
     },
     /// Atomically sets the remaining TTL of keys that are [`crate::Entry::Held`].
     Extend {
@@ -33,9 +35,42 @@ pub enum Effect {
         /// The subset of `keys` that is released although the client did not check the owner. A policy must allow this.
         unchecked_keys: Vec<usize>,
     },
+    /// Changes or releases a held lock on the basis of its hold count. Valid only while that count is unchanged.
+    Recount { key: usize, change: CountChange, latch: Option<NewLatch> },
+    /// Deletes a key that is [`crate::Entry::Latch`].
+    DeleteLatch { key: usize },
+}
+
+/// See [`Effect::Recount`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CountChange {
+    /// Without a TTL, the deadline is unchanged.
+    Keep {
+        hold_count: i64,
+        ttl_ms: Option<u64>,
+    },
+    Release,
+}
+
+/// A [`crate::CompanionKey::Latch`] that is set atomically with an [`Effect::Recount`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NewLatch {
+    pub key: usize,
+    pub result: i64,
+    pub ttl_ms: u64,
 }
 
 impl Effect {
+    #[must_use]
+    pub fn modifies(&self, key: usize) -> bool {
+        match self {
+            Self::None => false,
+            Self::Acquire { keys, .. } | Self::Extend { keys, .. } | Self::Release { keys, .. } => keys.contains(&key),
+            Self::Recount { key: lock, latch, .. } => key == *lock || latch.is_some_and(|latch| key == latch.key),
+            Self::DeleteLatch { key: latch } => key == *latch,
+        }
+    }
+
     /// A sentinel for "no TTL", greater than any TTL that a command can set.
     pub const INFINITE_TTL_MS: u64 = u64::MAX;
 }
@@ -43,7 +78,7 @@ impl Effect {
 /// The result of evaluating a command, script or transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evaluation {
-    /// The reply to send once the effect has been applied.
+    /// The reply to send once the effect has been applied, and its [`Reply::Token`]s have been replaced.
     pub reply: Reply,
     pub effect: Effect,
     /// The indices of the keys that the result depends on, in ascending order.
@@ -61,7 +96,15 @@ impl Evaluation {
     pub(crate) fn renumber_keys(&mut self, new_indices: &[usize]) {
         let renumber = |keys: &mut Vec<usize>| keys.iter_mut().for_each(|key| *key = new_indices[*key]);
         renumber(&mut self.observed_keys);
+        self.reply.replace_tokens(&mut |key| Reply::Token(new_indices[key]));
         match &mut self.effect {
+            Effect::DeleteLatch { key } => *key = new_indices[*key],
+            Effect::Recount { key, latch, .. } => {
+                *key = new_indices[*key];
+                if let Some(latch) = latch {
+                    latch.key = new_indices[latch.key];
+                }
+            }
             Effect::None => {}
             Effect::Acquire { keys, .. } => renumber(keys),
             Effect::Extend { keys, unchecked_keys, .. } | Effect::Release { keys, unchecked_keys } => {

@@ -13,6 +13,10 @@ pub enum Entry {
     /// The lock is held in shared mode or as a semaphore, which Redis cannot represent. Redis clients see a key of a
     /// non-string type.
     NonExclusive,
+    /// A [`crate::CompanionKey::Latch`] that is set. It can be read and deleted.
+    Latch { result: Bytes, remaining_ms: u64 },
+    /// A [`crate::CompanionKey::TokenCounter`], with the latest token of its lock. It can only be read.
+    LatestToken(Bytes),
 }
 
 /// See [`Entry::Held`].
@@ -22,4 +26,6 @@ pub struct HeldKey {
     pub owner: Bytes,
     /// The remaining TTL.
     pub remaining_ms: u64,
+    /// Set if the lock was acquired with `HINCRBY`. Clients then also see a hash that maps the owner to this count.
+    pub hold_count: Option<i64>,
 }

@@ -8,12 +8,16 @@
 //! value. The policies that restrict releasing a lock without an owner check rely on this.
 
 mod combine;
+mod hold_counts;
 mod reads;
+mod tokens;
 mod writes;
 
 use bytes::Bytes;
 
-use crate::{CommandRejection, Entry, Reply, effect::CommandResult, operation::Operation, text::to_printable};
+use crate::{
+    CommandRejection, Entry, Environment, Reply, effect::CommandResult, operation::Operation, text::to_printable,
+};
 
 /// The placeholder value of a key whose lock is in its lock delay. No client has this owner.
 static LOCK_DELAY_OWNER: Bytes = Bytes::from_static(b"leasehold:lock-delay");
@@ -23,6 +27,7 @@ static LOCK_DELAY_OWNER: Bytes = Bytes::from_static(b"leasehold:lock-delay");
 pub(crate) struct Keyspace<'a> {
     slots: Vec<KeySlot<'a>>,
     depends_on_ttl: bool,
+    pub(crate) environment: Environment,
 }
 
 /// A key's initial state and pending change.
@@ -35,6 +40,19 @@ struct KeySlot<'a> {
     /// Whether the owner was compared with a client-supplied value and matched.
     is_owner_checked: bool,
     change: Change,
+    /// The hold count including pending changes, once it has been read or changed.
+    hold_count: Option<i64>,
+    role: KeyRole,
+}
+
+/// What the evaluation has used a key for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KeyRole {
+    Lock,
+    /// The target of `INCR`.
+    Counter,
+    /// The target of `LPUSH`.
+    SignalList,
 }
 
 /// A pending change to a key.
@@ -52,7 +70,7 @@ enum Change {
         ttl_ms: Option<u64>,
         skips_owner_check: bool,
     },
-    /// Releases a key that was held.
+    /// Releases a key that was held, or deletes a latch.
     Released {
         skips_owner_check: bool,
     },
@@ -72,21 +90,24 @@ enum KeyView<'v> {
 
 impl<'a> Keyspace<'a> {
     /// Creates a keyspace. `entries` must have one element per key.
-    pub(crate) fn new(keys: &'a [Bytes], entries: &'a [Entry]) -> Self {
+    pub(crate) fn new(keys: &'a [Bytes], entries: &'a [Entry], environment: Environment) -> Self {
         let slot = |(key, entry)| KeySlot {
             key,
             entry,
             is_observed: false,
             is_owner_checked: false,
             change: Change::Unchanged,
+            hold_count: None,
+            role: KeyRole::Lock,
         };
-        Self { slots: keys.iter().zip(entries).map(slot).collect(), depends_on_ttl: false }
+        Self { slots: keys.iter().zip(entries).map(slot).collect(), depends_on_ttl: false, environment }
     }
 
     /// Executes an operation. `from_client` means that all arguments were supplied by the client and none was read from
     /// a key.
     pub(crate) fn execute(&mut self, operation: &Operation, keys: &[usize], from_client: bool) -> CommandResult<Reply> {
         let first = keys.first().copied().unwrap_or_default();
+        self.check_counter_use(operation, keys)?;
         match operation {
             Operation::Get => Ok(self.get(first)),
             Operation::Mget => Ok(Reply::Array(keys.iter().map(|key| self.get_or_nil(*key)).collect())),
@@ -106,9 +127,20 @@ impl<'a> Keyspace<'a> {
             }
             Operation::Delete => self.delete(keys),
             Operation::DeleteIfEqual(expected) => self.delete_if_equal(first, expected, from_client),
-            Operation::Expire { ms, condition } => self.expire(first, *ms, *condition),
+            Operation::Expire { ms, is_absolute, condition } => {
+                let ms = if *is_absolute { self.environment.ttl_until(*ms)? } else { *ms };
+                self.expire(first, ms, *condition)
+            }
             Operation::Persist => self.persist(first),
             Operation::Publish => Ok(integer_reply(0)),
+            Operation::Signal(items) => self.signal(first, *items),
+            Operation::Token(owner) => Ok(self.token(first, owner, from_client)),
+            Operation::Increment => self.increment(first),
+            Operation::HasHoldCount(owner) => {
+                Ok(Reply::Integer(self.hold_count_of(first, owner, from_client).is_some().into()))
+            }
+            Operation::GetHoldCount(owner) => Ok(self.get_hold_count(first, owner, from_client)),
+            Operation::AddHoldCount { owner, amount } => self.add_hold_count(first, owner, *amount, from_client),
         }
     }
 
@@ -137,6 +169,10 @@ impl KeySlot<'_> {
             (_, Entry::InLockDelay { remaining_ms }) => {
                 KeyView::String { owner: &LOCK_DELAY_OWNER, remaining_ms: Some(*remaining_ms) }
             }
+            (_, Entry::Latch { result, remaining_ms }) => {
+                KeyView::String { owner: result, remaining_ms: Some(*remaining_ms) }
+            }
+            (_, Entry::LatestToken(token)) => KeyView::String { owner: token, remaining_ms: None },
             (_, Entry::NonExclusive | Entry::Absent) => KeyView::WrongType,
         }
     }

@@ -13,8 +13,10 @@
 //! all intentional differences.
 
 mod command;
+mod companion;
 mod effect;
 mod entry;
+mod environment;
 mod keyspace;
 mod operation;
 mod reply;
@@ -24,8 +26,10 @@ mod text;
 mod transaction;
 
 pub use command::{ClientCommand, Command, Hello, KeyCommand, ScriptCommand, SentinelCommand, Subscription, parse};
-pub use effect::{CommandRejection, Effect, Evaluation};
+pub use companion::{CompanionKey, check_script_keys};
+pub use effect::{CommandRejection, CountChange, Effect, Evaluation, NewLatch};
 pub use entry::{Entry, HeldKey};
+pub use environment::Environment;
 pub use reply::{Protocol, Reply};
 pub use request::{Decoder, ProtocolError, Request};
 pub use script::{Budget, Script, Sha1, sha1};

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::{
+    CompanionKey,
     request::parse_canonical_integer,
     text::{to_printable, to_printable_lowercase},
 };
@@ -46,14 +47,31 @@ pub(crate) enum Operation {
     Delete,
     /// `DELEX key IFEQ value`.
     DeleteIfEqual(Bytes),
-    /// `EXPIRE` and `PEXPIRE`.
+    /// `EXPIRE`, `PEXPIRE`, `EXPIREAT` and `PEXPIREAT`.
     Expire {
         ms: i64,
+        /// Whether `ms` is a Unix time.
+        is_absolute: bool,
         condition: ExpireCondition,
     },
     Persist,
     /// `PUBLISH`, which is a no-op. Nodes notify subscribers of lock releases themselves.
     Publish,
+    /// `LPUSH` of this many items to a [`CompanionKey::SignalList`]. A no-op, like `PUBLISH`.
+    Signal(usize),
+    /// `LEASEHOLD.TOKEN key owner`.
+    Token(Bytes),
+    /// `INCR`, and `INCRBY` with 1.
+    Increment,
+    /// `HEXISTS key owner`.
+    HasHoldCount(Bytes),
+    /// `HGET key owner`.
+    GetHoldCount(Bytes),
+    /// `HINCRBY key owner amount`.
+    AddHoldCount {
+        owner: Bytes,
+        amount: i64,
+    },
 }
 
 /// `SET key value …`.
@@ -62,6 +80,8 @@ pub(crate) struct SetArgs {
     pub(crate) value: Bytes,
     pub(crate) condition: SetCondition,
     pub(crate) ttl_ms: Option<u64>,
+    /// Whether `ttl_ms` is a Unix time.
+    pub(crate) is_absolute: bool,
     /// The `GET` option.
     pub(crate) returns_previous: bool,
 }
@@ -144,17 +164,41 @@ impl KeyOperation {
                 let (keys, values) = args.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).unzip();
                 Ok(Self { operation: Operation::Mset { values, only_if_all_absent: name == "msetnx" }, keys })
             }
-            ("expire" | "pexpire", [time, options @ ..]) => on_first_key(parse_expire(name, time, options)?),
+            ("expire" | "pexpire" | "expireat" | "pexpireat", [time, options @ ..]) => {
+                on_first_key(parse_expire(name, time, options)?)
+            }
             ("persist", []) => on_first_key(Operation::Persist),
+            ("leasehold.token", [owner]) => on_first_key(Operation::Token(owner.clone())),
+            ("incrby", [amount]) if parse_integer(amount)? != 1 => Err(ArgumentError::Unsupported(
+                "INCRBY is not supported for amounts other than 1: a counter can only be a fencing token".into(),
+            )),
+            ("incr" | "incrby", _) => on_first_key(Operation::Increment),
+            ("hexists", [owner]) => on_first_key(Operation::HasHoldCount(owner.clone())),
+            ("hget", [owner]) => on_first_key(Operation::GetHoldCount(owner.clone())),
+            ("hincrby", [owner, amount]) => {
+                on_first_key(Operation::AddHoldCount { owner: owner.clone(), amount: parse_integer(amount)? })
+            }
+            ("lpush", items) => signalled_lock(first).and_then(|_| on_first_key(Operation::Signal(items.len()))),
             _ => Err(too_few()),
         }
+    }
+}
+
+/// Returns the key of the lock whose release `list` signals.
+pub(crate) fn signalled_lock(list: &[u8]) -> Result<Bytes, ArgumentError> {
+    match CompanionKey::parse(list) {
+        Some(CompanionKey::SignalList(name)) => Ok(format!("lock:{name}").into()),
+        _ => Err(ArgumentError::Unsupported(
+            "a list is not supported, except lock-signal:NAME of python-redis-lock: keep other lists on Redis".into(),
+        )),
     }
 }
 
 fn parse_set(value: &Bytes, options: &[Bytes]) -> Result<SetArgs, ArgumentError> {
     let syntax_error = || ArgumentError::invalid("syntax error");
     let mut condition = SetCondition::Always;
-    let mut time: Option<(&Bytes, i64)> = None;
+    // The number, its unit, and whether it is a Unix time.
+    let mut time: Option<(&Bytes, i64, bool)> = None;
     let mut returns_previous = false;
     let mut options = options.iter();
     while let Some(option) = options.next() {
@@ -166,26 +210,37 @@ fn parse_set(value: &Bytes, options: &[Bytes]) -> Result<SetArgs, ArgumentError>
                 condition = SetCondition::IfEqual(argument()?.clone());
             }
             ("get", _, _) => returns_previous = true,
-            ("ex", _, None | Some((_, MS_PER_SECOND))) => time = Some((argument()?, MS_PER_SECOND)),
-            ("px", _, None | Some((_, 1))) => time = Some((argument()?, 1)),
-            (name @ ("exat" | "pxat" | "keepttl"), _, _) => {
-                let name = name.to_ascii_uppercase();
-                let problem =
-                    format!("syntax error: the SET option {name} is not supported; set the TTL with EX or PX");
-                return Err(ArgumentError::Unsupported(problem));
+            (name @ ("ex" | "px" | "exat" | "pxat"), _, _) => {
+                let (unit_ms, is_absolute) =
+                    (if name.starts_with('e') { MS_PER_SECOND } else { 1 }, name.ends_with("at"));
+                if time.is_some_and(|(_, unit, absolute)| (unit, absolute) != (unit_ms, is_absolute)) {
+                    return Err(syntax_error());
+                }
+                time = Some((argument()?, unit_ms, is_absolute));
+            }
+            ("keepttl", _, _) => {
+                let problem = "syntax error: the SET option KEEPTTL is not supported; set the TTL with EX or PX";
+                return Err(ArgumentError::Unsupported(problem.into()));
             }
             // This includes IFNE, IFDEQ and IFDNE. Libraries fall back to their scripts on exactly this error.
             _ => return Err(syntax_error()),
         }
     }
-    let ttl_ms = time.map(|(number, unit_ms)| parse_ttl_ms("set", number, unit_ms)).transpose()?;
-    Ok(SetArgs { value: value.clone(), condition, ttl_ms, returns_previous })
+    let ttl_ms = time.map(|(number, unit_ms, _)| parse_ttl_ms("set", number, unit_ms)).transpose()?;
+    let is_absolute = time.is_some_and(|(_, _, is_absolute)| is_absolute);
+    Ok(SetArgs { value: value.clone(), condition, ttl_ms, is_absolute, returns_previous })
 }
 
 /// Builds the `SET` that is equivalent to `SETEX` or `PSETEX`.
 fn setex_operation(value: &Bytes, ttl_ms: u64) -> Operation {
     let condition = SetCondition::Always;
-    Operation::Set(SetArgs { value: value.clone(), condition, ttl_ms: Some(ttl_ms), returns_previous: false })
+    Operation::Set(SetArgs {
+        value: value.clone(),
+        condition,
+        ttl_ms: Some(ttl_ms),
+        is_absolute: false,
+        returns_previous: false,
+    })
 }
 
 fn parse_expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation, ArgumentError> {
@@ -205,8 +260,12 @@ fn parse_expire(name: &str, time: &[u8], options: &[Bytes]) -> Result<Operation,
     if condition.if_longer && condition.if_shorter {
         return Err(ArgumentError::invalid("GT and LT options at the same time are not compatible"));
     }
-    let unit_ms = if name == "expire" { MS_PER_SECOND } else { 1 };
-    Ok(Operation::Expire { ms: checked_millis(name, parse_integer(time)?, unit_ms)?, condition })
+    let unit_ms = if name.starts_with('e') { MS_PER_SECOND } else { 1 };
+    Ok(Operation::Expire {
+        ms: checked_millis(name, parse_integer(time)?, unit_ms)?,
+        condition,
+        is_absolute: name.ends_with("at"),
+    })
 }
 
 /// Parses the TTL argument of the command `name` into milliseconds. The TTL must be positive.

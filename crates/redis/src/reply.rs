@@ -30,6 +30,8 @@ pub enum Reply {
     Push(Vec<Reply>),
     /// Several replies to one command.
     Multiple(Vec<Reply>),
+    /// A placeholder for the fencing token of the key with this index, which an acquire has only once it is committed.
+    Token(usize),
 }
 
 impl Reply {
@@ -50,6 +52,15 @@ impl Reply {
         Self::Error(format!("ERR {text}"))
     }
 
+    /// Replaces each [`Self::Token`] by the reply for its key.
+    pub fn replace_tokens(&mut self, replacement: &mut impl FnMut(usize) -> Self) {
+        match self {
+            Self::Token(key) => *self = replacement(*key),
+            Self::Array(items) => items.iter_mut().for_each(|item| item.replace_tokens(replacement)),
+            _ => {}
+        }
+    }
+
     /// Appends the encoded reply to `out`.
     ///
     /// The `redis_protocol` crate, which decodes requests, also has an encoder. It is not used because it is fallible
@@ -61,6 +72,7 @@ impl Reply {
             Self::Nil | Self::NilArray => out.put_slice(b"_\r\n"),
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
+            Self::Token(_) => write_line(b'-', "ERR internal error: the fencing token is missing", out),
             Self::Integer(number) => write_header(b':', number, out),
             Self::Bulk(bytes) => {
                 write_header(b'$', bytes.len(), out);

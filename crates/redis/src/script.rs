@@ -25,7 +25,7 @@ use sha1::Digest;
 pub use self::interpreter::Budget;
 use self::interpreter::RunOutcome;
 use self::{ast::Function, interpreter::Invocation, lexer::ParseError};
-use crate::{CommandRejection, Entry, Evaluation, keyspace::Keyspace, request::hex_digit_value};
+use crate::{CommandRejection, Entry, Environment, Evaluation, keyspace::Keyspace, request::hex_digit_value};
 
 /// The SHA-1 of a script's body, which identifies the script. Displayed as 40 lowercase hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -94,19 +94,19 @@ impl Script {
     /// # Panics
     /// If the number of entries differs from the number of keys.
     pub fn evaluate(&self, keys: &[Bytes], args: &[Bytes], entries: &[Entry]) -> Result<Evaluation, CommandRejection> {
-        self.evaluate_with_budget(keys, args, entries, Budget::default())
+        self.evaluate_in(keys, args, entries, Environment::default())
     }
 
-    /// Like [`Self::evaluate`], but with an explicit budget.
-    pub fn evaluate_with_budget(
+    /// Like [`Self::evaluate`], but with an explicit environment.
+    pub fn evaluate_in(
         &self,
         keys: &[Bytes],
         args: &[Bytes],
         entries: &[Entry],
-        budget: Budget,
+        environment: Environment,
     ) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), keys.len(), "one entry for each key");
-        interpreter::run(Invocation { sha1: self.sha1, main: &self.main, keys, args }, entries, budget)
+        interpreter::run(Invocation { sha1: self.sha1, main: &self.main, keys, args }, entries, environment)
     }
 
     /// Runs the script as part of a transaction, on keys that earlier commands may have changed.

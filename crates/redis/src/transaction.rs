@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 
 use crate::{
-    CommandRejection, Entry, Evaluation, KeyCommand, Reply, Script, keyspace::Keyspace, operation::Operation,
-    script::Budget,
+    CommandRejection, Entry, Environment, Evaluation, KeyCommand, Reply, Script, keyspace::Keyspace,
+    operation::Operation,
 };
 
 /// Commands and scripts that are evaluated in order on one keyspace and produce one effect.
@@ -80,18 +80,19 @@ impl Transaction {
     /// # Panics
     /// If the number of entries differs from the number of keys.
     pub fn evaluate(&self, entries: &[Entry], checked_keys: &[usize]) -> Result<Evaluation, CommandRejection> {
-        self.evaluate_with_budget(entries, checked_keys, Budget::default())
+        self.evaluate_in(entries, checked_keys, Environment::default())
     }
 
-    /// Like [`Self::evaluate`], but with an explicit budget, which all scripts in the transaction share.
-    pub fn evaluate_with_budget(
+    /// Like [`Self::evaluate`], but with an explicit environment.
+    pub fn evaluate_in(
         &self,
         entries: &[Entry],
         checked_keys: &[usize],
-        mut budget: Budget,
+        environment: Environment,
     ) -> Result<Evaluation, CommandRejection> {
         assert_eq!(entries.len(), self.keys.len(), "one entry for each key");
-        let mut keyspace = Keyspace::new(&self.keys, entries);
+        let mut keyspace = Keyspace::new(&self.keys, entries, environment);
+        let mut budget = environment.budget;
         for key in checked_keys {
             keyspace.mark_owner_checked(*key);
         }

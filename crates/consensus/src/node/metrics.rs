@@ -54,6 +54,13 @@ pub struct NodeMetrics {
 }
 
 impl Node {
+    /// Returns this node's Unix time and, if it has been measured, its skew from the other nodes in ms.
+    #[must_use]
+    pub fn wall_clock(&self) -> (Duration, Option<i64>) {
+        let instance = self.instance();
+        (instance.options.clock.unix_time(), instance.transport.links.stats().clock_skew_ms)
+    }
+
     /// Collects all metrics. Waits only briefly for the disk sample.
     pub async fn metrics(&self) -> NodeMetrics {
         let instance = self.instance();

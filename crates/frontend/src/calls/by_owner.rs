@@ -9,6 +9,8 @@
 //! command follows (the lock is free or has another owner), or if a token is no longer current, the call reads again
 //! after a read barrier. A follower first waits until it has applied its own writes, which usually avoids the barrier.
 
+mod hold_counts;
+
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_state_machine::{
     ExclusiveHolder, HeldLock, HolderSummary, LogTime, Operation, Outcome, Release, Renew, RenewLease, RenewOutcome,

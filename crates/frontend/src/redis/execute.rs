@@ -2,8 +2,8 @@
 //!
 //! The first read uses this node's local state and may be stale. That is sufficient if the log command verifies
 //! everything that the evaluation relied on. An acquire verifies that its locks are free, and other commands verify
-//! that their fencing tokens are current. All other cases re-read after a read barrier: replies without a log command,
-//! rejections, and programs that read more keys than they modify.
+//! that their fencing tokens and hold counts are current. All other cases re-read after a read barrier: replies without
+//! a log command, rejections, and programs that read more keys than they modify.
 //!
 //! The log command does not verify keys that a script only reads. A script is therefore atomic only over the locks that
 //! it modifies, as documented in docs/redis.md.
@@ -22,24 +22,29 @@
 //! 5. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
 //!    write (`state-machine/src/machine/authorization.rs`, M89).
 
-use std::borrow::Cow;
+mod effects;
+mod snapshot;
+
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use leasehold_consensus::SubmitError;
+use leasehold_consensus::clock::deadline_after;
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as AcquireResult;
-use leasehold_redis::{Budget, CommandRejection, Effect, Entry, Evaluation, HeldKey, KeyCommand, Reply, Script};
-use leasehold_state_machine::{DenialReason, HeldLock, HolderSummary, LogTime, Role};
+use leasehold_redis::{
+    Budget, CommandRejection, CompanionKey, Effect, Entry, Environment, Evaluation, KeyCommand, Reply, Script,
+};
+use leasehold_state_machine::{DenialReason, HolderSummary, Role};
 
+use self::effects::{EffectOutcome, Execution};
+use self::snapshot::LockSnapshot;
 use super::accounts::Account;
 use super::errors::{CommandError, Result};
+use super::names;
 use super::pipeline::Turn;
-use super::policy::WaivedKeys;
 use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::transactions::PreparedTransaction;
-use super::{names, policy};
-use crate::calls::{CallTiming, CancelGuard, CasOutcome, NewTtl};
+use crate::calls::{CallTiming, CancelGuard};
 use crate::error::CallError;
 use crate::{auth, validate};
 
@@ -70,15 +75,19 @@ impl CommandContext<'_> {
     ///
     /// An anonymous client may still renew and release locks that it acquired before tokens were required (M92). It
     /// proves ownership by sending the owner of each lock, so the reply reveals nothing new.
-    fn authorize_evaluation(&self, holders: &[HolderSummary]) -> Result<(), CallError> {
+    fn authorize_evaluation(&self, lock_names: &[String], holders: &[HolderSummary]) -> Result<(), CallError> {
         let is_owned_by_client = |summary: &HolderSummary| {
             matches!(summary, HolderSummary::Exclusive(holding) if self.argv.contains(&names::owner_to_value(&holding.owner))
                 && self.server.calls.node().state().is_anonymous_lease(holding.lease))
         };
         self.check_read_access().or_else(|error| {
+            let is_lock = |(name, holder): &(&String, &HolderSummary)| {
+                **holder != HolderSummary::Free || CompanionKey::parse(name.as_bytes()).is_none()
+            };
+            let mut holders = lock_names.iter().zip(holders).filter(is_lock).map(|(_, holder)| holder).peekable();
             let owns_all = error.denial_reason() == Some(&DenialReason::TokenRequired)
-                && !holders.is_empty()
-                && holders.iter().all(is_owned_by_client);
+                && holders.peek().is_some()
+                && holders.all(is_owned_by_client);
             if owns_all { Ok(()) } else { Err(error) }
         })
     }
@@ -100,11 +109,11 @@ impl Program<'_> {
         }
     }
 
-    fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluation, CommandRejection> {
+    fn evaluate(&self, entries: &[Entry], environment: Environment) -> Result<Evaluation, CommandRejection> {
         match self {
-            Self::Command(command) => command.evaluate(entries),
-            Self::Script { script, keys, args } => script.evaluate_with_budget(keys, args, entries, budget),
-            Self::Transaction(prepared) => prepared.evaluate(entries, budget),
+            Self::Command(command) => command.evaluate_in(entries, environment),
+            Self::Script { script, keys, args } => script.evaluate_in(keys, args, entries, environment),
+            Self::Transaction(prepared) => prepared.evaluate(entries, environment),
         }
     }
 }
@@ -113,15 +122,6 @@ impl Program<'_> {
 pub(super) struct ExecutionOutput {
     pub(super) reply: Reply,
     pub(super) cancel_guard: Option<CancelGuard>,
-}
-
-/// The outcome of the log command for an effect.
-enum EffectOutcome {
-    Applied(Option<CancelGuard>),
-    /// The command had no effect, because the locks changed after they were read.
-    Conflict,
-    /// The command had no effect, because this lock is free but reserved for its queued waiters.
-    ReservedForWaiters(String),
 }
 
 /// Executes a program within the call's deadline. In a pipeline, first waits for the earlier commands (see `Turn`),
@@ -133,6 +133,8 @@ pub(super) async fn execute(
 ) -> Result<ExecutionOutput> {
     let &CommandContext { server, timing, .. } = context;
     let execution = Execution { server, context, lock_names: keys_to_lock_names(program.keys())? };
+    let (namespace, names) = (&context.account.namespace, &execution.lock_names);
+    let mut environment = Environment { database: context.account.database, ..Environment::default() };
     // Watched locks must be compared with their current holders, and this node's state may be stale.
     let mut is_fresh = matches!(program, Program::Transaction(prepared) if prepared.has_watched_keys());
     let mut reserved = None;
@@ -151,8 +153,8 @@ pub(super) async fn execute(
             is_fresh = false;
         }
         let clock = if is_fresh { server.calls.read_barrier(timing).await? } else { None };
-        let locks = LockSnapshot::read(&execution, clock, reserved.as_deref());
-        match context.authorize_evaluation(&locks.holders) {
+        let locks = LockSnapshot::read(&server.calls.node().state(), namespace, names, clock, reserved.as_deref());
+        match context.authorize_evaluation(names, &locks.holders) {
             Ok(()) => {}
             Err(denied) if is_fresh => return Err(denied.into()),
             // This node may not have applied the token's creation yet.
@@ -166,11 +168,15 @@ pub(super) async fn execute(
         {
             return Ok(ExecutionOutput { reply: Reply::NilArray, cancel_guard: None });
         }
-        let budget = if is_expensive { Budget::default() } else { Budget::small(locks.entries.len()) };
-        let evaluation = match program.evaluate(&locks.entries, budget) {
+        environment.budget = if is_expensive { Budget::default() } else { Budget::small(locks.entries.len()) };
+        let evaluation = match program.evaluate(&locks.entries, environment) {
             Ok(evaluation) => evaluation,
             Err(rejection) if !is_expensive && Budget::was_exceeded(&rejection) => {
                 is_expensive = true;
+                continue;
+            }
+            Err(rejection) if Environment::lacked_clock(&rejection) => {
+                environment.arrival_unix_ms = Some(arrival_unix_ms(context)?);
                 continue;
             }
             Err(rejection) if is_fresh => {
@@ -184,8 +190,7 @@ pub(super) async fn execute(
         };
         // Keys that the script modifies are authorized when the command is applied. Keys that it only reads must be
         // authorized here.
-        let modified = modified_keys(&evaluation.effect);
-        if is_fresh && evaluation.observed_keys.iter().any(|key| !modified.contains(key)) {
+        if is_fresh && evaluation.observed_keys.iter().any(|key| !evaluation.effect.modifies(*key)) {
             context.check_read_access()?;
         }
         // A program that read no locks needs no read barrier.
@@ -195,7 +200,10 @@ pub(super) async fn execute(
                 turn.wait().await;
                 tokio::task::yield_now().await;
             }
-            return Ok(ExecutionOutput { reply: evaluation.reply, cancel_guard: None });
+            return Ok(ExecutionOutput {
+                reply: fill_tokens(evaluation.reply, names, &locks, &[]),
+                cancel_guard: None,
+            });
         }
         if !is_fresh && !is_verified_on_apply(&evaluation) {
             is_fresh = true;
@@ -204,13 +212,14 @@ pub(super) async fn execute(
         // An extension fails if this node has not yet applied the previous extension, so wait for that first. Skip the
         // wait in a pipeline, where it would reorder commands.
         if std::mem::take(&mut has_unapplied_writes)
-            && matches!(evaluation.effect, Effect::Extend { .. })
+            && matches!(evaluation.effect, Effect::Extend { .. } | Effect::Recount { .. })
             && turn.is_immediate()
         {
             Box::pin(server.calls.wait_for_own_writes(timing)).await;
             continue;
         }
-        let modifies_held_locks = matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. });
+        let modifies_held_locks =
+            matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. } | Effect::Recount { .. });
         // A client that has given up may have reacquired the lock through another node. This check must follow the
         // read: if the client is still waiting now, the read cannot have seen such a newer grant.
         if modifies_held_locks && !context.stream.is_client_waiting() {
@@ -221,8 +230,17 @@ pub(super) async fn execute(
             ));
         }
         match execution.submit_effect(&locks, &evaluation, is_fresh).await? {
-            EffectOutcome::Applied(cancel_guard) => {
-                return Ok(ExecutionOutput { reply: evaluation.reply, cancel_guard });
+            EffectOutcome::Applied => {
+                return Ok(ExecutionOutput {
+                    reply: fill_tokens(evaluation.reply, names, &locks, &[]),
+                    cancel_guard: None,
+                });
+            }
+            EffectOutcome::Acquired(grants, cancel_guard) => {
+                return Ok(ExecutionOutput {
+                    reply: fill_tokens(evaluation.reply, names, &locks, &grants),
+                    cancel_guard,
+                });
             }
             EffectOutcome::Conflict => reserved = None,
             EffectOutcome::ReservedForWaiters(name) => reserved = Some(name),
@@ -236,7 +254,8 @@ pub(super) async fn execute(
 pub(super) async fn authorize(context: &CommandContext<'_>, keys: &[bytes::Bytes]) -> Result<(), CallError> {
     let names = keys_to_lock_names(keys).unwrap_or_default();
     let calls = &context.server.calls;
-    let check = || context.authorize_evaluation(&calls.holder_summaries(&context.account.namespace, &names, None));
+    let check =
+        || context.authorize_evaluation(&names, &calls.holder_summaries(&context.account.namespace, &names, None));
     if check().is_ok() {
         return Ok(());
     }
@@ -255,20 +274,22 @@ pub(super) async fn read_holders(context: &CommandContext<'_>, keys: &[bytes::By
 
 /// Returns whether the effect's log command fails if any key that the evaluation read has changed.
 fn is_verified_on_apply(evaluation: &Evaluation) -> bool {
-    let keys = modified_keys(&evaluation.effect);
     evaluation.effect != Effect::None
         && !evaluation.depends_on_ttl
-        && evaluation.observed_keys.iter().all(|key| keys.contains(key))
+        && evaluation.observed_keys.iter().all(|key| evaluation.effect.modifies(*key))
 }
 
-fn modified_keys(effect: &Effect) -> &[usize] {
-    match effect {
-        Effect::None => &[],
-        Effect::Acquire { keys, .. } | Effect::Extend { keys, .. } | Effect::Release { keys, .. } => keys,
-    }
+/// Replaces the placeholders in a reply by the tokens of the grants that the program read or acquired.
+fn fill_tokens(mut reply: Reply, names: &[String], locks: &LockSnapshot, acquired: &[v1::Grant]) -> Reply {
+    reply.replace_tokens(&mut |key| {
+        let token = acquired.iter().find(|grant| grant.name == names[key]).map(|grant| grant.token);
+        let token = token.or_else(|| locks.holder(key).ok().map(|holder| holder.token.0));
+        token.and_then(|token| i64::try_from(token).ok()).map_or(Reply::Nil, Reply::Integer)
+    });
+    reply
 }
 
-fn keys_to_lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>> {
+pub(super) fn keys_to_lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>> {
     let to_lock_name = |key: &bytes::Bytes| {
         let name = names::key_to_lock_name(key).map_err(|problem| CallError::invalid("key", problem))?;
         validate::lock_name("key", name)?;
@@ -277,200 +298,16 @@ fn keys_to_lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>> {
     keys.iter().map(to_lock_name).collect()
 }
 
-/// The state of a program's locks at one point in time.
-struct LockSnapshot {
-    holders: Vec<HolderSummary>,
-    entries: Vec<Entry>,
-}
-
-impl LockSnapshot {
-    fn read(execution: &Execution<'_>, clock: Option<LogTime>, reserved: Option<&str>) -> Self {
-        let Execution { server, context, lock_names } = execution;
-        let holders = server.calls.holder_summaries(&context.account.namespace, lock_names, clock);
-        let entry = |(name, summary): (&String, &HolderSummary)| match summary {
-            // An acquire just found this lock reserved for its waiters. To the client, the key exists but has no owner.
-            HolderSummary::Free if reserved == Some(name) => Entry::InLockDelay { remaining_ms: 1 },
-            HolderSummary::Free => Entry::Absent,
-            HolderSummary::Delayed { left_ms } => Entry::InLockDelay { remaining_ms: *left_ms },
-            HolderSummary::Exclusive(holder) => {
-                Entry::Held(HeldKey { owner: names::owner_to_value(&holder.owner), remaining_ms: holder.left_ms })
-            }
-            HolderSummary::NonExclusive { .. } => Entry::NonExclusive,
-        };
-        let entries = lock_names.iter().zip(&holders).map(entry).collect();
-        Self { holders, entries }
+/// Returns the Unix time at which the command arrived, unless this node's wall clock is known to be wrong.
+fn arrival_unix_ms(context: &CommandContext<'_>) -> Result<i64> {
+    let (unix_time, skew_ms) = context.server.calls.node().wall_clock();
+    if let Some(skew_ms) = skew_ms.map(i64::saturating_abs).filter(|skew_ms| *skew_ms > Environment::CLOCK_MARGIN_MS) {
+        let problem = format!(
+            "an absolute expiry time cannot be used, because this node's clock differs from the others by {skew_ms} \
+             ms: correct the clock, or set a TTL (PX or PEXPIRE)"
+        );
+        return Err(CommandError::rejected("clock_skew", problem));
     }
-
-    /// Returns the holder of a key that an effect modifies.
-    fn holder(&self, key: usize) -> Result<&leasehold_state_machine::ExclusiveHolder> {
-        match self.holders.get(key) {
-            Some(HolderSummary::Exclusive(holder)) => Ok(holder),
-            // Reachable only through a bug in the evaluator. The command had no effect, so return an error.
-            _ => {
-                let problem = format!("internal error: key {key} is being modified but is not held");
-                Err(CommandError::rejected("internal", problem))
-            }
-        }
-    }
-}
-
-struct Execution<'a> {
-    server: &'a RedisServer,
-    context: &'a CommandContext<'a>,
-    lock_names: Vec<String>,
-}
-
-impl Execution<'_> {
-    /// Submits the log command for an effect. If the read may have been stale, a rejection is reported as `Conflict`,
-    /// so that the caller re-reads and retries.
-    async fn submit_effect(
-        &self,
-        locks: &LockSnapshot,
-        evaluation: &Evaluation,
-        is_fresh: bool,
-    ) -> Result<EffectOutcome> {
-        let new_ttl = if evaluation.depends_on_ttl { NewTtl::FromRemaining } else { NewTtl::Fixed };
-        let (effect, without_ttl) = match self.resolve_infinite_ttl(locks, &evaluation.effect) {
-            Err(_) if !is_fresh => return Ok(EffectOutcome::Conflict),
-            effect => effect?,
-        };
-        let waived = match policy::enforce_owner_check(&effect, self.server.options()) {
-            Err(_) if !is_fresh => return Ok(EffectOutcome::Conflict),
-            waived => waived?,
-        };
-        let outcome = match &*effect {
-            Effect::None => EffectOutcome::Applied(None),
-            Effect::Acquire { keys, value, ttl_ms } => {
-                return Box::pin(self.acquire(keys, &names::value_to_owner(value), *ttl_ms, is_fresh)).await;
-            }
-            Effect::Extend { keys, ttl_ms, .. } => match self.extend(locks, keys, new_ttl(*ttl_ms)).await {
-                Err(CommandError::Rejected(_)) if !is_fresh => EffectOutcome::Conflict,
-                outcome => outcome?,
-            },
-            Effect::Release { keys, .. } => self.release(locks, keys).await?,
-        };
-        if matches!(outcome, EffectOutcome::Applied(_)) {
-            for (waiver, keys) in without_ttl.into_iter().chain(waived) {
-                for key in keys {
-                    let holder = locks.holder(*key)?;
-                    policy::audit_waiver(waiver, self.context, &self.lock_names[*key], holder.token.0, &holder.owner);
-                }
-            }
-        }
-        Ok(outcome)
-    }
-
-    /// Replaces an infinite TTL in an effect with the TTL that the policy specifies. Also returns the policy waiver, if
-    /// any.
-    fn resolve_infinite_ttl<'e>(
-        &self,
-        locks: &LockSnapshot,
-        effect: &'e Effect,
-    ) -> Result<(Cow<'e, Effect>, WaivedKeys<'e>)> {
-        let Effect::Extend { keys, ttl_ms: Effect::INFINITE_TTL_MS, unchecked_keys } = effect else {
-            return Ok((Cow::Borrowed(effect), None));
-        };
-        let limits = self.server.calls.limits(&self.context.account.namespace);
-        let (ttl_ms, waived) = policy::resolve_ttl(None, self.server.options(), &limits)?;
-        let mut shortened = Vec::new();
-        for key in unchecked_keys {
-            if locks.holder(*key)?.left_ms > ttl_ms {
-                shortened.push(*key);
-            }
-        }
-        let effect = Effect::Extend { keys: keys.clone(), ttl_ms, unchecked_keys: shortened };
-        Ok((Cow::Owned(effect), waived.map(|waived| (waived, keys.as_slice()))))
-    }
-
-    async fn acquire(&self, keys: &[usize], owner: &str, ttl_ms: Option<u64>, is_fresh: bool) -> Result<EffectOutcome> {
-        let namespace = &self.context.account.namespace;
-        let calls = &self.server.calls;
-        let limits = calls.limits(namespace);
-        let (ttl_ms, waived) = match policy::resolve_ttl(ttl_ms, self.server.options(), &limits) {
-            Err(_) if !is_fresh => return Ok(EffectOutcome::Conflict),
-            ttl => ttl?,
-        };
-        if ttl_ms == 0 {
-            // In an `AcquireRequest`, 0 would select the default TTL.
-            return Err(CallError::invalid("ttl_ms", "must be at least 1").into());
-        }
-        let lock = |key: &usize| v1::LockRequest { name: self.lock_names[*key].clone(), ..Default::default() };
-        let request = v1::AcquireRequest {
-            namespace: namespace.clone(),
-            locks: keys.iter().map(lock).collect(),
-            owner: owner.to_owned(),
-            ttl_ms,
-            metadata: self.grant_metadata(limits.metadata_bytes_max as usize),
-            ..Default::default()
-        };
-        let (response, guard) = calls.acquire(request, self.context.timing, self.context.identity).await?.into_parts();
-        match response.result {
-            Some(AcquireResult::Granted(granted)) => {
-                if let Some(waived) = waived {
-                    for grant in &granted.grants {
-                        policy::audit_waiver(waived, self.context, &grant.name, grant.token, owner);
-                    }
-                }
-                Ok(EffectOutcome::Applied(guard))
-            }
-            Some(AcquireResult::Held(held))
-                if held.holders.is_empty() && held.delay_left_ms.max(held.min_hold_left_ms) == 0 =>
-            {
-                Ok(EffectOutcome::ReservedForWaiters(held.name))
-            }
-            Some(AcquireResult::Held(_)) => Ok(EffectOutcome::Conflict),
-            // The command was retried, and the grant from its first attempt has since ended.
-            Some(AcquireResult::Ended(_)) => Err(CallError::from(SubmitError::OutcomeUnknown).into()),
-            _ => Err(CallError::UnexpectedOutcome { command: "Acquire" }.into()),
-        }
-    }
-
-    async fn release(&self, locks: &LockSnapshot, keys: &[usize]) -> Result<EffectOutcome> {
-        let held = |key: &usize| Ok(HeldLock { name: self.lock_names[*key].clone(), token: locks.holder(*key)?.token });
-        let held = keys.iter().map(held).collect::<Result<Vec<_>>>()?;
-        let &CommandContext { account, identity, timing, .. } = self.context;
-        Ok(to_effect_outcome(self.server.calls.release_if_current(&account.namespace, held, timing, identity).await?))
-    }
-
-    async fn extend(&self, locks: &LockSnapshot, keys: &[usize], ttl: NewTtl) -> Result<EffectOutcome> {
-        let holders = keys.iter().map(|key| locks.holder(*key)).collect::<Result<Vec<_>, _>>()?;
-        for (key, holder) in keys.iter().zip(&holders) {
-            let name = &self.lock_names[*key];
-            if holder.is_session {
-                let problem = format!(
-                    "'{name}' is held under a session and cannot be extended by key: renew the session \
-                         through the API that opened it"
-                );
-                return Err(CommandError::rejected("session", problem));
-            }
-            let extended_count = holders.iter().filter(|other| other.lease == holder.lease).count();
-            if extended_count < holder.lease_grant_count {
-                let problem = format!(
-                    "'{name}' was acquired as one of {} locks, and locks that were acquired together must be extended \
-                     together: extend them all in one script or transaction",
-                    holder.lease_grant_count
-                );
-                return Err(CommandError::rejected("partial_extend", problem));
-            }
-        }
-        let &CommandContext { identity, timing, .. } = self.context;
-        Ok(to_effect_outcome(self.server.calls.renew_if_current(&holders, ttl, timing, identity).await?))
-    }
-
-    /// Describes the client for the grant's metadata, which `leasehold get` displays.
-    fn grant_metadata(&self, bytes_max: usize) -> String {
-        let CommandContext { peer, client_name, .. } = self.context;
-        let separator = if client_name.is_empty() { "" } else { " " };
-        let mut metadata = format!("{} {peer}{separator}{client_name}", crate::metrics::Api::Redis.name());
-        // Client names are ASCII, so truncation cannot split a character.
-        metadata.truncate(bytes_max);
-        metadata
-    }
-}
-
-fn to_effect_outcome(outcome: CasOutcome) -> EffectOutcome {
-    match outcome {
-        CasOutcome::Applied => EffectOutcome::Applied(None),
-        CasOutcome::Conflict => EffectOutcome::Conflict,
-    }
+    let elapsed = deadline_after(Duration::ZERO).duration_since(context.timing.started_at());
+    Ok(i64::try_from(unix_time.saturating_sub(elapsed).as_millis()).unwrap_or(i64::MAX))
 }

@@ -42,7 +42,7 @@ impl ModelNode {
         let token = self.apply_results.len();
         let Some(ModelEntry { effect, keys, observed_holders }) = self.log.get(token) else { return };
         let modified = match effect {
-            Effect::None => [].as_slice(),
+            Effect::None | Effect::Recount { .. } | Effect::DeleteLatch { .. } => [].as_slice(),
             Effect::Acquire { keys, .. } | Effect::Extend { keys, .. } | Effect::Release { keys, .. } => keys,
         };
         let is_current = modified.iter().all(|key| self.holders.get(&keys[*key]) == observed_holders[*key].as_ref());
@@ -61,7 +61,7 @@ impl ModelNode {
 /// for the command's turn.
 async fn execute(node: &RefCell<ModelNode>, command: &KeyCommand, turn: Turn) -> Reply {
     let entry = |held: &Option<ModelHolder>| match held {
-        Some((_, owner)) => Entry::Held(HeldKey { owner: owner.clone(), remaining_ms: 1_000 }),
+        Some((_, owner)) => Entry::Held(HeldKey { owner: owner.clone(), remaining_ms: 1_000, hold_count: None }),
         None => Entry::Absent,
     };
     let mut is_fresh = false;

@@ -49,7 +49,7 @@ pub(super) fn enforce_owner_check<'a>(effect: &'a Effect, options: &RedisOptions
     let (waiver, keys, verb) = match effect {
         Effect::Release { unchecked_keys, .. } => (DEL_WITHOUT_OWNER_CHECK, unchecked_keys, "deleting"),
         Effect::Extend { unchecked_keys, .. } => (EXPIRE_WITHOUT_OWNER_CHECK, unchecked_keys, "shortening the TTL of"),
-        Effect::None | Effect::Acquire { .. } => return Ok(None),
+        Effect::None | Effect::Acquire { .. } | Effect::Recount { .. } | Effect::DeleteLatch { .. } => return Ok(None),
     };
     match options.del_without_owner_check {
         _ if keys.is_empty() => Ok(None),

@@ -1,5 +1,7 @@
 //! Parses requests into commands. Error messages match those of Redis.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::{
@@ -9,7 +11,7 @@ use super::{
 };
 use crate::{
     Reply, Request, Sha1,
-    operation::{ArgumentError, KeyOperation, parse_integer},
+    operation::{ArgumentError, KeyOperation, parse_integer, signalled_lock},
     text::{to_printable, to_printable_lowercase},
 };
 
@@ -52,6 +54,7 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
             let (keys, args) = split_keys_and_args(&args[1..])?;
             Ok(Command::EvalSha { sha1, keys, args })
         }
+        "blpop" => parse_blocking_pop(args),
         "multi" => Ok(Command::Multi),
         "exec" => Ok(Command::Exec),
         "discard" => Ok(Command::Discard),
@@ -91,6 +94,18 @@ fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {
         echoed.push_str(&format!("'{}' ", to_printable(&arg[..arg.len().min(left)])));
     }
     Reply::err(format_args!("unknown command '{}', with args beginning with: {echoed}", to_printable(name)))
+}
+
+fn parse_blocking_pop(args: &[Bytes]) -> Result<Command, Reply> {
+    let [list, timeout] = args else { return Err(Reply::err("BLPOP is not supported for several lists")) };
+    let seconds = std::str::from_utf8(timeout).ok().and_then(|text| text.parse::<f64>().ok());
+    if seconds.is_some_and(|seconds| seconds < 0.0) {
+        return Err(Reply::err("timeout is negative"));
+    }
+    let timeout = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let timeout = timeout.ok_or_else(|| Reply::err("timeout is not a float or out of range"))?;
+    let lock = signalled_lock(list).map_err(|error| Reply::Error(error.into_message()))?;
+    Ok(Command::BlockingPop { list: list.clone(), lock, timeout: (!timeout.is_zero()).then_some(timeout) })
 }
 
 fn parse_script(args: &[Bytes]) -> Result<ScriptCommand, Reply> {

@@ -52,7 +52,7 @@ static COMMANDS: &[CommandSpec] = &[
     connection_command("quit", -1, "Closes the connection."),
     connection_command("reset", 1, "Resets the connection."),
     connection_command("role", 1, "Returns whether the server accepts lock commands."),
-    connection_command("select", 2, "Selects a database; only database 0 exists."),
+    connection_command("select", 2, "Selects database 0, or one that is mapped to a namespace."),
     connection_command("sentinel", -2, "Returns the address of an available server."),
     script_command("eval", -3, &["noscript", "movablekeys"], "Runs a Lua script that operates on locks."),
     script_command("evalsha", -3, &["noscript", "movablekeys"], "Runs a cached script."),
@@ -96,6 +96,19 @@ static COMMANDS: &[CommandSpec] = &[
     read_command("strlen", 2, 1, "Returns the length of a lock's owner string."),
     read_command("substr", 4, 1, "Returns a substring of a lock's owner."),
     read_command("ttl", 2, 1, "Returns the remaining TTL of a lock in seconds."),
+    read_command("leasehold.token", 3, 1, "Returns the fencing token of a lock if the given owner holds it."),
+    read_command("hexists", 3, 1, "Returns whether an owner holds a reentrant lock."),
+    read_command("hget", 3, 1, "Returns an owner's hold count."),
+    write_command("hincrby", 4, (1, 1, 1), "Acquires a reentrant lock, or changes its hold count."),
+    write_command("incr", 2, (1, 1, 1), "Returns the fencing token that its script or transaction acquires."),
+    write_command("incrby", 3, (1, 1, 1), "Like INCR; the amount must be 1."),
+    write_command("expireat", -3, (1, 1, 1), "Sets the TTL of a held lock from a Unix time in seconds."),
+    write_command("pexpireat", -3, (1, 1, 1), "Sets the TTL of a held lock from a Unix time in milliseconds."),
+    write_command("lpush", -3, (1, 1, 1), "Has no effect on lock-signal:NAME: the server signals releases itself."),
+    CommandSpec {
+        flags: &["noscript", "blocking"],
+        ..write_command("blpop", -3, (1, -2, 1), "With lock-signal:NAME, waits until lock:NAME is free.")
+    },
 ];
 
 impl CommandSpec {

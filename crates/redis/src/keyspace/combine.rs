@@ -1,6 +1,6 @@
 //! Combines all pending changes into one effect, or rejects them.
 
-use super::{Change, KeySlot, Keyspace};
+use super::{Change, KeyRole, KeySlot, Keyspace};
 use crate::{Effect, Evaluation, Reply, effect::CommandResult};
 
 const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the preceding locks: a script or transaction cannot mix \
@@ -8,7 +8,11 @@ const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the p
 
 impl Keyspace<'_> {
     /// Completes the evaluation with `reply` and the combined effect.
-    pub(crate) fn finish(self, reply: Reply) -> CommandResult<Evaluation> {
+    pub(crate) fn finish(self, mut reply: Reply) -> CommandResult<Evaluation> {
+        self.bind_tokens(&mut reply)?;
+        if let Some(effect) = self.single_key_effect()? {
+            return Ok(self.into_evaluation(reply, effect));
+        }
         let mut effect = Effect::None;
         for (key, slot) in self.slots.iter().enumerate() {
             merge_change(&mut effect, key, slot)?;
@@ -22,7 +26,9 @@ impl Keyspace<'_> {
     }
 
     fn into_evaluation(self, reply: Reply, effect: Effect) -> Evaluation {
-        let observed_keys = (0..self.slots.len()).filter(|key| self.slots[*key].is_observed).collect();
+        // Counters and signal lists have no state that could be stale.
+        let is_observed = |slot: &KeySlot<'_>| slot.is_observed && slot.role == KeyRole::Lock;
+        let observed_keys = (0..self.slots.len()).filter(|key| is_observed(&self.slots[*key])).collect();
         Evaluation { reply, effect, observed_keys, depends_on_ttl: self.depends_on_ttl }
     }
 }
@@ -65,7 +71,9 @@ fn ttl_or_infinite(ttl_ms: Option<u64>) -> u64 {
 fn empty_effect_for(slot: &KeySlot<'_>) -> Effect {
     match &slot.change {
         Change::Unchanged => Effect::None,
-        Change::Acquired { value, ttl_ms } => Effect::Acquire { keys: vec![], value: value.clone(), ttl_ms: *ttl_ms },
+        Change::Acquired { value, ttl_ms } => {
+            Effect::Acquire { keys: vec![], value: value.clone(), ttl_ms: *ttl_ms, hold_count: None }
+        }
         Change::Extended { ttl_ms, .. } => {
             Effect::Extend { keys: vec![], ttl_ms: ttl_or_infinite(*ttl_ms), unchecked_keys: vec![] }
         }

@@ -3,7 +3,7 @@ use bytes::Bytes;
 use crate::{Command, CommandRejection, Effect, Entry, Evaluation, HeldKey, Reply, Request, parse};
 
 fn held_entry(owner: &'static str, remaining_ms: u64) -> Entry {
-    Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms })
+    Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms, hold_count: None })
 }
 
 /// Evaluates a command against the given key states.
@@ -31,7 +31,7 @@ fn reply_and_effect(line: &str, entry: Entry) -> (Reply, Effect) {
 }
 
 fn acquire_effect(ttl_ms: Option<u64>) -> Effect {
-    Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms }
+    Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms, hold_count: None }
 }
 
 fn extend_effect(ttl_ms: u64, unchecked_keys: &[usize]) -> Effect {
@@ -212,7 +212,10 @@ fn reading_lock_in_other_mode_returns_wrongtype() {
 fn msetnx_acquires_all_keys_and_rejects_different_owners() {
     let taken = evaluate("MSETNX a me b me", &[Entry::Absent, Entry::Absent]);
     let keys = vec![0, 1];
-    assert_eq!(taken.effect, Effect::Acquire { keys, value: Bytes::from_static(b"me"), ttl_ms: None });
+    assert_eq!(
+        taken.effect,
+        Effect::Acquire { hold_count: None, keys, value: Bytes::from_static(b"me"), ttl_ms: None }
+    );
     assert_eq!(rejection_kind("MSETNX a me b you", &[Entry::Absent, Entry::Absent]), "different_values");
     assert_eq!(evaluate("MSET a you a me", &[Entry::Absent]).effect, acquire_effect(None));
 }

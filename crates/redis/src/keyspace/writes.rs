@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Change, KeyView, Keyspace, integer_reply};
+use super::{Change, KeyRole, KeyView, Keyspace, integer_reply};
 use crate::{
     CommandRejection, Entry, Reply,
     effect::CommandResult,
@@ -25,13 +25,34 @@ impl Keyspace<'_> {
             SetCondition::IfEqual(expected) => old.as_ref() == Some(expected),
         };
         if applies {
-            self.set_value(key, &set.value, set.ttl_ms, from_client)?;
+            self.set_value(key, &set.value, self.ttl_of(key, set)?, from_client)?;
         }
         Ok(match old {
             Some(old) if set.returns_previous => Reply::Bulk(old),
             _ if applies && !set.returns_previous => Reply::ok(),
             _ => Reply::Nil,
         })
+    }
+
+    fn ttl_of(&self, key: usize, set: &SetArgs) -> CommandResult<Option<u64>> {
+        let Some(unix_ms) = set.ttl_ms.filter(|_| set.is_absolute) else { return Ok(set.ttl_ms) };
+        match u64::try_from(self.environment.ttl_until(i64::try_from(unix_ms).unwrap_or(i64::MAX))?) {
+            Ok(ttl_ms @ 1..) => Ok(Some(ttl_ms)),
+            // Redis replies OK and stores nothing, so the client would rely on a lock that it does not hold.
+            _ => Err(self.slots[key].rejection(
+                "clock_skew",
+                "would expire in the past: check the clocks of the client and the node, or use PX",
+            )),
+        }
+    }
+
+    /// Implements `LPUSH`. The list stays empty, because `BLPOP` watches the lock itself.
+    pub(super) fn signal(&mut self, key: usize, items: usize) -> CommandResult<Reply> {
+        if self.exists(key) {
+            return Err(self.slots[key].rejection("unsupported_type", "is held, and cannot be used as a list"));
+        }
+        self.slots[key].role = KeyRole::SignalList;
+        Ok(integer_reply(items))
     }
 
     /// Implements `SETNX` and `MSETNX`, which set all keys or none.
@@ -58,6 +79,7 @@ impl Keyspace<'_> {
         match (&slot.change, slot.entry) {
             (Change::Unchanged | Change::Acquired { .. }, Entry::Absent) => {
                 slot.change = Change::Acquired { value: value.clone(), ttl_ms };
+                slot.hold_count = None;
                 Ok(())
             }
             (Change::Released { .. }, _) => Err(slot.rejection(
@@ -167,17 +189,23 @@ impl Keyspace<'_> {
         let slot = &mut self.slots[key];
         slot.change = match (&slot.change, slot.entry) {
             // The key was acquired earlier in this evaluation, so the two changes cancel out.
-            (Change::Acquired { .. }, _) => Change::Unchanged,
-            (_, Entry::Held(_)) => Change::Released { skips_owner_check: !slot.is_owner_checked },
+            (Change::Acquired { .. }, _) => {
+                slot.hold_count = None;
+                Change::Unchanged
+            }
+            (_, Entry::Held(_) | Entry::Latch { .. }) => Change::Released { skips_owner_check: !slot.is_owner_checked },
             _ => return Err(self.unmodifiable_rejection(key)),
         };
         Ok(())
     }
 
-    fn unmodifiable_rejection(&self, key: usize) -> CommandRejection {
+    pub(super) fn unmodifiable_rejection(&self, key: usize) -> CommandRejection {
         let slot = &self.slots[key];
         let (kind, text) = match slot.entry {
             Entry::InLockDelay { .. } => ("lock_delay", "cannot be changed or deleted until its lock delay ends"),
+            Entry::Latch { .. } | Entry::LatestToken(_) => {
+                ("unsupported_type", "is a view of another lock, and cannot be changed")
+            }
             _ => ("other_mode", "is held in shared mode or as a semaphore: only the native API can change it"),
         };
         slot.rejection(kind, text)

@@ -17,7 +17,8 @@ use super::{
     value::{Table, Value},
 };
 use crate::{
-    CommandRejection, Entry, Evaluation, Reply, command::dedup_keys, effect::CommandResult, keyspace::Keyspace,
+    CommandRejection, Entry, Environment, Evaluation, Reply, command::dedup_keys, effect::CommandResult,
+    keyspace::Keyspace,
 };
 
 /// The maximum number of steps per run. A step is one syntax tree node, or work of similar cost.
@@ -122,7 +123,11 @@ const KEYS_TABLE_INDEX: usize = 0;
 const ARGV_TABLE_INDEX: usize = 1;
 
 /// Runs a script against the given key states. Key indices in the result refer to `invocation.keys`.
-pub(super) fn run(invocation: Invocation<'_>, entries: &[Entry], budget: Budget) -> CommandResult<Evaluation> {
+pub(super) fn run(
+    invocation: Invocation<'_>,
+    entries: &[Entry],
+    environment: Environment,
+) -> CommandResult<Evaluation> {
     let (unique, arg_key_indices) = dedup_keys(invocation.keys);
     // A duplicate key is identified by its first position.
     let mut first_positions = vec![0; unique.len()];
@@ -132,8 +137,8 @@ pub(super) fn run(invocation: Invocation<'_>, entries: &[Entry], budget: Budget)
     let entry_of = |first: &usize| entries[*first].clone();
     let unique_entries: Vec<Entry> = first_positions.iter().map(entry_of).collect();
     let key_indices = unique.iter().cloned().zip(0..).collect();
-    let keyspace = Keyspace::new(&unique, &unique_entries);
-    let outcome = run_in_keyspace(keyspace, key_indices, invocation, budget)?;
+    let keyspace = Keyspace::new(&unique, &unique_entries, environment);
+    let outcome = run_in_keyspace(keyspace, key_indices, invocation, environment.budget)?;
     let mut evaluation = match outcome.result {
         Ok(reply) => outcome.keyspace.finish(reply)?,
         Err(error) => outcome.keyspace.finish_with_error(error),
@@ -220,6 +225,11 @@ impl Interpreter<'_> {
         Abort::Rejected(super::unsupported_error(self.sha1, line, construct))
     }
 
+    fn token_use_error(&self, line: u32) -> Abort {
+        let reason = "a fencing token is filled in after the commit, so the script can only return it";
+        self.rejection("token_use", format_args!("line {line}: {reason}"))
+    }
+
     /// Returns a Lua runtime error, worded as in Redis.
     fn runtime_error(&self, line: u32, text: impl std::fmt::Display) -> Abort {
         self.script_error(line, &format!("ERR user_script:{line}: {text}"))
@@ -227,6 +237,9 @@ impl Interpreter<'_> {
 
     /// Returns the runtime error for an `action` that the type of `value` does not support.
     fn type_error(&self, line: u32, action: &str, value: &Value) -> Abort {
+        if let Value::Token(_) = value {
+            return self.token_use_error(line);
+        }
         self.runtime_error(line, format_args!("attempt to {action} a {} value", value.type_name()))
     }
 

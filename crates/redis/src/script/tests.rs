@@ -9,7 +9,7 @@ use super::{Script, sha1};
 use crate::{CommandRejection, Effect, Entry, Evaluation, HeldKey, Reply};
 
 fn held_entry(owner: &'static str) -> Entry {
-    Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000 })
+    Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000, hold_count: None })
 }
 
 /// Runs a script with one key per entry, named `k0`, `k1`, …
@@ -131,7 +131,7 @@ fn owner_can_remove_ttl_with_persist() {
     );
     assert_eq!(reply_and_effect(refresh, &["me", "0"], &[held_entry("you")]), (Reply::Integer(0), Effect::None));
     let taken = "redis.call('psetex', KEYS[1], 700, ARGV[1]) return redis.call('persist', KEYS[1])";
-    let acquire = Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms: None };
+    let acquire = Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms: None, hold_count: None };
     assert_eq!(reply_and_effect(taken, &["me"], &[Entry::Absent]), (Reply::Integer(1), acquire));
 }
 
@@ -139,7 +139,8 @@ fn owner_can_remove_ttl_with_persist() {
 #[test]
 fn setex_after_exists_check_acquires_only_free_lock() {
     let add = "return redis.call('exists', KEYS[1]) == 0 and redis.call('setex', KEYS[1], ARGV[2], ARGV[1])";
-    let acquire = Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms: Some(60_000) };
+    let acquire =
+        Effect::Acquire { keys: vec![0], value: Bytes::from_static(b"me"), ttl_ms: Some(60_000), hold_count: None };
     assert_eq!(reply_and_effect(add, &["me", "60"], &[Entry::Absent]), (Reply::ok(), acquire));
     assert_eq!(reply_and_effect(add, &["me", "60"], &[held_entry("you")]), (Reply::Nil, Effect::None));
 }
@@ -173,7 +174,7 @@ fn preloaded_extend_scripts_require_owner_and_never_release() {
 #[test]
 fn multiple_locks_are_acquired_atomically() {
     let value = Bytes::from_static(b"me");
-    let acquire = Effect::Acquire { keys: vec![0, 1], value, ttl_ms: Some(5000) };
+    let acquire = Effect::Acquire { keys: vec![0, 1], value, ttl_ms: Some(5000), hold_count: None };
     let free = [Entry::Absent, Entry::Absent];
     assert_eq!(reply_and_effect(ACQUIRE_ALL_SCRIPT, &["me", "5000"], &free), (Reply::Integer(2), acquire));
     let one_held =
@@ -190,7 +191,7 @@ fn later_commands_see_earlier_writes() {
     let (reply, effect) = reply_and_effect(body, &["me"], &[Entry::Absent, Entry::Absent]);
     assert_eq!(reply, Reply::Array(vec![Reply::text("me"), Reply::Integer(700), Reply::Nil]));
     let value = Bytes::from_static(b"me");
-    assert_eq!(effect, Effect::Acquire { keys: vec![0, 1], value, ttl_ms: Some(700) });
+    assert_eq!(effect, Effect::Acquire { keys: vec![0, 1], value, ttl_ms: Some(700), hold_count: None });
     assert_eq!(
         reply_and_effect(body, &["me"], &[Entry::Absent, held_entry("you")]).0,
         Reply::Error("BUSY taken".into())

@@ -20,6 +20,8 @@ pub(super) enum Value {
     Table(usize),
     Function(Rc<Closure>),
     Builtin(Builtin),
+    /// See [`crate::Reply::Token`]. Any operation that needs its digits is rejected.
+    Token(usize),
 }
 
 /// A string and its origin.
@@ -80,7 +82,7 @@ impl Value {
         match self {
             Self::Nil => "nil",
             Self::Boolean(_) => "boolean",
-            Self::Number(_) => "number",
+            Self::Number(_) | Self::Token(_) => "number",
             Self::String(_) => "string",
             Self::Table(_) => "table",
             Self::Function(_) | Self::Builtin(_) => "function",

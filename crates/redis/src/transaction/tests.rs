@@ -4,7 +4,7 @@ use super::Transaction;
 use crate::{Command, CommandRejection, Effect, Entry, Evaluation, HeldKey, Reply, Request, Script, parse};
 
 fn held_entry(owner: &'static str) -> Entry {
-    Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000 })
+    Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000, hold_count: None })
 }
 
 /// Builds a transaction from command lines. `EVAL` is followed by a script body, which receives all keys added so far.
@@ -41,7 +41,7 @@ fn array_reply(replies: &[Reply]) -> Reply {
 }
 
 fn acquire_effect(keys: &[usize], ttl_ms: u64) -> Effect {
-    Effect::Acquire { keys: keys.to_vec(), value: Bytes::from_static(b"me"), ttl_ms: Some(ttl_ms) }
+    Effect::Acquire { keys: keys.to_vec(), value: Bytes::from_static(b"me"), ttl_ms: Some(ttl_ms), hold_count: None }
 }
 
 #[test]

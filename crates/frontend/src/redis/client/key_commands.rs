@@ -1,9 +1,11 @@
 //! Commands that only access keys. They do not change connection state, so several can be in flight concurrently.
 
+mod blocking;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold_redis::{Command, Request, parse};
+use leasehold_redis::{Command, Reply, Request, check_script_keys, parse};
 use tokio::sync::SemaphorePermit;
 
 use super::super::accounts::Account;
@@ -71,7 +73,17 @@ impl RedisClient {
         argv: &[Bytes],
         turn: &Turn,
     ) -> Result<CommandResponse> {
+        if let Command::Eval { keys, .. } | Command::EvalSha { keys, .. } = command {
+            check_script_keys(keys)?;
+        }
         let (script, keys, args) = match command {
+            Command::BlockingPop { list, lock, timeout } => {
+                let context = self.command_context(server, account, argv).await;
+                context.identity.count_if_anonymous();
+                let is_free = Box::pin(blocking::wait_until_free(&context, lock, *timeout)).await?;
+                let signal = Reply::Array(vec![Reply::Bulk(list.clone()), Reply::text("1")]);
+                return Ok(if is_free { signal } else { Reply::NilArray }.into());
+            }
             Command::Keyspace(command) => {
                 return self.run_program(server, account, &Program::Command(command), argv, turn).await;
             }

@@ -39,6 +39,9 @@ impl Interpreter<'_> {
     }
 
     fn bad_argument(&self, line: u32, function: &str, arguments: &[Value], index: usize, expected: &str) -> Abort {
+        if let Some(Value::Token(_)) = arguments.get(index) {
+            return self.token_use_error(line);
+        }
         let got = arguments.get(index).map_or("no value", Value::type_name);
         let number = index + 1;
         let text = format!("bad argument #{number} to '{function}' ({expected} expected, got {got})");
@@ -91,6 +94,9 @@ impl Interpreter<'_> {
             None | Some(Value::Nil | Value::Number(10.0)) => {}
             Some(_) => return Err(self.unsupported_error(line, "'tonumber' with a base other than 10")),
         }
+        if let Value::Token(_) = value {
+            return Ok(value.clone());
+        }
         Ok(value.to_number().map_or(Value::Nil, Value::Number))
     }
 
@@ -99,6 +105,7 @@ impl Interpreter<'_> {
             Value::String(text) => Ok(Value::String(text.clone())),
             Value::Number(number) => Ok(Value::String(LuaString::from_number(*number))),
             Value::Nil => Ok(Value::client_string("nil")),
+            Value::Token(_) => Err(self.token_use_error(line)),
             Value::Boolean(true) => Ok(Value::client_string("true")),
             Value::Boolean(false) => Ok(Value::client_string("false")),
             other => Err(self.unsupported_error(line, format_args!("'tostring' of a {}", other.type_name()))),

@@ -6,7 +6,8 @@ use super::{Abort, Interpreter, Result};
 use crate::{
     CommandRejection, Reply,
     command::CommandSpec,
-    operation::{ArgumentError, KeyOperation, Operation},
+    companion::JAVA_CLIENT_HINT,
+    operation::{ArgumentError, KeyOperation, Operation, parse_integer},
     script::{
         number::{self, ARGUMENT_PRECISION},
         value::{LuaString, StringOrigin, Table, Value},
@@ -43,12 +44,18 @@ impl Interpreter<'_> {
                     text.bytes.clone()
                 }
                 Value::Number(number) => number::to_string(*number, ARGUMENT_PRECISION).into(),
+                Value::Token(_) => return Err(self.token_use_error(line)),
                 _ => return Ok(Err("ERR Lua redis lib command arguments must be strings or integers".into())),
             });
         }
         let Some((name, args)) = words.split_first() else {
             return Ok(Err("ERR Please specify at least one argument for this redis lib call".into()));
         };
+        if let [database] = args
+            && name.eq_ignore_ascii_case(b"select")
+        {
+            return self.select(line, database);
+        }
         let Some(spec) = CommandSpec::find(name).filter(|spec| spec.is_allowed_in_scripts()) else {
             return Err(self.command_not_allowed(line, name));
         };
@@ -67,6 +74,24 @@ impl Interpreter<'_> {
         }
     }
 
+    /// Implements `SELECT`. The keys were read in the connection's database, so the script cannot leave it.
+    fn select(&mut self, line: u32, database: &[u8]) -> Result<Result<Value, String>> {
+        let current = self.keyspace.environment.database;
+        match parse_integer(database) {
+            Err(error) => Ok(Err(error.into_message())),
+            Ok(number) if number == i64::from(current) => {
+                self.single_field_table("ok", Value::client_string("OK")).map(Ok)
+            }
+            Ok(number) => {
+                let reason = format!(
+                    "on line {line} it selects database {number}, but its connection uses {current}: configure the \
+                     library and the connection for the same database"
+                );
+                Err(self.rejection("another_database", reason))
+            }
+        }
+    }
+
     /// Returns the rejection for a command that scripts cannot call. Even `redis.pcall` cannot catch it, because the
     /// script would then continue without the effect that it expects from the command.
     fn command_not_allowed(&self, line: u32, name: &[u8]) -> Abort {
@@ -76,10 +101,14 @@ impl Interpreter<'_> {
             None => "Unknown Redis command called from script",
         };
         let (sha1, name) = (self.sha1, to_printable(name));
-        let message = format!(
+        let mut message = format!(
             "ERR {redis} script: {sha1}, on @user_script:{line}. Scripts cannot call '{name}' here, and this script \
              had no effect"
         );
+        // Redisson's read-write lock starts with `HSET`. Semaphores use sorted sets.
+        if name.eq_ignore_ascii_case("hset") || name.starts_with(['z', 'Z']) {
+            message = format!("{message}. {JAVA_CLIENT_HINT}");
+        }
         Abort::Rejected(CommandRejection { kind: "not_understood", message })
     }
 
@@ -104,6 +133,7 @@ impl Interpreter<'_> {
         let text = |bytes: Bytes, key: Option<&usize>| {
             let is_empty_range = bytes.is_empty() && matches!(operation, Operation::GetRange { .. });
             let origin = match key {
+                _ if matches!(operation, Operation::GetHoldCount(_)) => StringOrigin::Derived,
                 // Matching an empty substring does not prove that the client knows the owner.
                 Some(key) if !is_empty_range => StringOrigin::Key(*key),
                 _ => StringOrigin::Derived,
@@ -113,6 +143,7 @@ impl Interpreter<'_> {
         match reply {
             Reply::Nil => Ok(Value::Boolean(false)),
             Reply::Integer(number) => Ok(Value::Number(number as f64)),
+            Reply::Token(key) => Ok(Value::Token(key)),
             Reply::Bulk(bytes) => Ok(text(bytes, keys.first())),
             Reply::Status(status) => self.single_field_table("ok", Value::client_string(status)),
             Reply::Array(items) => {

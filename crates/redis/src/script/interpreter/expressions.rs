@@ -117,6 +117,7 @@ impl Interpreter<'_> {
             self.charge_steps_for_bytes(text.bytes.len())?;
         }
         match table {
+            _ if matches!(key, Value::Token(_)) => Err(self.token_use_error(line)),
             Value::Table(table) => Ok(self.tables[*table].get(key)),
             Value::String(_) => Err(self.unsupported_error(line, "indexing a string")),
             other => Err(self.type_error(line, "index", other)),
@@ -135,6 +136,7 @@ impl Interpreter<'_> {
             Value::Table(_) | Value::Function(_) | Value::Builtin(_) => {
                 Err(self.unsupported_error(line, format_args!("a {} used as a table key", key.type_name())))
             }
+            Value::Token(_) => Err(self.token_use_error(line)),
             _ if self.tables[*table].set(key, value) => Ok(()),
             Value::Nil => Err(self.runtime_error(line, "table index is nil")),
             _ => Err(self.runtime_error(line, "table index is NaN")),
@@ -152,6 +154,11 @@ impl Interpreter<'_> {
     }
 
     fn eval_binary(&mut self, line: u32, operator: BinaryOp, left: &Value, right: &Value) -> Result<Value> {
+        if let (Value::Token(_), Value::Token(_) | Value::Number(_)) | (Value::Number(_), Value::Token(_)) =
+            (left, right)
+        {
+            return Err(self.token_use_error(line));
+        }
         match operator {
             BinaryOp::Equal => self.values_equal(left, right).map(Value::Boolean),
             BinaryOp::NotEqual => self.values_equal(left, right).map(|equal| Value::Boolean(!equal)),

@@ -19,6 +19,7 @@ impl Interpreter<'_> {
             Value::Nil | Value::Boolean(false) => Ok(Reply::Nil),
             Value::Boolean(true) => Ok(Reply::Integer(1)),
             Value::Number(number) => Ok(Reply::Integer(truncate_to_i64(*number))),
+            Value::Token(key) => Ok(Reply::Token(*key)),
             Value::String(text) => {
                 self.charge_memory(text.bytes.len())?;
                 Ok(Reply::Bulk(text.bytes.clone()))
