@@ -59,6 +59,8 @@ pub(crate) struct Settings {
     pub(crate) http_listen: String,
     /// `None` disables the Redis listener.
     pub(crate) redis_listen: Option<String>,
+    /// `None` disables the dedicated Sentinel listener.
+    pub(crate) sentinel_listen: Option<String>,
     pub(crate) log_format: LogFormat,
     /// Warnings for the operator about how the settings were interpreted.
     pub(crate) warnings: Vec<String>,
@@ -104,6 +106,7 @@ impl Settings {
         let mut file = parse_file(&text, &field)?;
         let [client, peer, http, redis] = listen.map(|address| Some(address.to_string()));
         (file.advertise, file.redis.advertise) = (None, None);
+        (file.redis.sentinel_listen, file.redis.sentinel_advertise) = (None, None);
         file.level_max = None;
         // `dev` listens only on loopback, so it needs no TLS.
         (file.secret_file, file.tls_cert, file.tls_key, file.plaintext) = (None, None, None, None);
@@ -124,8 +127,10 @@ impl Settings {
 
     /// Returns the one-line summary that `serve --check` prints.
     pub(crate) fn summary(&self) -> String {
-        let Self { node, listen, redis_listen, .. } = self;
+        let Self { node, listen, redis_listen, sentinel_listen, .. } = self;
         let redis = redis_listen.as_ref().map_or(String::new(), |address| format!(", Redis clients on {address}"));
+        let redis =
+            redis + &sentinel_listen.as_ref().map_or(String::new(), |address| format!(", Sentinel on {address}"));
         let (id, count, data_dir) = (node.node_id, node.peers.len(), node.data_dir.display());
         let backup = node.restore.as_ref().and_then(|restore| restore.backup.as_ref());
         let restore_summary = backup.map_or(String::new(), |backup| {
@@ -154,7 +159,7 @@ impl Settings {
         let grace_period = if args.holders_stopped == Some(true) { Some(Duration::ZERO) } else { args.grace_period };
         let restore = restore_options(args.restore.as_deref(), grace_period, &data_dir, &mut warnings)?;
         let own_peer_address = peers.get(&node_id).filter(|_| peers.len() > 1);
-        let ListenAddresses { client: listen, peer: peer_listen, http: http_listen, redis: redis_listen } =
+        let ListenAddresses { client: listen, peer: peer_listen, http: http_listen, redis: redis_listen, sentinel } =
             ListenAddresses::resolve(&mut args, &mut file, own_peer_address)?;
         warnings.extend(peers.iter().filter_map(|(id, address)| unreachable_peer_warning(*id, address, peers.len())));
         let file_encryption = file.take_encryption_args();
@@ -162,16 +167,22 @@ impl Settings {
         let advertise = advertise.map(|address| parse_address("advertise", &address)).transpose()?;
         let redis_advertise = args.redis_advertise.take().or(file.redis.advertise.take());
         file.redis.advertise = redis_advertise.map(|address| parse_address("redis-advertise", &address)).transpose()?;
+        let sentinel_advertise = args.redis_sentinel_advertise.take().or(file.redis.sentinel_advertise.take());
+        file.redis.sentinel_advertise =
+            sentinel_advertise.map(|address| parse_address("redis-sentinel-advertise", &address)).transpose()?;
         let memory_max = file.tuning.memory_max()?;
         let dapr = file.dapr.resolve(args.dapr_store.or(file.dapr_store), &mut warnings)?;
         let dapr_addresses = dapr.listeners.iter().flat_map(|listener| listener.grpc.iter().chain(&listener.http));
-        let listen_addresses =
-            [&listen, &peer_listen, &http_listen].into_iter().chain(&redis_listen).chain(dapr_addresses);
+        let listen_addresses = [&listen, &peer_listen, &http_listen]
+            .into_iter()
+            .chain(&redis_listen)
+            .chain(&sentinel)
+            .chain(dapr_addresses);
         let listen_addresses: Vec<&String> = listen_addresses.collect();
         let allows_plaintext = args.encryption.insecure.or(file_encryption.insecure).unwrap_or_default();
-        let redis_address = file.redis.advertise.as_deref();
+        let advertised: Vec<&String> = file.redis.advertise.iter().chain(&file.redis.sentinel_advertise).collect();
         let security =
-            args.encryption.resolve(file_encryption, &data_dir, &listen_addresses, redis_address, &mut warnings)?;
+            args.encryption.resolve(file_encryption, &data_dir, &listen_addresses, &advertised, &mut warnings)?;
         let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &listen_addresses);
         let node = NodeOptions {
             node_id,
@@ -215,7 +226,17 @@ impl Settings {
             is_plaintext_exposed,
             ..FrontendOptions::default()
         };
-        Ok(Self { node, frontend, listen, peer_listen, http_listen, redis_listen, log_format, warnings })
+        Ok(Self {
+            node,
+            frontend,
+            listen,
+            peer_listen,
+            http_listen,
+            redis_listen,
+            sentinel_listen: sentinel,
+            log_format,
+            warnings,
+        })
     }
 }
 

@@ -145,6 +145,26 @@ fn redis_listener_is_disabled_until_address_is_set() {
 }
 
 #[test]
+fn sentinel_port_requires_redis_port_and_its_own_address() {
+    let settings =
+        |flags: &[&str], text: &str| Settings::from_text(parse_flags(&[&MINIMAL_FLAGS, flags].concat()), text);
+    let text = "[redis]\nlisten = '127.0.0.1:1'\nsentinel-listen = '127.0.0.1:2'\nsentinel-advertise = 'a:3'";
+    let addresses = |flags| {
+        let settings = settings(flags, text).unwrap();
+        [settings.sentinel_listen.unwrap(), settings.frontend.redis.sentinel_advertise_address.unwrap()]
+    };
+    assert_eq!(addresses(&[]), ["127.0.0.1:2", "a:3"]);
+    assert_eq!(
+        addresses(&["--redis-sentinel-listen=127.0.0.1:4", "--redis-sentinel-advertise=b:5"]),
+        ["127.0.0.1:4", "b:5"]
+    );
+    for text in ["", text] {
+        let message = settings(&["--redis-sentinel-listen=127.0.0.1:1"], text).unwrap_err().to_string();
+        assert!(message.contains("redis-sentinel-listen") && message.contains("redis-listen"), "{message}");
+    }
+}
+
+#[test]
 fn redis_advertise_is_read_from_flag_or_file() {
     let advertise = |line: &[&str], text: &str| {
         Settings::merge(parse_flags(line), parse_toml(text).unwrap())

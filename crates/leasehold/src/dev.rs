@@ -9,7 +9,7 @@ use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
 use leasehold_cli::signals::Signals;
 use leasehold_consensus::Readiness;
-use leasehold_frontend::{DaprListeners, DaprStore};
+use leasehold_frontend::{DaprListeners, DaprStore, RedisListeners};
 use leasehold_platform::settings::Secret;
 use tokio::net::TcpListener;
 use tracing::warn;
@@ -75,7 +75,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     };
     let dapr = DaprListeners::bind(&settings.frontend.dapr.listeners).await;
     let dapr = dapr.map_err(|error| Failure::usage(error.to_string()))?;
-    let listeners = Listeners { client, peer, http, dapr, redis: Some(redis) };
+    let listeners = Listeners { client, peer, http, dapr, redis: Some(RedisListeners { data: redis, sentinel: None }) };
     let [client, _, http, redis_address] = addresses;
     let mut running = RunningNode::start(settings, listeners, Signals::for_termination()?).await?;
     let node = running.node.clone();

@@ -10,7 +10,7 @@ use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
 use leasehold_cli::signals::Signals;
 use leasehold_consensus::{Node, StartError, StopReason, check_restore, runtime};
-use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError};
+use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, RedisListeners};
 use leasehold_platform::net::Listener;
 use leasehold_platform::tls::Protocol;
 use leasehold_platform::{descriptors, names};
@@ -77,13 +77,17 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     })?;
     config::write_tls_only_marker(&settings.node.data_dir, settings.frontend.security.as_ref())
         .map_err(|error| Failure::usage(format!("data-dir: not writable: {error}")))?;
+    let sentinel = match &settings.sentinel_listen {
+        Some(address) => Some(bind("redis-sentinel-listen", address).await?),
+        None => None,
+    };
     let listeners = Listeners {
         client: bind("listen", &settings.listen).await?,
         peer: bind("peer-listen", &settings.peer_listen).await?,
         http: bind("http-listen", &settings.http_listen).await?,
         dapr: DaprListeners::bind(&settings.frontend.dapr.listeners).await.map_err(|error| listen_failure(&error))?,
         redis: match &settings.redis_listen {
-            Some(address) => Some(bind("redis-listen", address).await?),
+            Some(address) => Some(RedisListeners { data: bind("redis-listen", address).await?, sentinel }),
             None => None,
         },
     };
@@ -98,7 +102,7 @@ pub(crate) struct Listeners {
     pub(crate) peer: TcpListener,
     pub(crate) http: TcpListener,
     pub(crate) dapr: DaprListeners,
-    pub(crate) redis: Option<TcpListener>,
+    pub(crate) redis: Option<RedisListeners>,
 }
 
 /// Binds `address`. The error names the setting `field`.
@@ -135,11 +139,11 @@ impl RunningNode {
     /// Starts the node and its frontend on the given listeners.
     pub(crate) async fn start(settings: Settings, listeners: Listeners, signals: Signals) -> Result<Self, Failure> {
         let Settings { mut node, mut frontend, .. } = settings;
-        let redis = listeners.redis.as_ref().map(local_address).transpose()?;
-        if let Some(redis) = redis {
-            let advertised = if node.client_address.is_empty() { &node.peer_address } else { &node.client_address };
-            frontend.redis.advertise_address.get_or_insert_with(|| config::client_address(redis, advertised));
-        }
+        let redis = listeners.redis.as_ref().map(|redis| local_address(&redis.data)).transpose()?;
+        let sentinel =
+            listeners.redis.as_ref().and_then(|redis| redis.sentinel.as_ref()).map(local_address).transpose()?;
+        let advertised = if node.client_address.is_empty() { &node.peer_address } else { &node.client_address };
+        frontend.redis.node_address.clone_from(advertised);
         let client = local_address(&listeners.client)?;
         if node.client_address.is_empty() {
             node.client_address = config::client_address(client, &node.peer_address);
@@ -176,8 +180,8 @@ impl RunningNode {
         let node = Node::start(node, peer_port, frontend.observer()).await.map_err(|error| start_failure(&error))?;
         // Cannot fail: the cell is set nowhere else.
         let _first = started.set(node.clone());
-        let redis = redis.map(display);
-        info!(node_id, %client, %peer, %http, redis, data_dir = %data_dir.display(), "node started");
+        let (redis, sentinel) = (redis.map(display), sentinel.map(display));
+        info!(node_id, %client, %peer, %http, redis, sentinel, data_dir = %data_dir.display(), "node started");
         for DaprAddresses { grpc, http, app_id } in dapr {
             info!(grpc = grpc.map(display), http = http.map(display), app_id, "Dapr-only listener started");
         }
@@ -275,7 +279,7 @@ fn spawn_shutdown_handler(
         force_exit_after(FORCED_EXIT_TIMEOUT_AFTER_SIGNAL);
         notifier.notify_stopping();
         if let Some(node) = started.get() {
-            node.set_redis_address(None);
+            node.set_redis_addresses(None);
             node.transfer_before_shutdown().await;
         }
         stop.cancel();

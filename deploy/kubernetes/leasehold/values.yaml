@@ -42,6 +42,10 @@ console:
   # Origins that may send cross-origin requests to the HTTP port.
   origins: []
 
+# A dedicated Redis Sentinel port, usually 26379, which .NET clients need for failover. 0 disables it.
+# Port 7403 serves Sentinel for other clients in either case.
+sentinelPort: 0
+
 # Additional settings, as in deploy/leasehold.toml: tuning, Redis passwords, Dapr. Stored in a Secret.
 config: ""
 extraArgs: []

@@ -10,6 +10,7 @@ use super::{Node, RaftInstance};
 use crate::raft::membership;
 use crate::transport::convert::role_from_pb;
 use crate::transport::is_from_member;
+use crate::types::redis_addresses::{AdvertisedAddress, RedisAddresses};
 use crate::types::{Member, NodeNumber, RaftId, Role};
 
 /// Whether a node accepts Redis clients.
@@ -19,18 +20,18 @@ pub enum RedisNodeState {
     NotListening,
     /// The node did not respond in time. It may only be busy.
     Unresponsive,
-    /// The node accepts clients at this address, but currently has no leader. This happens briefly during every
+    /// The node accepts clients at these addresses, but currently has no leader. This happens briefly during every
     /// failover.
-    Leaderless(String),
-    /// The node accepts clients at this address.
-    Listening(String),
+    Leaderless(RedisAddresses),
+    /// The node accepts clients at these addresses.
+    Listening(RedisAddresses),
 }
 
 impl Node {
-    /// Sets the Redis address that this node advertises to its peers. `None` means that it does not accept Redis
+    /// Sets the Redis addresses that this node advertises to its peers. `None` means that it does not accept Redis
     /// clients.
-    pub fn set_redis_address(&self, address: Option<String>) {
-        self.instance().transport.address_book.set_redis_address(address.unwrap_or_default());
+    pub fn set_redis_addresses(&self, addresses: Option<RedisAddresses>) {
+        self.instance().transport.address_book.set_redis_addresses(addresses);
     }
 
     /// Queries all nodes for their Redis state, with a short timeout.
@@ -41,7 +42,7 @@ impl Node {
             others.map(|(id, member)| async move { (id.number(), instance.query_redis_state(id, &member).await) });
         let has_leader = self.watch_leader().borrow().is_some();
         let mut nodes =
-            BTreeMap::from([(self.id(), redis_state(instance.transport.address_book.redis_address(), has_leader))]);
+            BTreeMap::from([(self.id(), redis_state(instance.transport.address_book.redis_addresses(), has_leader))]);
         for (node, state) in join_all(requests).await {
             // A node that is rejoining with a new data directory appears in the membership twice. Keep the more
             // available state.
@@ -57,7 +58,9 @@ impl RaftInstance {
         let book = &self.transport.address_book;
         match self.transport.identify(&book.address(id, member)).await {
             Ok(response) if is_from_member(&response, id, member) && role_from_pb(response.role()) != Role::Learner => {
-                redis_state(response.redis_address, response.leader.is_some())
+                let data = address_from_pb(response.redis_address, response.is_redis_address_configured);
+                let sentinel = address_from_pb(response.sentinel_address, response.is_sentinel_address_configured);
+                redis_state(data.map(|data| RedisAddresses { data, sentinel }), response.leader.is_some())
             }
             Ok(_) => RedisNodeState::NotListening,
             Err(status) => {
@@ -69,10 +72,14 @@ impl RaftInstance {
     }
 }
 
-fn redis_state(address: String, has_leader: bool) -> RedisNodeState {
-    match address {
-        none if none.is_empty() => RedisNodeState::NotListening,
-        address if has_leader => RedisNodeState::Listening(address),
-        address => RedisNodeState::Leaderless(address),
+fn address_from_pb(address: String, is_configured: bool) -> Option<AdvertisedAddress> {
+    (!address.is_empty()).then_some(AdvertisedAddress { address, is_configured })
+}
+
+fn redis_state(addresses: Option<RedisAddresses>, has_leader: bool) -> RedisNodeState {
+    match addresses {
+        None => RedisNodeState::NotListening,
+        Some(addresses) if has_leader => RedisNodeState::Listening(addresses),
+        Some(addresses) => RedisNodeState::Leaderless(addresses),
     }
 }

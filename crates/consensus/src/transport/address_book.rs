@@ -15,6 +15,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::storage::past_addresses::PastAddresses;
 use crate::transport::Transport;
+use crate::types::redis_addresses::RedisAddresses;
 use crate::types::{Member, NodeNumber, RaftId};
 
 /// Bounds of the backoff between searches for a peer.
@@ -30,8 +31,8 @@ pub(crate) struct AddressBook {
     configured_peers: BTreeMap<NodeNumber, String>,
     peers: Mutex<BTreeMap<RaftId, PeerAddresses>>,
     past_addresses: PastAddresses,
-    /// The address of this node's Redis listener, or empty if there is none.
-    redis_address: Mutex<String>,
+    /// `None` while this node does not accept Redis clients.
+    redis_addresses: Mutex<Option<RedisAddresses>>,
     /// The node number and address of a peer that sent a message meant for one of this node's earlier data directories.
     /// Set only while this node belongs to no cluster.
     join_hint: Mutex<Option<String>>,
@@ -61,13 +62,12 @@ impl AddressBook {
         Self { own_address, configured_peers, past_addresses, ..Self::default() }
     }
 
-    pub(crate) fn set_redis_address(&self, address: String) {
-        *self.redis_address.lock() = address;
+    pub(crate) fn set_redis_addresses(&self, addresses: Option<RedisAddresses>) {
+        *self.redis_addresses.lock() = addresses;
     }
 
-    /// Returns the address of this node's Redis listener, or an empty string if there is none.
-    pub(crate) fn redis_address(&self) -> String {
-        self.redis_address.lock().clone()
+    pub(crate) fn redis_addresses(&self) -> Option<RedisAddresses> {
+        self.redis_addresses.lock().clone()
     }
 
     /// Returns the configured node numbers, including this node's.

@@ -19,6 +19,10 @@ pub(crate) const DEFAULT_USER: &str = "default";
 pub struct RedisOptions {
     /// The `HOST:PORT` to which other nodes direct clients for this node. Defaults to the listen address.
     pub advertise_address: Option<String>,
+    /// Like `advertise_address`, for the dedicated Sentinel port.
+    pub sentinel_advertise_address: Option<String>,
+    /// Another `HOST:PORT` of this node, whose host is advertised in place of a wildcard listen address. May be empty.
+    pub node_address: String,
     /// The namespace for clients without a password. If any passwords are configured, every client must authenticate.
     pub namespace: String,
     /// The accepted passwords. If empty, clients do not need a password.
@@ -82,6 +86,8 @@ impl Default for RedisOptions {
     fn default() -> Self {
         Self {
             advertise_address: None,
+            sentinel_advertise_address: None,
+            node_address: String::new(),
             namespace: "default".into(),
             passwords: Vec::new(),
             set_without_ttl: SetWithoutTtl::Reject,

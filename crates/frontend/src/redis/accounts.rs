@@ -10,10 +10,15 @@ use crate::calls::{CallHandler, CallTiming};
 use crate::options::{DEFAULT_USER, PASSWORD_BYTES_MAX, RedisOptions};
 
 /// The user and namespace of a connection.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) user: String,
+    /// The selected database.
+    pub(super) database: i32,
+    /// The namespace of the selected database.
     pub(super) namespace: String,
+    /// The namespace of database 0.
+    default_namespace: String,
     credential: Credential,
 }
 
@@ -27,9 +32,19 @@ enum Credential {
 }
 
 impl Account {
+    fn new(user: &str, namespace: &str, credential: Credential) -> Self {
+        Self {
+            user: user.into(),
+            database: 0,
+            namespace: namespace.into(),
+            default_namespace: namespace.into(),
+            credential,
+        }
+    }
+
     /// Returns the placeholder account for commands that are allowed before authentication.
     pub(super) fn anonymous() -> Self {
-        Self { user: String::new(), namespace: String::new(), credential: Credential::None }
+        Self::new("", "", Credential::None)
     }
 
     /// Builds the account for an access token. It uses the node's default Redis namespace if the token covers it, and
@@ -37,7 +52,31 @@ impl Account {
     fn from_token(entry: &AccessEntry, token: TokenHash, default_namespace: &str) -> Self {
         let first = || entry.namespaces.first().map_or(default_namespace, |pattern| pattern.trim_end_matches('*'));
         let namespace = if entry.covers_namespace(default_namespace) { default_namespace } else { first() };
-        Self { user: entry.name.clone(), namespace: namespace.to_owned(), credential: Credential::Token(token) }
+        Self::new(&entry.name, namespace, Credential::Token(token))
+    }
+
+    /// Returns this account with `database` selected, or `None` unless this node's state maps the database to a
+    /// namespace that the credential covers.
+    pub(super) fn with_database(&self, calls: &CallHandler, database: i32) -> Option<Self> {
+        if database == 0 {
+            return Some(Self::new(&self.user, &self.default_namespace, self.credential));
+        }
+        let state = calls.node().state();
+        let namespace = state.redis_namespace(u32::try_from(database).ok()?)?;
+        let is_covered = match self.credential {
+            Credential::None => true,
+            Credential::Password(_) => namespace == self.default_namespace,
+            Credential::Token(hash) => {
+                state.access_entries().any(|entry| entry.tokens.contains(&hash) && entry.covers_namespace(namespace))
+            }
+        };
+        is_covered.then(|| Self { database, namespace: namespace.to_owned(), ..self.clone() })
+    }
+
+    /// Returns whether this node's state still maps the selected database to this account's namespace.
+    pub(super) fn has_current_mapping(&self, calls: &CallHandler) -> bool {
+        self.database == 0
+            || calls.node().state().redis_namespace(self.database.unsigned_abs()) == Some(&self.namespace)
     }
 
     pub(super) fn quota_class(&self, calls: &CallHandler) -> QuotaClass {
@@ -105,9 +144,7 @@ impl PaddedPassword {
 
 impl Accounts {
     pub(super) fn new(options: &RedisOptions) -> Self {
-        let account = |user: &str, namespace: &str, credential| {
-            Arc::new(Account { user: user.into(), namespace: namespace.into(), credential })
-        };
+        let account = |user: &str, namespace: &str, credential| Arc::new(Account::new(user, namespace, credential));
         let default_account =
             options.passwords.is_empty().then(|| account(DEFAULT_USER, &options.namespace, Credential::None));
         let by_password = options.passwords.iter().filter_map(|entry| {

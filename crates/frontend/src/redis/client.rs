@@ -1,7 +1,9 @@
 //! Per-connection client state, such as the account and protocol version, and command dispatch.
 
+mod databases;
 mod identity;
 mod key_commands;
+mod rejections;
 mod unauthenticated;
 
 use std::net::SocketAddr;
@@ -16,8 +18,9 @@ use super::accounts::Account;
 use super::errors::{self, CommandError, Result};
 use super::execute::{CommandContext, ExecutionOutput, Program, execute, read_holders};
 use super::info;
+use super::listeners::PortKind;
 use super::pipeline::Turn;
-use super::sentinel::SentinelClient;
+use super::sentinel::{MASTER_NAME, SentinelClient};
 use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::subscriptions::{Subscriptions, is_sentinel_subscription};
@@ -27,6 +30,7 @@ use crate::calls::{CallTimer, CallTiming, CancelGuard};
 use crate::error::CallError;
 use crate::{auth, metrics};
 
+use self::databases::{check_mapping, confirm_mapping};
 pub(super) use self::key_commands::PipelinedCommand;
 use self::unauthenticated::is_allowed_without_auth;
 
@@ -37,6 +41,7 @@ const FAIL_FAST_TIMEOUT: Duration = Duration::from_millis(25);
 pub(super) struct RedisClient {
     id: u64,
     peer: SocketAddr,
+    port_kind: PortKind,
     stream: ClientStream,
     slot: Arc<ConnectionSlot>,
     pub(super) protocol: Protocol,
@@ -47,8 +52,7 @@ pub(super) struct RedisClient {
     library_version: Bytes,
     transactions: TransactionState,
     subscriptions: Subscriptions,
-    /// The nonzero database that the client tried to select. Only database 0 exists, but the client may have ignored
-    /// the error.
+    /// The database that the client selected but cannot use. The client may have ignored the error.
     rejected_database: Option<i32>,
     /// Set after a command timed out waiting for a leader. Commands that arrived in the meantime then use a short
     /// timeout, instead of each waiting the full time in turn.
@@ -79,6 +83,7 @@ impl RedisClient {
     pub(super) fn new(
         id: u64,
         peer: SocketAddr,
+        port_kind: PortKind,
         stream: ClientStream,
         slot: Arc<ConnectionSlot>,
         server: &RedisServer,
@@ -86,6 +91,7 @@ impl RedisClient {
         Self {
             id,
             peer,
+            port_kind,
             stream,
             slot,
             protocol: Protocol::default(),
@@ -111,21 +117,23 @@ impl RedisClient {
             Err(reply) => {
                 CallTimer::start(metrics::Api::Redis, "unknown").finish_with_label("not_understood");
                 self.transactions.record_rejection();
+                self.report_parse_error(server, &request.argv, &reply);
                 return reply.into();
             }
         };
         if let Some(rejection) = self.reject_in_subscriber_mode(&command) {
             return rejection.into();
         }
-        let is_exec = command == Command::Exec;
+        let (name, is_exec) = (command.name(), command == Command::Exec);
         let is_queued = self.transactions.should_queue(&command);
-        let call = CallTimer::start(metrics::Api::Redis, if is_queued { "queue" } else { command.name() });
+        let call = CallTimer::start(metrics::Api::Redis, if is_queued { "queue" } else { name });
         let authorized = if is_authenticated {
             Ok(())
         } else {
             Box::pin(self.authorize_unauthenticated(server, &command, &request.argv)).await
         };
-        let result = match authorized.and_then(|()| self.check_database(&command)) {
+        let subscribed_as = if self.subscriptions.is_empty() { None } else { self.account.clone() };
+        let result = match self.check_port(&command).and(authorized).and_then(|()| self.check_database(&command)) {
             Ok(()) if is_queued => self.transactions.enqueue(server, request).map(CommandResponse::from),
             Ok(()) => self.dispatch(server, command, &request.argv).await,
             Err(failure) => {
@@ -135,7 +143,13 @@ impl RedisClient {
         };
         // The command may have changed the account.
         self.update_quota_class(server);
-        self.finish_call(call, result, is_exec)
+        self.report_rejection(server, name, &result);
+        let mut response = self.finish_call(call, result, is_exec);
+        if let Some(previous) = subscribed_as {
+            // A subscriber without a watch would miss releases, so it must reconnect.
+            response.closes_connection |= Box::pin(self.move_subscriptions(server, &previous)).await.is_err();
+        }
+        response
     }
 
     /// Records a call's result in the metrics and converts an error to a reply.
@@ -160,36 +174,31 @@ impl RedisClient {
     }
 
     async fn dispatch(&mut self, server: &RedisServer, command: Command, words: &[Bytes]) -> Result<CommandResponse> {
-        let anonymous = || is_allowed_without_auth(&command).then(|| Arc::new(Account::anonymous()));
+        let anonymous = || is_allowed_without_auth(&command, self.port_kind).then(|| Arc::new(Account::anonymous()));
         let Some(account) = self.account.clone().or_else(anonymous) else {
             return Ok(error_reply("NOAUTH Authentication required.").into());
         };
         let reply = match command {
             Command::Hello(hello) => self.handle_hello(server, &hello).await,
             Command::Auth { user, password } => self.handle_auth(server, user.as_deref(), &password).await,
-            Command::Select => {
-                self.rejected_database = None;
-                Reply::ok()
-            }
-            Command::SelectNonZero(number) => {
-                self.rejected_database = Some(number);
-                errors::no_such_database_reply()
-            }
+            Command::Select => return self.handle_select(server, &account, 0).await,
+            Command::SelectNonZero(database) => return self.handle_select(server, &account, database).await,
             Command::Ping(text) if self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty() => {
                 Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text.unwrap_or_default())])
             }
             Command::Ping(None) => Reply::Status("PONG".into()),
             Command::Ping(Some(text)) | Command::Echo(text) => Reply::Bulk(text),
             Command::Client(command) => self.handle_client_command(&command, &account),
-            Command::Info(sections) => Reply::text(info::render(server, &sections)),
+            Command::Info(sections) => Reply::text(info::render(server, self.port_kind, &sections)),
             Command::CommandTable(reply) => reply,
             Command::Quit => return Ok(CommandResponse { closes_connection: true, ..Reply::ok().into() }),
             Command::Reset => {
-                *self = Self::new(self.id, self.peer, self.stream.clone(), Arc::clone(&self.slot), server);
+                *self =
+                    Self::new(self.id, self.peer, self.port_kind, self.stream.clone(), Arc::clone(&self.slot), server);
                 Reply::Status("RESET".into())
             }
             Command::Script(command) => handle_script_command(server, command)?,
-            Command::Eval { .. } | Command::EvalSha { .. } | Command::Keyspace(_) => {
+            Command::Eval { .. } | Command::EvalSha { .. } | Command::Keyspace(_) | Command::BlockingPop { .. } => {
                 let response = self.execute_key_command(server, &account, &command, words, &Turn::IMMEDIATE).await?;
                 self.transactions.record_read(&command);
                 return Ok(response);
@@ -204,33 +213,50 @@ impl RedisClient {
             }
             Command::Subscription(command) => {
                 self.subscriptions.check_limits(&command)?;
-                if command.is_subscribe && !is_sentinel_subscription(&command) {
-                    let CommandContext { identity, timing, .. } = self.command_context(server, &account, words).await;
-                    identity.count_if_anonymous();
-                    self.subscriptions.ensure_watch(server, identity, &account.namespace, timing).await?;
+                if command.is_subscribe && self.port_kind == PortKind::Data && !is_sentinel_subscription(&command) {
+                    self.watch_releases(server, &account).await?;
                 }
                 self.subscriptions.handle_command(server, self.sentinel_client(), &command).await
             }
-            Command::Role => info::role_reply(),
-            Command::Sentinel(command) => server.sentinel.handle_command(&self.sentinel_client(), &command).await?,
+            Command::Role => info::role_reply(self.port_kind),
+            Command::Sentinel(command) => {
+                server.sentinel.handle_command(&self.sentinel_client(), self.port_kind, &command).await?
+            }
         };
         Ok(reply.into())
     }
 
-    /// Rejects key commands after a failed `SELECT`, so that a client that ignored the error does not share the locks
-    /// of database 0.
-    fn check_database(&self, command: &Command) -> Result<()> {
-        match self.rejected_database {
-            Some(number) if !command.keys().is_empty() => Err(CommandError::rejected(
-                "another_database",
-                format_args!(
-                    "this connection selected database {number}, but only database 0 exists: nothing was done. \
-                     Configure the client for database 0, and isolate applications with passwords that map to \
-                     namespaces, or with key prefixes"
-                ),
-            )),
+    async fn watch_releases(&mut self, server: &RedisServer, account: &Account) -> Result<()> {
+        check_mapping(server, account)?;
+        let CommandContext { identity, timing, .. } = self.command_context(server, account, &[]).await;
+        identity.count_if_anonymous();
+        self.subscriptions.ensure_watch(server, identity, &account.namespace, timing).await
+    }
+
+    /// Moves the subscriptions to the connection's namespace, if it differs from that of `previous`.
+    async fn move_subscriptions(&mut self, server: &RedisServer, previous: &Account) -> Result<()> {
+        match self.account.clone() {
+            Some(account) if account.namespace != previous.namespace && self.subscriptions.stop_watch() => {
+                self.watch_releases(server, &account).await
+            }
             _ => Ok(()),
         }
+    }
+
+    /// Rejects lock commands on the dedicated Sentinel port.
+    fn check_port(&self, command: &Command) -> Result<()> {
+        let is_served = self.port_kind == PortKind::Data
+            || is_allowed_without_auth(command, self.port_kind)
+            || matches!(command, Command::Client(_) | Command::CommandTable(_));
+        if is_served {
+            return Ok(());
+        }
+        let problem = format!(
+            "unknown command '{}' on the Sentinel port: connect to the Redis port, or configure the client for \
+             Sentinel with the master name '{MASTER_NAME}'",
+            command.name()
+        );
+        Err(CommandError::rejected("sentinel_port", problem))
     }
 
     /// Rejects most commands from a RESP2 subscriber, because RESP2 cannot distinguish replies from published messages.
@@ -271,7 +297,8 @@ impl RedisClient {
         };
         let context = self.command_context(server, account, &[]).await;
         context.identity.count_if_anonymous();
-        let holders = read_holders(&context, &keys).await;
+        let holders =
+            read_holders(&context, &keys).await.and_then(|holders| check_mapping(server, account).map(|()| holders));
         self.transactions.watch(keys, holders.as_deref().ok());
         holders.map(|_| Reply::ok())
     }
@@ -284,9 +311,14 @@ impl RedisClient {
         words: &[Bytes],
         turn: &Turn,
     ) -> Result<CommandResponse> {
+        check_mapping(server, account)?;
         let context = self.command_context(server, account, words).await;
         context.identity.count_if_anonymous();
         let ExecutionOutput { reply, cancel_guard } = Box::pin(execute(&context, program, turn)).await?;
+        if account.database != 0 && cancel_guard.is_some() {
+            // On failure, dropping the guard releases the locks.
+            Box::pin(confirm_mapping(&context)).await?;
+        }
         Ok(CommandResponse { cancel_guard, was_executed: Some(true), ..reply.into() })
     }
 

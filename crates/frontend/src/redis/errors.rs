@@ -74,8 +74,3 @@ pub(super) fn exec_abort_message(error: &str) -> String {
 pub(super) fn no_script_reply() -> Reply {
     Reply::Error("NOSCRIPT No matching script. Please use EVAL.".into())
 }
-
-/// Returns the error for a `SELECT` of any database other than 0.
-pub(super) fn no_such_database_reply() -> Reply {
-    Reply::Error("ERR DB index is out of range".into())
-}

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_redis::Reply;
 
+use super::listeners::PortKind;
+use super::sentinel::MASTER_NAME;
 use super::server::RedisServer;
 
 /// The Redis version reported to clients, which use it to decide which commands to send.
@@ -13,10 +15,14 @@ pub(super) const REDIS_VERSION: &str = "7.4.0";
 const ALL_SECTIONS_ALIASES: [&str; 3] = ["all", "default", "everything"];
 
 /// Renders the requested sections, or all sections if `requested` is empty.
-pub(super) fn render(server: &RedisServer, requested: &[String]) -> String {
+pub(super) fn render(server: &RedisServer, port_kind: PortKind, requested: &[String]) -> String {
     let all = requested.is_empty() || requested.iter().any(|section| ALL_SECTIONS_ALIASES.contains(&section.as_str()));
     let mut text = String::new();
-    for (section, lines) in sections(server) {
+    let sections = match port_kind {
+        PortKind::Data => Vec::from(data_sections(server)),
+        PortKind::Sentinel => Vec::from(sentinel_sections(server)),
+    };
+    for (section, lines) in sections {
         if !all && !requested.iter().any(|requested| requested.eq_ignore_ascii_case(section)) {
             continue;
         }
@@ -32,19 +38,32 @@ pub(super) fn render(server: &RedisServer, requested: &[String]) -> String {
     text
 }
 
-/// Builds the reply to `ROLE`. Every node presents itself as a master without replicas.
-pub(super) fn role_reply() -> Reply {
-    Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
+/// Builds the reply to `ROLE`. On the data port, every node presents itself as a master without replicas.
+pub(super) fn role_reply(port_kind: PortKind) -> Reply {
+    Reply::Array(match port_kind {
+        PortKind::Data => vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())],
+        PortKind::Sentinel => vec![Reply::text("sentinel"), Reply::Array(vec![Reply::text(MASTER_NAME)])],
+    })
 }
 
 type SectionFields = Vec<(&'static str, String)>;
 
-fn sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {
+/// These sections require no authentication, so they contain no statistics or build details.
+fn sentinel_sections(server: &RedisServer) -> [(&'static str, SectionFields); 2] {
+    let general = vec![
+        ("redis_version", REDIS_VERSION.into()),
+        ("redis_mode", PortKind::Sentinel.mode().into()),
+        ("tcp_port", server.sentinel_port.to_string()),
+    ];
+    [("Server", general), ("Sentinel", vec![("sentinel_masters", "1".into())])]
+}
+
+fn data_sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {
     let stats = &server.stats;
     let read = |count: &AtomicU64| count.load(Ordering::Relaxed).to_string();
     let general = vec![
         ("redis_version", REDIS_VERSION.into()),
-        ("redis_mode", "standalone".into()),
+        ("redis_mode", PortKind::Data.mode().into()),
         ("server_name", "leasehold".into()),
         ("leasehold_version", env!("CARGO_PKG_VERSION").into()),
         ("node_id", server.calls.node().id().to_string()),

@@ -34,7 +34,9 @@ mod errors;
 mod execute;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
+mod glob;
 mod info;
+mod listeners;
 mod names;
 mod pause_detector;
 mod pipeline;
@@ -47,4 +49,5 @@ mod subscriptions;
 mod transactions;
 
 pub(crate) use self::connectivity::ClusterConnectivity;
+pub use self::listeners::RedisListeners;
 pub(crate) use self::server::serve;

@@ -2,8 +2,8 @@
 //!
 //! Every node can execute every command, so each one acts as a master to its clients. When a client requests the
 //! master, a node returns one of the available nodes. All nodes return the same one for a given client
-//! ([`assignment`]), because clients query several and compare the results. When that node fails, subscribers of
-//! `+switch-master` are notified of its replacement ([`master_watcher`]).
+//! ([`assignment`]), because clients query several and compare the results. When that node fails, subscribers
+//! are notified of its replacement ([`master_watcher`]).
 //!
 //! Sentinel commands require no password or token, and reveal only addresses.
 
@@ -13,10 +13,8 @@ mod monitor;
 mod replies;
 
 pub(super) use self::assignment::SentinelClient;
-pub(super) use self::master_watcher::MasterWatcher;
+pub(super) use self::master_watcher::{MASTER_CHANNELS, MasterEvent, MasterWatcher};
 pub(super) use self::monitor::SentinelMonitor;
 
 /// The master name, as in Redis's own examples. Most clients require one.
-const MASTER_NAME: &str = "mymaster";
-/// The channel that notifies subscribers when their master changes.
-pub(super) const SWITCH_MASTER_CHANNEL: &[u8] = b"+switch-master";
+pub(super) const MASTER_NAME: &str = "mymaster";

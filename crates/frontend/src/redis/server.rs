@@ -19,6 +19,7 @@ use super::accounts::Accounts;
 use super::client::RedisClient;
 use super::connection::RedisConnection;
 use super::connectivity::ClusterConnectivity;
+use super::listeners::RedisListeners;
 use super::pause_detector::{PauseDetector, TICK_INTERVAL};
 use super::script_cache::ScriptCache;
 use super::sentinel::SentinelMonitor;
@@ -54,6 +55,8 @@ const EXPENSIVE_SCRIPTS_PER_SECOND: u32 = 20;
 pub(super) struct RedisServer {
     pub(super) calls: Arc<CallHandler>,
     pub(super) port: u16,
+    /// 0 if there is no dedicated Sentinel port.
+    pub(super) sentinel_port: u16,
     pub(super) accounts: Accounts,
     pub(super) scripts: ScriptCache,
     pub(super) stats: ServerStats,
@@ -74,13 +77,13 @@ pub(super) struct ServerStats {
 }
 
 impl RedisServer {
-    fn new(calls: Arc<CallHandler>, address: Option<SocketAddr>) -> Arc<Self> {
+    fn new(calls: Arc<CallHandler>, listeners: &RedisListeners) -> Arc<Self> {
         let options = &calls.options().redis;
-        let own_address =
-            options.advertise_address.clone().or(address.map(|address| address.to_string())).unwrap_or_default();
+        let port = |listener: &TcpListener| listener.local_addr().map_or(0, |address| address.port());
         Arc::new(Self {
-            port: address.map_or(0, |address| address.port()),
-            sentinel: SentinelMonitor::new(calls.node().clone(), own_address),
+            port: port(&listeners.data),
+            sentinel_port: listeners.sentinel.as_ref().map_or(0, port),
+            sentinel: SentinelMonitor::new(calls.node().clone(), listeners.advertised_addresses(options)),
             accounts: Accounts::new(options),
             scripts: ScriptCache::new(options.scripts_max, options.scripts_bytes_max),
             calls,
@@ -140,13 +143,13 @@ impl Drop for TrackedConnection {
 /// Accepts connections until `stop` is canceled. Each connection then finishes its current command, and this function
 /// returns once all have closed. Canceling `abort` closes them immediately.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listeners: RedisListeners,
     calls: Arc<CallHandler>,
     connectivity: Arc<ClusterConnectivity>,
     stop: CancellationToken,
     abort: CancellationToken,
 ) {
-    let server = RedisServer::new(calls, listener.local_addr().ok());
+    let server = RedisServer::new(calls, &listeners);
     let (sentinel_server, stopped) = (Arc::clone(&server), stop.clone());
     runtime::spawn(async move { stopped.run_until_cancelled(sentinel_server.sentinel.run()).await });
     let max = server.options().connections_max;
@@ -159,10 +162,10 @@ pub(crate) async fn serve(
         // the next accept.
         tokio::task::yield_now().await;
         server.pause_detector.tick();
-        let accepted = tokio::select! {
+        let (port_kind, accepted) = tokio::select! {
             () = stop.cancelled() => break,
             () = tokio::time::sleep(TICK_INTERVAL) => continue,
-            accepted = listener.accept() => accepted,
+            accepted = listeners.accept() => accepted,
         };
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
@@ -211,7 +214,7 @@ pub(crate) async fn serve(
                 if matches!(stream, Socket::Encrypted(_)) {
                     stream.transport().expect_close_notify();
                 }
-                let client = RedisClient::new(id, peer, stream.transport().clone(), slot, &server);
+                let client = RedisClient::new(id, peer, port_kind, stream.transport().clone(), slot, &server);
                 RedisConnection::new(stream, server, stop.clone(), disconnect).run(client).await
             };
             if let Some(Err(error)) = abort.run_until_cancelled(Box::pin(serving)).await {
@@ -220,7 +223,7 @@ pub(crate) async fn serve(
             drop((tracked, open_connections));
         });
     }
-    drop(listener);
+    drop(listeners);
     open_connections.closed().await;
 }
 

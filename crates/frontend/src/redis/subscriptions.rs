@@ -13,7 +13,8 @@ use leasehold_proto::v1::{EventType, WatchEvent, WatchRequest};
 use leasehold_redis::{Reply, Subscription};
 
 use super::errors::{CommandError, Result};
-use super::sentinel::{MasterWatcher, SWITCH_MASTER_CHANNEL, SentinelClient};
+use super::glob;
+use super::sentinel::{MASTER_CHANNELS, MasterEvent, MasterWatcher, SentinelClient};
 use super::server::RedisServer;
 use crate::auth::ClientContext;
 use crate::calls::{AuthorizedWatch, CallTiming};
@@ -24,7 +25,11 @@ const SUBSCRIPTIONS_MAX: usize = 128;
 /// Maximum length of a channel name or pattern.
 const CHANNEL_BYTES_MAX: usize = 1024;
 /// Sentinel channels that clients subscribe to and that do not start with `+` or `-`.
-const UNPREFIXED_SENTINEL_CHANNELS: [&[u8]; 3] = [b"fix-slave-config", b"failover-end", b"failover-end-for-timeout"];
+const UNPREFIXED_SENTINEL_CHANNELS: [&[u8]; 4] =
+    [b"switch-master", b"fix-slave-config", b"failover-end", b"failover-end-for-timeout"];
+const REDISSON_CHANNEL_PREFIX: &[u8] = b"redisson_lock__channel:";
+/// The payload on which Redisson wakes a waiter.
+const REDISSON_UNLOCK_MESSAGE: &str = "0";
 
 /// The channels and patterns of one connection.
 #[derive(Default)]
@@ -40,6 +45,7 @@ pub(super) struct Subscriptions {
 struct Channel {
     name: Bytes,
     is_pattern: bool,
+    receives_master_events: bool,
 }
 
 impl Subscriptions {
@@ -77,6 +83,11 @@ impl Subscriptions {
         Ok(())
     }
 
+    /// Stops watching for releases. Returns whether a watch was running.
+    pub(super) fn stop_watch(&mut self) -> bool {
+        self.release_watch.take().is_some()
+    }
+
     /// Subscribes or unsubscribes. After the reply, a subscriber is notified of every matching release and master
     /// change.
     pub(super) async fn handle_command(
@@ -96,7 +107,7 @@ impl Subscriptions {
             names.push(None);
         }
         let replies = names.into_iter().map(|name| self.update_channel(change, name)).collect();
-        if !self.channels.iter().any(Channel::matches_switch_master) {
+        if !self.channels.iter().any(|channel| channel.receives_master_events) {
             self.master_watcher = None;
         } else if *is_subscribe && self.master_watcher.is_none() {
             self.master_watcher = Some(MasterWatcher::new(&server.sentinel, client).await);
@@ -109,8 +120,7 @@ impl Subscriptions {
 
     fn update_channel(&mut self, command: &Subscription, name: Option<Bytes>) -> Reply {
         if let Some(name) = &name {
-            // Copy the name, so that it does not keep the read buffer alive for the lifetime of the connection.
-            let channel = Channel { name: Bytes::copy_from_slice(name), is_pattern: command.is_pattern };
+            let channel = Channel::new(name, command.is_pattern);
             self.channels.retain(|other| *other != channel);
             self.channels.extend(command.is_subscribe.then_some(channel));
         }
@@ -129,8 +139,9 @@ impl Subscriptions {
                     let freed = freed?;
                     freed.iter().flat_map(|lock| channels.iter().filter_map(|channel| channel.release_message(lock))).collect()
                 }
-                switch = next_master_switch(master_watcher) => {
-                    channels.iter().filter_map(|channel| channel.switch_master_message(&switch)).collect()
+                events = next_master_switch(master_watcher) => {
+                    let messages = |event| channels.iter().filter_map(move |channel| channel.master_message(event));
+                    events.iter().flat_map(messages).collect()
                 }
             };
             if !messages.is_empty() {
@@ -153,15 +164,29 @@ fn is_release(event: &WatchEvent) -> bool {
 }
 
 /// Waits for the client's master to change. Never resolves if there is no watcher.
-async fn next_master_switch(master_watcher: &mut Option<MasterWatcher>) -> String {
+async fn next_master_switch(master_watcher: &mut Option<MasterWatcher>) -> Vec<MasterEvent> {
     let Some(master_watcher) = master_watcher else { return pending().await };
     master_watcher.next().await
 }
 
 impl Channel {
+    fn new(name: &[u8], is_pattern: bool) -> Self {
+        // Copy the name, so that it does not keep the read buffer alive for the lifetime of the connection.
+        Self {
+            name: Bytes::copy_from_slice(name),
+            is_pattern,
+            receives_master_events: matches_master_channel(name, is_pattern),
+        }
+    }
+
     /// Returns the message that announces the release of `lock`, or `None` if this channel does not match the lock.
     fn release_message(&self, lock: &str) -> Option<Reply> {
         if !self.is_pattern {
+            if let Some(name) = self.name.strip_prefix(REDISSON_CHANNEL_PREFIX) {
+                // Redisson encloses the name in braces, unless it already contains one.
+                let name = if lock.contains('{') { name } else { name.strip_prefix(b"{")?.strip_suffix(b"}")? };
+                return (name == lock.as_bytes()).then(|| self.message(&self.name, REDISSON_UNLOCK_MESSAGE));
+            }
             return is_channel_for_lock(&self.name, lock).then(|| self.message(&self.name, lock));
         }
         let prefix = self.name.strip_suffix(b"*")?;
@@ -172,13 +197,9 @@ impl Channel {
         is_channel_for_lock(&channel, lock).then(|| self.message(&channel, lock))
     }
 
-    /// Returns the message that announces a master change, or `None` if this channel does not match `+switch-master`.
-    fn switch_master_message(&self, switch: &str) -> Option<Reply> {
-        self.matches_switch_master().then(|| self.message(SWITCH_MASTER_CHANNEL, switch))
-    }
-
-    fn matches_switch_master(&self) -> bool {
-        if self.is_pattern { self.name == "*" } else { self.name == SWITCH_MASTER_CHANNEL }
+    /// Returns the message that announces a Sentinel event, or `None` if this channel does not match it.
+    fn master_message(&self, (channel, payload): &MasterEvent) -> Option<Reply> {
+        channel_matches(&self.name, self.is_pattern, channel).then(|| self.message(channel, payload))
     }
 
     fn message(&self, channel: &[u8], text: &str) -> Reply {
@@ -191,11 +212,21 @@ impl Channel {
     }
 }
 
+fn channel_matches(name: &[u8], is_pattern: bool, channel: &[u8]) -> bool {
+    if is_pattern { glob::matches(name, channel) } else { name == channel }
+}
+
+fn matches_master_channel(name: &[u8], is_pattern: bool) -> bool {
+    MASTER_CHANNELS.iter().any(|channel| channel_matches(name, is_pattern, channel))
+}
+
 /// Returns whether all requested channels are Sentinel channels, which never match a lock.
 pub(super) fn is_sentinel_subscription(subscription: &Subscription) -> bool {
     let is_sentinel_channel = |name: &Bytes| {
         let is_event = matches!(name.first(), Some(b'+' | b'-')) && !name.contains(&b':');
-        is_event || UNPREFIXED_SENTINEL_CHANNELS.contains(&&**name) || (subscription.is_pattern && name == "*")
+        is_event
+            || UNPREFIXED_SENTINEL_CHANNELS.contains(&&**name)
+            || matches_master_channel(name, subscription.is_pattern)
     };
     subscription.names.iter().all(is_sentinel_channel)
 }
@@ -213,7 +244,7 @@ mod tests {
     use super::*;
 
     fn channel(name: &'static str, is_pattern: bool) -> Channel {
-        Channel { name: Bytes::from_static(name.as_bytes()), is_pattern }
+        Channel::new(name.as_bytes(), is_pattern)
     }
 
     #[test]

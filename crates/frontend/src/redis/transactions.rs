@@ -4,7 +4,7 @@
 //! single keyspace, producing at most one log command.
 
 use bytes::Bytes;
-use leasehold_redis::{Budget, Command, CommandRejection, Entry, Evaluation, Reply, Request, Transaction, parse};
+use leasehold_redis::{Command, CommandRejection, Entry, Environment, Evaluation, Reply, Request, Transaction, parse};
 use leasehold_state_machine::{FencingToken, HolderSummary};
 
 use super::errors::{self, CommandError, Result};
@@ -76,8 +76,8 @@ impl PreparedTransaction {
         self.transaction.keys()
     }
 
-    pub(super) fn evaluate(&self, entries: &[Entry], budget: Budget) -> Result<Evaluation, CommandRejection> {
-        self.transaction.evaluate_with_budget(entries, &self.owner_checked_keys, budget)
+    pub(super) fn evaluate(&self, entries: &[Entry], environment: Environment) -> Result<Evaluation, CommandRejection> {
+        self.transaction.evaluate_in(entries, &self.owner_checked_keys, environment)
     }
 
     pub(super) fn has_watched_keys(&self) -> bool {
@@ -121,8 +121,11 @@ impl TransactionState {
     }
 
     pub(super) fn discard(&mut self) -> Reply {
-        self.watched_keys.clear();
-        self.queue.take().map_or_else(|| Reply::Error("ERR DISCARD without MULTI".into()), |_| Reply::ok())
+        if self.queue.take().is_none() {
+            return Reply::Error("ERR DISCARD without MULTI".into());
+        }
+        self.unwatch();
+        Reply::ok()
     }
 
     /// Ends the transaction for `EXEC`. Returns the error reply if there is no transaction or it must be discarded.
@@ -158,7 +161,10 @@ impl TransactionState {
             }
         }
         if self.watched_keys.len() + new.len() > WATCHED_KEYS_MAX {
-            self.invalidate_watches();
+            // The client may ignore the error. One key with an unknown holder is enough to abort its transaction.
+            new.truncate(1);
+            self.unwatch();
+            self.watch(new, None);
             return Err(Reply::Error(format!("ERR a connection can watch at most {WATCHED_KEYS_MAX} keys")));
         }
         Ok(new)
@@ -219,8 +225,10 @@ impl CommandQueue {
             }
             Ok(Command::Ping(None)) => self.transaction.add_reply(Reply::Status("PONG".into())),
             Ok(Command::Ping(Some(text)) | Command::Echo(text)) => self.transaction.add_reply(Reply::Bulk(text)),
-            Ok(Command::Select | Command::Unwatch) => self.transaction.add_reply(Reply::ok()),
-            Ok(Command::SelectNonZero(_)) => return Ok(errors::no_such_database_reply()),
+            // The caller has checked that `SELECT` names the current database.
+            Ok(Command::Select | Command::SelectNonZero(_) | Command::Unwatch) => {
+                self.transaction.add_reply(Reply::ok())
+            }
             Ok(_) => return Ok(Reply::Error("ERR Command not allowed inside a transaction".into())),
             Err(error) => return Ok(error),
         }

@@ -19,7 +19,6 @@ use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, TlsPolicy};
 use leasehold_platform::simulation;
 use leasehold_state_machine::{Event, EventKind, StateMachine};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
@@ -55,8 +54,8 @@ pub struct Listeners {
     pub http: Listener,
     /// The listeners that are dedicated to the Dapr API.
     pub dapr: DaprListeners,
-    /// The Redis listener, or `None` if the Redis API is disabled.
-    pub redis: Option<TcpListener>,
+    /// The Redis listeners, or `None` if the Redis API is disabled.
+    pub redis: Option<redis::RedisListeners>,
 }
 
 /// An error that prevents a frontend from starting, or stops it unexpectedly.
@@ -226,8 +225,8 @@ impl Frontend {
         let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, &health_reporter, connections, &stop)?;
 
         let redis = async {
-            if let Some(listener) = listeners.redis {
-                redis::serve(listener, Arc::clone(&calls), cluster_contact, stop.clone(), abort.clone()).await;
+            if let Some(listeners) = listeners.redis {
+                redis::serve(listeners, Arc::clone(&calls), cluster_contact, stop.clone(), abort.clone()).await;
             }
             Ok(())
         };

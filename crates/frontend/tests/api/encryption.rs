@@ -56,6 +56,10 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     let (server, secrets) = start_tls_server().await;
     acquire_over_tls(&server, &secrets, "over-grpc").await;
 
+    let mut sentinel = connect_tls(&secrets, server.sentinel_addr).await;
+    sentinel.write_all(b"PING\r\n").await.unwrap();
+    assert_eq!(with_timeout(sentinel.read_u8()).await.unwrap(), b'+');
+
     let mut redis = connect_tls(&secrets, server.redis_addr).await;
     redis.write_all(b"SET over-redis me NX PX 60000\r\n").await.unwrap();
     let mut response = [0; 5];
@@ -107,7 +111,7 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
 async fn stalled_handshakes_do_not_block_other_clients() {
     let (server, secrets) = start_tls_server().await;
     let mut open = Vec::new();
-    for address in [server.grpc_addr, server.http_addr, server.redis_addr] {
+    for address in [server.grpc_addr, server.http_addr, server.redis_addr, server.sentinel_addr] {
         for _ in 0..200 {
             let mut stream = TcpStream::connect(address).await.unwrap();
             // The start of a TLS handshake record whose remainder never arrives.

@@ -9,7 +9,9 @@ use std::time::Duration;
 use leasehold_consensus::clock::{Clock, deadline_after};
 use leasehold_consensus::storage::Storage;
 use leasehold_consensus::{Node, NodeOptions, Readiness, Tuning, runtime};
-use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, FrontendOptions, Listeners};
+use leasehold_frontend::{
+    DaprAddresses, DaprListeners, Frontend, FrontendError, FrontendOptions, Listeners, RedisListeners,
+};
 use leasehold_platform::net::Dialer;
 use leasehold_proto::v1;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
@@ -36,6 +38,8 @@ pub(crate) struct Server {
     pub(crate) dapr_addrs: Vec<DaprAddresses>,
     #[allow(dead_code, reason = "used by that API's suite")]
     pub(crate) redis_addr: SocketAddr,
+    #[allow(dead_code, reason = "used by that API's suite")]
+    pub(crate) sentinel_addr: SocketAddr,
     pub(crate) stop: CancellationToken,
     frontend_task: JoinHandle<Result<(), FrontendError>>,
     temp_dir: Arc<TempDir>,
@@ -93,7 +97,9 @@ impl ServerConfig {
         let (http_listener, redis_listener) = (bind().await.unwrap(), bind().await.unwrap());
         let address = |listener: &TcpListener| listener.local_addr().unwrap();
         let (grpc_addr, peer_addr, http_addr) = (address(&listener), address(&peer_listener), address(&http_listener));
-        let redis_addr = address(&redis_listener);
+        let sentinel_listener = bind().await.unwrap();
+        let (redis_addr, sentinel_addr) = (address(&redis_listener), address(&sentinel_listener));
+        let redis = Some(RedisListeners { data: redis_listener, sentinel: Some(sentinel_listener) });
         let node_options = NodeOptions {
             node_id,
             data_dir: self.temp_dir.path().join("node"),
@@ -116,8 +122,7 @@ impl ServerConfig {
         let frontend_task = Frontend::new(self.options).unwrap();
         let node = Node::start(node_options, peer_listener, frontend_task.observer()).await.unwrap();
         let stop = CancellationToken::new();
-        let listeners =
-            Listeners { grpc: listener.into(), http: http_listener.into(), dapr, redis: Some(redis_listener) };
+        let listeners = Listeners { grpc: listener.into(), http: http_listener.into(), dapr, redis };
         let frontend_task = tokio::spawn(frontend_task.run(listeners, node.clone(), stop.clone()));
         Server {
             node,
@@ -126,6 +131,7 @@ impl ServerConfig {
             http_addr,
             dapr_addrs: dapr_addresses,
             redis_addr,
+            sentinel_addr,
             stop,
             frontend_task,
             temp_dir: self.temp_dir,

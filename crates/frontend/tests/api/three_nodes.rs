@@ -33,7 +33,8 @@ pub(crate) struct Member {
 pub(crate) struct ThreeNodeCluster {
     pub(crate) leader: Member,
     pub(crate) follower: Member,
-    _second_follower: Member,
+    #[allow(dead_code, reason = "used by the Redis suite")]
+    pub(crate) second_follower: Member,
 }
 
 impl ThreeNodeCluster {
@@ -69,7 +70,7 @@ impl ThreeNodeCluster {
         }
         members.sort_by_key(|member| *member.server.node.watch_leader().borrow() != Some(member.server.node.id()));
         let Ok([leader, follower, other]) = <[Member; 3]>::try_from(members) else { unreachable!() };
-        Self { leader, follower, _second_follower: other }
+        Self { leader, follower, second_follower: other }
     }
 
     /// Asserts that `calls` need no read barrier on the follower. Its link is slowed down, so that it acknowledges each

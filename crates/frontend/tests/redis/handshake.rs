@@ -83,7 +83,10 @@ async fn password_is_required_and_selects_namespace() {
     let passwords = vec![password("one", None, None), password("two", Some("ann"), Some("team-b"))];
     let server = start_server(RedisOptions { namespace: "team-a".into(), passwords, ..RedisOptions::default() }).await;
     let mut client = RespClient::connect_to(&server).await;
-    for rejected in ["PING", "SET k v NX PX 60000", "INFO", "EVALSHA 0000000000000000000000000000000000000000 0"] {
+    assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "Sentinel clients have no password");
+    for rejected in
+        ["ECHO x", "SELECT 1", "SET k v NX PX 60000", "INFO", "EVALSHA 0000000000000000000000000000000000000000 0"]
+    {
         assert_eq!(client.call(rejected).await.expect_error(), "NOAUTH Authentication required.");
     }
     assert!(matches!(client.call("HELLO 3").await, Value::Map(_)));
@@ -109,7 +112,7 @@ async fn password_is_required_and_selects_namespace() {
         );
     }
     assert_eq!(other.call("RESET").await, Value::Status("RESET".into()));
-    assert_eq!(other.call("PING").await.expect_error(), "NOAUTH Authentication required.");
+    assert_eq!(other.call("GET k").await.expect_error(), "NOAUTH Authentication required.");
     assert_eq!(other.call("AUTH default one").await, ok());
     assert_eq!(other.call("GET k").await, bulk("first"));
 }

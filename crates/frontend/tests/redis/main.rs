@@ -1,28 +1,33 @@
 //! Redis protocol tests over real sockets, mostly against a single-node cluster.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod absolute_expiry;
 mod access;
 mod connection_limits;
 mod databases;
 mod disconnects;
 mod forwarding;
 mod handshake;
+mod hold_counts;
 mod ifeq;
 mod keys;
 mod lock_scripts;
 mod no_leader;
 mod pipelines;
 mod policies;
+mod rejection_reports;
 mod resp;
 mod scripts;
 mod sentinel;
 #[path = "../api/server.rs"]
 #[allow(dead_code, reason = "another suite uses the rest")]
 mod server;
+mod signal_lists;
 #[path = "../../../consensus/tests/nodes/slow_disk.rs"]
 mod slow_disk;
 mod subscriptions;
 #[path = "../api/three_nodes.rs"]
 mod three_nodes;
+mod tokens;
 mod transactions;
 mod wire;

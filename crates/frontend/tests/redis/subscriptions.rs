@@ -76,3 +76,21 @@ async fn each_subscription_is_confirmed_with_total_count() {
     assert!(client.call(&format!("SUBSCRIBE {}", "c".repeat(2000))).await.expect_error().contains("1024 bytes"));
     assert_eq!(client.call("GET a:1").await, bulk("me"), "nothing was subscribed");
 }
+
+#[tokio::test]
+async fn redisson_channel_receives_zero_on_release_and_expiry() {
+    let (server, mut client) = start_and_connect().await;
+    for (lock, suffix, other) in [("job", "{job}", "job2"), ("a{b}", "a{b}", "b")] {
+        let channel = format!("redisson_lock__channel:{suffix}");
+        let mut waiter = RespClient::connect_to(&server).await;
+        waiter.call(&format!("SUBSCRIBE {channel}")).await;
+        for key in [other, lock] {
+            client.call(&format!("SET {key} me NX PX 60000")).await;
+            client.call(&format!("DELEX {key} IFEQ me")).await;
+        }
+        assert_eq!(waiter.read_reply().await, bulk_array(&["message", &channel, "0"]));
+        assert_eq!(waiter.call("PING").await, bulk_array(&["pong", ""]), "only one message");
+        client.call(&format!("SET {lock} me NX PX 100")).await;
+        assert_eq!(waiter.read_reply().await, bulk_array(&["message", &channel, "0"]));
+    }
+}

@@ -247,3 +247,21 @@ async fn exec_returns_generic_error_without_quorum() {
     );
     assert_eq!(exec_commands(&mut client, &["PING"]).await, Value::Array(vec![Value::Status("PONG".into())]));
 }
+
+#[tokio::test]
+async fn oversized_watch_aborts_next_transaction() {
+    let (_server, mut client) = start_and_connect().await;
+    let keys: Vec<String> = (0..129).map(|number| format!("k{number}")).collect();
+    assert!(client.call(&format!("WATCH {}", keys.join(" "))).await.expect_error().contains("at most 128"));
+    assert_eq!(exec_commands(&mut client, &["SET k me NX PX 60000"]).await, Value::Nil);
+    assert_eq!(exec_commands(&mut client, &["SET k me NX PX 60000"]).await, Value::Array(vec![ok()]));
+}
+
+#[tokio::test]
+async fn discard_without_multi_keeps_watched_keys() {
+    let (server, mut client) = start_and_connect().await;
+    assert_eq!(client.call("WATCH k").await, ok());
+    assert_eq!(client.call("DISCARD").await.expect_error(), "ERR DISCARD without MULTI");
+    assert_eq!(RespClient::connect_to(&server).await.call("SET k you NX PX 60000").await, ok());
+    assert_eq!(exec_commands(&mut client, &["GET k"]).await, Value::Nil);
+}

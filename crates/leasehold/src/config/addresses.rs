@@ -15,6 +15,8 @@ pub(super) struct ListenAddresses {
     pub(super) http: String,
     /// `None` disables the Redis listener.
     pub(super) redis: Option<String>,
+    /// `None` disables the dedicated Sentinel listener.
+    pub(super) sentinel: Option<String>,
 }
 
 impl ListenAddresses {
@@ -40,13 +42,20 @@ impl ListenAddresses {
         let http = address("http-listen", args.http_listen.take(), file.http_listen.take(), HTTP_LISTEN_DEFAULT)?;
         let redis = args.redis_listen.take().or(file.redis.listen.take());
         let redis = redis.map(|address| parse_address("redis-listen", &address)).transpose()?;
+        let sentinel = args.redis_sentinel_listen.take().or(file.redis.sentinel_listen.take());
+        let sentinel = sentinel.map(|address| parse_address("redis-sentinel-listen", &address)).transpose()?;
+        if sentinel.is_some() && redis.is_none() {
+            let problem = "Sentinel directs clients to the Redis port, which is disabled: set redis-listen too";
+            return Err(ConfigError::new("redis-sentinel-listen", problem));
+        }
         check_port_conflicts(&[
             ("listen", Some(&client)),
             ("peer-listen", Some(&peer)),
             ("http-listen", Some(&http)),
             ("redis-listen", redis.as_ref()),
+            ("redis-sentinel-listen", sentinel.as_ref()),
         ])?;
-        Ok(Self { client, peer, http, redis })
+        Ok(Self { client, peer, http, redis, sentinel })
     }
 }
 

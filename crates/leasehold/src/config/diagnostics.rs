@@ -13,6 +13,8 @@ pub(super) fn line_of_setting(text: &str, setting: &str) -> Option<usize> {
     let setting = match setting {
         "redis-listen" => "redis.listen",
         "redis-advertise" => "redis.advertise",
+        "redis-sentinel-listen" => "redis.sentinel-listen",
+        "redis-sentinel-advertise" => "redis.sentinel-advertise",
         other => other,
     };
     let mut table = Some(root.get_ref());

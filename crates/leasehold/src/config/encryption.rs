@@ -57,19 +57,19 @@ pub(super) enum PlaintextPolicy {
 
 impl EncryptionArgs {
     /// Loads the cluster secret or the certificates. Returns `None` if TLS is not configured. `listen` contains the
-    /// node's listen addresses, and the host of `advertised` is added to the names in the certificate.
+    /// node's listen addresses, and the hosts of `advertised` are added to the names in the certificate.
     pub(super) fn resolve(
         self,
         file: Self,
         data_dir: &Path,
         listen: &[&String],
-        advertised: Option<&str>,
+        advertised: &[&String],
         warnings: &mut Vec<String>,
     ) -> Result<Option<TlsPolicy>, ConfigError> {
         let names = self.tls_names.or(file.tls_names).unwrap_or_default();
         let names =
             names.split([',', ';', ' ']).map(settings::trim_quotes_and_whitespace).filter(|name| !name.is_empty());
-        let advertised = advertised.and_then(|address| address.rsplit_once(':'));
+        let advertised = advertised.iter().filter_map(|address| address.rsplit_once(':'));
         let names = names.chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
         let secret_file = self.secret_file.or(file.secret_file);
         let certificate_files = [

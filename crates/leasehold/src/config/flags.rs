@@ -48,6 +48,14 @@ pub(crate) struct ServeArgs {
     /// replaced by the host from `advertise` or `peers`)
     #[arg(long, env = "LEASEHOLD_REDIS_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) redis_advertise: Option<String>,
+    /// Listen address for a dedicated Redis Sentinel port, which .NET clients need for failover (default: disabled; the
+    /// usual port is 26379)
+    #[arg(long, env = "LEASEHOLD_REDIS_SENTINEL_LISTEN", value_name = "HOST:PORT")]
+    pub(super) redis_sentinel_listen: Option<String>,
+    /// Address that other nodes announce for the Sentinel port (default: the redis-sentinel-listen address, with a
+    /// wildcard host replaced by the host from `redis-advertise`)
+    #[arg(long, env = "LEASEHOLD_REDIS_SENTINEL_ADVERTISE", value_name = "HOST:PORT")]
+    pub(super) redis_sentinel_advertise: Option<String>,
     /// All members and their peer addresses: 1=HOST:PORT,2=HOST:PORT
     #[arg(long, env = "LEASEHOLD_PEERS", value_name = "ID=HOST:PORT,…")]
     pub(super) peers: Option<String>,

@@ -18,6 +18,8 @@ use super::{ConfigError, lenient};
 pub(super) struct FileRedis {
     pub(super) listen: Option<String>,
     pub(super) advertise: Option<String>,
+    pub(super) sentinel_listen: Option<String>,
+    pub(super) sentinel_advertise: Option<String>,
     /// Namespace of Redis clients (default: `default`)
     namespace: Option<String>,
     #[serde(default)]
@@ -92,6 +94,7 @@ impl FileRedis {
         };
         let options = RedisOptions {
             advertise_address: self.advertise,
+            sentinel_advertise_address: self.sentinel_advertise,
             namespace: self.namespace.map_or(default.namespace, |text| trim_name("redis.namespace", text, warnings)),
             passwords: resolve_passwords(self.passwords, warnings)?,
             set_without_ttl,

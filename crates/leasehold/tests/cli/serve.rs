@@ -215,7 +215,7 @@ fn redis_protocol_is_served_only_when_configured() {
     let (mut server, output) = NodeProcess::start(command);
     wait_until_ready(output["http"].as_str().unwrap());
     let address = output["redis"].as_str().unwrap();
-    let replies = send_redis_commands(address, "PING\r\nAUTH sesame\r\nSET k me NX PX 60000\r\nGET k\r\n", 5);
+    let replies = send_redis_commands(address, "GET k\r\nAUTH sesame\r\nSET k me NX PX 60000\r\nGET k\r\n", 5);
     assert_eq!(replies, ["-NOAUTH Authentication required.", "+OK", "+OK", "$2", "me"]);
     let (code, rest) = server.stop_with_signal(Signal::TERM);
     assert_eq!(code, 0, "{rest}");

@@ -16,6 +16,7 @@ config: |
   election-max = "800ms"
   [[redis.passwords]]
   password = "not a secret"
+sentinelPort: 26379
 extraArgs: [--log-format=json]
 extraEnv: [{name: LEASEHOLD_LOG, value: "warn,audit=info"}]
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}

@@ -12,7 +12,7 @@ spec:
       {{- include "leasehold.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-  - ports: [{port: 7400}, {port: 7402}, {port: 7403}]
+  - ports: [{port: 7400}, {port: 7402}, {port: 7403}{{ with .Values.sentinelPort }}, {port: {{ . }}}{{ end }}]
     {{- with .Values.networkPolicy.from }}
     from:
     {{- toYaml . | nindent 4 }}

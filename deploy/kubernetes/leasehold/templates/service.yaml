@@ -18,6 +18,9 @@ spec:
   - {name: grpc, port: 7400}
   - {name: http, port: 7402}
   - {name: redis, port: 7403}
+  {{- if .Values.sentinelPort }}
+  - {name: sentinel, port: {{ .Values.sentinelPort }}}
+  {{- end }}
 ---
 # DNS names for peer discovery. Nodes need them before they can become ready.
 apiVersion: v1

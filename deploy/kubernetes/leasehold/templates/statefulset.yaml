@@ -115,6 +115,9 @@ spec:
         - --peer-listen=0.0.0.0:7401
         - --http-listen=0.0.0.0:7402
         - --redis-listen=0.0.0.0:7403
+        {{- if .Values.sentinelPort }}
+        - --redis-sentinel-listen=0.0.0.0:{{ .Values.sentinelPort }}
+        {{- end }}
         {{- if .Values.config }}
         - --config=/etc/leasehold/leasehold.toml
         {{- end }}
@@ -153,6 +156,9 @@ spec:
         - {name: peer, containerPort: 7401}
         - {name: http, containerPort: 7402}
         - {name: redis, containerPort: 7403}
+        {{- if .Values.sentinelPort }}
+        - {name: sentinel, containerPort: {{ .Values.sentinelPort }}}
+        {{- end }}
         {{- if $quorum_wait }}
         # A rolling update deletes a pod even if another one is down, and ignores the disruption budget.
         # This keeps the node running for as long as the quorum needs it.

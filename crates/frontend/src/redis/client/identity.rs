@@ -6,6 +6,7 @@ use leasehold_redis::{ClientCommand, Hello, Protocol, Reply};
 
 use super::super::accounts::{Account, find_account_by_token};
 use super::super::info;
+use super::super::listeners::PortKind;
 use super::super::server::RedisServer;
 use super::{RedisClient, error_reply};
 use crate::auth::has_token_prefix;
@@ -17,7 +18,7 @@ impl RedisClient {
     pub(super) async fn handle_hello(&mut self, server: &RedisServer, hello: &Hello) -> Reply {
         if let Some((user, password)) = &hello.auth {
             let Some(account) = self.authenticate(server, user, password).await else { return wrong_password_reply() };
-            self.set_account(account);
+            self.change_credential(server, account);
         }
         self.protocol = hello.protocol.unwrap_or(self.protocol);
         if let Some(name) = &hello.name {
@@ -35,8 +36,8 @@ impl RedisClient {
             pair("proto", Reply::Integer(protocol)),
             // The id reveals the total number of connections, so hide it from unauthenticated clients.
             pair("id", Reply::Integer(if self.account.is_none() { 0 } else { self.id_as_i64() })),
-            pair("mode", Reply::text("standalone")),
-            pair("role", Reply::text("master")),
+            pair("mode", Reply::text(self.port_kind.mode())),
+            pair("role", Reply::text(if self.port_kind == PortKind::Data { "master" } else { "sentinel" })),
             pair("modules", Reply::Array(Vec::new())),
         ])
     }
@@ -59,16 +60,8 @@ impl RedisClient {
         }
         let user = user.unwrap_or(DEFAULT_USER.as_bytes());
         let Some(account) = self.authenticate(server, user, password).await else { return wrong_password_reply() };
-        self.set_account(account);
+        self.change_credential(server, account);
         Reply::ok()
-    }
-
-    fn set_account(&mut self, account: Arc<Account>) {
-        if self.account.as_ref() != Some(&account) {
-            // In another namespace, the watched keys refer to different locks.
-            self.transactions.invalidate_watches();
-        }
-        self.account = Some(account);
     }
 
     pub(super) fn handle_client_command(&mut self, command: &ClientCommand, account: &Account) -> Reply {
@@ -86,11 +79,11 @@ impl RedisClient {
             ClientCommand::GetName => Reply::Bulk(self.name.clone()),
             ClientCommand::Id => Reply::Integer(self.id_as_i64()),
             ClientCommand::Info => {
-                let (id, peer, user) = (self.id, self.peer, &account.user);
+                let (id, peer, database, user) = (self.id, self.peer, account.database, &account.user);
                 let [name, library, version] =
                     [&self.name, &self.library_name, &self.library_version].map(|text| String::from_utf8_lossy(text));
                 Reply::text(format!(
-                    "id={id} addr={peer} name={name} db=0 user={user} lib-name={library} lib-ver={version}\n"
+                    "id={id} addr={peer} name={name} db={database} user={user} lib-name={library} lib-ver={version}\n"
                 ))
             }
         }

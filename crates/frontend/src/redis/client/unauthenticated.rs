@@ -6,6 +6,7 @@ use leasehold_redis::{ClientCommand, Command};
 
 use super::super::errors::Result;
 use super::super::execute::authorize;
+use super::super::listeners::PortKind;
 use super::super::server::RedisServer;
 use super::super::subscriptions::is_sentinel_subscription;
 use super::RedisClient;
@@ -15,12 +16,17 @@ use crate::auth::QuotaClass;
 /// authenticate or to look up a node through Sentinel.
 const UNTHROTTLED_COMMANDS: usize = 8;
 
-pub(super) fn is_allowed_without_auth(command: &Command) -> bool {
+pub(super) fn is_allowed_without_auth(command: &Command, port_kind: PortKind) -> bool {
     match command {
+        Command::Info(_) | Command::Role | Command::Echo(_) | Command::Subscription(_)
+            if port_kind == PortKind::Sentinel =>
+        {
+            true
+        }
         Command::Hello(_) | Command::Auth { .. } | Command::Quit | Command::Reset | Command::Sentinel(_) => true,
         Command::Subscription(subscription) => is_sentinel_subscription(subscription),
         // Sentinel clients send these before they look up a node.
-        Command::Client(ClientCommand::SetInfo { .. } | ClientCommand::SetName(_)) => true,
+        Command::Ping(_) | Command::Client(ClientCommand::SetInfo { .. } | ClientCommand::SetName(_)) => true,
         _ => false,
     }
 }
@@ -56,13 +62,19 @@ impl RedisClient {
         let Some(account) = &self.account else { return Ok(()) };
         let is_allowed = match command {
             // These end a transaction that began earlier. `EXEC` is authorized when it runs.
-            Command::Ping(_) | Command::Exec | Command::Discard => true,
+            Command::Exec | Command::Discard => true,
             // Connection pools send these on every new connection. A client that acquired a lock before tokens were
             // required may need a new connection to renew it (M92).
-            Command::Select | Command::Info(_) | Command::Role | Command::Client(_) | Command::CommandTable(_) => {
-                is_allowed_without_auth(command) || server.calls.node().state().anonymous_lease_count() > 0
+            Command::Select
+            | Command::SelectNonZero(_)
+            | Command::Info(_)
+            | Command::Role
+            | Command::Client(_)
+            | Command::CommandTable(_) => {
+                is_allowed_without_auth(command, self.port_kind)
+                    || server.calls.node().state().anonymous_lease_count() > 0
             }
-            _ => is_allowed_without_auth(command),
+            _ => is_allowed_without_auth(command, self.port_kind),
         };
         if is_allowed {
             return Ok(());

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use leasehold_consensus::{AdvertisedAddress, RedisAddresses};
+
 /// Redis addresses by node number.
-pub(super) type NodeAddresses = BTreeMap<u64, String>;
+pub(super) type NodeAddresses = BTreeMap<u64, RedisAddresses>;
 
 /// The endpoints of a Sentinel client's connection.
 #[derive(Debug, Clone, Copy)]
@@ -24,20 +26,19 @@ impl SentinelClient {
         };
         let client = splitmix64((client >> 64) as u64).wrapping_add(client as u64);
         let weight = |node: u64| splitmix64(splitmix64(client) ^ node);
-        available.iter().max_by_key(|(node, _)| weight(**node)).map(|(_, address)| self.reachable_address(address))
+        available.iter().max_by_key(|(node, _)| weight(**node)).map(|(_, node)| self.reachable_address(&node.data))
     }
 
-    /// Returns the address at which the client can reach a node. A wildcard address, or a loopback address for a remote
-    /// client, is replaced by the local address that the client connected to.
-    pub(super) fn reachable_address(&self, address: &str) -> String {
+    /// Returns the address at which the client can reach a node. A wildcard address is replaced by the local address
+    /// that the client connected to. So is a loopback address for a remote client, unless the operator configured it:
+    /// behind a forwarded port, a local client appears to be remote.
+    pub(super) fn reachable_address(&self, AdvertisedAddress { address, is_configured }: &AdvertisedAddress) -> String {
+        let can_use_loopback = *is_configured || self.peer_ip.to_canonical().is_loopback();
         match address.parse::<SocketAddr>() {
-            Ok(parsed)
-                if parsed.ip().is_unspecified()
-                    || (parsed.ip().is_loopback() && !self.peer_ip.to_canonical().is_loopback()) =>
-            {
+            Ok(parsed) if parsed.ip().is_unspecified() || (parsed.ip().is_loopback() && !can_use_loopback) => {
                 SocketAddr::new(self.local_ip.to_canonical(), parsed.port()).to_string()
             }
-            _ => address.to_owned(),
+            _ => address.clone(),
         }
     }
 }
@@ -50,11 +51,16 @@ fn splitmix64(value: u64) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
+    pub(in crate::redis::sentinel) fn test_addresses(node: u64) -> RedisAddresses {
+        let data = AdvertisedAddress { address: format!("node-{node}:7403"), is_configured: false };
+        RedisAddresses { data, sentinel: None }
+    }
+
     fn node_addresses(numbers: &[u64]) -> NodeAddresses {
-        numbers.iter().map(|number| (*number, format!("node-{number}:7403"))).collect()
+        numbers.iter().map(|number| (*number, test_addresses(*number))).collect()
     }
 
     fn sentinel_client(number: u8) -> SentinelClient {
@@ -86,6 +92,12 @@ mod tests {
     }
 
     #[test]
+    fn configured_loopback_address_is_announced_unchanged() {
+        let address = AdvertisedAddress { address: "127.0.0.1:17403".into(), is_configured: true };
+        assert_eq!(sentinel_client(1).reachable_address(&address), "127.0.0.1:17403");
+    }
+
+    #[test]
     fn loopback_and_wildcard_addresses_are_replaced_with_local_ip() {
         let local = SentinelClient { peer_ip: IpAddr::from([127, 0, 0, 1]), local_ip: IpAddr::from([127, 0, 0, 1]) };
         let remote = sentinel_client(1);
@@ -95,6 +107,7 @@ mod tests {
             ("10.0.0.9:7403", "10.0.0.9:7403", "10.0.0.9:7403"),
             ("locks-1:7403", "locks-1:7403", "locks-1:7403"),
         ] {
+            let address = &AdvertisedAddress { address: address.into(), is_configured: false };
             assert_eq!(
                 (&*local.reachable_address(address), &*remote.reachable_address(address)),
                 (for_local, for_remote)

@@ -1,4 +1,4 @@
-//! Notifies a subscriber of `+switch-master` when its master changes.
+//! Notifies a Sentinel subscriber when its master changes.
 
 use tokio::sync::watch;
 
@@ -6,6 +6,17 @@ use super::MASTER_NAME;
 use super::assignment::SentinelClient;
 use super::monitor::{SentinelMonitor, Topology};
 use super::replies::split_host_port;
+
+const SUBJECTIVELY_DOWN: &[u8] = b"+sdown";
+const OBJECTIVELY_DOWN: &[u8] = b"+odown";
+const RECOVERED: &[u8] = b"-sdown";
+const SWITCH_MASTER: &[u8] = b"+switch-master";
+/// The channels on which a change of master is published.
+pub(in crate::redis) const MASTER_CHANNELS: [&[u8]; 4] =
+    [SUBJECTIVELY_DOWN, OBJECTIVELY_DOWN, RECOVERED, SWITCH_MASTER];
+
+/// A channel and the payload to publish on it.
+pub(in crate::redis) type MasterEvent = (&'static [u8], String);
 
 /// Watches for changes of one client's master.
 pub(in crate::redis) struct MasterWatcher {
@@ -21,8 +32,8 @@ impl MasterWatcher {
         Self { client, master: monitor.master_for(&client).await, topology }
     }
 
-    /// Waits for the next `+switch-master` message. This method is cancel safe.
-    pub(in crate::redis) async fn next(&mut self) -> String {
+    /// Waits for the master to change, and returns the events to publish. This method is cancel safe.
+    pub(in crate::redis) async fn next(&mut self) -> Vec<MasterEvent> {
         loop {
             if self.topology.changed().await.is_err() {
                 // The node is stopping and will close the connection.
@@ -35,9 +46,19 @@ impl MasterWatcher {
             {
                 let (host, port) = split_host_port(&self.master);
                 let (new_host, new_port) = split_host_port(&new_master);
-                let message = format!("{MASTER_NAME} {host} {port} {new_host} {new_port}");
+                let mut available = topology.available_nodes.values();
+                let mut events = if available.any(|node| self.client.reachable_address(&node.data) == self.master) {
+                    // The client's preferred node has recovered. node-redis ignores `+switch-master`, and must move
+                    // too: from now on, only a failure of the new master is reported to it.
+                    vec![(RECOVERED, format!("master {MASTER_NAME} {new_host} {new_port}"))]
+                } else {
+                    let (failed, quorum) = (format!("master {MASTER_NAME} {host} {port}"), topology.quorum);
+                    let agreed = format!("{failed} #quorum {quorum}/{quorum}");
+                    vec![(SUBJECTIVELY_DOWN, failed), (OBJECTIVELY_DOWN, agreed)]
+                };
+                events.push((SWITCH_MASTER, format!("{MASTER_NAME} {host} {port} {new_host} {new_port}")));
                 self.master = new_master;
-                return message;
+                return events;
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold_consensus::clock::{deadline_after, time_until};
-use leasehold_consensus::{Node, RedisNodeState};
+use leasehold_consensus::{Node, RedisAddresses, RedisNodeState};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -34,8 +34,7 @@ const FAILED_POLLS_MAX: u32 = 2;
 /// This node's view of which nodes accept Redis clients.
 pub(in crate::redis) struct SentinelMonitor {
     node: Node,
-    /// This node's advertised Redis address.
-    own_address: String,
+    own_addresses: RedisAddresses,
     tracked_nodes: Mutex<BTreeMap<u64, TrackedNode>>,
     node_count: AtomicUsize,
     /// The completion time of the last poll.
@@ -46,7 +45,7 @@ pub(in crate::redis) struct SentinelMonitor {
 
 #[derive(Debug)]
 struct TrackedNode {
-    address: String,
+    addresses: RedisAddresses,
     /// Number of consecutive polls in which the node was unresponsive or leaderless.
     failed_polls: u32,
 }
@@ -57,18 +56,19 @@ pub(super) struct Topology {
     pub(super) available_nodes: NodeAddresses,
     /// Whether this node has a leader. If not, it may be the one that is partitioned.
     pub(super) has_leader: bool,
+    pub(super) quorum: usize,
 }
 
 impl SentinelMonitor {
-    pub(in crate::redis) fn new(node: Node, own_address: String) -> Self {
+    pub(in crate::redis) fn new(node: Node, own_addresses: RedisAddresses) -> Self {
         let (last_poll_at, topology) = (watch::Sender::new(None), watch::Sender::default());
         let (tracked_nodes, node_count, poll_requested) = Default::default();
-        Self { node, own_address, tracked_nodes, node_count, last_poll_at, topology, poll_requested }
+        Self { node, own_addresses, tracked_nodes, node_count, last_poll_at, topology, poll_requested }
     }
 
     /// Advertises this node to Redis clients and polls the other nodes on demand. Runs until the future is dropped.
     pub(in crate::redis) async fn run(&self) {
-        self.node.set_redis_address(Some(self.own_address.clone()));
+        self.node.set_redis_addresses(Some(self.own_addresses.clone()));
         loop {
             if self.topology.receiver_count() == 0 {
                 self.poll_requested.notified().await;
@@ -87,7 +87,7 @@ impl SentinelMonitor {
                 record_poll(&mut tracked, nodes);
                 available_addresses(&tracked)
             };
-            let topology = Topology { available_nodes, has_leader };
+            let topology = Topology { available_nodes, has_leader, quorum: self.quorum() };
             self.topology.send_if_modified(|before| {
                 let is_new = *before != topology;
                 *before = topology;
@@ -116,13 +116,13 @@ impl SentinelMonitor {
             NodeAddresses::new()
         };
         // Fall back to this node, which is evidently running.
-        if tracked.is_empty() { BTreeMap::from([(self.node.id(), self.own_address.clone())]) } else { tracked }
+        if tracked.is_empty() { BTreeMap::from([(self.node.id(), self.own_addresses.clone())]) } else { tracked }
     }
 
     /// Returns the address of the node assigned to this client.
     pub(super) async fn master_for(&self, client: &SentinelClient) -> String {
         let available = self.available_nodes().await;
-        let own_address = client.reachable_address(&self.own_address);
+        let own_address = client.reachable_address(&self.own_addresses.data);
         let master = client.choose_master(&available).unwrap_or_else(|| own_address.clone());
         if available.len() > 1 && master == own_address {
             tokio::time::sleep(SELF_AS_MASTER_DELAY).await;
@@ -158,12 +158,12 @@ fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, Re
                     tracked.failed_polls += 1;
                 }
             }
-            RedisNodeState::Leaderless(address) => {
+            RedisNodeState::Leaderless(addresses) => {
                 let failed_polls = tracked.get(&node).map_or(0, |tracked| tracked.failed_polls) + 1;
-                tracked.insert(node, TrackedNode { address, failed_polls });
+                tracked.insert(node, TrackedNode { addresses, failed_polls });
             }
-            RedisNodeState::Listening(address) => {
-                tracked.insert(node, TrackedNode { address, failed_polls: 0 });
+            RedisNodeState::Listening(addresses) => {
+                tracked.insert(node, TrackedNode { addresses, failed_polls: 0 });
             }
         }
     }
@@ -171,18 +171,19 @@ fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, Re
 
 fn available_addresses(tracked: &BTreeMap<u64, TrackedNode>) -> NodeAddresses {
     let available = tracked.iter().filter(|(_, tracked)| tracked.failed_polls < FAILED_POLLS_MAX);
-    available.map(|(node, tracked)| (*node, tracked.address.clone())).collect()
+    available.map(|(node, tracked)| (*node, tracked.addresses.clone())).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::assignment::tests::test_addresses;
     use super::*;
 
     #[test]
     fn closed_node_is_dropped_immediately_and_unresponsive_after_two_polls() {
         let mut tracked = BTreeMap::new();
-        let serving = |node: u64| RedisNodeState::Listening(format!("node-{node}"));
-        let leaderless = |node: u64| RedisNodeState::Leaderless(format!("node-{node}"));
+        let serving = |node: u64| RedisNodeState::Listening(test_addresses(node));
+        let leaderless = |node: u64| RedisNodeState::Leaderless(test_addresses(node));
         let mut poll = |states: [RedisNodeState; 3]| {
             record_poll(&mut tracked, (1..).zip(states).collect());
             available_addresses(&tracked).into_keys().collect::<Vec<u64>>()

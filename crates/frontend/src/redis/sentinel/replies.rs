@@ -6,12 +6,14 @@ use super::MASTER_NAME;
 use super::assignment::SentinelClient;
 use super::monitor::SentinelMonitor;
 use crate::redis::errors::CommandError;
+use crate::redis::listeners::PortKind;
 
 impl SentinelMonitor {
     /// Handles a `SENTINEL` subcommand. The client may be unauthenticated, so replies must reveal only addresses.
     pub(in crate::redis) async fn handle_command(
         &self,
         client: &SentinelClient,
+        port_kind: PortKind,
         command: &SentinelCommand,
     ) -> Result<Reply, CommandError> {
         let master_name = match command {
@@ -39,7 +41,12 @@ impl SentinelMonitor {
             SentinelCommand::Sentinels(_) => {
                 let others = self.available_nodes().await.into_iter().filter(|(node, _)| *node != self.node_id());
                 let describe = |address: &str| describe_server(address, address, "sentinel", Vec::new());
-                Reply::Array(others.map(|(_, address)| describe(&client.reachable_address(&address))).collect())
+                // A client of the Sentinel port may reject a data port as a Sentinel.
+                let others = others.filter_map(|(_, addresses)| match port_kind {
+                    PortKind::Data => Some(addresses.data),
+                    PortKind::Sentinel => addresses.sentinel,
+                });
+                Reply::Array(others.map(|address| describe(&client.reachable_address(&address))).collect())
             }
             SentinelCommand::CheckQuorum(_) => {
                 let (available, quorum) = (self.available_nodes().await.len(), self.quorum());

@@ -11,7 +11,7 @@ use toml::{Table, Value};
 const CONFIG_PATH_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLE_PREFIX: &str = "leasehold-";
 /// Settings whose values are copied. For all others, the bundle records only that they are set.
-const SAFE_SETTINGS: [&str; 27] = [
+const SAFE_SETTINGS: [&str; 29] = [
     "advertise",
     "bootstrap",
     "config",
@@ -37,6 +37,8 @@ const SAFE_SETTINGS: [&str; 27] = [
     "redis.connections-max",
     "redis.del-without-owner-check",
     "redis.listen",
+    "redis.sentinel-advertise",
+    "redis.sentinel-listen",
     "redis.set-without-ttl",
     "tls-names",
 ];

@@ -1,0 +1,108 @@
+//! Selects the rejections that are reported to the operator: those that recur until a setting or the client changes.
+//!
+//! Reports are logged and shown to other clients, so they never contain a command's arguments.
+
+use bytes::Bytes;
+use leasehold_redis::{CommandRejection, Reply};
+
+use super::super::errors::{CommandError, Result};
+use super::super::listeners::PortKind;
+use super::super::server::RedisServer;
+use super::RedisClient;
+use crate::auth::QuotaClass;
+use crate::calls::RedisRejection;
+
+/// Unsupported commands that libraries send to detect features, and whose failure they tolerate.
+const PROBES: [&str; 10] =
+    ["cluster", "config", "delex", "delifeq", "module", "pubsub", "spublish", "ssubscribe", "wait", "waitaof"];
+/// Kinds of rejection that a retry does not resolve, and whose message quotes no more than a leading lock name.
+const PERSISTENT_KINDS: &[&str] = &[
+    "another_database",
+    "clock_skew",
+    "del_without_owner_check",
+    "depth",
+    "different_values",
+    "expire_without_owner_check",
+    "format_level",
+    "incr",
+    "memory",
+    "mixed_effects",
+    "removes_ttl",
+    "script_length",
+    "set_without_ttl",
+    "steps",
+    "token_use",
+    "transaction_length",
+    "unsupported_type",
+];
+/// No Redis command has a longer name.
+const COMMAND_BYTES_MAX: usize = 20;
+/// In the error for an unsupported script, these precede a literal from its source.
+const SCRIPT_LITERAL_PREFIXES: [&str; 2] = ["the string", "the number"];
+
+impl RedisClient {
+    /// Reports the result of a command, if it is a rejection that needs the operator's attention.
+    pub(super) fn report_rejection<T>(&self, server: &RedisServer, command: &str, result: &Result<T>) {
+        if let Err(CommandError::Rejected(rejection)) = result
+            && let Some(message) = operator_message(rejection)
+        {
+            self.report(server, rejection.kind, command, &message);
+        }
+    }
+
+    /// Reports a request that could not be parsed, if its command or one of its options is not supported.
+    pub(super) fn report_parse_error(&self, server: &RedisServer, argv: &[Bytes], reply: &Reply) {
+        // A single word is a probe such as `READONLY`, or it could be a password that was pasted into a terminal.
+        let ([name, _, ..], Reply::Error(message)) = (argv, reply) else { return };
+        if name.len() > COMMAND_BYTES_MAX || !name.iter().all(|byte| byte.is_ascii_alphabetic() || b"._".contains(byte))
+        {
+            return;
+        }
+        let command = String::from_utf8_lossy(name).to_ascii_lowercase();
+        if PROBES.contains(&command.as_str()) {
+            return;
+        }
+        if message.starts_with("ERR unknown command") {
+            let message = "the command is not supported: Leasehold stores only locks, so keep other data in Redis";
+            self.report(server, "unknown_command", &command, message);
+        } else if message.split('\'').next().is_some_and(|unquoted| unquoted.contains(" not supported")) {
+            self.report(server, "unsupported_option", &command, message);
+        }
+    }
+
+    fn report(&self, server: &RedisServer, kind: &'static str, command: &str, message: &str) {
+        let Some(account) = &self.account else { return };
+        if self.port_kind == PortKind::Sentinel || self.quota_class(server) == QuotaClass::Unauthenticated {
+            return;
+        }
+        let [client_name, library] =
+            [&self.name, &self.library_name].map(|name| std::str::from_utf8(name).unwrap_or_default());
+        let (namespace, peer, command) = (account.namespace.as_str(), self.peer, &command.to_ascii_uppercase());
+        server.calls.record_redis_rejection(RedisRejection {
+            namespace,
+            client_name,
+            library,
+            peer,
+            kind,
+            command,
+            message,
+        });
+    }
+}
+
+/// Returns the text to report, or `None` for a rejection that depends on timing or on other clients.
+fn operator_message(CommandRejection { kind, message }: &CommandRejection) -> Option<String> {
+    let message = match *kind {
+        "undeclared_key" => "a script uses a key that is not in KEYS: pass all keys in KEYS",
+        "partial_extend" => "locks that were acquired together must be extended in one script or transaction",
+        "not_understood" => SCRIPT_LITERAL_PREFIXES
+            .iter()
+            .fold(message.as_str(), |text, prefix| text.split_inclusive(prefix).next().unwrap_or(text)),
+        kind if PERSISTENT_KINDS.contains(&kind) => message,
+        _ => return None,
+    };
+    Some(match message.strip_prefix("ERR the lock '").and_then(|rest| rest.rsplit_once("' ")) {
+        Some((_key, problem)) => format!("a lock {problem}"),
+        None => message.to_owned(),
+    })
+}
