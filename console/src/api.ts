@@ -110,6 +110,26 @@ export interface Cluster {
   failures_tolerated: number | null;
   advice?: string | null;
   nodes: Node[];
+  redis_rejections?: RedisRejections;
+}
+
+export interface RedisRejections {
+  entries: RedisRejection[];
+  unreachable_nodes: number[];
+  outdated_nodes: number[];
+}
+
+export interface RedisRejection {
+  namespace: string;
+  client_name: string | null;
+  library: string | null;
+  address: string;
+  kind: string;
+  command: string;
+  message: string;
+  count: number;
+  age_ms: number;
+  nodes: number[];
 }
 
 export interface WatchEvent {

@@ -1,6 +1,7 @@
 import type { Cluster, Node } from "./api.js";
 import { Fragment, h } from "./preact.js";
 import { UNREACHABLE_MESSAGE, type Poll } from "./poll.js";
+import { RejectionList } from "./rejections.js";
 import { href } from "./route.js";
 import { StaleNotice, Command, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -54,6 +55,11 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
         ))}
         <span role="status">{text}</span>
       </a>
+      {!!cluster.data?.redis_rejections?.entries.length && (
+        <a class="elsewhere warn" href={href({ view: "cluster", lock: "" })}>
+          Redis commands rejected
+        </a>
+      )}
       {cluster.error === UNREACHABLE_MESSAGE && <OtherNodeLinks nodes={cluster.data?.nodes.filter((node) => node.up) ?? []} />}
       {cluster.data?.unavailable_reason && <OtherNodeLinks nodes={cluster.data.nodes.filter((node) => !node.up)} />}
     </div>
@@ -140,6 +146,7 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
           Format level {data.level}, term {data.term}, cluster {data.cluster_id}
         </p>
       )}
+      {data?.redis_rejections && <RejectionList rejections={data.redis_rejections} fetchedAt={fetchedAt} />}
       <Command subcommand="cluster status" isClusterWide />
     </section>
   );

@@ -27,6 +27,7 @@ document.addEventListener("visibilitychange", () => document.hidden || refreshAl
 addEventListener("online", refreshAll);
 
 interface PollState<T> {
+  /** Identifies the query and the token, because the response depends on both. */
   key: string;
   data?: T;
   fetchedAt: number;
@@ -40,15 +41,16 @@ function describeError(error: unknown): string {
 
 /**
  * Polls an endpoint while the page is visible. Does nothing if `body` is undefined. The last response is kept, however old, until a new one
- * arrives or the query changes.
+ * arrives or the query or the token changes.
  */
 export function usePoll<T>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
-  const key = body ? JSON.stringify(body) : "";
+  const queryKey = body ? JSON.stringify(body) : "";
   const token = readCredential.use();
+  const key = JSON.stringify([queryKey, token]);
   const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
   const refresh = useRef(() => {});
   useEffect(() => {
-    if (!key) return;
+    if (!queryKey) return;
     const controller = new AbortController();
     let timer = 0;
     let failures = 0;
@@ -63,7 +65,7 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
       const startedAt = performance.now();
       let delayMs = intervalMs;
       try {
-        const request = JSON.parse(key);
+        const request = JSON.parse(queryKey);
         const data = await call<T>(path, request, token, controller.signal);
         if (isObsolete()) return;
         setState({ key, data, fetchedAt: performance.now() });
@@ -95,5 +97,5 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
     };
   }, [path, key, intervalMs, token]);
   const { data, fetchedAt, error }: PollState<T> = state.key === key ? state : { key, fetchedAt: 0 };
-  return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
+  return { data, fetchedAt, queryKey, error, refresh: () => refresh.current() };
 }

@@ -37,7 +37,7 @@ let revision = 100;
 const holds = new Map();
 const locks = new Map();
 const subscribers = new Set();
-const state = { problem: null, required: false, nodes: 3, unreachable: [] };
+const state = { problem: null, required: false, nodes: 3, unreachable: [], rejections: [] };
 
 const lockOf = (namespace, name) => {
   const key = `${namespace}\0${name}`;
@@ -268,6 +268,7 @@ const HANDLERS = {
       unavailable_reason: state.problem,
       failures_tolerated: state.problem ? null : left,
       secret_round: null,
+      redis_rejections: { entries: state.rejections, unreachable_nodes: state.unreachable, outdated_nodes: [] },
       nodes: ids.map(node),
     };
   },
@@ -419,6 +420,18 @@ const SCENARIOS = {
     addHold("clerk@bill-1:12", ["invoices"], 3 * MINUTE_MS, { namespace: "billing-eu" });
     addHold("clerk@bill-2:15", ["invoices"], MINUTE_MS, { namespace: "billing-eu" });
     state.required = true;
+    state.rejections.push({
+      namespace: "billing-eu",
+      client_name: "<b>celery</b>",
+      library: "redis-py",
+      address: "10.0.1.7:51234",
+      kind: "del_without_owner_check",
+      command: "DEL",
+      message: "change redis.del-without-owner-check on the server",
+      count: 12,
+      age_ms: MINUTE_MS,
+      nodes: [1, 3],
+    });
   },
 };
 

@@ -165,6 +165,20 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await assertNoLockShown(page);
   });
 
+  test("the header links to rejected Redis commands, which are cleared when the token changes", async () => {
+    const page = await open("night");
+    await page.until(".health", "Redis commands rejected");
+    await page.evaluate(`document.querySelector(".health a.warn").click()`);
+    await page.until(".rejections", "DEL from <b>celery</b>", "billing-eu", "redis.del-without-owner-check", "12 times on nodes 1, 3");
+    await page.evaluate(`globalThis.fetch = async (url, request) =>
+      request.headers.authorization === "Bearer night"
+        ? Response.json({ reason: "TOKEN_UNKNOWN", message: "it was revoked" }, { status: 401 })
+        : new Promise(() => {})`);
+    await signIn(page, "billing");
+    await page.until(".list h2", "Cluster");
+    assert.equal(await page.text(".rejections"), "");
+  });
+
   test("input in the namespace field survives a re-render", async () => {
     const page = await open("night");
     await page.until(".locks tbody", "payments");

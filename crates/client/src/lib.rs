@@ -88,7 +88,10 @@ pub use actor::Actor;
 pub use api::access::{access, change_access, principal_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
-pub use api::cluster::{cluster_backup, cluster_status, limits, raise_level, remove_node, set_limits, transfer_leader};
+pub use api::cluster::{
+    change_setting, cluster_backup, cluster_status, cluster_status_with_redis_rejections, limits, raise_level,
+    remove_node, set_limits, settings, transfer_leader,
+};
 pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
 pub use api::election::{Election, Leader, Leadership};
 pub use api::guard::{Guard, TryAcquire};
@@ -108,13 +111,18 @@ pub use ids::{LeaseId, SessionId, Token};
 pub use leasehold_proto::v1::Loss as LossInfo;
 /// A change to the cluster's access rights.
 pub use leasehold_proto::v1::change_access_request::Change as AccessChange;
+/// A change to the replicated settings.
+pub use leasehold_proto::v1::change_setting_request::Change as SettingChange;
+/// The contents of a [`Setting`].
+pub use leasehold_proto::v1::setting::Kind as SettingKind;
 /// Protobuf messages about locks, sessions and the cluster, which the client returns unchanged.
 pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType, GetLimitsResponse,
     GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange, LimitChanged, LimitInfo,
     LimitUnit, ListAccessResponse, LockInfo, LossReason, Mode, NodeStatus, PrincipalLock, RaiseLevelResponse,
-    RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
-    StatusResponse, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    RedisDatabase, RedisRejection, RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role,
+    RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse, Setting, StatusResponse, TransferLeaderResponse,
+    UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

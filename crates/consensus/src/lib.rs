@@ -25,12 +25,12 @@ mod types;
 pub use apply::observer::ApplyObserver;
 pub use cluster::restore_check::check_restore;
 pub use integrity::divergence::{DivergenceStats, PeerAgreement};
-pub use leasehold_state_machine::{LEVEL_MAX, Limits};
+pub use leasehold_state_machine::{LEVEL_MAX, Limits, REDIS_DATABASE_MAX};
 pub use node::metrics::{DiskUsage, NodeMetrics};
 pub use node::raise_level::{LevelChange, RaiseLevelError};
 pub use node::status::{ClusterStatus, NodeState, Readiness};
 pub use node::transfer_leader::{LeaderChange, TransferLeaderError};
-pub use node::{Completion, Node, RedisNodeState, RemoveError, SubmitOutcome, SubmitPipeline};
+pub use node::{Completion, Node, PeerQueryError, RedisNodeState, RemoveError, SubmitOutcome, SubmitPipeline};
 pub use options::{NodeOptions, RestoreOptions, Tuning};
 pub use storage::backup::{Backup, BackupError};
 pub use storage::debug;
@@ -38,6 +38,7 @@ pub use storage::identity::{belongs_to_cluster, is_data_dir};
 pub use transport::links::LinkStats;
 pub use types::audit::AUDIT_TARGET;
 pub use types::histogram::HistogramSnapshot;
+pub use types::redis_addresses::{AdvertisedAddress, RedisAddresses};
 pub use types::{
     NodeNumber, OptionsError, RaftId, ReadError, Role, StartError, StopReason, SubmitError, build_id, clock, runtime,
 };

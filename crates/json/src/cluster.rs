@@ -3,6 +3,7 @@
 use leasehold_proto::v1::{NodeStatus, StatusResponse};
 use serde::Serialize;
 
+use crate::redis_rejections::RedisRejectionsJson;
 use crate::{non_empty, role_name};
 
 /// The status of a cluster.
@@ -24,6 +25,8 @@ pub struct StatusJson<'a> {
     #[serde(rename = "secret_round")]
     secret_rotation: Option<SecretRotation>,
     nodes: Vec<NodeJson<'a>>,
+    /// `None` if they were not requested, or the responding node is too old to report them.
+    redis_rejections: Option<RedisRejectionsJson<'a>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -112,6 +115,7 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
             failures_tolerated: status.failures_tolerated,
             secret_rotation: SecretRotation::from_nodes(&status.nodes),
             nodes: status.nodes.iter().map(Into::into).collect(),
+            redis_rejections: status.redis_rejections.as_ref().map(Into::into),
         }
     }
 }

@@ -10,6 +10,7 @@ mod enum_names;
 mod event;
 mod history;
 mod lock;
+mod redis_rejections;
 mod revision;
 mod session;
 mod value;

@@ -12,7 +12,7 @@ use leasehold_platform::settings;
 use crate::commands::cluster::{self, can_stop, health};
 use crate::commands::{
     access, acquire, backup, bundle, check, convert, debug, demo, elect, force_release, get, history, limits, lock, ls,
-    manual, observe, release, remove, renew, secret, session, set_value, transfer_leader, watch,
+    manual, observe, redis, release, remove, renew, secret, session, set_value, transfer_leader, watch,
 };
 use crate::dev::DevArgs;
 use crate::reaper::{LaunchArgs, ReaperArgs};
@@ -61,6 +61,9 @@ pub(crate) enum CliCommand {
     /// Manage access tokens and roles
     #[command(subcommand)]
     Access(AccessCommand),
+    /// Map Redis databases to namespaces
+    #[command(subcommand)]
+    Redis(redis::RedisCommand),
     /// Acquire one or more locks; waits indefinitely unless --try or --wait is set
     Acquire(acquire::AcquireArgs),
     /// Upgrade or downgrade a held lock without releasing it
@@ -133,7 +136,7 @@ pub(crate) enum ClusterCommand {
     RaiseLevel(cluster::RaiseLevelArgs),
     /// Transfer leadership to another node, for example before stopping the leader
     TransferLeader(transfer_leader::TransferLeaderArgs),
-    /// Print a backup of the limits and members (not the locks), for recovery from a permanent loss of quorum
+    /// Print a backup of the limits, settings and members (not the locks), for recovery from a permanent loss of quorum
     Backup(backup::BackupArgs),
     /// Remove a node permanently; not needed after a disk failure: just restart the node on a new disk
     Remove(remove::RemoveArgs),

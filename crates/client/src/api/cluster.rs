@@ -1,15 +1,16 @@
-//! Cluster administration: status, format level, limits, leadership and membership.
+//! Cluster administration: status, format level, limits, settings, leadership and membership.
 
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use leasehold_platform::net::AuthChannel;
+use leasehold_proto::v1::change_setting_request::Change;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::{
-    BackupRequest, GetLimitsRequest, GetLimitsResponse, LimitChange, RaiseLevelRequest, RaiseLevelResponse,
-    RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse, StatusResponse, TransferLeaderRequest,
-    TransferLeaderResponse,
+    BackupRequest, ChangeSettingRequest, GetLimitsRequest, GetLimitsResponse, LimitChange, ListSettingsRequest,
+    RaiseLevelRequest, RaiseLevelResponse, RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse, Setting,
+    StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use tonic::Code;
 
@@ -29,9 +30,18 @@ type ClusterClient = ClusterServiceClient<AuthChannel>;
 /// Returns the cluster status. Queries all endpoints concurrently, and uses the first response that reports a leader,
 /// or any response if none does.
 pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, Error> {
+    query_status(options, &StatusRequest::default()).await
+}
+
+/// Like [`cluster_status`], but also collects the Redis commands that the nodes have rejected.
+pub async fn cluster_status_with_redis_rejections(options: &ClientOptions) -> Result<StatusResponse, Error> {
+    query_status(options, &StatusRequest { with_redis_rejections: true, ..Default::default() }).await
+}
+
+async fn query_status(options: &ClientOptions, request: &StatusRequest) -> Result<StatusResponse, Error> {
     options.validate()?;
     let mut responses: FuturesUnordered<_> =
-        options.endpoints.iter().map(|address| fetch_status(options, address)).collect();
+        options.endpoints.iter().map(|address| fetch_status(options, address, request.clone())).collect();
     let mut leaderless = None;
     let mut problems = Vec::new();
     let first_wait = options.connect_timeout.saturating_mul(3).saturating_add(options.call_timeout);
@@ -47,10 +57,14 @@ pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, E
     leaderless.ok_or_else(|| Error::Unavailable { message: problems.join("; ") })
 }
 
-async fn fetch_status(options: &ClientOptions, address: &str) -> Result<StatusResponse, String> {
+async fn fetch_status(
+    options: &ClientOptions,
+    address: &str,
+    request: StatusRequest,
+) -> Result<StatusResponse, String> {
     let call = async {
         transport::wait_for_dns(&options.dialer, address, options.call_timeout).await?;
-        transport::cluster_status(&options.dialer, address, options.connect_timeout).await
+        transport::cluster_status(&options.dialer, address, request, options.connect_timeout).await
     };
     call.await.map_err(|problem| format!("{address}: {problem}"))
 }
@@ -105,6 +119,19 @@ pub async fn set_limits(
     let request = &SetLimitsRequest { namespace: namespace.unwrap_or_default().to_owned(), changes };
     let call = |mut node: ClusterClient| async move { node.set_limits(request.clone()).await };
     call_cluster_service(options, CallKind::Idempotent, call).await
+}
+
+/// Returns the replicated settings of the namespaces that the client may read. Older nodes do not support this call.
+pub async fn settings(options: &ClientOptions) -> Result<Vec<Setting>, Error> {
+    let call = |mut node: ClusterClient| async move { node.list_settings(ListSettingsRequest {}).await };
+    Ok(call_cluster_service(options, CallKind::Read, call).await?.settings)
+}
+
+/// Adds or removes a replicated setting, and returns that setting. Requires format level 5.
+pub async fn change_setting(options: &ClientOptions, change: Change) -> Result<Setting, Error> {
+    let request = &ChangeSettingRequest { change: Some(change) };
+    let call = |mut node: ClusterClient| async move { node.change_setting(request.clone()).await };
+    Ok(call_cluster_service(options, CallKind::Idempotent, call).await?.setting.unwrap_or_default())
 }
 
 /// Determines whether a call is retried after an attempt with an unknown outcome.

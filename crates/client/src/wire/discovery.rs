@@ -88,7 +88,7 @@ impl Discovery {
         let Some((endpoint, channel)) = self.endpoints.pick_for_discovery() else { return false };
         let wait = if self.known_addresses.is_empty() { Duration::ZERO } else { jitter(wait) };
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
-        let request = StatusRequest { wait_ms, known_addresses: self.known_addresses.clone() };
+        let request = StatusRequest { wait_ms, known_addresses: self.known_addresses.clone(), ..Default::default() };
         match transport::long_poll_status(channel, request, self.options.connect_timeout).await {
             Ok(status) => {
                 let is_long_poll = status.waits;

@@ -70,9 +70,14 @@ pub(crate) async fn open_stream(
 }
 
 /// Fetches the cluster status from the node at `address`.
-pub(crate) async fn cluster_status(dialer: &Dialer, address: &str, timeout: Duration) -> StatusResult {
+pub(crate) async fn cluster_status(
+    dialer: &Dialer,
+    address: &str,
+    request: StatusRequest,
+    timeout: Duration,
+) -> StatusResult {
     let (channel, diagnosis) = dial(dialer, address, &dialer.bearer(address)?, timeout).await?;
-    request_status(channel, StatusRequest::default(), timeout, &diagnosis).await
+    request_status(channel, request, timeout, &diagnosis).await
 }
 
 /// Like `cluster_status`, but on an existing connection.
@@ -110,7 +115,7 @@ pub(crate) async fn call_on_new_connection<T, F: Future<Output = RpcResult<T>>>(
         Some(Err(status)) if status.code() == Code::Unimplemented && !error_messages::has_http_status(&status) => {
             // Both an older node and an unrelated gRPC service return `Unimplemented`. Only a node supports the status
             // call.
-            let is_node = cluster_status(dialer, address, connect_timeout).await.is_ok();
+            let is_node = cluster_status(dialer, address, StatusRequest::default(), connect_timeout).await.is_ok();
             Err(tonic::Status::unavailable(if is_node { OLDER_VERSION_MESSAGE } else { WRONG_PORT_MESSAGE }))
         }
         Some(Err(status)) => Err(error_messages::explain_status(&status, &diagnosis).unwrap_or(status)),

@@ -104,6 +104,7 @@ impl BootstrapCommand {
             replaced_clusters: backup.map(|backup| backup.clusters_to_replace()).unwrap_or_default(),
             access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
             token_required: backup.is_some_and(|backup| backup.access_required),
+            settings: backup.map(|backup| backup.settings.clone()).unwrap_or_default(),
         }))
     }
 }
@@ -223,6 +224,7 @@ mod tests {
             replaced_clusters: Vec::new(),
             principals: Vec::new(),
             access_required: false,
+            settings: Vec::new(),
         }
     }
 }

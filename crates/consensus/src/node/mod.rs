@@ -9,6 +9,7 @@ pub(crate) mod metrics;
 mod no_leader;
 mod own_writes;
 mod peer_listener;
+mod peer_queries;
 mod peer_service;
 pub(crate) mod raise_level;
 mod redis_nodes;
@@ -35,6 +36,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub use self::peer_queries::PeerQueryError;
 pub use self::redis_nodes::RedisNodeState;
 pub use self::remove_node::RemoveError;
 pub use self::submissions::{Completion, SubmitPipeline};
@@ -55,6 +57,7 @@ use crate::leader::queue::ProposerHandle;
 use crate::leader::read_index::{self, ReadIndexHandle};
 use crate::node::disk::DiskSampler;
 use crate::node::peer_listener::PeerListener;
+use crate::node::peer_queries::QueryHandler;
 use crate::node::raise_level::{LevelChange, RaiseLevelError};
 use crate::node::status::{ClusterStatus, Readiness};
 use crate::options::NodeOptions;
@@ -128,6 +131,7 @@ struct NodeContext {
     known_leader: KnownLeader,
     bootstrap_command: BootstrapCommand,
     peer_listener: PeerListener,
+    query_handler: QueryHandler,
     /// Cancels all tasks of the node.
     shutdown: CancellationToken,
     stop_reason: watch::Sender<Option<StopReason>>,

@@ -27,6 +27,7 @@ use crate::leader::leadership::Leadership;
 use crate::leader::queue::ProposerHandle;
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
 use crate::leader::{forward, read_index};
+use crate::node::peer_queries::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::compat::commit_bound::CommitBound;
 use crate::raft::compat::heartbeat_sync;
@@ -60,6 +61,7 @@ pub(crate) struct PeerService {
     pub(crate) snapshots: Arc<SnapshotStore>,
     /// Ensures that only one snapshot is received at a time.
     pub(crate) snapshot_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) query_handler: QueryHandler,
     pub(crate) log: LogStore,
     pub(crate) integrity: Arc<Integrity>,
     pub(crate) client_address: String,
@@ -235,6 +237,8 @@ impl Peer for PeerService {
             incarnation: member.incarnation,
             peer_address: if *id == own.node_id { book.own_address.clone() } else { book.address(*id, member) },
         });
+        let redis = book.redis_addresses().unwrap_or_default();
+        let sentinel = redis.sentinel.unwrap_or_default();
         Ok(Response::new(pb::IdentifyResponse {
             node_id: own.node_id.0,
             incarnation: own.incarnation,
@@ -254,7 +258,10 @@ impl Peer for PeerService {
             replaced,
             encryption: self.transport.tls_mode().to_owned(),
             secrets: self.transport.secret_names(),
-            redis_address: book.redis_address(),
+            redis_address: redis.data.address,
+            is_redis_address_configured: redis.data.is_configured,
+            sentinel_address: sentinel.address,
+            is_sentinel_address_configured: sentinel.is_configured,
             promise,
             last: self.log.vote_and_last_id().1.map(convert::log_id_to_pb),
             followers: self.synced_followers().iter().map(|id| id.0).collect(),
@@ -394,6 +401,11 @@ impl Peer for PeerService {
     async fn state_hashes(&self, request: Request<pb::StateHashesRequest>) -> RpcResult<pb::StateHashesResponse> {
         self.check_sender(request.metadata())?;
         Ok(Response::new(hashes::build_response(&self.published, request.into_inner().after)))
+    }
+
+    async fn query(&self, request: Request<pb::QueryRequest>) -> RpcResult<pb::QueryResponse> {
+        self.check_sender(request.metadata())?;
+        self.query_handler.handle(request.get_ref()).map(Response::new)
     }
 
     async fn hand_over(&self, request: Request<pb::HandOverRequest>) -> RpcResult<pb::HandOverResponse> {

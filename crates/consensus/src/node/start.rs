@@ -29,6 +29,7 @@ use crate::leader::proposer::Proposer;
 use crate::leader::read_index::ReadIndexHandle;
 use crate::node::disk::DiskSampler;
 use crate::node::peer_listener::PeerListener;
+use crate::node::peer_queries::QueryHandler;
 use crate::options::NodeOptions;
 use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::raft::network::Network;
@@ -118,6 +119,7 @@ impl Node {
             known_leader: KnownLeader::default(),
             bootstrap_command: BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm),
             peer_listener: PeerListener::default(),
+            query_handler: QueryHandler::default(),
             shutdown: CancellationToken::new(),
             stop_reason: watch::Sender::new(None),
             data_dir: Arc::new(data_dir),

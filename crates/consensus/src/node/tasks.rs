@@ -69,6 +69,7 @@ impl RaftInstance {
             network: Arc::clone(&self.network),
             snapshots: Arc::clone(&self.snapshots),
             snapshot_lock: Arc::default(),
+            query_handler: self.query_handler.clone(),
             log: self.log.clone(),
             integrity: Arc::clone(&self.integrity),
             client_address: self.options.client_address.clone(),

@@ -1,14 +1,14 @@
 //! Backups, from which a lost cluster can be restored.
 //!
 //! A backup contains no locks: they are leases, so a copy would be stale immediately. The long-lived state is small and
-//! consists of the limits, access control, the fencing token counter and the members. A backup is therefore a
-//! human-readable TOML file of a few KB, with a checksum on its last line.
+//! consists of the limits, settings, access control, the fencing token counter and the members. A backup is
+//! therefore a human-readable TOML file of a few KB, with a checksum on its last line.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, ReplacedCluster, Role, StateMachine, TokenHash,
+    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, ReplacedCluster, Role, Setting, StateMachine, TokenHash,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,9 @@ use crate::types::NodeNumber;
 const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
 const CHECKSUM_PREFIX: &str = "\n# Checksum ";
 /// The format version. Increment it for each new section, which an older build would not restore.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// A backup without settings keeps this version, so that older builds can restore it.
+const FORMAT_WITHOUT_SETTINGS: u32 = 1;
 
 /// The long-lived state of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +48,7 @@ pub struct Backup {
     pub principals: Vec<AccessEntry>,
     /// Whether every request requires an access token.
     pub access_required: bool,
+    pub settings: Vec<Setting>,
 }
 
 /// The reason why a file cannot be used as a backup.
@@ -100,6 +103,15 @@ struct BackupFile {
     replaced: Vec<SavedReplacedCluster>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     access: Vec<SavedPrincipal>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    settings: Vec<SavedSetting>,
+}
+
+/// An entry of [`Backup::settings`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, tag = "kind", rename_all = "kebab-case")]
+enum SavedSetting {
+    RedisDatabase { database: u32, namespace: String },
 }
 
 /// An entry of [`Backup::principals`].
@@ -159,6 +171,7 @@ impl Backup {
             replaced_clusters: state.replaced_clusters().to_vec(),
             principals: saved.map(|entry| AccessEntry { created_at: LogTime(0), ..entry.clone() }).collect(),
             access_required: state.is_token_required(),
+            settings: state.settings().to_vec(),
         })
     }
 
@@ -206,7 +219,7 @@ impl Backup {
         let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
         let content = BackupFile {
-            format: FORMAT,
+            format: if self.settings.is_empty() { FORMAT_WITHOUT_SETTINGS } else { FORMAT },
             cluster: self.cluster.to_string(),
             created_at: self.format_created_at(),
             time: self.created_at_s,
@@ -218,6 +231,7 @@ impl Backup {
             namespaces: self.limit_overrides.iter().map(namespace_overrides).collect(),
             replaced: self.replaced_clusters.iter().chain(&elsewhere).map(lost).collect(),
             access: self.principals.iter().cloned().map(SavedPrincipal::from_entry).collect(),
+            settings: self.settings.iter().cloned().map(SavedSetting::from_setting).collect(),
             access_required: self.access_required,
         };
         let content = toml::to_string(&content).expect("strings, maps and numbers below 2^63 are valid TOML");
@@ -281,6 +295,7 @@ impl BackupFile {
             limit_overrides: self.namespaces.into_iter().map(parse_namespace).collect::<Result<_, String>>()?,
             replaced_clusters,
             principals: self.access.into_iter().map(SavedPrincipal::into_entry).collect(),
+            settings: self.settings.into_iter().map(SavedSetting::into_setting).collect(),
             access_required: self.access_required,
         })
     }
@@ -295,6 +310,17 @@ impl SavedPrincipal {
     fn into_entry(self) -> AccessEntry {
         let Self { name, role, namespaces, tokens, is_from_config } = self;
         AccessEntry { name, role, namespaces, tokens, configured: is_from_config, created_at: LogTime(0) }
+    }
+}
+
+impl SavedSetting {
+    fn from_setting(Setting::RedisDatabase { database, namespace }: Setting) -> Self {
+        Self::RedisDatabase { database, namespace }
+    }
+
+    fn into_setting(self) -> Setting {
+        let Self::RedisDatabase { database, namespace } = self;
+        Setting::RedisDatabase { database, namespace }
     }
 }
 
@@ -344,6 +370,7 @@ mod tests {
             replaced_clusters: vec![ReplacedCluster { cluster: ClusterId(9), addresses: vec!["old:1".to_owned()] }],
             principals: vec![access_entry("billing", &[b"new", b"old"]), access_entry("a revoked password", &[])],
             access_required: true,
+            settings: vec![Setting::RedisDatabase { database: 1, namespace: "django".to_owned() }],
         }
     }
 
@@ -374,6 +401,14 @@ mod tests {
     }
 
     #[test]
+    fn backup_without_settings_keeps_the_first_format() {
+        let backup = Backup { settings: Vec::new(), ..sample_backup() };
+        let text = backup.to_text();
+        assert!(text.contains("format = 1") && !text.contains("settings"), "{text}");
+        assert_eq!(Backup::parse(&text), Ok(backup));
+    }
+
+    #[test]
     fn invalid_backup_is_rejected_with_specific_error() {
         let text = sample_backup().to_text();
         for length in HEADER_PREFIX.len()..text.len() - 1 {
@@ -386,8 +421,8 @@ mod tests {
             let content = content.rsplit_once(CHECKSUM_PREFIX).unwrap().0.to_owned();
             format!("{content}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(content.as_bytes()))
         };
-        let newer = signed(text.replace("format = 1", "format = 2\nmore = []"));
-        assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 2 });
+        let newer = signed(text.replace("format = 2", "format = 3\nmore = []"));
+        assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 3 });
         let wrong = signed(text.replace("leases_max = 77", "leases_max = 0"));
         assert!(matches!(other(&wrong), BackupError::Malformed(why) if why.contains("leases_max is 0")));
     }

@@ -55,6 +55,8 @@ pub(crate) enum ConnectionPurpose {
     Control,
     Snapshot,
     Forward,
+    /// Queries between frontends, whose responses can be large.
+    Query,
     /// Notifications to the nodes of a replaced cluster, whose addresses this cluster may have reused.
     Retire,
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::debug::{DumpError, backup_from_data_dir};
 use leasehold_consensus::{Backup, RestoreOptions, StartError, StopReason, Tuning};
-use leasehold_state_machine::{ChangeLimits, LEVEL_MAX, Limit, LimitChange, Operation, Outcome, Rejection};
+use leasehold_state_machine::{
+    ChangeLimits, ChangeSetting, LEVEL_MAX, Limit, LimitChange, Operation, Outcome, Rejection, Setting,
+};
 
 use crate::cluster::{Cluster, SKEW_S, TIMEOUT, open_session};
 
@@ -40,6 +42,8 @@ async fn one_node_restores_and_others_join() {
     let changes = vec![LimitChange { limit: Limit::LeasesMax, value: Some(55) }];
     let change = ChangeLimits { namespace: Some("billing".into()), changes };
     cluster.submit(2, Operation::ChangeLimits(change)).await.unwrap();
+    let setting = Setting::RedisDatabase { database: 1, namespace: "billing".into() };
+    cluster.submit(2, Operation::ChangeSetting(ChangeSetting::Set(setting))).await.unwrap();
     let backup = take_backup(&cluster, 3).await;
     assert_eq!((backup.members.clone(), backup.next_number), (cluster.peers.clone(), before.0 + 1));
     for id in 1..=3 {
@@ -61,6 +65,7 @@ async fn one_node_restores_and_others_join() {
             (&backup.clusters_to_replace()[..], 55),
             "node {id}"
         );
+        assert_eq!(state.redis_namespace(1), Some("billing"));
         assert!(state.now().0 > 300, "the grace period elapsed");
     }
     assert!(cluster.acquire(1, "a").await > before);

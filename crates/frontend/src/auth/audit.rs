@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_consensus::AUDIT_TARGET;
 use leasehold_consensus::clock::Clock;
-use leasehold_state_machine::{ChangeAccess, ChangeLimits, ForceRelease, LimitChange};
+use leasehold_state_machine::{ChangeAccess, ChangeLimits, ChangeSetting, ForceRelease, LimitChange, Setting};
 use parking_lot::Mutex;
 use tracing::field::display;
 use tracing::info;
@@ -29,6 +29,7 @@ pub(crate) enum AuditAction {
     TransferLeader(Option<u64>),
     SetLimits(ChangeLimits),
     ChangeAccess(ChangeAccess),
+    ChangeSetting(ChangeSetting),
 }
 
 /// An audited action in progress. If the guard is dropped before `finish`, the result is logged as unknown.
@@ -103,6 +104,13 @@ impl AuditGuard {
                 let limits = changes.iter().map(|change| format!("{}={}", change.limit.name(), value(change)));
                 let (act, limits) = ("set_limits", truncate_if_failed(&limits.collect::<Vec<_>>().join(" ")));
                 info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, limits, result, why, left_out);
+            }
+            AuditAction::ChangeSetting(change) => {
+                let (act, Setting::RedisDatabase { database, namespace }) = match change {
+                    ChangeSetting::Set(setting) => ("redis_map", setting),
+                    ChangeSetting::Remove(setting) => ("redis_unmap", setting),
+                };
+                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, database, namespace, result, why, left_out);
             }
             AuditAction::ChangeAccess(change) => {
                 let (act, name, rights) = access_change_fields(change);

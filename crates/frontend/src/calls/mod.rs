@@ -29,14 +29,17 @@ mod memory;
 mod node_health;
 mod orphans;
 mod pages;
+mod peer_queries;
 mod principal_locks;
 mod quotas;
 mod read;
 mod redaction;
+mod redis_rejections;
 mod registry;
 mod release;
 mod renewal_batcher;
 mod session;
+mod settings;
 mod submit;
 mod time;
 mod value;
@@ -51,6 +54,7 @@ use leasehold_consensus::Node;
 use leasehold_consensus::clock::Clock;
 use leasehold_platform::random;
 use leasehold_state_machine::{Attempt, Limits, RequestId, RequestView};
+use parking_lot::Mutex;
 use rand::Rng;
 use tokio_util::sync::CancellationToken;
 
@@ -65,6 +69,8 @@ pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, Subscriptio
 use self::memory::MemoryLimit;
 pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
 use self::quotas::Quotas;
+pub(crate) use self::redis_rejections::RedisRejection;
+use self::redis_rejections::RejectionTable;
 pub(crate) use self::release::PendingRelease;
 use self::renewal_batcher::RenewalBatcher;
 pub(crate) use self::time::CallTiming;
@@ -88,6 +94,7 @@ pub(crate) struct CallHandler {
     cancel_queue: CancelQueue,
     renewal_batcher: RenewalBatcher,
     passwords: PasswordRegistry,
+    redis_rejections: Mutex<RejectionTable>,
     pub(crate) quotas: Quotas,
     /// Monotonic time at which this node started counting calls.
     started_at: Duration,
@@ -115,7 +122,7 @@ impl CallHandler {
         let passwords = PasswordRegistry::start(node.clone(), &options, stop.clone());
         let memory_limit = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
         let quotas = Quotas::new(&options);
-        Arc::new(Self {
+        let calls = Arc::new(Self {
             node,
             options,
             health,
@@ -127,10 +134,13 @@ impl CallHandler {
             cancel_queue,
             renewal_batcher,
             passwords,
+            redis_rejections: Mutex::default(),
             quotas,
             started_at: Clock::system().monotonic(),
             unread_response_bytes: AtomicUsize::new(0),
-        })
+        });
+        calls.serve_peer_queries();
+        calls
     }
 
     pub(crate) fn options(&self) -> &FrontendOptions {

@@ -17,7 +17,7 @@ pub(crate) use self::acquire::{
     cancel_response, deadlock_response, ended_response, force_release_response, granted_response, grants,
     held_response, release_response, set_value_response, wait_ended_response,
 };
-pub(crate) use self::cluster::{cluster_status, raise_level_response};
+pub(crate) use self::cluster::{cluster_status, raise_level_response, setting};
 pub(crate) use self::event::push_watch_events;
 pub(crate) use self::history::history_entry;
 pub(crate) use self::limits::{cluster_limit, namespace_limit};

@@ -1,4 +1,4 @@
-//! `leasehold.v1.ClusterService`: cluster status, format level, limits and leadership.
+//! `leasehold.v1.ClusterService`: cluster status, format level, limits, settings and leadership.
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::cluster_service_server::ClusterService;
@@ -14,7 +14,8 @@ use crate::metrics::Api;
 #[tonic::async_trait]
 impl ClusterService for GrpcHandler {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        if self.calls.authorize_status(&authenticate(Api::Grpc, &request, &self.calls)).is_err() {
+        let client = authenticate(Api::Grpc, &request, &self.calls);
+        if self.calls.authorize_status(&client).is_err() {
             return Ok(Response::new(self.calls.public_status(request.into_inner().known_addresses)));
         }
         let permit = call_limits::try_acquire_status_wait_permit(&request).filter(|_| request.get_ref().wait_ms > 0);
@@ -22,7 +23,11 @@ impl ClusterService for GrpcHandler {
             let changed = self.calls.wait_for_address_change(request.get_ref());
             let _stopped = self.stop.run_until_cancelled(changed).await;
         }
-        let status = self.calls.cluster_status().await;
+        let status = if request.get_ref().with_redis_rejections {
+            self.calls.status_with_redis_rejections(&client).await
+        } else {
+            self.calls.cluster_status().await
+        };
         Ok(Response::new(v1::StatusResponse { waits: permit.is_some(), ..status }))
     }
 
@@ -32,6 +37,8 @@ impl ClusterService for GrpcHandler {
         get_limits(v1::GetLimitsRequest) -> v1::GetLimitsResponse = get_limits, audit_denial_as "get_limits";
         set_limits(v1::SetLimitsRequest) -> v1::SetLimitsResponse = set_limits;
         remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse = remove_node;
+        list_settings(v1::ListSettingsRequest) -> v1::ListSettingsResponse = list_settings, audit_denial_as "list_settings";
+        change_setting(v1::ChangeSettingRequest) -> v1::ChangeSettingResponse = change_setting;
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {

@@ -6,6 +6,7 @@ mod format_level;
 pub(crate) mod health;
 mod placement;
 mod quorum;
+mod redis_rejections;
 mod stop_queue;
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
-use leasehold_client::{NodeStatus, StatusResponse, cluster_status};
+use leasehold_client::{NodeStatus, StatusResponse, cluster_status, cluster_status_with_redis_rejections};
 use leasehold_json::{StatusJson, non_empty, role_name};
 use serde::Serialize;
 
@@ -42,7 +43,7 @@ pub(crate) struct RaiseLevelArgs {
 
 pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
-    let status = diagnose(&options, cluster_status(&options).await).await?;
+    let status = diagnose(&options, cluster_status_with_redis_rejections(&options).await).await?;
     if !status.trouble.is_empty() {
         output::print_notice(&format!("leasehold: {}", status.trouble));
     } else if status.leader.is_none() {
@@ -61,7 +62,8 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
         let upgrade = format_level::upgrade_advice(&status);
         let tolerance = status.failures_tolerated.map(failure_tolerance_text);
         let advice = non_empty(&status.advice).map(str::to_owned);
-        for line in lines.into_iter().chain([upgrade, tolerance, advice]).flatten() {
+        let rejections = status.redis_rejections.iter().flat_map(redis_rejections::summary);
+        for line in lines.into_iter().chain([upgrade, tolerance, advice]).flatten().chain(rejections) {
             output::print_notice(&format!("leasehold: {line}"));
         }
     })?;

@@ -34,6 +34,7 @@ pub(crate) mod ls;
 pub(crate) mod manual;
 pub(crate) mod observe;
 mod outage_monitor;
+pub(crate) mod redis;
 pub(crate) mod release;
 pub(crate) mod remove;
 pub(crate) mod renew;
@@ -114,6 +115,7 @@ async fn dispatch(subcommand: CliCommand) -> Result<Exit, Failure> {
         CliCommand::Access(AccessCommand::Require(args)) => access::require(args).await,
         CliCommand::Debug(DebugCommand::Log(args)) => debug::print_log(&args),
         CliCommand::Debug(DebugCommand::Bundle(args)) => bundle::run(*args).await,
+        CliCommand::Redis(subcommand) => Box::pin(redis::run(subcommand)).await,
         CliCommand::Secret(args) => secret::run(&args),
         CliCommand::Completions(args) => manual::print_completions(&args),
         CliCommand::Man(args) => manual::generate_man_pages(&args),

@@ -12,7 +12,7 @@ use crate::support::{Cluster, leasehold, mock_server, run};
 const NODE_LOG_PREFIX: &str = "INFO leasehold::serve:";
 
 /// Returns the file names in a bundle and the concatenated contents of the files.
-fn unpack_bundle(path: &Path) -> (Vec<String>, String) {
+pub(crate) fn unpack_bundle(path: &Path) -> (Vec<String>, String) {
     let mut archive = tar::Archive::new(GzDecoder::new(File::open(path).unwrap()));
     let (mut names, mut text) = (Vec::new(), String::new());
     for entry in archive.entries().unwrap() {

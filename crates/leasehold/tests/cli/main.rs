@@ -25,6 +25,7 @@ mod lock_transparency;
 mod min_hold_and_slots;
 mod nested_locks;
 mod observe;
+mod redis;
 mod serve;
 mod settings;
 mod shutdown;

@@ -44,6 +44,20 @@ impl ClusterService for FakeClusterService {
         Err(Status::unimplemented("no test asks for it"))
     }
 
+    async fn list_settings(
+        &self,
+        _: Request<v1::ListSettingsRequest>,
+    ) -> Result<Response<v1::ListSettingsResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
+    async fn change_setting(
+        &self,
+        _: Request<v1::ChangeSettingRequest>,
+    ) -> Result<Response<v1::ChangeSettingResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
     async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
         Err(Status::unimplemented("no test asks for it"))
     }

@@ -1,5 +1,6 @@
 import { Fragment, h } from "./preact.js";
 import { UNREACHABLE_MESSAGE } from "./poll.js";
+import { RejectionList } from "./rejections.js";
 import { href } from "./route.js";
 import { StaleNotice, Command, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -35,6 +36,7 @@ export function Health({ cluster }) {
   h("a", { href: href({ view: "cluster", lock: "" }) },
    cluster.data?.nodes.map(({ id, role, up }) => (h("i", { key: id, class: up ? role : "down", title: `node ${id}: ${up ? role : "unreachable"}` }, id))),
    h("span", { role: "status" }, text)),
+  !!cluster.data?.redis_rejections?.entries.length && (h("a", { class: "elsewhere warn", href: href({ view: "cluster", lock: "" }) }, "Redis commands rejected")),
   cluster.error === UNREACHABLE_MESSAGE && h(OtherNodeLinks, { nodes: cluster.data?.nodes.filter((node) => node.up) ?? [] }),
   cluster.data?.unavailable_reason && h(OtherNodeLinks, { nodes: cluster.data.nodes.filter((node) => !node.up) })));
 }
@@ -90,5 +92,6 @@ export function ClusterView({ cluster }) {
    data.term,
    ", cluster ",
    data.cluster_id)),
+  data?.redis_rejections && h(RejectionList, { rejections: data.redis_rejections, fetchedAt: fetchedAt }),
   h(Command, { subcommand: "cluster status", isClusterWide: true })));
 }

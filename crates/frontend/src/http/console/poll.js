@@ -15,12 +15,13 @@ function describeError(error) {
  return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
 export function usePoll(path, body, intervalMs) {
- const key = body ? JSON.stringify(body) : "";
+ const queryKey = body ? JSON.stringify(body) : "";
  const token = readCredential.use();
+ const key = JSON.stringify([queryKey, token]);
  const [state, setState] = useState({ key, fetchedAt: 0 });
  const refresh = useRef(() => { });
  useEffect(() => {
-  if (!key)
+  if (!queryKey)
    return;
   const controller = new AbortController();
   let timer = 0;
@@ -37,7 +38,7 @@ export function usePoll(path, body, intervalMs) {
    const startedAt = performance.now();
    let delayMs = intervalMs;
    try {
-    const request = JSON.parse(key);
+    const request = JSON.parse(queryKey);
     const data = await call(path, request, token, controller.signal);
     if (isObsolete())
      return;
@@ -74,5 +75,5 @@ export function usePoll(path, body, intervalMs) {
   };
  }, [path, key, intervalMs, token]);
  const { data, fetchedAt, error } = state.key === key ? state : { key, fetchedAt: 0 };
- return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
+ return { data, fetchedAt, queryKey, error, refresh: () => refresh.current() };
 }

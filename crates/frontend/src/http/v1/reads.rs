@@ -75,6 +75,7 @@ impl RequestHandler<'_> {
             self.calls.read_barrier(self.timing).await?;
         }
         self.calls.authorize_status(&self.client.identity)?;
-        Ok(LabeledResponse::ok(&StatusJson::from(&self.calls.cluster_status().await)))
+        let status = self.calls.status_with_redis_rejections(&self.client.identity).await;
+        Ok(LabeledResponse::ok(&StatusJson::from(&status)))
     }
 }

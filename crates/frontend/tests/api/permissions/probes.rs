@@ -56,6 +56,11 @@ pub(super) fn next_probe_id() -> u64 {
     NEXT_ID.fetch_add(1, Ordering::Relaxed)
 }
 
+pub(super) fn map_database_request() -> v1::ChangeSettingRequest {
+    let kind = Some(v1::setting::Kind::RedisDatabase(v1::RedisDatabase { database: 1, namespace: "default".into() }));
+    v1::ChangeSettingRequest { change: Some(v1::change_setting_request::Change::Set(v1::Setting { kind })) }
+}
+
 /// Sends a `LockService` request through the probe's API.
 macro_rules! send_operation {
     ($probe:ident, $method:literal, $variant:ident, $request:expr) => {
@@ -226,6 +231,8 @@ impl Probe<'_> {
                 let changes = vec![v1::LimitChange { name: "leases_max".into(), value: Some(1_000_000) }];
                 client.call_grpc::<_, ()>(&method, v1::SetLimitsRequest { namespace, changes }).await.is_some()
             }
+            "ListSettings" => !client.call_grpc::<_, v1::ListSettingsResponse>(&method, ()).await?.settings.is_empty(),
+            "ChangeSetting" => client.call_grpc::<_, ()>(&method, map_database_request()).await.is_some(),
             "Backup" | "RaiseLevel" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
             "TransferLeader" => {
                 is_permitted(client.try_call_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await)

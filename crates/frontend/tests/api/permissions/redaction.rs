@@ -6,6 +6,7 @@ use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::json;
 
 use super::client::Client;
+use super::resp::RespClient;
 use crate::server::{Server, acquire_request, expect_granted, release_request, renew_request, session_id};
 
 const REQUIRE_TOKENS: ChangeAccess = ChangeAccess::RequireToken { enabled: true };
@@ -117,7 +118,7 @@ async fn anonymous_status_returns_only_addresses_sent_by_client() {
     let (anonymous, reader) =
         (Client::anonymous(&server), Client::with_new_token(&server, "reader", Role::Read, "a").await);
     let status = async |client: &Client<'_>| {
-        let request = v1::StatusRequest { wait_ms: 0, known_addresses: vec!["learnt:7400".into()] };
+        let request = v1::StatusRequest { known_addresses: vec!["learnt:7400".into()], ..Default::default() };
         client.call_grpc::<_, v1::StatusResponse>("ClusterService/Status", request).await.unwrap()
     };
     let full = status(&anonymous).await;
@@ -129,4 +130,23 @@ async fn anonymous_status_returns_only_addresses_sent_by_client() {
     assert_eq!((public.cluster_id, public.leader, public.version), (full.cluster_id, Some(1), String::new()));
     assert!(public.advice.contains("token"), "{}", public.advice);
     assert_eq!(status(&reader).await.nodes[0].peer_address, server.peer_addr.to_string());
+}
+
+#[tokio::test]
+async fn status_lists_redis_rejections_only_for_readable_namespaces() {
+    let server = Server::start().await;
+    let billing = Client::with_new_token(&server, "billing", Role::Use, "billing").await;
+    let reader = Client::with_new_token(&server, "reader", Role::Read, "bill*").await;
+    let other = Client::with_new_token(&server, "other", Role::Admin, "orders").await;
+    server.change_access(REQUIRE_TOKENS).await;
+    let mut redis = RespClient::connect_to(&server).await;
+    redis.call(&format!("AUTH {}", billing.token)).await;
+    redis.call("ZADD key 1 member").await;
+    for (client, is_visible) in [(reader, true), (other, false), (Client::anonymous(&server), false)] {
+        let request = v1::StatusRequest { with_redis_rejections: true, ..Default::default() };
+        let status: v1::StatusResponse = client.call_grpc("ClusterService/Status", request).await.unwrap();
+        assert_eq!(status.redis_rejections.unwrap_or_default().entries.len(), usize::from(is_visible));
+        let body = client.call_http("/v1/cluster", Some(json!({}))).await.unwrap_or_default();
+        assert_eq!(body.contains("ZADD"), is_visible, "{body}");
+    }
 }

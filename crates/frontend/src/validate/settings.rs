@@ -1,0 +1,26 @@
+//! Validates changes to the replicated settings.
+
+use leasehold_proto::v1;
+use leasehold_proto::v1::change_setting_request::Change;
+use leasehold_state_machine::{ChangeSetting, Setting};
+
+use crate::error::{CallError, CallResult};
+
+pub(crate) fn setting_change(message: v1::ChangeSettingRequest) -> CallResult<ChangeSetting> {
+    match message.change {
+        Some(Change::Set(message)) => setting(message).map(ChangeSetting::Set),
+        Some(Change::Remove(message)) => setting(message).map(ChangeSetting::Remove),
+        None => Err(CallError::invalid("change", "is required")),
+    }
+}
+
+fn setting(message: v1::Setting) -> CallResult<Setting> {
+    match message.kind {
+        Some(v1::setting::Kind::RedisDatabase(v1::RedisDatabase { database, namespace })) => {
+            // A removal can omit the namespace. The state machine rejects a new mapping without one.
+            let namespace = super::namespace_or_all(namespace)?.unwrap_or_default();
+            Ok(Setting::RedisDatabase { database, namespace })
+        }
+        None => Err(CallError::invalid("kind", "is missing, or requires a newer version of Leasehold on this node")),
+    }
+}

@@ -1,0 +1,98 @@
+//! `leasehold redis`: maps Redis databases to namespaces.
+
+use clap::builder::NonEmptyStringValueParser;
+use leasehold_cli::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output;
+use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
+use leasehold_consensus::REDIS_DATABASE_MAX;
+use serde::Serialize;
+
+use super::{diagnose, print_result};
+
+const HEADER: [&str; 2] = ["DATABASE", "NAMESPACE"];
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum RedisCommand {
+    /// List the mapped databases whose namespaces you may read
+    Databases(CommonArgs),
+    /// Map a database to a namespace on all nodes, so that Redis clients can select it
+    Map {
+        /// Database number, from 1 to 255
+        #[arg(value_parser = parse_database)]
+        database: u32,
+        /// Namespace for the locks of this database; clients need access to it
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        namespace: String,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+    /// Remove the mapping of a database; rejected while its namespace has locks or sessions
+    Unmap {
+        /// Database number, from 1 to 255
+        #[arg(value_parser = parse_database)]
+        database: u32,
+        #[command(flatten)]
+        common: CommonArgs,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CommonArgs {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct MappingJson {
+    database: u32,
+    /// `None` if `unmap` found no mapping.
+    namespace: Option<String>,
+}
+
+impl MappingJson {
+    fn from_setting(setting: Setting) -> Option<Self> {
+        let SettingKind::RedisDatabase(RedisDatabase { database, namespace }) = setting.kind?;
+        Some(Self { database, namespace: Some(namespace).filter(|name| !name.is_empty()) })
+    }
+
+    fn row(&self) -> [String; 2] {
+        [self.database.to_string(), self.namespace.as_deref().unwrap_or("-").to_owned()]
+    }
+}
+
+pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
+    let setting =
+        |database, namespace| Setting { kind: Some(SettingKind::RedisDatabase(RedisDatabase { database, namespace })) };
+    let (change, header, args) = match command {
+        RedisCommand::Databases(args) => return list(args).await,
+        RedisCommand::Map { database, namespace, common } => {
+            (SettingChange::Set(setting(database, namespace)), HEADER, common)
+        }
+        RedisCommand::Unmap { database, common } => {
+            (SettingChange::Remove(setting(database, String::new())), ["DATABASE", "UNMAPPED FROM"], common)
+        }
+    };
+    let options = args.connection.client_options();
+    let mapping = MappingJson::from_setting(diagnose(&options, change_setting(&options, change).await).await?);
+    print_result(args.output.output, &mapping, || output::print_table(header, mapping.iter().map(MappingJson::row)))?;
+    Ok(Exit::Ok)
+}
+
+async fn list(args: CommonArgs) -> Result<Exit, Failure> {
+    let options = args.connection.client_options();
+    let settings = diagnose(&options, settings(&options).await).await?;
+    let mappings: Vec<_> = settings.into_iter().filter_map(MappingJson::from_setting).collect();
+    print_result(args.output.output, &mappings, || output::print_table(HEADER, mappings.iter().map(MappingJson::row)))?;
+    Ok(Exit::Ok)
+}
+
+fn parse_database(text: &str) -> Result<u32, String> {
+    match text.parse() {
+        Ok(0) => Err("database 0 always uses the namespace of the client's credential".to_owned()),
+        Ok(database @ 1..=REDIS_DATABASE_MAX) => Ok(database),
+        _ => Err(format!("expected a number from 1 to {REDIS_DATABASE_MAX}")),
+    }
+}
