@@ -115,6 +115,7 @@ fn sample_operations() -> Vec<Operation> {
             replaced_clusters: vec![ReplacedCluster { cluster: ClusterId(2), addresses: vec!["host:1".into()] }],
             access_entries: Vec::new(),
             token_required: true,
+            settings: vec![Setting::RedisDatabase { database: 255, namespace: "n".into() }],
         }),
         Operation::EndGracePeriod,
         Operation::RaiseCounters(RaiseCounters { minimum: u64::MAX }),
@@ -122,13 +123,32 @@ fn sample_operations() -> Vec<Operation> {
     ]
 }
 
+/// Returns operations with the encoding that FORMAT.md specifies.
+fn golden_operations() -> [(Operation, &'static [u8]); 5] {
+    let update = |change, latch| {
+        let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
+        Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
+    };
+    let keep = GrantChange::Keep { update_id: 5, value: "v".into(), ttl_ms: Some(6) };
+    let latch = SetLatch { name: "l".into(), result: -2, ttl_ms: 9 };
+    let setting = Setting::RedisDatabase { database: 3, namespace: "n".into() };
+    [
+        (update(keep, None), b"\x16\x01n\x01a\x07\x04\x00\x05\x01v\x01\x06\x00"),
+        (update(GrantChange::Release, Some(latch)), b"\x16\x01n\x01a\x07\x04\x01\x01\x01l\x03\x09"),
+        (Operation::DeleteLatch(DeleteLatch { namespace: "n".into(), name: "l".into() }), b"\x17\x01n\x01l"),
+        (Operation::ChangeSetting(ChangeSetting::Set(setting.clone())), b"\x18\x00\x00\x03\x01n"),
+        (Operation::ChangeSetting(ChangeSetting::Remove(setting)), b"\x18\x01\x00\x03\x01n"),
+    ]
+}
+
 fn sample_batch() -> (Batch, Bytes) {
     let mut commands = vec![sample_command()];
-    commands.extend(sample_operations().into_iter().map(|operation| Command {
-        principal: None,
-        not_after: None,
-        operation,
-    }));
+    commands.extend(
+        sample_operations()
+            .into_iter()
+            .chain(golden_operations().map(|(operation, _)| operation))
+            .map(|operation| Command { principal: None, not_after: None, operation }),
+    );
     let encoded: Vec<Bytes> = commands.iter().map(codec::encode_command).collect();
     let batch = Batch { time: LogTime(99), stamped_by: LeaderStamp { term: 3, node: 2 }, commands };
     let bytes = codec::encode_batch(batch.time, batch.stamped_by, &encoded);
@@ -139,6 +159,14 @@ fn sample_batch() -> (Batch, Bytes) {
 fn batch_of_sample_operations_round_trips() {
     let (batch, bytes) = sample_batch();
     assert_eq!(codec::decode_batch(&bytes).unwrap(), batch);
+}
+
+#[test]
+fn updates_and_settings_have_the_documented_encoding() {
+    for (operation, bytes) in golden_operations() {
+        let command = Command { principal: None, not_after: None, operation };
+        assert_eq!(codec::encode_command(&command), [&[2, 0, 0], bytes].concat(), "{command:?}");
+    }
 }
 
 #[test]

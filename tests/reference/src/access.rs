@@ -141,6 +141,9 @@ impl Model {
     fn required_permissions(&self, operation: &Operation) -> Vec<Permission> {
         let role = |role, namespace: &str| Permission::Role(role, namespace.to_owned());
         let lease_of = |token: FencingToken| self.tables.grants.get(&token.0).map(|grant| grant.lease);
+        // An anonymous client may still release what it acquired before tokens became required.
+        let release_role =
+            |namespace: &str| (self.sender != ClientIdentity::Anonymous).then(|| role(Role::Use, namespace));
         let limits_permission =
             |namespace: &Option<String>| vec![role(Role::Admin, namespace.as_deref().unwrap_or("*"))];
         match operation {
@@ -158,10 +161,14 @@ impl Model {
                 .collect(),
             Operation::Release(release) => {
                 let leases = release.locks.iter().take(RELEASES_MAX).filter_map(|held| lease_of(held.token));
-                // An anonymous client may still release what it acquired before tokens became required.
-                let use_role = (self.sender != ClientIdentity::Anonymous).then(|| role(Role::Use, &release.namespace));
-                use_role.into_iter().chain(leases.map(Permission::RenewOrRelease)).collect()
+                release_role(&release.namespace).into_iter().chain(leases.map(Permission::RenewOrRelease)).collect()
             }
+            Operation::UpdateGrant(update) => {
+                let lease = lease_of(update.token);
+                release_role(&update.namespace).into_iter().chain(lease.map(Permission::RenewOrRelease)).collect()
+            }
+            Operation::DeleteLatch(delete) => vec![role(Role::Use, &delete.namespace)],
+            Operation::ChangeSetting(_) => vec![role(Role::Admin, "*")],
             Operation::CloseLease(close) => vec![Permission::RenewOrRelease(close.lease)],
             Operation::CancelAcquire(cancel) => vec![Permission::CancelRequest(cancel.request)],
             Operation::Hold(hold) => vec![role(Role::Use, &hold.acquire.namespace)],

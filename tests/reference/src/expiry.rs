@@ -22,6 +22,7 @@ impl Model {
             budget = budget.min(command_entry_expiries_max);
             budget = budget.max((lock_count * expiries_per_command).min(LARGE_ENTRY_EXPIRIES_MAX));
         }
+        self.latches.remove_expired(self.now, budget);
         while budget > 0 {
             let first = self.tables.earliest_deadline().filter(|(deadline, _)| *deadline < self.now).cloned();
             let Some((_, due)) = first else { break };

@@ -16,8 +16,10 @@ mod dedup;
 mod end_records;
 mod expiry;
 mod hold;
+mod latches;
 mod min_hold;
 mod queue;
+mod redis_databases;
 mod renew;
 mod rows;
 mod sessions;
@@ -25,15 +27,17 @@ mod settings;
 mod tables;
 mod termination;
 mod tokens;
+mod update_grant;
 mod validate;
 mod views;
 
 pub use queue::{are_compatible, is_compatible};
 
 use leasehold_state_machine::{
-    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_HOLDS, LEVEL_MIN,
-    LEVEL_MIN_HOLD, LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE,
-    LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, Rejection, Revision,
+    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_GRANT_UPDATES,
+    LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
+    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome,
+    Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,6 +67,8 @@ pub struct Model {
     /// The log time at which the grace period ends, inclusive. Stays set until `EndGracePeriod` is applied.
     grace_period_end: Option<u64>,
     tables: Tables,
+    latches: latches::Latches,
+    redis_databases: BTreeMap<u32, String>,
     access: access::AccessTable,
     /// The sender of the command being applied.
     sender: access::ClientIdentity,
@@ -93,6 +99,8 @@ impl Model {
             limit_overrides: BTreeMap::new(),
             grace_period_end: None,
             tables: Tables::default(),
+            latches: latches::Latches::default(),
+            redis_databases: BTreeMap::new(),
             access: access::AccessTable::default(),
             sender: access::ClientIdentity::Anonymous,
             release_times: BTreeMap::new(),
@@ -167,6 +175,9 @@ impl Model {
             Operation::EndHold(end) => self.end_hold(*end),
             Operation::RaiseCounters(raise) => self.raise_counters(raise.minimum),
             Operation::ShortenGracePeriod(shorten) => self.shorten_grace_period(shorten.until.0),
+            Operation::UpdateGrant(update) => self.update_grant(update),
+            Operation::DeleteLatch(delete) => self.delete_latch(delete),
+            Operation::ChangeSetting(change) => self.change_setting(change),
         }
     }
 
@@ -181,7 +192,7 @@ impl Model {
 /// Level 1 has exclusive locks with dedicated leases, single-token releases, and renewals that never shorten a lease.
 /// Level 2 adds the rest of the lock model, such as sessions and the other modes. Level 3 adds abandoned calls,
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
-/// raising the counters. Level 5 adds the minimum hold.
+/// raising the counters. Level 5 adds the minimum hold, grant updates and settings.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         Operation::Acquire(acquire) if acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,
@@ -213,6 +224,8 @@ fn required_level(operation: &Operation) -> u32 {
         Operation::Hold(_) | Operation::EndHold(_) => return LEVEL_HOLDS,
         Operation::RaiseCounters(_) => return LEVEL_RAISE_COUNTERS,
         Operation::ShortenGracePeriod(_) => return LEVEL_SHORTEN_GRACE_PERIOD,
+        Operation::UpdateGrant(_) | Operation::DeleteLatch(_) => return LEVEL_GRANT_UPDATES,
+        Operation::ChangeSetting(_) => return LEVEL_SETTINGS,
     };
     if needs_level_2 { 2 } else { 1 }
 }

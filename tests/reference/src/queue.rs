@@ -158,6 +158,7 @@ impl Model {
                 min_hold_ms: claim.min_hold_ms,
                 version: 0,
                 value: claim.value.clone(),
+                update_id: 0,
                 is_converted: false,
             };
             self.tables.add_grant(self.next_token, grant);

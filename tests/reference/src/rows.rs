@@ -79,6 +79,8 @@ pub(crate) struct Grant {
     pub(crate) min_hold_ms: u64,
     pub(crate) version: u64,
     pub(crate) value: Bytes,
+    /// The ID of the `UpdateGrant` that set `value`, or 0.
+    pub(crate) update_id: u64,
     /// Whether this grant replaced another one in a conversion.
     pub(crate) is_converted: bool,
 }

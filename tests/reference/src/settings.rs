@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ChangeLimits, LEVEL_RESTORE, Limit, LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome,
-    Rejection, RestoreCluster, SetLimits,
+    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_RESTORE, LEVEL_SETTINGS, Limit, LimitChangeOutcome, Limits,
+    NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
 };
 
 use crate::validate::is_invalid_text;
@@ -29,7 +29,7 @@ impl Model {
         Outcome::Bootstrapped
     }
 
-    /// Like `bootstrap`, but also imports namespace limits and principals, and starts the grace period.
+    /// Like `bootstrap`, but also imports namespace limits, principals and settings, and starts the grace period.
     pub(crate) fn restore_cluster(&mut self, command: &RestoreCluster) -> Outcome {
         if !self.is_bootstrapped {
             self.bootstrap(&command.bootstrap);
@@ -42,6 +42,10 @@ impl Model {
                 self.limit_overrides.insert(namespace.clone(), overrides);
             }
             self.access.import_entries(&command.access_entries, command.token_required, self.now);
+            for setting in &command.settings {
+                self.level = self.level.max(LEVEL_SETTINGS);
+                self.change_setting(&ChangeSetting::Set(setting.clone()));
+            }
             self.grace_period_end = Some(self.now + command.grace_period_ms);
         }
         Outcome::Bootstrapped

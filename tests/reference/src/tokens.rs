@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use leasehold_state_machine::{
     EventKind, FencingToken, ForceRelease, LEVEL_RELEASED_TOKENS, LossReason, NAMESPACE_BYTES_MAX, Outcome,
     RELEASES_MAX, REQUEST_RETENTION_MS, Rejection, Release, ReleaseOutcome, SetValue, SetValueOutcome,
@@ -48,7 +49,7 @@ impl Model {
         Ok(ReleaseOutcome { released, reason, still_held: false })
     }
 
-    fn release_grant(&mut self, token: u64) {
+    pub(crate) fn release_grant(&mut self, token: u64) {
         self.end_grant(token, LossReason::Released, "");
         if self.level >= LEVEL_RELEASED_TOKENS {
             self.release_times.insert(token, self.now);
@@ -94,7 +95,7 @@ impl Model {
         if let Err(rejection) = self.check_token_matches_lock(&key, token) {
             return rejection;
         }
-        let Some(grant) = self.tables.grants.get_mut(&token) else {
+        let Some(grant) = self.tables.grants.get(&token) else {
             return Outcome::ValueSet(SetValueOutcome::NotHeld { reason: self.loss_reason(&key, token) });
         };
         let version = grant.version;
@@ -105,13 +106,18 @@ impl Model {
         if set.version != version {
             return Outcome::ValueSet(SetValueOutcome::Conflict { version });
         }
+        Outcome::ValueSet(self.replace_value(token, &set.value, 0))
+    }
+
+    pub(crate) fn replace_value(&mut self, token: u64, value: &Bytes, update_id: u64) -> SetValueOutcome {
+        let grant = self.tables.grants.get_mut(&token).expect("the token is current");
         grant.version += 1;
-        grant.value = set.value.clone();
-        let (version, lease) = (grant.version, grant.lease);
-        let kind =
-            EventKind::ValueSet { name: set.name.clone(), token: set.token, lease, version, value: set.value.clone() };
-        self.emit(&set.namespace, kind);
-        Outcome::ValueSet(SetValueOutcome::Set { version })
+        grant.value = value.clone();
+        grant.update_id = update_id;
+        let ((namespace, name), version, lease) = (grant.lock.clone(), grant.version, grant.lease);
+        let kind = EventKind::ValueSet { name, token: FencingToken(token), lease, version, value: value.clone() };
+        self.emit(&namespace, kind);
+        SetValueOutcome::Set { version }
     }
 
     pub(crate) fn force_release(&mut self, force: &ForceRelease) -> Outcome {
@@ -137,7 +143,7 @@ impl Model {
 
 /// Validates the name of an existing lock. The configurable length limit does not apply, because a grant stays valid
 /// after that limit is lowered.
-fn validate_lock_name(namespace: &str, name: &str) -> InvalidFields {
+pub(crate) fn validate_lock_name(namespace: &str, name: &str) -> InvalidFields {
     let mut invalid_fields = InvalidFields::default();
     invalid_fields.add_if(is_invalid_text(namespace, NAMESPACE_BYTES_MAX), "namespace");
     invalid_fields.add_if(is_invalid_text(name, usize::MAX), "name");

@@ -476,6 +476,7 @@ fn restored_cluster_keeps_principals() {
         replaced_clusters: Vec::new(),
         access_entries: access.clone(),
         token_required: true,
+        settings: Vec::new(),
     };
     let mut log = TestLog::empty(Bounds::default());
     assert_eq!(log.apply(7, Operation::Restore(restore)), Outcome::Bootstrapped);

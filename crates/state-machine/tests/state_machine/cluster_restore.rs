@@ -15,7 +15,7 @@ fn replaced_clusters() -> Vec<ReplacedCluster> {
     vec![ReplacedCluster { cluster: ClusterId(3), addresses: vec!["10.0.0.1:7401".into()] }]
 }
 
-fn restore_operation() -> Operation {
+pub(crate) fn restore_operation() -> Operation {
     let limits = Limits { leases_max: 100, ..Limits::default() };
     Operation::Restore(RestoreCluster {
         bootstrap: BootstrapCluster {
@@ -29,6 +29,7 @@ fn restore_operation() -> Operation {
         replaced_clusters: replaced_clusters(),
         access_entries: Vec::new(),
         token_required: false,
+        settings: Vec::new(),
     })
 }
 

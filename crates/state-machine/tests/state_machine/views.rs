@@ -15,8 +15,17 @@ fn holder_summary_reflects_lock_state() {
     );
     let (token, lease) = (granted.grants[0].token, granted.lease);
     let (owner, left_ms) = ("owner-1".to_owned(), 60_000);
-    let exclusive_holder =
-        ExclusiveHolder { token, owner, lease, is_session: false, lease_grant_count: 1, left_ms, renewal_count: 0 };
+    let exclusive_holder = ExclusiveHolder {
+        token,
+        owner,
+        lease,
+        is_session: false,
+        lease_grant_count: 1,
+        left_ms,
+        renewal_count: 0,
+        version: 0,
+        value: Vec::new(),
+    };
     assert_eq!(holder_summary(&log), HolderSummary::Exclusive(exclusive_holder));
     log.apply(0, force_release("a", token));
     assert_eq!(holder_summary(&log), HolderSummary::Delayed { left_ms: 5_001 });

@@ -85,16 +85,21 @@ fn outcome_label(outcome: &Outcome) -> String {
         Outcome::Rejected(rejection) => rejection_label(rejection),
         Outcome::Deadlock(deadlock) => format!("Deadlock of {}", deadlock.cycle.len().min(4)),
         Outcome::SessionOpened(_) => "Opened".into(),
-        Outcome::ValueSet(set) => match set {
-            SetValueOutcome::Set { .. } => "ValueSet Set".into(),
-            SetValueOutcome::Conflict { .. } => "ValueSet Conflict".into(),
-            SetValueOutcome::NotHeld { reason } => format!("ValueSet NotHeld reason={}", reason.is_some()),
-        },
+        Outcome::ValueSet(set) => value_label("ValueSet", set),
+        Outcome::GrantUpdated(set) => value_label("GrantUpdated", set),
         Outcome::ForceReleased(released) => release_label("force", released),
         Outcome::AccessChanged => "AccessChanged".into(),
         Outcome::LimitsChanged(all) => {
             format!("LimitsChanged {}", all.iter().any(|one| one.old_value != one.new_value))
         }
+    }
+}
+
+fn value_label(prefix: &str, outcome: &SetValueOutcome) -> String {
+    match outcome {
+        SetValueOutcome::Set { .. } => format!("{prefix} Set"),
+        SetValueOutcome::Conflict { .. } => format!("{prefix} Conflict"),
+        SetValueOutcome::NotHeld { reason } => format!("{prefix} NotHeld reason={}", reason.is_some()),
     }
 }
 
@@ -196,6 +201,9 @@ pub const EXPECTED_LABELS: &[&str] = &[
     "Ended Released granted=false",
     "Ended Released granted=true",
     "Founded",
+    "GrantUpdated Conflict",
+    "GrantUpdated NotHeld reason=true",
+    "GrantUpdated Set",
     "Granted exclusive lease confirm=false",
     "Granted exclusive lease confirm=true",
     "Granted exclusive session confirm=false",
@@ -217,6 +225,8 @@ pub const EXPECTED_LABELS: &[&str] = &[
     "Invalid attempt",
     "Invalid changes",
     "Invalid changes[0].value",
+    "Invalid database",
+    "Invalid latch",
     "Invalid leases[0].ttl_ms",
     "Invalid leases[1].ttl_ms",
     "Invalid leases[2].ttl_ms",

@@ -13,3 +13,4 @@ mod run;
 mod steps;
 mod strategies;
 mod transcript;
+mod updates;

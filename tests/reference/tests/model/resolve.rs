@@ -42,7 +42,7 @@ pub fn resolve_mode(mode: steps::ModeSpec) -> Mode {
     }
 }
 
-fn value_bytes(value: u8) -> Bytes {
+pub fn value_bytes(value: u8) -> Bytes {
     Bytes::from(vec![value; value.into()])
 }
 
@@ -400,12 +400,15 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             Operation::ShortenGracePeriod(ShortenGracePeriod { until })
         }
         Step::ChangeAccess(change) => Operation::ChangeAccess(change.clone()),
+        Step::UpdateGrant(update) => update.resolve(model),
+        Step::DeleteLatch(delete) => Operation::DeleteLatch(delete.clone()),
+        Step::ChangeSetting(change) => Operation::ChangeSetting(change.clone()),
         _ => Operation::Tick,
     }
 }
 
 /// Returns the selected lock and token.
-fn resolve_token(token: &TokenSelector, model: &Model) -> ((String, String), FencingToken) {
+pub fn resolve_token(token: &TokenSelector, model: &Model) -> ((String, String), FencingToken) {
     let held: Vec<_> =
         model.held_locks().map(|(token, namespace, name)| (token, namespace.to_owned(), name.to_owned())).collect();
     let (index, use_wrong_lock) = match token {

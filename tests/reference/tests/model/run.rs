@@ -18,7 +18,7 @@ use crate::steps::{
 };
 use crate::strategies::{bootstrap_limits, high_contention_limits};
 use crate::transcript::Transcript;
-use crate::{access, invariants};
+use crate::{access, invariants, updates};
 
 /// The error describes how the state machine and the model differ.
 pub type CheckResult = Result<(), String>;
@@ -38,7 +38,17 @@ fn restore_command(
     let limit_overrides =
         BTreeMap::from([(NAMESPACES[0].to_owned(), overrides), (NAMESPACES[1].to_owned(), BTreeMap::new())]);
     let replaced_clusters = vec![ReplacedCluster { cluster: ClusterId(8), addresses: vec!["a:1".into()] }];
-    RestoreCluster { bootstrap, limit_overrides, grace_period_ms, replaced_clusters, access_entries, token_required }
+    // At level 4, the settings raise the level.
+    let settings = if bootstrap.level >= 4 { updates::backup_settings() } else { Vec::new() };
+    RestoreCluster {
+        bootstrap,
+        limit_overrides,
+        grace_period_ms,
+        replaced_clusters,
+        access_entries,
+        token_required,
+        settings,
+    }
 }
 
 fn open_session_operation(number: u64) -> Operation {
@@ -68,6 +78,7 @@ fn tight_bounds() -> Bounds {
         limited_namespaces_max: 1,
         lock_delays_max: 2,
         reservations_max: 2,
+        latches_max: 3,
         access_entries_max: 2,
     }
 }
@@ -267,6 +278,7 @@ impl ComparisonRun {
             sessions.retain(|view| view.namespace == namespace);
             ensure_equal("sessions", &machine.list_sessions(namespace, None, 99), &sessions)?;
         }
+        updates::compare_latches_and_settings(machine, model)?;
         self.compare_lookups_by_id()
     }
 

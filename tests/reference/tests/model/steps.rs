@@ -1,8 +1,10 @@
 //! Specifications of random logs. Steps contain selectors that are resolved while the log runs, so that a log stays
 //! meaningful when shrinking removes parts of it.
 
-use leasehold_state_machine::{ChangeAccess, Limits};
+use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, Limits};
 use proptest::sample::Index;
+
+use crate::updates::UpdateSpec;
 
 pub const LOCK_NAMES: [&str; 4] = ["a", "b", "c", "dd"];
 pub const NAMESPACES: [&str; 2] = ["app", "other"];
@@ -186,6 +188,9 @@ pub enum Step {
         delta: i64,
     },
     ChangeAccess(ChangeAccess),
+    UpdateGrant(UpdateSpec),
+    DeleteLatch(DeleteLatch),
+    ChangeSetting(ChangeSetting),
     Bootstrap,
     /// Moves the end of the grace period by `delta_ms`. Attempts to extend it have no effect.
     ShortenGracePeriod {

@@ -10,6 +10,7 @@ use crate::steps::{
     ModeSpec, NAMESPACES, PostCheck, RenewalSpec, SESSION_COUNT, Sender, Step, TimeSpec, TimestampSource,
     TokenSelector,
 };
+use crate::updates::update_step;
 
 const ENTRIES_PER_LOG_MAX: usize = 100;
 
@@ -20,6 +21,7 @@ pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
         // Slow down time so that queues can build up.
         4 => log_strategy_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => slot_step()])),
+        1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![step_strategy(), update_step()])).boxed(),
         3 => log_strategy_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
     ]
 }
@@ -205,6 +207,7 @@ fn step_strategy() -> impl Strategy<Value = Step> {
         2 => lease_strategy().prop_map(|lease| Step::CloseLease { lease }),
         5 => open,
         3 => set_value,
+        4 => update_step().boxed(),
         3 => (token_strategy(), mutation()).prop_map(|(token, mutation)| Step::ForceRelease { token, mutation }),
         1 => (prop::option::of(0..NAMESPACES.len()), limits_strategy(), mutation())
             .prop_map(|(namespace, limits, mutation)| Step::SetLimits { namespace, limits, mutation }),
@@ -286,7 +289,7 @@ fn wait_strategy() -> impl Strategy<Value = Option<u64>> {
     prop_oneof![6 => Just(None), 24 => (1..2_000u64).prop_map(Some)]
 }
 
-fn ttl_strategy() -> impl Strategy<Value = u64> {
+pub fn ttl_strategy() -> impl Strategy<Value = u64> {
     prop_oneof![50 => 100..3_000u64, 2 => Just(80_000u64)]
 }
 
@@ -303,7 +306,7 @@ fn low_water_mark_lag() -> impl Strategy<Value = u64> {
     prop_oneof![40 => Just(0u64), 40 => 1..6u64]
 }
 
-fn token_strategy() -> impl Strategy<Value = TokenSelector> {
+pub fn token_strategy() -> impl Strategy<Value = TokenSelector> {
     prop_oneof![
         30 => any::<Index>().prop_map(TokenSelector::Held),
         4 => (0..8u64).prop_map(TokenSelector::Recent),

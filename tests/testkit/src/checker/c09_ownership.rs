@@ -195,7 +195,9 @@ fn check_renewals(
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{CancelOutcome, LeaseRequest, Mode, Outcome};
+    use leasehold_state_machine::{
+        CancelOutcome, FencingToken, GrantChange, LeaseRequest, Mode, Operation, Outcome, SetValueOutcome, UpdateGrant,
+    };
 
     use super::super::fixture::{
         Fixture, acquire_op_with, cancel_op, granted_outcome, granted_outcome_with, request_id, session_id,
@@ -269,6 +271,21 @@ mod tests {
     fn renewal_after_expiry_is_detected() {
         let fixture = held_lock_fixture().log_renew(1_500, 1).finish_node_log(1);
         fixture.assert_violated(C9, &["0000000000000001", "index 3", "1500 ms", "over at 1010 ms"]);
+    }
+
+    #[test]
+    fn grant_update_counts_as_renewal_or_release() {
+        let update = |fixture: Fixture, now, version, change| {
+            let (namespace, name, token) = ("default".into(), "a".into(), FencingToken(1));
+            let update = Box::new(UpdateGrant { namespace, name, token, version, change, latch: None });
+            let outcome = Outcome::GrantUpdated(SetValueOutcome::Set { version: version + 1 });
+            fixture.log_entry(now, Operation::UpdateGrant(update), outcome)
+        };
+        let keep = GrantChange::Keep { update_id: 1, value: "v".into(), ttl_ms: Some(1_000) };
+        let renewed = update(held_lock_fixture(), 900, 0, keep);
+        let released_at = |now| update(renewed.clone(), now, 1, GrantChange::Release).finish_node_log(1);
+        released_at(1_900).assert_holds_with_valid_log(C9);
+        released_at(1_901).assert_violated(C9, &["token 1", "over at 1900 ms"]);
     }
 
     #[test]

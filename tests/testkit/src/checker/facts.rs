@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use leasehold_state_machine::{
-    Acquire, Command, ConditionalRenew, GrantedLock, LeaseId, LeaseRequest, OpenSessionOutcome, Operation, Outcome,
-    ReleaseOutcome, RenewOutcome, RequestId,
+    Acquire, Command, ConditionalRenew, GrantChange, GrantedLock, LeaseId, LeaseRequest, OpenSessionOutcome, Operation,
+    Outcome, ReleaseOutcome, RenewOutcome, RequestId, SetValueOutcome, UpdateGrant,
 };
 
 use super::replay::Replay;
@@ -140,6 +140,8 @@ pub(super) struct LogFacts<'a> {
     /// Each session open, including duplicates, with the remaining TTL that it reported.
     pub(super) session_opens: BTreeMap<LeaseId, Vec<(AppliedCommand<'a>, u64)>>,
     pub(super) closes: BTreeMap<LeaseId, Vec<AppliedCommand<'a>>>,
+    /// The lease of each token that an acquire returned.
+    lease_by_token: BTreeMap<u64, LeaseId>,
     /// `SetValue` commands by token.
     pub(super) set_value_commands: BTreeMap<u64, Vec<AppliedCommand<'a>>>,
 }
@@ -286,6 +288,7 @@ impl<'a> LogFacts<'a> {
             renewals: BTreeMap::new(),
             session_opens: BTreeMap::new(),
             closes: BTreeMap::new(),
+            lease_by_token: BTreeMap::new(),
             set_value_commands: BTreeMap::new(),
         };
         for entry in log.committed_entries() {
@@ -300,6 +303,9 @@ impl<'a> LogFacts<'a> {
         match (&command.operation, applied.outcome) {
             (Operation::Acquire(acquire), _) => {
                 self.acquires.entry(acquire.request).or_default().push((acquire, applied));
+                if let Outcome::Granted(granted) = applied.outcome {
+                    self.lease_by_token.extend(granted.grants.iter().map(|grant| (grant.token.0, granted.lease)));
+                }
             }
             (Operation::CancelAcquire(cancel), _) => self.cancels.entry(cancel.request).or_default().push(applied),
             (Operation::AbandonAcquire(abandon), _) => self.cancels.entry(abandon.request).or_default().push(applied),
@@ -330,8 +336,28 @@ impl<'a> LogFacts<'a> {
             (Operation::CloseLease(close), Outcome::LeaseClosed(closed)) if closed.closed => {
                 self.closes.entry(close.lease).or_default().push(applied);
             }
+            (Operation::UpdateGrant(update), Outcome::GrantUpdated(SetValueOutcome::Set { .. })) => {
+                self.add_update(update, applied);
+            }
             (Operation::SetValue(set), _) => self.set_value_commands.entry(set.token.0).or_default().push(applied),
             _ => {}
+        }
+    }
+
+    /// Records a successful update as a release or a renewal. A resend overstates the deadline, which only the replay
+    /// checks exactly.
+    fn add_update(&mut self, update: &'a UpdateGrant, command: AppliedCommand<'a>) {
+        let UpdateGrant { namespace, name, token, change, .. } = update;
+        match (change, self.lease_by_token.get(&token.0)) {
+            (GrantChange::Release, _) => {
+                let outcome = ReleaseOutcome { released: true, reason: None, still_held: false };
+                let release = AppliedRelease { command, namespace, name, outcome, is_forced: false };
+                self.releases.entry(token.0).or_default().push(release);
+            }
+            (&GrantChange::Keep { ttl_ms: Some(left_ms), .. }, Some(lease)) => {
+                self.renewals.entry(*lease).or_default().push((command, RenewOutcome::Alive { left_ms, forced: 0 }));
+            }
+            (GrantChange::Keep { .. }, _) => {}
         }
     }
 
