@@ -121,10 +121,14 @@ impl RedisModel {
 fn apply_effect(effect: &Effect, key_names: &[Bytes], entries: &mut BTreeMap<Bytes, Entry>) {
     match effect {
         Effect::None => {}
-        Effect::Acquire { keys, value, ttl_ms } => {
+        Effect::Recount { .. } | Effect::DeleteLatch { .. } => panic!("a string command had the effect {effect:?}"),
+        Effect::Acquire { keys, value, ttl_ms, .. } => {
             for key in keys {
-                let entry =
-                    Entry::Held(HeldKey { owner: value.clone(), remaining_ms: ttl_ms.unwrap_or(POLICY_TTL_MS) });
+                let entry = Entry::Held(HeldKey {
+                    owner: value.clone(),
+                    remaining_ms: ttl_ms.unwrap_or(POLICY_TTL_MS),
+                    hold_count: None,
+                });
                 assert_eq!(entries.insert(key_names[*key].clone(), entry), Some(Entry::Absent));
             }
         }
@@ -147,7 +151,7 @@ fn apply_effect(effect: &Effect, key_names: &[Bytes], entries: &mut BTreeMap<Byt
 /// Checks the invariants that hold for every evaluation.
 fn check_invariants(evaluation: &Evaluation, keys: usize) {
     let (changed, unchecked_keys): (&[usize], &[usize]) = match &evaluation.effect {
-        Effect::None => (&[], &[]),
+        Effect::None | Effect::Recount { .. } | Effect::DeleteLatch { .. } => (&[], &[]),
         Effect::Acquire { keys, .. } => (keys, &[]),
         Effect::Extend { keys, unchecked_keys, .. } | Effect::Release { keys, unchecked_keys } => {
             (keys, unchecked_keys)
@@ -201,7 +205,7 @@ proptest! {
             for entry in entries.values_mut() {
                 *entry = match &*entry {
                     Entry::Held(held) if held.remaining_ms >= ms => {
-                        Entry::Held(HeldKey { owner: held.owner.clone(), remaining_ms: held.remaining_ms - ms })
+                        Entry::Held(HeldKey { owner: held.owner.clone(), remaining_ms: held.remaining_ms - ms, hold_count: None })
                     }
                     _ => Entry::Absent,
                 };
@@ -233,7 +237,7 @@ proptest! {
             }
             for key in KEYS {
                 let expected = model.0.get(key).map_or(Entry::Absent, |(value, left)| {
-                    Entry::Held(HeldKey { owner: Bytes::copy_from_slice(value.as_bytes()), remaining_ms: left.unwrap_or_default() })
+                    Entry::Held(HeldKey { owner: Bytes::copy_from_slice(value.as_bytes()), remaining_ms: left.unwrap_or_default(), hold_count: None })
                 });
                 prop_assert_eq!(&entries[key.as_bytes()], &expected, "{} after {}", key, line);
             }

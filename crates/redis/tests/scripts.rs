@@ -8,7 +8,8 @@ use leasehold_redis::{Effect, Entry, HeldKey, Reply, Script};
 use proptest::{collection::vec, prelude::*};
 
 fn arb_entry() -> impl Strategy<Value = Entry> {
-    let held = |owner| Entry::Held(HeldKey { owner: Bytes::from_static(owner), remaining_ms: 40_000 });
+    let held =
+        |owner| Entry::Held(HeldKey { owner: Bytes::from_static(owner), remaining_ms: 40_000, hold_count: None });
     prop_oneof![
         4 => Just(Entry::Absent),
         4 => Just(held(b"me")),
@@ -94,6 +95,7 @@ proptest! {
                     Effect::None => (&vec![], false),
                     Effect::Acquire { keys, .. } => (keys, true),
                     Effect::Extend { keys, .. } | Effect::Release { keys, .. } => (keys, false),
+                    Effect::Recount { key, .. } | Effect::DeleteLatch { key } => (&vec![*key], false),
                 };
                 for key in changed {
                     prop_assert!(evaluated.observed_keys.contains(key));

@@ -26,7 +26,7 @@ pub fn run(data: &[u8]) -> bool {
         match parse(&request) {
             Err(reply) => check_reply_encoding(&reply),
             Ok(Command::Keyspace(command)) => {
-                let held = HeldKey { owner: Bytes::from_static(b"v"), remaining_ms: 1000 };
+                let held = HeldKey { owner: Bytes::from_static(b"v"), remaining_ms: 1000, hold_count: None };
                 for entry in
                     [Entry::Absent, Entry::Held(held), Entry::InLockDelay { remaining_ms: 5 }, Entry::NonExclusive]
                 {

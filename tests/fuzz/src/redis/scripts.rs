@@ -7,27 +7,28 @@ use leasehold_redis::{Effect, Entry, HeldKey, Script};
 mod programs;
 
 fn check_evaluation(script: &Script) {
-    let keys = [Bytes::from_static(b"k1"), Bytes::from_static(b"k2")];
+    let keys = ["k1", "k2", "redisson_unlock_latch:{k1}:1", "redisson_lock_token:{k1}"].map(Bytes::from);
     let args = [Bytes::from_static(b"me"), Bytes::from_static(b"30000")];
-    let held = |owner| Entry::Held(HeldKey { owner: Bytes::from_static(owner), remaining_ms: 1000 });
-    for entries in [
-        [Entry::Absent, Entry::Absent],
-        [held(b"me"), held(b"me")],
-        [held(b"you"), Entry::Absent],
-        [Entry::InLockDelay { remaining_ms: 5 }, Entry::NonExclusive],
+    let held =
+        |owner, hold_count| Entry::Held(HeldKey { owner: Bytes::from_static(owner), remaining_ms: 1000, hold_count });
+    let latch = Entry::Latch { result: "0".into(), remaining_ms: 5 };
+    for [first, second, latch] in [
+        [Entry::Absent, Entry::Absent, Entry::Absent],
+        [held(b"me", None), held(b"me", None), Entry::Absent],
+        [held(b"me", Some(1)), held(b"you", Some(i64::MAX)), Entry::Absent],
+        [held(b"you", None), Entry::Absent, latch],
+        [Entry::InLockDelay { remaining_ms: 5 }, Entry::NonExclusive, Entry::Absent],
     ] {
+        let entries = [first, second, latch, Entry::LatestToken("7".into())];
         let Ok(evaluated) = script.evaluate(&keys, &args, &entries) else { continue };
-        let changed = match &evaluated.effect {
-            Effect::None => continue,
-            Effect::Acquire { keys, .. } | Effect::Extend { keys, .. } | Effect::Release { keys, .. } => keys,
-        };
-        for key in changed {
-            let must_be_free = matches!(evaluated.effect, Effect::Acquire { .. });
-            assert!(evaluated.observed_keys.contains(key));
-            assert!(if must_be_free {
-                entries[*key] == Entry::Absent
-            } else {
-                matches!(entries[*key], Entry::Held(_))
+        for (key, entry) in entries.iter().enumerate().filter(|(key, _)| evaluated.effect.modifies(*key)) {
+            assert!(evaluated.observed_keys.contains(&key));
+            assert!(match evaluated.effect {
+                Effect::Acquire { .. } => *entry == Entry::Absent,
+                Effect::Recount { key: lock, .. } if key != lock =>
+                    matches!(entry, Entry::Absent | Entry::Latch { .. }),
+                Effect::DeleteLatch { .. } => matches!(entry, Entry::Latch { .. }),
+                _ => matches!(entry, Entry::Held(_)),
             });
         }
     }

@@ -4,16 +4,17 @@
 use std::collections::VecDeque;
 
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, Batch, BootstrapCluster, CancelAcquire, ChangeAccess, ChangeLimits, CloseLease, ClusterId,
-    Command, FencingToken, ForceRelease, GrantOutcome, HeldLock, LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limit,
-    LimitChange, LimitRange, Limits, LockRequest, LogTime, Mode, OpenSession, Operation, Principal, RaiseCounters,
-    Release, Renew, RenewLease, RequestId, Role, SetLevel, SetLimits, SetValue, ShortenGracePeriod, TokenHash, Wait,
+    AbandonAcquire, Acquire, Batch, BootstrapCluster, CancelAcquire, ChangeAccess, ChangeLimits, ChangeSetting,
+    CloseLease, ClusterId, Command, DeleteLatch, FencingToken, ForceRelease, GrantChange, GrantOutcome, HeldLock,
+    LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, Limits, LockRequest, LogTime, Mode,
+    OpenSession, Operation, Principal, RaiseCounters, Release, Renew, RenewLease, RequestId, Role, SetLatch, SetLevel,
+    SetLimits, SetValue, Setting, ShortenGracePeriod, TokenHash, UpdateGrant, Wait,
 };
 
 use crate::choices::Choices;
 
 pub const NAMESPACES: [&str; 2] = ["n", "m"];
-const LOCK_NAMES: [&str; 5] = ["a", "b", "c", "d", "é"];
+pub const LOCK_NAMES: [&str; 5] = ["a", "b", "c", "d", "é"];
 const SAMPLE_STRINGS: [&str; 5] = ["o", "", "owner", "\n", "a much longer text than tight limits allow"];
 const COUNTER_START: u64 = 1_700_000_000 << 20;
 const SESSION_COUNT: u8 = 3;
@@ -84,7 +85,8 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
             let CancelAcquire { request, attempt, .. } = gen_cancel(choices, history);
             Operation::AbandonAcquire(AbandonAcquire { request, attempt })
         }
-        17..=20 => gen_release(choices, history),
+        17..=18 => gen_release(choices, history),
+        19..=20 => gen_update_grant(choices, history),
         21..=22 => gen_renew(choices, history),
         23 => Operation::CloseLease(CloseLease { lease: pick_lease(choices, history) }),
         24..=25 => gen_open_session(choices),
@@ -99,7 +101,11 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
                 Operation::SetLimits(SetLimits { namespace, limits: gen_limits(choices) })
             }
         }
+        29 if choices.one_in(2) => Operation::ChangeSetting(gen_setting_change(choices)),
         29 => Operation::SetLevel(SetLevel { level: u32::from(choices.byte_below(5)) }),
+        30 if choices.one_in(2) => {
+            Operation::DeleteLatch(DeleteLatch { namespace: pick_namespace(choices), name: pick_lock_name(choices) })
+        }
         30 => return bootstrap_batch(choices).commands.remove(0),
         _ if choices.one_in(4) => match choices.byte_below(8) {
             0..=4 => Operation::Tick,
@@ -339,6 +345,31 @@ fn gen_set_value(choices: &mut Choices<'_>, history: &CommandHistory) -> Operati
     let (namespace, name, token, _) = pick_grant(choices, history);
     let version = if choices.one_in(4) { choices.next_u64(0..=2) } else { 0 };
     Operation::SetValue(SetValue { namespace, name, token, version, value: choices.take(3).to_vec().into() })
+}
+
+fn gen_update_grant(choices: &mut Choices<'_>, history: &CommandHistory) -> Operation {
+    let (namespace, name, token, _) = pick_grant(choices, history);
+    let version = if choices.one_in(4) { choices.next_u64(0..=2) } else { 0 };
+    let change = if choices.one_in(2) {
+        GrantChange::Release
+    } else {
+        GrantChange::Keep {
+            update_id: choices.next_u64(0..=2),
+            value: choices.take(3).to_vec().into(),
+            ttl_ms: choices.one_in(2).then(|| choices.next_u64(1..=3_000)),
+        }
+    };
+    let latch = choices.one_in(2).then(|| SetLatch {
+        name: pick_lock_name(choices),
+        result: choices.pick(&[0, 1, i64::MIN]),
+        ttl_ms: choices.next_u64(0..=3_000),
+    });
+    Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version, change, latch }))
+}
+
+fn gen_setting_change(choices: &mut Choices<'_>) -> ChangeSetting {
+    let setting = Setting::RedisDatabase { database: choices.next_u32(0..=2), namespace: pick_namespace(choices) };
+    if choices.one_in(3) { ChangeSetting::Remove(setting) } else { ChangeSetting::Set(setting) }
 }
 
 fn gen_force_release(choices: &mut Choices<'_>, history: &CommandHistory) -> Operation {

@@ -7,6 +7,8 @@ use leasehold_state_machine::{
     Operation, StateMachine,
 };
 
+use super::generate::LOCK_NAMES;
+
 /// A state machine with invariant checks, and a copy that simulates a checkpoint and restart after every entry.
 pub struct CheckedMachine {
     pub machine: StateMachine,
@@ -111,6 +113,12 @@ impl CheckedMachine {
         let rebuilt = StateMachine::from_rows(rows).expect("live rows should restore");
         self.rebuilt_machine = rebuilt.with_bounds(self.bounds);
         assert_eq!(self.rebuilt_machine.state_hash(), self.machine.state_hash());
+        assert_eq!(self.rebuilt_machine.settings(), self.machine.settings());
+        for namespace in &self.namespaces {
+            for name in LOCK_NAMES {
+                assert_eq!(self.rebuilt_machine.get_latch(namespace, name), self.machine.get_latch(namespace, name));
+            }
+        }
         // A renewed lease may still be indexed under its old deadline, but only until that deadline passes.
         let (exact, earliest) = (self.rebuilt_machine.earliest_deadline(), self.machine.earliest_deadline());
         let is_due = |deadline: Option<LogTime>| deadline.is_some_and(|deadline| deadline < self.machine.now());

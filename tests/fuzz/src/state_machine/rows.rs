@@ -43,14 +43,12 @@ fn restore_machine(rows: &mut Rows) -> Option<StateMachine> {
     match StateMachine::from_rows(rows.clone()) {
         Ok(machine) => Some(machine),
         Err(RestoreError::HashMismatch { computed, recorded }) => {
-            // The hash is the last field of the header row.
+            // The hash is the last fixed field of the header row, and may be followed by a tail.
             let header = rows.get_mut(HEADER_KEY)?;
             let (old, new) = (codec::encode(&recorded), codec::encode(&computed));
-            if !header.ends_with(&old[1..]) {
-                return None;
-            }
-            header.truncate(header.len() - (old.len() - 1));
-            header.extend_from_slice(&new[1..]);
+            let (old, new) = (&old[1..], &new[1..]);
+            let start = header.windows(old.len()).rposition(|window| window == old)?;
+            header.splice(start..start + old.len(), new.iter().copied());
             StateMachine::from_rows(rows.clone()).ok()
         }
         Err(_) => None,
