@@ -103,7 +103,7 @@ async fn leadership_returns_to_preferred_node_except_after_manual_transfer() -> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clock_skew_is_reported_in_log_status_and_metric_until_fixed() -> Result<()> {
-    let mut cluster = Cluster::new_unstarted(&ClusterOptions::default())?;
+    let mut cluster = Cluster::new_unstarted(&ClusterOptions { redis: true, ..ClusterOptions::default() })?;
     let (clock, staged) = (cluster.dir().join("clock"), cluster.dir().join("clock.new"));
     let set_offset = |seconds: i64| {
         std::fs::write(&staged, format!("0 {seconds}\n"))?;
@@ -120,6 +120,12 @@ async fn clock_skew_is_reported_in_log_status_and_metric_until_fixed() -> Result
     ensure!(read_metric(&cluster, 2, "leasehold_clock_skew_seconds").await? < -3_500.0);
     let is_logged = || async { cluster.node(2).log_tail().contains("wall clock is 1h behind").then_some(()) };
     eventually(CLUSTER_TIMEOUT, "node 2 logs its skew", is_logged).await?;
+    for (node, expected) in [(1, ":0"), (2, "-ERR an absolute expiry time cannot be used")] {
+        let (mut redis, mut reply) = (TcpStream::connect(cluster.node(node).redis_address()).await?, String::new());
+        redis.write_all(b"PEXPIREAT k 1\r\nQUIT\r\n").await?;
+        redis.read_to_string(&mut reply).await?;
+        ensure!(reply.starts_with(expected), "node {node}: {reply}");
+    }
 
     set_offset(0)?;
     wait_for_status(&cluster, 1, "no clock is reported", |status| status.advice.is_empty()).await?;

@@ -27,6 +27,7 @@
 //! fencing tokens to check the periods in which these and other clients held each lock.
 
 mod accounts;
+mod blocking;
 mod client;
 mod connection;
 mod connectivity;

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::accounts::Accounts;
+use super::blocking::ReleaseSignals;
 use super::client::RedisClient;
 use super::connection::RedisConnection;
 use super::connectivity::ClusterConnectivity;
@@ -59,6 +60,7 @@ pub(super) struct RedisServer {
     pub(super) sentinel_port: u16,
     pub(super) accounts: Accounts,
     pub(super) scripts: ScriptCache,
+    pub(super) release_signals: ReleaseSignals,
     pub(super) stats: ServerStats,
     connection_gauge: ConnectionGauge,
     pause_detector: Arc<PauseDetector>,
@@ -88,6 +90,7 @@ impl RedisServer {
             scripts: ScriptCache::new(options.scripts_max, options.scripts_bytes_max),
             calls,
             stats: ServerStats::default(),
+            release_signals: ReleaseSignals::default(),
             pause_detector: Arc::new(PauseDetector::new()),
             connection_gauge: ConnectionGauge::for_api(Api::Redis),
             pipeline_permits: Semaphore::new(PIPELINED_COMMANDS_MAX),

@@ -22,6 +22,6 @@ async fn time_in_the_past_neither_grants_nor_releases() {
     let (_server, mut client) = start_and_connect().await;
     assert!(client.call("SET k me NX PXAT 30000").await.expect_error().contains("check the clocks"));
     client.call("SET k me NX PX 60000").await;
-    assert!(client.call("PEXPIREAT k 30000").await.expect_error().contains("del-without-owner-check"));
+    assert!(client.call("PEXPIREAT k 30000").await.expect_error().contains("check the clocks"));
     assert_eq!(client.call("EXISTS k").await, Value::Integer(1));
 }

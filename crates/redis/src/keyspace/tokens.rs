@@ -62,7 +62,8 @@ impl Keyspace<'_> {
             return Ok(());
         }
         let message = "ERR INCR returns a fencing token, so it works only in a script or transaction that acquires or \
-                       re-enters exactly one lock. Use LEASEHOLD.TOKEN key value, and keep other counters on Redis";
+                       re-enters exactly one lock, and fails if that lock is busy. Use LEASEHOLD.TOKEN key value, which \
+                       returns nil instead, and keep other counters on Redis";
         Err(CommandRejection { kind: "incr", message: message.into() })
     }
 }

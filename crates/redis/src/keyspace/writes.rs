@@ -25,7 +25,7 @@ impl Keyspace<'_> {
             SetCondition::IfEqual(expected) => old.as_ref() == Some(expected),
         };
         if applies {
-            self.set_value(key, &set.value, self.ttl_of(key, set)?, from_client)?;
+            self.set_value(key, &set.value, self.ttl_of(set)?, from_client)?;
         }
         Ok(match old {
             Some(old) if set.returns_previous => Reply::Bulk(old),
@@ -34,16 +34,9 @@ impl Keyspace<'_> {
         })
     }
 
-    fn ttl_of(&self, key: usize, set: &SetArgs) -> CommandResult<Option<u64>> {
+    fn ttl_of(&self, set: &SetArgs) -> CommandResult<Option<u64>> {
         let Some(unix_ms) = set.ttl_ms.filter(|_| set.is_absolute) else { return Ok(set.ttl_ms) };
-        match u64::try_from(self.environment.ttl_until(i64::try_from(unix_ms).unwrap_or(i64::MAX))?) {
-            Ok(ttl_ms @ 1..) => Ok(Some(ttl_ms)),
-            // Redis replies OK and stores nothing, so the client would rely on a lock that it does not hold.
-            _ => Err(self.slots[key].rejection(
-                "clock_skew",
-                "would expire in the past: check the clocks of the client and the node, or use PX",
-            )),
-        }
+        Ok(Some(self.environment.ttl_until(i64::try_from(unix_ms).unwrap_or(i64::MAX))?.unsigned_abs()))
     }
 
     /// Implements `LPUSH`. The list stays empty, because `BLPOP` watches the lock itself.

@@ -226,7 +226,7 @@ impl Interpreter<'_> {
     }
 
     fn token_use_error(&self, line: u32) -> Abort {
-        let reason = "a fencing token is filled in after the commit, so the script can only return it";
+        let reason = "a fencing token is filled in after the commit, so return it unchanged and use it in the client";
         self.rejection("token_use", format_args!("line {line}: {reason}"))
     }
 

@@ -1,7 +1,5 @@
 //! Commands that only access keys. They do not change connection state, so several can be in flight concurrently.
 
-mod blocking;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,6 +7,7 @@ use leasehold_redis::{Command, Reply, Request, check_script_keys, parse};
 use tokio::sync::SemaphorePermit;
 
 use super::super::accounts::Account;
+use super::super::blocking;
 use super::super::errors::{self, CommandError, Result};
 use super::super::execute::Program;
 use super::super::pipeline::Turn;
@@ -46,6 +45,7 @@ impl RedisClient {
         };
         let runs_immediately = !self.transactions.should_queue(&command)
             && self.reject_in_subscriber_mode(&command).is_none()
+            && self.check_port(&command).is_ok()
             && self.check_database(&command).is_ok();
         let can_pipeline = is_key_command && runs_immediately && self.update_quota_class(server);
         can_pipeline.then(|| PipelinedCommand { command, argv: request.argv.clone(), account })
@@ -62,6 +62,7 @@ impl RedisClient {
         server.count_command();
         let call = CallTimer::start(metrics::Api::Redis, command.name());
         let result = self.execute_key_command(server, &account, &command, &argv, &turn).await;
+        self.report_rejection(server, command.name(), &result);
         self.finish_call(call, result, false)
     }
 
@@ -78,6 +79,7 @@ impl RedisClient {
         }
         let (script, keys, args) = match command {
             Command::BlockingPop { list, lock, timeout } => {
+                super::databases::check_mapping(server, account)?;
                 let context = self.command_context(server, account, argv).await;
                 context.identity.count_if_anonymous();
                 let is_free = Box::pin(blocking::wait_until_free(&context, lock, *timeout)).await?;
