@@ -27,7 +27,6 @@ document.addEventListener("visibilitychange", () => document.hidden || refreshAl
 addEventListener("online", refreshAll);
 
 interface PollState<T> {
-  /** Identifies the query and the token, because the response depends on both. */
   key: string;
   data?: T;
   fetchedAt: number;
@@ -41,16 +40,15 @@ function describeError(error: unknown): string {
 
 /**
  * Polls an endpoint while the page is visible. Does nothing if `body` is undefined. The last response is kept, however old, until a new one
- * arrives or the query or the token changes.
+ * arrives, the query changes or a sign-in is required.
  */
 export function usePoll<T>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
-  const queryKey = body ? JSON.stringify(body) : "";
+  const key = body ? JSON.stringify(body) : "";
   const token = readCredential.use();
-  const key = JSON.stringify([queryKey, token]);
   const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
   const refresh = useRef(() => {});
   useEffect(() => {
-    if (!queryKey) return;
+    if (!key) return;
     const controller = new AbortController();
     let timer = 0;
     let failures = 0;
@@ -65,7 +63,7 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
       const startedAt = performance.now();
       let delayMs = intervalMs;
       try {
-        const request = JSON.parse(queryKey);
+        const request = JSON.parse(key);
         const data = await call<T>(path, request, token, controller.signal);
         if (isObsolete()) return;
         setState({ key, data, fetchedAt: performance.now() });
@@ -80,7 +78,8 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
         const needsSignIn = error instanceof ApiError && error.status === 401;
         if (needsSignIn) signInReason.value = error.message;
         const message = needsSignIn ? "sign-in required" : describeError(error);
-        setState((before) => ({ ...(before.key === key ? before : { key, fetchedAt: 0 }), error: message }));
+        // Drop the data before a sign-in, because the next token may have access to other namespaces.
+        setState((before) => ({ ...(before.key === key && !needsSignIn ? before : { key, fetchedAt: 0 }), error: message }));
         delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
       } finally {
         isInFlight = false;
@@ -97,5 +96,5 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
     };
   }, [path, key, intervalMs, token]);
   const { data, fetchedAt, error }: PollState<T> = state.key === key ? state : { key, fetchedAt: 0 };
-  return { data, fetchedAt, queryKey, error, refresh: () => refresh.current() };
+  return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
 }

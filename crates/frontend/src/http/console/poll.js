@@ -15,13 +15,12 @@ function describeError(error) {
  return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
 export function usePoll(path, body, intervalMs) {
- const queryKey = body ? JSON.stringify(body) : "";
+ const key = body ? JSON.stringify(body) : "";
  const token = readCredential.use();
- const key = JSON.stringify([queryKey, token]);
  const [state, setState] = useState({ key, fetchedAt: 0 });
  const refresh = useRef(() => { });
  useEffect(() => {
-  if (!queryKey)
+  if (!key)
    return;
   const controller = new AbortController();
   let timer = 0;
@@ -38,7 +37,7 @@ export function usePoll(path, body, intervalMs) {
    const startedAt = performance.now();
    let delayMs = intervalMs;
    try {
-    const request = JSON.parse(queryKey);
+    const request = JSON.parse(key);
     const data = await call(path, request, token, controller.signal);
     if (isObsolete())
      return;
@@ -57,7 +56,7 @@ export function usePoll(path, body, intervalMs) {
     if (needsSignIn)
      signInReason.value = error.message;
     const message = needsSignIn ? "sign-in required" : describeError(error);
-    setState((before) => ({ ...(before.key === key ? before : { key, fetchedAt: 0 }), error: message }));
+    setState((before) => ({ ...(before.key === key && !needsSignIn ? before : { key, fetchedAt: 0 }), error: message }));
     delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
    }
    finally {
@@ -75,5 +74,5 @@ export function usePoll(path, body, intervalMs) {
   };
  }, [path, key, intervalMs, token]);
  const { data, fetchedAt, error } = state.key === key ? state : { key, fetchedAt: 0 };
- return { data, fetchedAt, queryKey, error, refresh: () => refresh.current() };
+ return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
 }
