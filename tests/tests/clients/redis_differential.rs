@@ -116,7 +116,7 @@ impl ServerPair {
             )
         })?;
         *self.differences.entry(difference).or_default() += 1;
-        Ok(true)
+        Ok(difference != KnownDifference::TokenValue)
     }
 
     /// Tracks which keys may have no TTL. Scripts are not inspected, so a key stays in the set even if a script sets

@@ -5,6 +5,8 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use super::fixed_commands::{CONNECTION_COMMANDS, INVALID_COMMANDS};
+use super::known_differences::KnownDifference;
+use super::lock_views::LockViewGenerator;
 use super::scripts::{FAILING_SCRIPTS, KeyCount, SCRIPTS, Script, ScriptArgs};
 
 /// The name and arguments of one command.
@@ -30,12 +32,14 @@ pub(crate) struct Command {
     pub(crate) depends_on_ttl: bool,
     /// Whether the command is a script that raises an error.
     pub(crate) is_failing_script: bool,
+    /// A difference that is accepted for this command only.
+    pub(crate) allowed_difference: Option<KnownDifference>,
 }
 
 const KEY_COUNT: usize = 4;
 const OWNERS: [&str; 7] = ["w1", "w2", "w3", "42", "3.0", "with a space", "ünï©ode"];
 /// The values are far apart, so that the time elapsed during a run cannot change the result of comparing two TTLs.
-const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
+pub(super) const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
 const EXPIRE_COMMAND_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
 const PIPELINE_DEPTH_MAX: usize = 6;
 
@@ -46,11 +50,21 @@ pub(crate) struct CommandGenerator {
     /// SHA-1 of each of [`SCRIPTS`].
     script_shas: Vec<String>,
     expired_key_count: usize,
+    expire_command_count: u64,
+    lock_views: LockViewGenerator,
 }
 
 impl CommandGenerator {
     pub(crate) fn new(seed: u64, connection_count: usize, script_shas: Vec<String>) -> Self {
-        Self { rng: StdRng::seed_from_u64(seed), seed, connection_count, script_shas, expired_key_count: 0 }
+        Self {
+            rng: StdRng::seed_from_u64(seed),
+            seed,
+            connection_count,
+            script_shas,
+            expired_key_count: 0,
+            expire_command_count: 0,
+            lock_views: LockViewGenerator::new(seed),
+        }
     }
 
     pub(crate) fn next_step(&mut self) -> Step {
@@ -58,6 +72,9 @@ impl CommandGenerator {
         if self.rng.random_ratio(1, 150) {
             self.expired_key_count += 1;
             return Step::Expire { connection, key: format!("d{}-short-{}", self.seed, self.expired_key_count) };
+        }
+        if self.rng.random_ratio(1, 4) {
+            return Step::Send { connection, commands: self.lock_views.next_pipeline(&mut self.rng) };
         }
         if self.rng.random_ratio(1, 15) {
             return Step::Send { connection, commands: self.load_and_evalsha() };
@@ -237,7 +254,9 @@ impl CommandGenerator {
     }
 
     fn expire_command(&mut self, key: String) -> Command {
-        let ms = *EXPIRE_COMMAND_TTLS_MS.choose(&mut self.rng).unwrap_or(&120_000);
+        // No TTL is used twice: `GT` would then depend on whether a millisecond has passed in between.
+        self.expire_command_count += 1;
+        let ms = EXPIRE_COMMAND_TTLS_MS.choose(&mut self.rng).unwrap_or(&120_000) + self.expire_command_count * 1000;
         let mut args = if self.rng.random() {
             vec![self.randomize_case("pexpire"), key.clone(), ms.to_string()]
         } else {
@@ -307,13 +326,14 @@ impl CommandGenerator {
 }
 
 impl Command {
-    fn new(args: Vec<String>, keys: Vec<String>, returns_ttl: bool) -> Self {
+    pub(super) fn new(args: Vec<String>, keys: Vec<String>, returns_ttl: bool) -> Self {
         Self {
             args: args.into_iter().map(String::into_bytes).collect(),
             keys,
             returns_ttl,
             depends_on_ttl: returns_ttl,
             is_failing_script: false,
+            allowed_difference: None,
         }
     }
 }

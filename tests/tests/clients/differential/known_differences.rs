@@ -24,16 +24,36 @@ pub(crate) enum KnownDifference {
     /// After a failed `SELECT`, the client's lock commands are rejected too. Redis keeps the client on its previous
     /// database.
     UnsupportedDatabase,
+    /// An expiry time in the past is rejected. Redis reports success and deletes the key.
+    PastExpiry,
+    /// A hash has one field, the lock's owner. Redis adds more.
+    SecondField,
+    /// Hash commands and string commands both read any lock. Redis returns `WRONGTYPE`.
+    NoWrongType,
+    /// A deleted latch cannot be set again until its TTL ends. Redis applies the delayed copy of the unlock.
+    DeletedLatch,
+    /// `INCR` returns the lock's fencing token. Redis counts from 1.
+    TokenValue,
+    /// `INCR` is rejected unless its script or transaction acquires or re-enters a lock.
+    IncrWithoutLock,
+    /// `BLPOP` on a signal list returns whenever the lock is free. In Redis, it returns once per release.
+    SignalWhileFree,
 }
 
 use KnownDifference::{
-    AbortedTransaction, AcquiredTogether, ChangesOwner, MixedOperations, NoTtl, RemovesTtl, ScriptError, TtlRange,
+    AbortedTransaction, AcquiredTogether, ChangesOwner, DeletedLatch, IncrWithoutLock, MixedOperations, NoTtl,
+    NoWrongType, PastExpiry, RemovesTtl, ScriptError, SecondField, SignalWhileFree, TokenValue, TtlRange,
     UnsupportedDatabase,
 };
 
 /// Substrings of a node's error replies that identify each difference.
-const REJECTION_MESSAGES: [(&str, KnownDifference); 9] = [
-    ("only database 0 exists: nothing was done", UnsupportedDatabase),
+const REJECTION_MESSAGES: [(&str, KnownDifference); 14] = [
+    ("this connection selected database 99, so nothing was done", UnsupportedDatabase),
+    ("DB index is out of range: ", UnsupportedDatabase),
+    ("the lock would expire in the past", PastExpiry),
+    ("a hash can have only one", SecondField),
+    ("this unlock has taken effect before", DeletedLatch),
+    ("INCR returns a fencing token", IncrWithoutLock),
     ("is not between 100 and 86400000", TtlRange),
     ("locks that were acquired together must be extended together", AcquiredTogether),
     ("SET cannot transfer it", ChangesOwner),
@@ -51,6 +71,16 @@ impl KnownDifference {
         let (redis_text, node_text) = (String::from_utf8_lossy(redis), String::from_utf8_lossy(node));
         if let Some((_, difference)) = REJECTION_MESSAGES.iter().find(|(message, _)| node_text.contains(message)) {
             return (node_text.starts_with("-ERR") || node_text.starts_with("-EXECABORT")).then_some(*difference);
+        }
+        let is_positive = |reply: &str| reply.starts_with(':') && !reply.starts_with(":-") && reply != ":0\r\n";
+        let is_allowed = match command.allowed_difference {
+            Some(TokenValue) => is_positive(&redis_text) && is_positive(&node_text),
+            Some(NoWrongType) => redis_text.starts_with("-WRONGTYPE") && !node_text.starts_with('-'),
+            Some(SignalWhileFree) => node_text.starts_with("*2\r\n"),
+            _ => false,
+        };
+        if is_allowed {
+            return command.allowed_difference;
         }
         let queued_with_an_error = redis_text == "+QUEUED\r\n" && node_text.starts_with('-');
         let has_an_error = redis_text.starts_with('*') && redis_text.contains("\r\n-");

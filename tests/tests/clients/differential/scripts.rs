@@ -91,6 +91,10 @@ pub(crate) const SCRIPTS: &[Script] = &[
         "if redis.call('setnx', KEYS[1], ARGV[1]) == 1 then redis.call('pexpire', KEYS[1], ARGV[2]) return 1 end return 0",
         ScriptArgs::OwnerAndTtl,
     ),
+    single_key_script(
+        "redis.call('select', 0) return redis.call('set', KEYS[1], ARGV[1], 'NX', 'PX', ARGV[2])",
+        ScriptArgs::OwnerAndTtl,
+    ),
     // Several keys.
     multi_key_script(
         "for i, key in ipairs(KEYS) do if redis.call('exists', key) == 1 then return 0 end end
@@ -151,6 +155,7 @@ pub(crate) const SCRIPTS: &[Script] = &[
     keyless_script("return '10' + 5"),
     keyless_script("return #KEYS + #ARGV"),
     keyless_script("return KEYS[1]"),
+    keyless_script("return redis.call('select', '0')"),
 ];
 
 /// Scripts that raise an error. Redis may apply some of their effects first; a node applies none.
@@ -159,6 +164,7 @@ pub(crate) const FAILING_SCRIPTS: &[Script] = &[
     single_key_script("return redis.call('get', KEYS[1], 'too', 'many')", ScriptArgs::None),
     single_key_script("return redis.call('pexpire', KEYS[1], 'soon')", ScriptArgs::None),
     single_key_script("return redis.call('nosuch', KEYS[1])", ScriptArgs::None),
+    keyless_script("return redis.call('select', 99)"),
     keyless_script("return 1 +"),
     keyless_script("return nobody + 1"),
     keyless_script("return 'a' < 1"),
