@@ -109,7 +109,7 @@ def go_driver(checkout: Path, with_etcd: bool) -> Driver:
 
 
 def java_driver(checkout: Path) -> Driver:
-    project = output(HERE.parent / "pins", "--pom", "maven-speed")
+    project = output(HERE.parent / "pins", "--pom", "maven-redisson")
 
     def install(directory: Path) -> None:
         (directory / "pom.xml").write_text(project)
@@ -120,7 +120,7 @@ def java_driver(checkout: Path) -> Driver:
     classpath = f"{classes}:{libraries}/*"
     sources = (checkout / "clients/java/client/src/main").rglob("*.java")
     run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-encoding", "UTF-8", "-d", classes, "-cp", classpath, "Driver.java", *sources)
-    versions = f"Java {version('java', '--version')}, Redisson {pins('maven-speed')['org.redisson:redisson']}"
+    versions = f"Java {version('java', '--version')}, Redisson {pins('maven-redisson')['org.redisson:redisson']}"
     return Driver(["java", "-cp", classpath, "Driver"], versions, warm_up_seconds=12)
 
 

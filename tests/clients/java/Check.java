@@ -1,4 +1,9 @@
+import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 
 /** What must be so. */
 final class Check {
@@ -8,6 +13,10 @@ final class Check {
         if (!so) {
             throw new AssertionError(otherwise);
         }
+    }
+
+    static void equal(long expected, long value, String what) {
+        that(value == expected, what + " is " + value + ", expected " + expected);
     }
 
     static void within(long low, long value, long high) {
@@ -25,5 +34,21 @@ final class Check {
             throw new AssertionError(kind.getSimpleName() + " was expected", error);
         }
         throw new AssertionError(kind.getSimpleName() + " was expected");
+    }
+
+    /** Runs each check in its own thread, and reports every failure. */
+    static void concurrently(List<Callable<Void>> all) throws Exception {
+        ExecutorService threads = Executors.newCachedThreadPool();
+        List<Future<Void>> running = all.stream().map(threads::submit).toList();
+        int errors = 0;
+        for (Future<Void> one : running) {
+            try {
+                one.get();
+            } catch (ExecutionException error) {
+                error.getCause().printStackTrace();
+                errors++;
+            }
+        }
+        that(errors == 0, errors + " behaviours are not as on Redis");
     }
 }

@@ -104,9 +104,6 @@ final class Contend {
 
     private static void tell(String worker, int node, String lock, Hold hold, long until) throws Exception {
         String holder = Native.holder(lock);
-        long seen = Native.now();
-        System.out.println("{\"worker\":\"" + worker + "\",\"node\":" + node + ",\"lock\":\"" + lock
-            + "\",\"owner\":\"" + hold.owner() + "\",\"entered\":" + hold.entered() + ",\"holder\":" + holder
-            + ",\"seen\":" + seen + ",\"until\":" + until + ",\"left\":" + Math.min(Native.now(), until) + "}");
+        new HoldReport(worker, node, lock, hold.owner(), hold.entered(), holder, Native.now(), until).print();
     }
 }

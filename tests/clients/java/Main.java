@@ -1,10 +1,6 @@
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import java.util.concurrent.Future;
 
 /**
  * Spring Integration's RedisLockRegistry and ShedLock, unchanged, over Lettuce, on every node. LEASEHOLD_REDIS names the servers.
@@ -43,7 +39,7 @@ final class Main {
             all.addAll(new SpringBehaviours(server).all());
             all.addAll(new ShedLockBehaviours(server).all());
         }
-        together(all);
+        Check.concurrently(all);
     }
 
     private static void policies() throws Exception {
@@ -51,21 +47,6 @@ final class Main {
         for (Server server : Server.all()) {
             all.add(new ShedLockBehaviours(server)::unlocksWithoutComparingWhereThePolicyAllowsIt);
         }
-        together(all);
-    }
-
-    private static void together(List<Callable<Void>> all) throws Exception {
-        ExecutorService threads = Executors.newCachedThreadPool();
-        List<Future<Void>> running = all.stream().map(threads::submit).toList();
-        int errors = 0;
-        for (Future<Void> one : running) {
-            try {
-                one.get();
-            } catch (ExecutionException error) {
-                error.getCause().printStackTrace();
-                errors++;
-            }
-        }
-        Check.that(errors == 0, errors + " behaviours are not as on Redis");
+        Check.concurrently(all);
     }
 }

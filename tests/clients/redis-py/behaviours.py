@@ -1,4 +1,4 @@
-"""redis.lock.Lock and redis.asyncio.lock.Lock, as their documentation says that they behave, on every node.
+"""redis.lock.Lock, redis.asyncio.lock.Lock and python-redis-lock, as their documentation says that they behave, on every node.
 
 LEASEHOLD_REDIS names the servers. Prints a line for each behaviour that was seen; ends with an error at the first that was not.
 With the argument "policies": what works only where the policies of the Redis port allow it.
@@ -13,6 +13,7 @@ import uuid
 
 import redis
 import redis.asyncio
+import redis_lock
 from redis.exceptions import LockError, LockNotOwnedError, ResponseError
 from redis.lock import Lock
 
@@ -128,6 +129,25 @@ def a_chosen_value_is_the_owner(client):
     assert lock.acquire(token="worker-7 of orders")
     assert client.get(name) in ("worker-7 of orders", b"worker-7 of orders")
     lock.release()
+
+
+def python_redis_lock_wakes_its_waiter_on_release(client):
+    name = fresh()
+    # BLPOP times out after `expire` seconds, so only the release can wake the waiter in time.
+    holder, waiter = (redis_lock.Lock(client, name, expire=600) for _ in range(2))
+    assert holder.acquire(blocking=False)
+    raises(redis_lock.NotAcquired, waiter.release)
+    waiting = threading.Thread(target=waiter.acquire, daemon=True)
+    waiting.start()
+    holder.extend(900)
+    within(600, client.ttl(f"lock:{name}"), 900)
+    waiting.join(0.1)
+    assert waiting.is_alive() and holder.get_owner_id() == holder.id
+    holder.release()
+    waiting.join(60)
+    assert holder.get_owner_id() == waiter.id
+    waiter.release()
+    assert not holder.locked()
 
 
 def threads_take_turns(client):
@@ -264,6 +284,7 @@ SYNC = [
     a_block_holds_the_lock,
     a_chosen_value_is_the_owner,
     threads_take_turns,
+    python_redis_lock_wakes_its_waiter_on_release,
     a_child_lets_go_of_nothing_that_its_parent_holds,
     a_transaction_takes_all_and_releases_what_it_watched,
     a_lock_without_a_time_is_refused_by_policy,

@@ -7,9 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use leasehold_client::{ClientOptions, transfer_leader};
 use leasehold_testkit::clients::tools::{self, Launcher};
 use leasehold_testkit::clients::{Program, RedisServer, RespConnection};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, leasehold_binary};
 use leasehold_tests::acquire_cluster_permit;
 
 use crate::checker::{Hold, check_holds, collect_holds};
@@ -55,6 +56,13 @@ impl LockLibrary {
         }
     }
 
+    fn from_java(name: &'static str, launcher: Launcher) -> Self {
+        // These JVMs run for only seconds, so the optimizing compiler does not pay off.
+        let program =
+            |suite: &str| ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Main", suite].map(str::to_owned).to_vec();
+        Self { name, launcher, behavior_suite_args: program("behaviours"), contention_args: Some(program("contend")) }
+    }
+
     /// Returns the arguments that run the tests of features that must be enabled by a `[redis]` policy setting.
     fn policy_suite_args(&self) -> Vec<String> {
         let mut arguments = self.behavior_suite_args.clone();
@@ -64,7 +72,7 @@ impl LockLibrary {
     }
 
     fn redis_py() -> Result<Option<Self>> {
-        let python = tools::find_python(&["redis.asyncio"])?;
+        let python = tools::find_python(&["redis.asyncio", "redis_lock"])?;
         Ok(python.map(|runner| Self::from_script("redis-py", runner, "redis-py", "py")))
     }
 
@@ -82,16 +90,11 @@ impl LockLibrary {
     }
 
     fn java() -> Result<Option<Self>> {
-        // These JVMs run for only seconds, so the optimizing compiler does not pay off.
-        let program =
-            |suite: &str| ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "Main", suite].map(str::to_owned).to_vec();
-        let library = |launcher| Self {
-            name: "java",
-            launcher,
-            behavior_suite_args: program("behaviours"),
-            contention_args: Some(program("contend")),
-        };
-        Ok(tools::find_java()?.map(library))
+        Ok(tools::find_java()?.map(|runner| Self::from_java("java", runner)))
+    }
+
+    fn redisson() -> Result<Option<Self>> {
+        Ok(tools::find_redisson()?.map(|runner| Self::from_java("redisson", runner)))
     }
 
     fn laravel() -> Result<Option<Self>> {
@@ -131,6 +134,7 @@ fn installed_libraries() -> Result<Vec<LockLibrary>> {
         LockLibrary::redsync()?,
         LockLibrary::dapr_redis_lock()?,
         LockLibrary::java()?,
+        LockLibrary::redisson()?,
         LockLibrary::laravel()?,
     ];
     Ok(libraries.into_iter().flatten().collect())
@@ -192,6 +196,12 @@ async fn dapr_redis_lock_component_is_compatible_on_every_node() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spring_integration_and_shedlock_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::java()?).await
+}
+
+/// Takes longer than 5 s: locks must outlive the watchdog's TTL.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redisson_is_compatible_on_every_node() -> Result<()> {
+    run_behavior_suite(LockLibrary::redisson()?).await
 }
 
 /// Takes longer than 5 s: leases must expire on each node.
@@ -260,7 +270,9 @@ async fn password_selects_namespace_for_every_library() -> Result<()> {
 /// Takes longer than 5 s: the leader is killed while programs in four languages contend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<()> {
-    let programs = installed_libraries()?.into_iter().map(|library| (library, Vec::new())).collect();
+    // Redisson changes nodes only through Sentinel, which the next two tests cover.
+    let libraries = installed_libraries()?.into_iter().filter(|library| library.name != "redisson");
+    let programs = libraries.map(|library| (library, Vec::new())).collect();
     run_contention_test(programs, 3, kill_and_restart_leader).await
 }
 
@@ -273,6 +285,15 @@ async fn libraries_fail_over_through_sentinel() -> Result<()> {
     // Expect holds from only one node: each program has a single client, which does not report the node that it is
     // connected to.
     run_contention_test(programs, 1, kill_master_and_restart_all).await
+}
+
+/// The program checks its hold counts, and that `RFencedLock` returns the tokens that the native API reports.
+///
+/// Takes longer than 5 s: Redisson leaves a frozen node only after its timeouts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redisson_keeps_hold_counts_while_leaders_are_killed_and_frozen() -> Result<()> {
+    let program = LockLibrary::redisson()?.map(|library| (library, vec![("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER)]));
+    run_contention_test(program.into_iter().collect(), 1, kill_and_freeze_leading_master).await
 }
 
 /// Runs the libraries' contention programs while `faults` injects failures. `nodes` is the number of distinct nodes
@@ -318,6 +339,36 @@ async fn kill_and_restart_leader(cluster: &mut Cluster, programs: &mut [Program]
     wait_for_holds(programs, HOLDS_PER_PHASE, "without the leader").await?;
     cluster.node_mut(leader).start()?;
     wait_for_holds(programs, HOLDS_PER_PHASE, "with the old leader back").await
+}
+
+/// Checks that every program keeps acquiring locks while the leader is down, while it is frozen, and after it resumes
+/// and reads the commands that were sent to it in the meantime.
+async fn kill_and_freeze_leading_master(cluster: &mut Cluster, programs: &mut [Program]) -> Result<()> {
+    let leader = transfer_leadership_to_master(cluster).await?;
+    wait_for_holds(programs, HOLDS_PER_PHASE, "all nodes").await?;
+    cluster.node_mut(leader).kill()?;
+    wait_for_holds(programs, HOLDS_PER_SENTINEL_PHASE, "without the leader").await?;
+    cluster.node_mut(leader).start()?;
+    cluster.wait_until_caught_up().await?;
+    wait_for_holds(programs, HOLDS_PER_PHASE, "with the old leader back").await?;
+    let leader = transfer_leadership_to_master(cluster).await?;
+    cluster.node_mut(leader).pause()?;
+    wait_for_holds(programs, HOLDS_PER_SENTINEL_PHASE, "with the leader frozen").await?;
+    cluster.node_mut(leader).resume();
+    wait_for_holds(programs, HOLDS_PER_PHASE, "with the frozen leader resumed").await
+}
+
+/// Makes the Sentinel master the leader, so that one fault interrupts both the clients' connections and replication.
+async fn transfer_leadership_to_master(cluster: &Cluster) -> Result<u64> {
+    let options = ClientOptions::new(cluster.endpoints());
+    let transferred = || async {
+        let master = sentinel_master(cluster).await.ok()?;
+        if cluster.wait_for_leader().await.ok()? == master {
+            return Some(master);
+        }
+        transfer_leader(&options, Some(master)).await.ok().map(|_| master)
+    };
+    eventually(CLUSTER_TIMEOUT, "the Sentinel master is the leader", transferred).await
 }
 
 /// Checks that every program keeps acquiring locks through the Sentinel master, while that node is down, and across a

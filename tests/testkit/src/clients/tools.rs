@@ -94,10 +94,19 @@ pub fn find_go_program(program: &str) -> Result<Option<Launcher>> {
 /// `LEASEHOLD_JAVA_CLIENTS` or from where `tests/clients/install` built them.
 pub fn find_java() -> Result<Option<Launcher>> {
     let dir = std::env::var_os("LEASEHOLD_JAVA_CLIENTS").map_or_else(|| tools_dir().join("java"), PathBuf::from);
+    find_java_programs(&dir)
+}
+
+/// Finds Java, with Redisson and the programs that use it on the class path.
+pub fn find_redisson() -> Result<Option<Launcher>> {
+    find_java_programs(&tools_dir().join("redisson"))
+}
+
+fn find_java_programs(dir: &Path) -> Result<Option<Launcher>> {
     let path = std::env::join_paths([dir.join("classes"), dir.join("libraries/*")])?;
     let built = dir.join("classes").is_dir() && command_succeeds(Command::new("java").arg("-version"));
     let found = built.then(|| Launcher { program: "java".into(), environment: vec![("CLASSPATH", path)] });
-    require_or_skip("java", "the Java programs are not built", found)
+    require_or_skip("java", &format!("the Java programs in {} are not built", dir.display()), found)
 }
 
 /// Finds Java, with this checkout's Java client and its programs on the class path. They are loaded from

@@ -7,8 +7,10 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 /// Maps names in the versions file to the names used in the documentation.
-const DOCUMENTED_NAMES: [(&str, &str); 12] = [
+const DOCUMENTED_NAMES: [(&str, &str); 14] = [
     ("redis", "redis-py"),
+    ("python-redis-lock", "python-redis-lock"),
+    ("org.redisson:redisson", "Redisson"),
     ("ioredis", "ioredis"),
     ("redlock", "redlock"),
     ("github.com/go-redsync/redsync/v4", "redsync"),
@@ -66,7 +68,7 @@ fn manifests_and_docs_match_pinned_versions() -> Result<()> {
         );
     }
     let pages = read_repo_file("docs/redis.md")? + &read_repo_file("docs/dapr.md")?;
-    let pins = [parse_table(&versions, "python"), npm, go, maven].concat();
+    let pins = [parse_table(&versions, "python"), npm, go, maven, parse_table(&versions, "maven-redisson")].concat();
     for (name, documented_name) in DOCUMENTED_NAMES {
         let (_, version) = pins.iter().find(|pin| pin.0 == name).with_context(|| format!("{name} is not pinned"))?;
         let version = version.trim_start_matches('v').trim_end_matches(".RELEASE");

@@ -1,0 +1,36 @@
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.Callable;
+
+/**
+ * Runs unchanged Redisson against the servers in LEASEHOLD_REDIS.
+ *
+ * <pre>
+ * behaviours   checks the documented behaviours, and prints a line for each
+ * contend      contends for a few locks until standard input ends
+ * </pre>
+ */
+final class Main {
+    public static void main(String[] arguments) throws Exception {
+        // Redisson's threads would keep the JVM alive after a failure.
+        Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
+            error.printStackTrace();
+            System.exit(1);
+        });
+        switch (arguments.length == 1 ? arguments[0] : "") {
+            case "behaviours" -> behaviours();
+            case "contend" -> new Contend(Server.all().get(0)).run();
+            default -> throw new IllegalArgumentException("usage: Main behaviours|contend");
+        }
+        System.exit(0);
+    }
+
+    private static void behaviours() throws Exception {
+        List<Server> servers = Server.all();
+        List<Callable<Void>> all = new ArrayList<>();
+        for (int index = 0; index < servers.size(); index++) {
+            all.addAll(new Behaviours(servers.get(index), servers.get((index + 1) % servers.size())).all());
+        }
+        Check.concurrently(all);
+    }
+}
