@@ -50,7 +50,7 @@ impl ModelNode {
             match effect {
                 Effect::Acquire { value, .. } => drop(self.holders.insert(key, (token, value.clone()))),
                 Effect::Release { .. } => drop(self.holders.remove(&key)),
-                Effect::None | Effect::Extend { .. } => {}
+                Effect::None | Effect::Extend { .. } | Effect::Recount { .. } | Effect::DeleteLatch { .. } => {}
             }
         }
         self.apply_results.push(is_current);
