@@ -180,6 +180,7 @@ impl Model {
             | Operation::Restore(_)
             | Operation::EndGracePeriod
             | Operation::Tick
+            | Operation::SetWallClock { .. }
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)
             | Operation::ShortenGracePeriod(_)

@@ -163,6 +163,7 @@ impl Model {
         self.record_attempt(acquire, RequestState::Waiting(0));
         if is_grantable {
             self.grant_claim(&claim, None, self.owner_identity());
+            self.record_grants_of(id, 0);
             return Outcome::Granted(self.grant_outcome(id));
         }
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try-lock never waits") };

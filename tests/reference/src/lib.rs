@@ -11,6 +11,7 @@
 mod access;
 mod acquire;
 mod cancel;
+mod change_setting;
 mod deadlock;
 mod dedup;
 mod end_records;
@@ -19,7 +20,6 @@ mod hold;
 mod latches;
 mod min_hold;
 mod queue;
-mod redis_databases;
 mod renew;
 mod rows;
 mod sessions;
@@ -27,6 +27,7 @@ mod settings;
 mod tables;
 mod termination;
 mod tokens;
+mod tracking;
 mod update_grant;
 mod validate;
 mod views;
@@ -69,6 +70,8 @@ pub struct Model {
     tables: Tables,
     latches: latches::Latches,
     redis_databases: BTreeMap<u32, String>,
+    rate_limits: BTreeMap<String, u32>,
+    tracking: tracking::Tracking,
     access: access::AccessTable,
     /// The sender of the command being applied.
     sender: access::ClientIdentity,
@@ -101,6 +104,8 @@ impl Model {
             tables: Tables::default(),
             latches: latches::Latches::default(),
             redis_databases: BTreeMap::new(),
+            rate_limits: BTreeMap::new(),
+            tracking: tracking::Tracking::default(),
             access: access::AccessTable::default(),
             sender: access::ClientIdentity::Anonymous,
             release_times: BTreeMap::new(),
@@ -123,6 +128,11 @@ impl Model {
             && matches!(first.operation, Operation::RaiseCounters(_))
         {
             self.apply_command(first);
+        }
+        if let [.., last] = &batch.commands[..]
+            && matches!(last.operation, Operation::SetWallClock { .. })
+        {
+            self.apply_command(last);
         }
         self.expire_overdue(&batch.commands);
         self.grant_unblocked_waiters();
@@ -178,6 +188,7 @@ impl Model {
             Operation::UpdateGrant(update) => self.update_grant(update),
             Operation::DeleteLatch(delete) => self.delete_latch(delete),
             Operation::ChangeSetting(change) => self.change_setting(change),
+            Operation::SetWallClock { unix_ms } => self.set_wall_clock(*unix_ms),
         }
     }
 
@@ -225,7 +236,7 @@ fn required_level(operation: &Operation) -> u32 {
         Operation::RaiseCounters(_) => return LEVEL_RAISE_COUNTERS,
         Operation::ShortenGracePeriod(_) => return LEVEL_SHORTEN_GRACE_PERIOD,
         Operation::UpdateGrant(_) | Operation::DeleteLatch(_) => return LEVEL_GRANT_UPDATES,
-        Operation::ChangeSetting(_) => return LEVEL_SETTINGS,
+        Operation::ChangeSetting(_) | Operation::SetWallClock { .. } => return LEVEL_SETTINGS,
     };
     if needs_level_2 { 2 } else { 1 }
 }

@@ -104,6 +104,7 @@ impl Model {
                 let waiter = self.tables.remove_waiter(waiter_id).expect("the waiter exists");
                 self.consume_side_effect_budget(waiter.claim.locks.len());
                 self.grant_claim(&waiter.claim, Some(waiter.deadline), waiter.acquired_by);
+                self.record_grants_of(waiter.claim.request, self.now - waiter.queued_at);
                 // The other waiters already had to be compatible with this one, so removing it from the queue unblocks
                 // none of them.
                 self.tables.locks_to_recheck.clear();
@@ -195,6 +196,7 @@ impl Model {
         // Add the new grant first, so that the lease is never empty.
         self.tables.add_grant(token, new);
         self.tables.remove_grant(replaced);
+        self.record_grant_end(replaced, &old, LossReason::Converted, "");
         let kind = EventKind::Converted {
             name: old.lock.1.clone(),
             old_token: FencingToken(replaced),

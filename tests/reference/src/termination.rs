@@ -46,6 +46,7 @@ impl Model {
     /// does.
     pub(crate) fn end_grant(&mut self, token: u64, reason: LossReason, note: &str) {
         let Some(grant) = self.tables.remove_grant(token) else { return };
+        self.record_grant_end(token, &grant, reason, note);
         let (namespace, name) = grant.lock.clone();
         let Grant { mode, lease, .. } = grant;
         let owner = grant.owner.as_str().into();
@@ -88,7 +89,8 @@ impl Model {
     }
 
     pub(crate) fn end_wait(&mut self, waiter_id: u64, reason: LossReason, timed_out: bool) {
-        let Some(Waiter { claim, .. }) = self.tables.remove_waiter(waiter_id) else { return };
+        let Some(Waiter { claim, queued_at, .. }) = self.tables.remove_waiter(waiter_id) else { return };
+        self.record_failed_wait(&claim, self.now - queued_at, reason);
         let attempt = self.tables.requests[&claim.request].attempt;
         let names = claim.locks.iter().map(|lock| lock.name.clone()).collect();
         let (request, lease, owner) = (claim.request, claim.lease(), claim.owner.into());

@@ -11,6 +11,8 @@ const FORBIDDEN_PATTERNS: &[&str] = &[
     "storage::",
     "codec::",
     ".covers(",
+    ".has_same_subject(",
+    ".prefix()",
     ".check_access(",
 ];
 

@@ -109,6 +109,8 @@ fn generate_bounds(choices: &mut Choices<'_>) -> Bounds {
         limited_namespaces_max: 1,
         lock_delays_max: 1 + usize::from(choices.byte_below(3)),
         reservations_max: 2,
+        tracked_locks_max: 3,
+        tracked_per_prefix_max: 2,
         latches_max: 2,
         access_entries_max: 2,
     }

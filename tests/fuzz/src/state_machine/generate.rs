@@ -8,7 +8,7 @@ use leasehold_state_machine::{
     CloseLease, ClusterId, Command, DeleteLatch, FencingToken, ForceRelease, GrantChange, GrantOutcome, HeldLock,
     LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, Limits, LockRequest, LogTime, Mode,
     OpenSession, Operation, Principal, RaiseCounters, Release, Renew, RenewLease, RequestId, Role, SetLatch, SetLevel,
-    SetLimits, SetValue, Setting, ShortenGracePeriod, TokenHash, UpdateGrant, Wait,
+    SetLimits, SetValue, Setting, ShortenGracePeriod, TokenHash, TrackedPattern, UpdateGrant, Wait,
 };
 
 use crate::choices::Choices;
@@ -101,7 +101,7 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
                 Operation::SetLimits(SetLimits { namespace, limits: gen_limits(choices) })
             }
         }
-        29 if choices.one_in(2) => Operation::ChangeSetting(gen_setting_change(choices)),
+        29 if choices.one_in(2) => gen_setting_change(choices),
         29 => Operation::SetLevel(SetLevel { level: u32::from(choices.byte_below(5)) }),
         30 if choices.one_in(2) => {
             Operation::DeleteLatch(DeleteLatch { namespace: pick_namespace(choices), name: pick_lock_name(choices) })
@@ -367,9 +367,20 @@ fn gen_update_grant(choices: &mut Choices<'_>, history: &CommandHistory) -> Oper
     Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version, change, latch }))
 }
 
-fn gen_setting_change(choices: &mut Choices<'_>) -> ChangeSetting {
-    let setting = Setting::RedisDatabase { database: choices.next_u32(0..=2), namespace: pick_namespace(choices) };
-    if choices.one_in(3) { ChangeSetting::Remove(setting) } else { ChangeSetting::Set(setting) }
+fn gen_setting_change(choices: &mut Choices<'_>) -> Operation {
+    let setting = match choices.byte_below(8) {
+        0 => Setting::RedisDatabase { database: choices.next_u32(0..=2), namespace: pick_namespace(choices) },
+        1 => Setting::RateLimit { principal: pick_string(choices), per_second: choices.next_u32(0..=2) },
+        2 => return Operation::SetWallClock { unix_ms: choices.next_u64(0..=100_000) },
+        _ => Setting::Tracked(TrackedPattern {
+            namespace: pick_namespace(choices),
+            pattern: if choices.one_in(2) { "*".into() } else { pick_lock_name(choices) + choices.pick(&["", "*"]) },
+            since_unix_ms: choices.next_u64(0..=100_000),
+            ..TrackedPattern::default()
+        }),
+    };
+    let change = if choices.one_in(3) { ChangeSetting::Remove(setting) } else { ChangeSetting::Set(setting) };
+    Operation::ChangeSetting(change)
 }
 
 fn gen_force_release(choices: &mut Choices<'_>, history: &CommandHistory) -> Operation {

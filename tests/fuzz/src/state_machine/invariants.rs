@@ -53,8 +53,22 @@ impl CheckedMachine {
         self.namespaces.extend(batch.commands.iter().filter_map(|command| namespace_of(&command.operation)));
         self.check_events(&effects);
         self.check_holders();
+        self.check_histories();
         self.check_rows();
         effects
+    }
+
+    fn check_histories(&self) {
+        assert!(self.machine.tracked_patterns().eq(self.rebuilt_machine.tracked_patterns()));
+        assert!(self.machine.tracked_locks().count() <= self.bounds.tracked_locks_max);
+        for lock in self.machine.tracked_locks() {
+            assert_eq!(self.rebuilt_machine.lock_history(lock.namespace, lock.name), Some(lock.history));
+            let holders = self.machine.get_lock(lock.namespace, lock.name).map(|view| view.holders).unwrap_or_default();
+            for record in &lock.history.grants {
+                let (token, _) = record.granted.expect("a grant has a token");
+                assert_eq!(record.end.is_none(), holders.iter().any(|holder| holder.token == token), "{record:?}");
+            }
+        }
     }
 
     fn check_log_time(&self, before: LogTime, leader: LeaderStamp, batch: &Batch) {

@@ -264,6 +264,7 @@ pub const EXPECTED_LABELS: &[&str] = &[
     "LimitReached locks_per_lease_max",
     "LimitReached requests_max",
     "LimitReached reservations_max",
+    "LimitReached tracked_locks_max",
     "LimitReached waiters_per_lock_max",
     "LimitsChanged false",
     "LimitsChanged true",

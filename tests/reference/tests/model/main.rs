@@ -12,5 +12,6 @@ mod resolve;
 mod run;
 mod steps;
 mod strategies;
+mod tracking;
 mod transcript;
 mod updates;

@@ -403,6 +403,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
         Step::UpdateGrant(update) => update.resolve(model),
         Step::DeleteLatch(delete) => Operation::DeleteLatch(delete.clone()),
         Step::ChangeSetting(change) => Operation::ChangeSetting(change.clone()),
+        Step::SetWallClock(unix_ms) => Operation::SetWallClock { unix_ms: *unix_ms },
         _ => Operation::Tick,
     }
 }

@@ -18,7 +18,7 @@ use crate::steps::{
 };
 use crate::strategies::{bootstrap_limits, high_contention_limits};
 use crate::transcript::Transcript;
-use crate::{access, invariants, updates};
+use crate::{access, invariants, tracking, updates};
 
 /// The error describes how the state machine and the model differ.
 pub type CheckResult = Result<(), String>;
@@ -78,6 +78,8 @@ fn tight_bounds() -> Bounds {
         limited_namespaces_max: 1,
         lock_delays_max: 2,
         reservations_max: 2,
+        tracked_locks_max: 3,
+        tracked_per_prefix_max: 2,
         latches_max: 3,
         access_entries_max: 2,
     }
@@ -279,6 +281,7 @@ impl ComparisonRun {
             ensure_equal("sessions", &machine.list_sessions(namespace, None, 99), &sessions)?;
         }
         updates::compare_latches_and_settings(machine, model)?;
+        tracking::compare_tracking(machine, model)?;
         self.compare_lookups_by_id()
     }
 

@@ -191,6 +191,7 @@ pub enum Step {
     UpdateGrant(UpdateSpec),
     DeleteLatch(DeleteLatch),
     ChangeSetting(ChangeSetting),
+    SetWallClock(u64),
     Bootstrap,
     /// Moves the end of the grace period by `delta_ms`. Attempts to extend it have no effect.
     ShortenGracePeriod {

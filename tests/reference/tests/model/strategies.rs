@@ -10,6 +10,7 @@ use crate::steps::{
     ModeSpec, NAMESPACES, PostCheck, RenewalSpec, SESSION_COUNT, Sender, Step, TimeSpec, TimestampSource,
     TokenSelector,
 };
+use crate::tracking::tracking_step;
 use crate::updates::update_step;
 
 const ENTRIES_PER_LOG_MAX: usize = 100;
@@ -22,6 +23,7 @@ pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
         4 => log_strategy_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => slot_step()])),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![step_strategy(), update_step()])).boxed(),
+        1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => tracking_step()])).boxed(),
         3 => log_strategy_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
     ]
 }
@@ -208,6 +210,7 @@ fn step_strategy() -> impl Strategy<Value = Step> {
         5 => open,
         3 => set_value,
         4 => update_step().boxed(),
+        3 => tracking_step().boxed(),
         3 => (token_strategy(), mutation()).prop_map(|(token, mutation)| Step::ForceRelease { token, mutation }),
         1 => (prop::option::of(0..NAMESPACES.len()), limits_strategy(), mutation())
             .prop_map(|(namespace, limits, mutation)| Step::SetLimits { namespace, limits, mutation }),

@@ -12,6 +12,7 @@ use crate::resolve::{resolve_token, value_bytes};
 use crate::run::{CheckResult, ensure_equal};
 use crate::steps::{LOCK_NAMES, NAMESPACES, Step, TokenSelector};
 use crate::strategies::{token_strategy, ttl_strategy};
+use crate::tracking::tracked;
 
 /// The first and the last are out of range.
 const DATABASES: &[u32] = &[0, 1, 2, 255, 256];
@@ -78,7 +79,12 @@ fn redis_database((database, namespace): (u32, &str)) -> Setting {
 /// Returns unsorted settings, including two that a restore must skip.
 pub fn backup_settings() -> Vec<Setting> {
     let [first, second] = NAMESPACES;
-    [(2, second), (0, first), (2, first), (1, first)].map(redis_database).into()
+    let databases = [(2, second), (0, first), (2, first), (1, first)].map(redis_database);
+    [(first, "b", 7_000, 0), (first, "*", 5_000, 9), (first, "a", 9_000, 0)]
+        .map(tracked)
+        .into_iter()
+        .chain(databases)
+        .collect()
 }
 
 pub fn compare_latches_and_settings(machine: &StateMachine, model: &Model) -> CheckResult {

@@ -1,0 +1,161 @@
+//! Tracked locks, their history and the wall clock that dates it (M113 to M115).
+
+use std::collections::BTreeMap;
+
+use leasehold_state_machine::{
+    FencingToken, HistoryRecord, LockHistory, LossReason, NAMESPACE_BYTES_MAX, Outcome, RecordEnd, RequestId,
+    TrackedPattern,
+};
+
+use crate::rows::{Claim, Grant, LockKey};
+use crate::validate::{InvalidFields, is_invalid_text};
+use crate::{Model, limit_reached};
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Tracking {
+    /// By namespace and pattern.
+    pub(crate) patterns: BTreeMap<LockKey, TrackedPattern>,
+    histories: BTreeMap<LockKey, LockHistory>,
+    wall_clock_offset_ms: u64,
+}
+
+fn is_prefix(pattern: &LockKey) -> bool {
+    pattern.1.ends_with('*')
+}
+
+fn is_match(pattern: &LockKey, lock: &LockKey) -> bool {
+    pattern.0 == lock.0 && pattern.1.strip_suffix('*').map_or(pattern == lock, |prefix| lock.1.starts_with(prefix))
+}
+
+impl Model {
+    /// Returns the history of each tracked lock, by namespace and name.
+    #[must_use]
+    pub fn lock_histories(&self) -> &BTreeMap<(String, String), LockHistory> {
+        &self.tracking.histories
+    }
+
+    /// Iterates over the patterns, each with its number of tracked locks and whether it is a full prefix.
+    pub fn tracked_patterns(&self) -> impl Iterator<Item = (&TrackedPattern, usize, bool)> {
+        let patterns = self.tracking.patterns.iter();
+        patterns.map(|(key, pattern)| (pattern, self.tracked_count(key), is_prefix(key) && !self.has_room_under(key)))
+    }
+
+    fn tracked_count(&self, pattern: &LockKey) -> usize {
+        self.tracking.histories.keys().filter(|lock| is_match(pattern, lock)).count()
+    }
+
+    fn has_room_under(&self, prefix: &LockKey) -> bool {
+        self.tracking.histories.len() < self.bounds.tracked_locks_max
+            && self.tracked_count(prefix) < self.bounds.tracked_per_prefix_max
+    }
+
+    pub(crate) fn set_wall_clock(&mut self, unix_ms: u64) -> Outcome {
+        self.tracking.wall_clock_offset_ms = unix_ms.wrapping_sub(self.now);
+        Outcome::Done
+    }
+
+    fn unix_ms(&self) -> u64 {
+        self.now.wrapping_add(self.tracking.wall_clock_offset_ms)
+    }
+
+    fn reject_pattern(&self, key: &LockKey, pattern: &TrackedPattern) -> Option<Outcome> {
+        let times = [pattern.since_unix_ms, pattern.expect_every_ms, pattern.held_max_ms, pattern.wait_max_ms];
+        let mut fields = InvalidFields::default();
+        fields.add_if(is_invalid_text(&key.0, NAMESPACE_BYTES_MAX), "namespace");
+        fields.add_if(is_invalid_text(&key.1, 512) || key.1.chars().rev().skip(1).any(|c| c == '*'), "pattern");
+        fields.add_if(times.iter().any(|ms| *ms >= 1 << 63), "pattern");
+        let (Tracking { patterns, histories, .. }, locks_max) = (&self.tracking, self.bounds.tracked_locks_max);
+        let exceeds_locks = !is_prefix(key) && !histories.contains_key(key) && histories.len() >= locks_max;
+        let exceeds_patterns = !patterns.contains_key(key) && patterns.len() >= 128;
+        self.reject_invalid_fields(&fields)
+            .or_else(|| exceeds_locks.then(|| limit_reached("tracked_locks_max", locks_max as u64)))
+            .or_else(|| exceeds_patterns.then(|| limit_reached("tracked_patterns_max", 128)))
+    }
+
+    pub(crate) fn track(&mut self, pattern: &TrackedPattern) -> Outcome {
+        let key = (pattern.namespace.clone(), pattern.pattern.clone());
+        if let Some(rejection) = self.reject_pattern(&key, pattern) {
+            return rejection;
+        }
+        if self.tracking.patterns.is_empty() {
+            self.set_wall_clock(pattern.since_unix_ms);
+        }
+        let since_unix_ms = self.tracking.patterns.get(&key).unwrap_or(pattern).since_unix_ms;
+        self.tracking.patterns.insert(key.clone(), TrackedPattern { since_unix_ms, ..pattern.clone() });
+        let in_use = self.locks(&key.0).into_iter().map(|lock| (lock.namespace, lock.name));
+        let matching = in_use.filter(|lock| is_match(&key, lock)).take(self.bounds.tracked_per_prefix_max);
+        let untracked: Vec<_> = matching.filter(|lock| !self.tracking.histories.contains_key(lock)).collect();
+        if !is_prefix(&key) {
+            self.start_history(key);
+        }
+        for lock in untracked {
+            let tokens: Vec<_> = self.tables.holders(&lock).map(|(token, _)| token).collect();
+            tokens.into_iter().rev().take(50).rev().for_each(|token| self.record_grant(token, 0));
+        }
+        Outcome::Done
+    }
+
+    pub(crate) fn untrack(&mut self, pattern: &TrackedPattern) {
+        let key = (pattern.namespace.clone(), pattern.pattern.clone());
+        let Tracking { patterns, histories, .. } = &mut self.tracking;
+        patterns.remove(&key);
+        if is_prefix(&key) {
+            histories.retain(|lock, _| patterns.keys().any(|other| is_match(other, lock)));
+        } else {
+            histories.remove(&key);
+        }
+    }
+
+    fn start_history(&mut self, lock: LockKey) {
+        let history = LockHistory { since_unix_ms: self.unix_ms(), ..LockHistory::default() };
+        self.tracking.histories.entry(lock).or_insert(history);
+    }
+
+    pub(crate) fn record_grants_of(&mut self, request: RequestId, waited_ms: u64) {
+        self.tokens_of(request).into_iter().for_each(|token| self.record_grant(token, waited_ms));
+    }
+
+    fn record_grant(&mut self, token: u64, waited_ms: u64) {
+        let Grant { lock, owner, principal, mode, granted_at, .. } = self.tables.grants[&token].clone();
+        if self.tracking.patterns.keys().any(|pattern| is_match(pattern, &lock) && self.has_room_under(pattern)) {
+            self.start_history(lock.clone());
+        }
+        let unix_ms = self.unix_ms().saturating_sub(self.now - granted_at);
+        let Some(history) = self.tracking.histories.get_mut(&lock) else { return };
+        let granted = Some((FencingToken(token), unix_ms));
+        history.grants.push_back(HistoryRecord { granted, owner: owner.into(), principal, mode, waited_ms, end: None });
+        history.grants.drain(..history.grants.len().saturating_sub(50));
+        history.grant_count += 1;
+        history.last_granted_unix_ms = Some(unix_ms);
+    }
+
+    pub(crate) fn record_grant_end(&mut self, token: u64, grant: &Grant, reason: LossReason, note: &str) {
+        let (unix_ms, held_ms) = (self.unix_ms(), self.now - grant.granted_at);
+        let Some(history) = self.tracking.histories.get_mut(&grant.lock) else { return };
+        history.expired_count += u64::from(reason == LossReason::Expired);
+        if matches!(reason, LossReason::Released | LossReason::LeaseClosed) {
+            history.last_released_unix_ms = Some(unix_ms);
+        }
+        let mut records = history.grants.iter_mut();
+        if let Some(record) = records.find(|record| record.granted.is_some_and(|(found, _)| found.0 == token)) {
+            let note = note.char_indices().take_while(|(at, c)| at + c.len_utf8() <= 128).map(|(_, c)| c).collect();
+            record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
+        }
+    }
+
+    pub(crate) fn record_failed_wait(&mut self, claim: &Claim, waited_ms: u64, reason: LossReason) {
+        let unix_ms = self.unix_ms();
+        for lock in claim.lock_keys() {
+            let Some(history) = self.tracking.histories.get_mut(&lock) else { continue };
+            history.waits.push_back(HistoryRecord {
+                granted: None,
+                owner: claim.owner.as_str().into(),
+                principal: claim.principal.clone(),
+                mode: claim.mode_for(&lock.1),
+                waited_ms,
+                end: Some(RecordEnd { unix_ms, held_ms: 0, reason, note: String::new() }),
+            });
+            history.waits.drain(..history.waits.len().saturating_sub(10));
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Generates tracked patterns and rate limits, and compares the histories of tracked locks.
+
+use leasehold_reference::Model;
+use leasehold_state_machine::{ChangeSetting, Setting, StateMachine, TrackedPattern};
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use crate::run::{CheckResult, ensure_equal};
+use crate::steps::{NAMESPACES, Step};
+
+/// The last two are invalid.
+const PATTERNS: &[&str] = &["*", "*", "*", "a", "a*", "b", "c", "d", "d*", "dd", "", "*a"];
+const PRINCIPALS: &[&str] = &["ann", "ben", ""];
+
+pub fn tracking_step() -> impl Strategy<Value = Step> {
+    let ms = || prop_oneof![30 => 0..1u64 << 41, 5 => 0..100u64, 1 => Just(u64::MAX)];
+    let namespace = prop_oneof![30 => Just(NAMESPACES[0]), 5 => Just(NAMESPACES[1]), 1 => Just("")];
+    let rate_limit = (select(PRINCIPALS), 0..4u32)
+        .prop_map(|(principal, per_second)| Setting::RateLimit { principal: principal.into(), per_second });
+    let setting =
+        prop_oneof![6 => (namespace, select(PATTERNS), ms(), ms()).prop_map(tracked), 1 => rate_limit].boxed();
+    prop_oneof![
+        4 => setting.clone().prop_map(ChangeSetting::Set).prop_map(Step::ChangeSetting),
+        2 => setting.prop_map(ChangeSetting::Remove).prop_map(Step::ChangeSetting),
+        1 => ms().prop_map(Step::SetWallClock),
+    ]
+}
+
+pub fn tracked((namespace, pattern, since_unix_ms, held_max_ms): (&str, &str, u64, u64)) -> Setting {
+    let (namespace, pattern) = (namespace.into(), pattern.into());
+    Setting::Tracked(TrackedPattern { namespace, pattern, since_unix_ms, held_max_ms, ..TrackedPattern::default() })
+}
+
+pub fn compare_tracking(machine: &StateMachine, model: &Model) -> CheckResult {
+    for principal in PRINCIPALS {
+        ensure_equal("rate limit", &machine.rate_limit(principal), &model.rate_limit(principal))?;
+    }
+    let actual: Vec<_> = machine.tracked_locks().map(|lock| (lock.namespace, lock.name, lock.history)).collect();
+    let expected = model.lock_histories().iter().map(|(lock, history)| (lock.0.as_str(), lock.1.as_str(), history));
+    ensure_equal("histories", &actual, &expected.collect())?;
+    ensure_equal("patterns", &machine.tracked_patterns().collect::<Vec<_>>(), &model.tracked_patterns().collect())
+}
