@@ -124,7 +124,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 5] {
+fn golden_operations() -> [(Operation, &'static [u8]); 8] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -132,12 +132,25 @@ fn golden_operations() -> [(Operation, &'static [u8]); 5] {
     let keep = GrantChange::Keep { update_id: 5, value: "v".into(), ttl_ms: Some(6) };
     let latch = SetLatch { name: "l".into(), result: -2, ttl_ms: 9 };
     let setting = Setting::RedisDatabase { database: 3, namespace: "n".into() };
+    let set = |setting| Operation::ChangeSetting(ChangeSetting::Set(setting));
+    let pattern = TrackedPattern {
+        namespace: "n".into(),
+        pattern: "a*".into(),
+        since_unix_ms: 4,
+        expect_every_ms: 5,
+        held_max_ms: 6,
+        wait_max_ms: 7,
+        without_metrics: true,
+    };
     [
         (update(keep, None), b"\x16\x01n\x01a\x07\x04\x00\x05\x01v\x01\x06\x00"),
         (update(GrantChange::Release, Some(latch)), b"\x16\x01n\x01a\x07\x04\x01\x01\x01l\x03\x09"),
         (Operation::DeleteLatch(DeleteLatch { namespace: "n".into(), name: "l".into() }), b"\x17\x01n\x01l"),
-        (Operation::ChangeSetting(ChangeSetting::Set(setting.clone())), b"\x18\x00\x00\x03\x01n"),
+        (set(setting.clone()), b"\x18\x00\x00\x03\x01n"),
         (Operation::ChangeSetting(ChangeSetting::Remove(setting)), b"\x18\x01\x00\x03\x01n"),
+        (set(Setting::Tracked(pattern)), b"\x18\x00\x01\x01n\x02a*\x04\x05\x06\x07\x01"),
+        (set(Setting::RateLimit { principal: "p".into(), per_second: 9 }), b"\x18\x00\x02\x01p\x09"),
+        (Operation::SetWallClock { unix_ms: 7 }, b"\x19\x07"),
     ]
 }
 
