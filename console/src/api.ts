@@ -13,6 +13,7 @@ export interface Mode {
 export interface Holder extends Mode {
   token: string;
   owner: string;
+  principal?: string;
   lease: string;
   held_ms: number;
   left_ms: number;
@@ -39,9 +40,12 @@ export interface Reservation extends Mode {
   left_ms: number;
 }
 
-export interface Lock {
+export interface LockKey {
   namespace: string;
   name: string;
+}
+
+export interface Lock extends LockKey {
   holders: Holder[];
   holder_count: number;
   waiters: Waiter[];
@@ -60,6 +64,7 @@ export interface Locks {
 export interface HistoryEntry extends Partial<Mode> {
   token: string | null;
   owner: string;
+  principal?: string | null;
   waited_ms: number | null;
   acquired_unix_ms: number | null;
   held_ms: number | null;
@@ -73,6 +78,74 @@ export interface History {
   since_unix_ms: number;
   now_unix_ms: number;
   truncated: boolean;
+  tracked: boolean;
+  failed_tries: number;
+  last_failed_try_unix_ms: number | null;
+}
+
+export interface TrackedPattern {
+  namespace: string;
+  pattern: string;
+  expect_every_ms: number | null;
+  held_max_ms: number | null;
+  wait_max_ms: number | null;
+  lock_count: number;
+  full: boolean;
+}
+
+export interface TrackedLock extends LockKey {
+  holders: number;
+  waiters: number;
+  owner: string;
+  held_ms: number;
+  last_granted_unix_ms: number | null;
+  grants: number;
+  expired: number;
+  failed_tries: number;
+  overdue: boolean;
+  held_too_long: boolean;
+  waiting_too_long: boolean;
+  /** Newest first. */
+  runs: HistoryEntry[];
+}
+
+export interface Tracked {
+  patterns: TrackedPattern[];
+  locks: TrackedLock[];
+  now_unix_ms: number;
+}
+
+export interface TopEntry {
+  namespace: string;
+  /** A lock or a principal. Empty for a namespace. */
+  name: string;
+  calls: number;
+  contended: number;
+  rate_limited: number;
+  waiters: number;
+}
+
+export interface Top {
+  busiest_locks: TopEntry[];
+  contended_locks: TopEntry[];
+  namespaces: TopEntry[];
+  principals: TopEntry[];
+  missing_nodes: number[];
+}
+
+export interface TrendPoint {
+  unix_ms: number;
+  calls_per_second: number;
+  latency_p50_ms: number | null;
+  latency_p99_ms: number | null;
+  waiters: number;
+  elections: number;
+}
+
+export interface Trends {
+  /** Oldest first. */
+  points: TrendPoint[];
+  missing_nodes: number[];
 }
 
 export interface Session {
@@ -98,6 +171,9 @@ export interface Node {
   differs_at: number | null;
   version: string | null;
   catching_up: number | null;
+  round_trips?: { node: number; micros: number }[];
+  clock_skew_ms?: number | null;
+  leader_priority?: number;
   encryption: string | null;
 }
 

@@ -1,14 +1,18 @@
-import { signInReason, readCredential, type Cluster, type Locks } from "./api.js";
+import { adminCredential, call, signInReason, readCredential, type Cluster, type Locks, type Tracked } from "./api.js";
 import { ClusterView, Health } from "./cluster.js";
-import { useEffect, useLayoutEffect, useState } from "./hooks.js";
+import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
 import { LockPanel } from "./lock.js";
+import { NamespaceInput } from "./namespaces.js";
+import { Overview } from "./overview.js";
 import { h, render } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
 import { TopBlockers } from "./root.js";
-import { navigate, href, isAllNamespaces, namespacesOf, replaceRoute, route } from "./route.js";
+import { navigate, href, isAllNamespaces, namespaceFilter, namespacesOf, replaceRoute, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
+import { TopView } from "./top.js";
+import { TrackedView } from "./tracked.js";
 import { escapeInvisible } from "./words.js";
 
 const POLL_MS = 3_000;
@@ -34,6 +38,17 @@ function SignInForm({ reason }: { reason: string }) {
   );
 }
 
+/** Returns the namespace in which to open the lock `name`, preferring the current one. */
+async function findNamespace(name: string): Promise<string> {
+  const { namespace } = route.value;
+  if (!isAllNamespaces(route.value)) return namespace;
+  // Ignore errors here, because the detail panel reports them.
+  const results = await Promise.allSettled([call<Locks>("locks", { all_namespaces: true, prefix: name }), call<Tracked>("tracked", {})]);
+  const locks = results.flatMap((result) => (result.status === "fulfilled" ? [...result.value.locks] : []));
+  const found = locks.filter((lock) => lock.name === name).map((lock) => lock.namespace);
+  return found.includes(namespace) ? namespace : (found[0] ?? namespace);
+}
+
 /** Filters locks by name prefix. Enter opens the lock with exactly that name, even if it is not held. */
 function SearchBox() {
   const { view, find } = route.use();
@@ -44,9 +59,9 @@ function SearchBox() {
     const timer = setTimeout(() => replaceRoute({ find: text, ...(view !== "waits" && { view: "locks" as const }) }), 150);
     return () => clearTimeout(timer);
   }, [text]);
-  const open = (event: Event) => {
+  const open = async (event: Event) => {
     event.preventDefault();
-    if (text) navigate({ lock: text });
+    if (text) navigate({ namespace: await findNamespace(text), lock: text });
   };
   return (
     <form role="search" onSubmit={open}>
@@ -66,27 +81,20 @@ function SearchBox() {
   );
 }
 
-function NamespaceInput() {
-  const { namespace } = route.use();
-  const [text, setText] = useState(namespace);
-  useLayoutEffect(() => setText(namespace), [namespace]);
-  const change = (typed: string) => {
-    const name = typed.trim() || "default";
-    setText(name);
-    if (name !== namespace) navigate({ namespace: name, scope: "", lock: "", find: "" });
+function SignOutButton() {
+  const credentials = [readCredential.use(), adminCredential.use()];
+  if (!credentials.some(Boolean)) return null;
+  const signOut = () => {
+    readCredential.save("");
+    adminCredential.save("");
+    // Reload without the fragment, to discard all loaded data and the names in the URL.
+    history.replaceState(null, "", location.pathname);
+    location.reload();
   };
   return (
-    <label class="namespace">
-      <span>Namespace</span>
-      <input
-        value={text}
-        maxLength={128}
-        autocomplete="off"
-        spellcheck={false}
-        onInput={(e) => setText(e.currentTarget.value)}
-        onChange={(e) => change(e.currentTarget.value)}
-      />
-    </label>
+    <button type="button" class="sign-out" onClick={signOut}>
+      Sign out
+    </button>
   );
 }
 
@@ -97,16 +105,22 @@ const keyOf = (...parts: string[]) => JSON.stringify(parts);
 function MainView({ cluster }: { cluster: Poll<Cluster> }) {
   const current = route.use();
   const { view, namespace, find, lock } = current;
-  const listedNamespace = isAllNamespaces(current) ? "" : namespace;
+  const listedNamespace = namespaceFilter(current);
   const isLockView = view === "waits" || view === "locks";
   const contended = usePoll<Locks>(
     "locks",
-    isLockView || lock ? { ...namespacesOf(current), longest_wait_first: true, page_size: PAGE_SIZE } : undefined,
+    isLockView || view === "overview" || lock ? { ...namespacesOf(current), longest_wait_first: true, page_size: PAGE_SIZE } : undefined,
     POLL_MS,
   );
   return (
     <main class={isLockView || lock ? "two" : ""}>
-      {view === "cluster" ? (
+      {view === "overview" ? (
+        <Overview key={listedNamespace} contended={contended} />
+      ) : view === "tracked" ? (
+        <TrackedView />
+      ) : view === "top" ? (
+        <TopView />
+      ) : view === "cluster" ? (
         <ClusterView cluster={cluster} />
       ) : view === "sessions" ? (
         <SessionsView key={namespace} />
@@ -136,6 +150,7 @@ function App() {
         <Health cluster={cluster} />
         <NamespaceInput />
         <SearchBox />
+        {!reason && <SignOutButton />}
         <nav aria-label="Views">
           {VIEWS.map(([name, title]) => (
             <a key={name} href={href({ view: name, lock: "" })} aria-current={name === view ? "page" : undefined}>

@@ -3,8 +3,9 @@ import { Fragment, h } from "./preact.js";
 import { UNREACHABLE_MESSAGE, type Poll } from "./poll.js";
 import { RejectionList } from "./rejections.js";
 import { href } from "./route.js";
-import { StaleNotice, Command, Text } from "./text.js";
-import { pluralize } from "./words.js";
+import { StaleNotice, Command, Details, Placeholder } from "./text.js";
+import { TrendCharts } from "./trends.js";
+import { formatNumber, pluralize } from "./words.js";
 
 interface HealthSummary {
   tone: "good" | "warn" | "bad" | "dim";
@@ -78,40 +79,62 @@ function warnings({ nodes, level, advice }: Cluster): string[] {
   return messages;
 }
 
-function NodeRow({ node, highestApplied }: { node: Node; highestApplied: number }) {
-  const lag = node.up ? Math.max(0, highestApplied - node.applied) : null;
+function NodeCard({ node, highestApplied }: { node: Node; highestApplied: number }) {
   const role = node.catching_up === null ? node.role : `joining (${node.catching_up}%)`;
+  const roundTrips = (node.round_trips ?? []).map((to) => [`RTT to node ${to.node}`, `${formatNumber(to.micros / 1_000)} ms`] as const);
+  const details = {
+    Address: node.address,
+    "Peer address": node.peer_address,
+    Applied: node.up && `${node.applied} (lag ${highestApplied - node.applied})`,
+    ...Object.fromEntries(roundTrips),
+    "Clock skew": typeof node.clock_skew_ms === "number" && `${node.clock_skew_ms} ms`,
+    "Leader priority": !!node.leader_priority && `${node.leader_priority}`,
+    Version: node.version,
+    TLS: node.encryption,
+  };
   return (
-    <tr>
-      <th scope="row" class="n">
-        {node.id}
-      </th>
-      <td>
-        <Text of={node.address} />
-      </td>
-      <td>
-        <Text of={node.peer_address ?? ""} />
-      </td>
-      <td class={node.up ? "" : "bad"}>{node.up ? role : "unreachable"}</td>
-      <td class="n">{node.up && node.applied}</td>
-      <td class="n">{lag}</td>
-      <td class={node.differs_at === null ? "" : "bad"}>
-        {node.differs_at !== null ? `diverged at ${node.differs_at}` : node.agreed_at !== null && "consistent"}
-      </td>
-      <td>{node.version}</td>
-      <td>{node.encryption}</td>
-    </tr>
+    <li class="card">
+      <header>
+        <h3>Node {node.id}</h3>
+        <span class={`badge ${!node.up ? "bad" : role === "leader" ? "good" : "dim"}`}>{node.up ? role : "unreachable"}</span>
+        {node.differs_at !== null ? (
+          <span class="badge bad">diverged at {node.differs_at}</span>
+        ) : (
+          node.up && node.agreed_at !== null && <small>state is consistent</small>
+        )}
+      </header>
+      <Details of={details} />
+    </li>
+  );
+}
+
+function ClusterFacts({ cluster: { nodes, leader, term, level, failures_tolerated: tolerated } }: { cluster: Cluster }) {
+  const reachable = nodes.filter((node) => node.up).length;
+  const facts = [
+    ["Reachable nodes", `${reachable} of ${nodes.length}`, reachable < nodes.length ? "warn" : ""],
+    ["Failures tolerated", tolerated ?? "–", tolerated ? "" : "warn"],
+    [`Leader in term ${term}`, leader === null ? "none" : `node ${leader}`, leader === null ? "bad" : ""],
+    ["Format level", level, ""],
+  ] as const;
+  return (
+    <div class="tiles">
+      {facts.map(([label, value, tone]) => (
+        <p class="card fact">
+          <span>{label}</span> <strong class={tone}>{value}</strong>
+        </p>
+      ))}
+    </div>
   );
 }
 
 export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
   const { data, fetchedAt, error } = cluster;
   const highestApplied = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
-  const headings = ["Node", "Address", "Peer address", "Role", "Applied", "Lag", "State", "Version", "TLS"];
   return (
     <section class="list" aria-label="Cluster">
       <header>
         <h2>Cluster</h2>
+        <small>{data?.cluster_id}</small>
         <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
       {data?.unavailable_reason && <p class="bad">{data.unavailable_reason}</p>}
@@ -121,31 +144,13 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
             {warning}
           </p>
         ))}
-      {data && (
-        <div class="wide">
-          <table class="nodes">
-            <thead>
-              <tr>
-                {headings.map((heading) => (
-                  <th key={heading} scope="col" class={/Node|Applied|Lag/.test(heading) ? "n" : ""}>
-                    {heading}
-                  </th>
-                ))}
-              </tr>
-            </thead>
-            <tbody>
-              {data.nodes.map((node) => (
-                <NodeRow key={node.id} node={node} highestApplied={highestApplied} />
-              ))}
-            </tbody>
-          </table>
-        </div>
-      )}
-      {data && (
-        <p class="dim">
-          Format level {data.level}, term {data.term}, cluster {data.cluster_id}
-        </p>
-      )}
+      {data ? <ClusterFacts cluster={data} /> : <Placeholder error={error} />}
+      <ol class="nodes">
+        {data?.nodes.map((node) => (
+          <NodeCard key={node.id} node={node} highestApplied={highestApplied} />
+        ))}
+      </ol>
+      <TrendCharts />
       {data?.redis_rejections && <RejectionList rejections={data.redis_rejections} fetchedAt={fetchedAt} />}
       <Command subcommand="cluster status" isClusterWide />
     </section>

@@ -4,7 +4,7 @@ import { formatMode } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { StaleNotice, Command, Placeholder, Text } from "./text.js";
-import { describeEndReason, shellOperands, formatDuration } from "./words.js";
+import { describeEndReason, escapeInvisible, shellOperands, formatDuration, pluralize } from "./words.js";
 
 /** Each request makes the node scan its recent events. */
 const POLL_MS = 5_000;
@@ -15,14 +15,14 @@ const [LIMIT, LIMIT_MAX] = [20, 1_000];
 const WAIT_END_LABELS: Record<string, string> = { expired: "timed out", released: "cancelled" };
 
 /** Formats a timestamp in local time. The date is omitted if it is today. */
-function formatTimestamp(unixMs: number, nowUnixMs: number): string {
+export function formatTimestamp(unixMs: number, nowUnixMs: number): string {
   const time = new Date(unixMs);
   const isToday = time.toDateString() === new Date(nowUnixMs).toDateString();
   const date = isToday ? "" : `${time.toLocaleDateString("en", { month: "short", day: "numeric" })} `;
   return date + time.toTimeString().slice(0, 8);
 }
 
-const formatPreciseDuration = (ms: number) => (ms < 1_000 ? `${ms} ms` : formatDuration(ms));
+export const formatPreciseDuration = (ms: number) => (ms < 1_000 ? `${ms} ms` : formatDuration(ms));
 
 /** Returns when an entry was queued, acquired and ended. If the node no longer has the acquire time, the start of the history is used. */
 function phaseTimes(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History) {
@@ -31,7 +31,7 @@ function phaseTimes(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History
   return { queued: acquired - (entry.waited_ms ?? 0), acquired, ended };
 }
 
-function outcome({ token, reason, ended_unix_ms }: HistoryEntry): [tone: string, text: string] {
+export function outcome({ token, reason, ended_unix_ms }: HistoryEntry): [tone: string, text: string] {
   if (!token) return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
   if (ended_unix_ms === null) return ["good", "still held"];
   return [reason === "expired" || reason === "forced" ? "bad" : "dim", describeEndReason(reason)];
@@ -49,6 +49,7 @@ function Entry({ entry, history, start, end }: { entry: HistoryEntry; history: H
     `${from} – ${entry.ended_unix_ms === null ? "now" : time(ended)}`,
     waited_ms && `waited ${formatPreciseDuration(waited_ms)}`,
     held_ms !== null && `held ${formatPreciseDuration(held_ms)}`,
+    entry.principal && `principal ${escapeInvisible(entry.principal)}`,
   ];
   const [tone, text] = outcome(entry);
   return (
@@ -102,9 +103,15 @@ export function LockHistory({ namespace, name }: { namespace: string; name: stri
   return (
     <section class="history">
       <h3>
-        History <StaleNotice fetchedAt={fetchedAt} error={error} />
+        History {data?.tracked && <span class="badge good">tracked</span>} <StaleNotice fetchedAt={fetchedAt} error={error} />
       </h3>
       {!data && <Placeholder error={error} />}
+      {!!data?.failed_tries && (
+        <p class="warn" title="Counted by each reachable node since it started">
+          {pluralize(data.failed_tries, "failed try-lock")}
+          {data.last_failed_try_unix_ms && `, most recently at ${formatTimestamp(data.last_failed_try_unix_ms, data.now_unix_ms)}`}
+        </p>
+      )}
       {data && data.entries.length > 0 && <Timeline history={data} />}
       {data?.truncated && limit < LIMIT_MAX && (
         <button type="button" onClick={() => setLimit(LIMIT_MAX)}>
@@ -114,9 +121,11 @@ export function LockHistory({ namespace, name }: { namespace: string; name: stri
       {data && (
         <p class="dim">
           {data.truncated ? `Showing the newest ${data.entries.length} entries. ` : !data.entries.length && "No recent holders. "}
-          This node's history starts at {formatTimestamp(data.since_unix_ms, data.now_unix_ms)}.
+          {data.tracked ? "The" : "This node's"} history starts at {formatTimestamp(data.since_unix_ms, data.now_unix_ms)}.
+          {!data.tracked && " Track this lock to keep its history across restarts and to count failed try-locks."}
         </p>
       )}
+      {data && !data.tracked && <Command subcommand="track" rest={shellOperands(name)} />}
       <Command subcommand="history" rest={shellOperands(name)} />
     </section>
   );

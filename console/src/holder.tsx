@@ -1,8 +1,7 @@
 import type { Holder } from "./api.js";
 import { useRef } from "./hooks.js";
-import { formatMode } from "./list.js";
 import { h } from "./preact.js";
-import { Duration, Text } from "./text.js";
+import { Details, Duration, Text } from "./text.js";
 
 /** Tolerance for response latency, which makes the same expiry time appear to vary between polls. */
 const JITTER_MS = 500;
@@ -26,6 +25,11 @@ export function useRenewals(holders: Holder[], fetchedAt: number): (holder: Hold
   return ({ token }) => leases.get(token)?.lastRenewal;
 }
 
+function describeGrant({ mode, permits, limit }: Holder): string {
+  if (mode === "permits") return `${permits} of ${limit} permits`;
+  return mode === "exclusive" ? "this lock" : `this lock in ${mode} mode`;
+}
+
 interface HolderCardProps {
   holder: Holder;
   fetchedAt: number;
@@ -35,15 +39,15 @@ interface HolderCardProps {
 
 /** Shows a holder, how long it has held the lock, and whether it is still renewing. */
 export function HolderCard({ holder, fetchedAt, lastRenewal, onForceRelease }: HolderCardProps) {
-  const { token, lease, actor, metadata, value, value_hex } = holder;
-  const details = { token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
+  const { principal, token, lease, actor, metadata, value, value_hex } = holder;
+  const details = { principal, slot: holder.slot?.toString(), token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
   return (
     <li class="holder">
       <p>
         <strong>
           <Text of={holder.owner} />
-        </strong>
-        {formatMode(holder)} has held this lock for <Duration ms={holder.held_ms} at={fetchedAt} />
+        </strong>{" "}
+        has held {describeGrant(holder)} for <Duration ms={holder.held_ms} at={fetchedAt} />
       </p>
       {lastRenewal ? (
         // Clients renew at least three times per TTL, so a lease in its last third has missed a renewal.
@@ -56,17 +60,7 @@ export function HolderCard({ holder, fetchedAt, lastRenewal, onForceRelease }: H
           Expires in <Duration ms={holder.left_ms} at={fetchedAt} isCountdown /> unless renewed
         </p>
       )}
-      <dl>
-        {Object.entries(details).map(
-          ([name, text]) =>
-            text && [
-              <dt>{name}</dt>,
-              <dd>
-                <Text of={text} />
-              </dd>,
-            ],
-        )}
-      </dl>
+      <Details of={details} />
       <button type="button" class="act" data-take onClick={onForceRelease}>
         Force release…
       </button>

@@ -1,10 +1,13 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
-import { navigate, route, type View } from "./route.js";
+import { href, navigate, route, type View } from "./route.js";
 
 export const VIEWS: [View, string][] = [
+  ["overview", "Overview"],
   ["waits", "Contended"],
   ["locks", "All locks"],
+  ["tracked", "Tracked"],
+  ["top", "Top"],
   ["sessions", "Sessions"],
   ["cluster", "Cluster"],
 ];
@@ -12,15 +15,16 @@ export const VIEWS: [View, string][] = [
 const SHORTCUTS = [
   ["/", "Find a lock"],
   ["↓ ↑  or  j k", "Move through the list"],
+  ["← →", "Move through the focused chart"],
   ["Enter", "Open"],
   ["Esc", "Close"],
   ["t", "Force-release the lock you are viewing"],
-  ["1 2 3 4", "Switch tabs"],
+  [`1 to ${VIEWS.length}`, "Switch tabs"],
   ["?", "Show this help"],
 ];
 
 /** Returns the row of the lock shown in the detail panel. */
-const openRow = () => document.querySelector<HTMLElement>('tr[aria-current="true"] [data-row]');
+const openRow = () => document.querySelector<HTMLElement>(`[data-row][href="${href({})}"]`);
 
 /** Moves the focus `by` rows, starting from the focused row or else from `openRow`. */
 function moveFocus(by: number): void {

@@ -1,9 +1,9 @@
-import type { Holder, Lock, Locks } from "./api.js";
+import type { Holder, Lock, LockKey, Locks } from "./api.js";
 import { lockId, WaitGraph } from "./chain.js";
 import { useMemo, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
-import { navigate, href, isAllNamespaces, namespacesOf, route } from "./route.js";
+import { href, isAllNamespaces, namespacesOf, route } from "./route.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { shellOperands } from "./words.js";
@@ -26,10 +26,8 @@ function HeldBy({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
     return (
       <>
         <Text of={first.owner} />
-        <small>
-          {formatMode(first)}
-          {others > 0 && ` and ${others} more`}
-        </small>
+        {others > 0 && <small> and {others} more</small>}
+        <small class="line">{others > 0 && first.limit ? `sharing ${first.limit} permits` : formatMode(first)}</small>
       </>
     );
   }
@@ -44,14 +42,14 @@ function HeldBy({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
 }
 
 /** The name of a lock, prefixed with its namespace when all namespaces are listed. */
-export function LockName({ lock }: { lock: Lock }) {
+export function LockName({ lock }: { lock: LockKey }) {
   return (
     <>
       {isAllNamespaces(route.value) && (
         <small class="tag">
           <Text of={lock.namespace} />
         </small>
-      )}
+      )}{" "}
       <Text of={lock.name} />
     </>
   );
@@ -82,11 +80,15 @@ function LockRow({ lock, fetchedAt, isRemoved, isFirst, root }: LockRowProps) {
       </th>
       <td class="by">
         <HeldBy lock={lock} fetchedAt={fetchedAt} />
+        {root && (
+          <small class="line root">
+            blocked by <Text of={root.owner} />
+          </small>
+        )}
       </td>
       <td class="n for">{lock.holders[0] && <Duration ms={lock.holders[0].held_ms} at={fetchedAt} />}</td>
       <td class="n count">{lock.waiter_count || ""}</td>
       <td class="n wait">{isRemoved ? "cleared" : lock.waiter_count > 0 && <Duration ms={longestWait(lock)} at={fetchedAt} />}</td>
-      <td class="root">{root && <Text of={root.owner} />}</td>
     </tr>
   );
 }
@@ -115,8 +117,8 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
     const { links } = waits.chain({ lock, fetchedAt });
     return links.length > 1 ? links.at(-1)!.holder : undefined;
   };
-  const flag = isAll ? "--all-namespaces" : "--longest-wait";
-  const rest = isContendedView ? `${flag} --limit ${PAGE_SIZE}${find && ` ${shellOperands(find)}`}` : find && shellOperands(find);
+  const order = isContendedView ? `--longest-wait --limit ${PAGE_SIZE}` : isAll && "--all";
+  const rest = [isAll && "-A", order, find && shellOperands(find)].filter(Boolean).join(" ");
   return (
     <section class="list" aria-label={isContendedView ? "Contended locks" : "All locks"}>
       <header>
@@ -125,13 +127,8 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
         <button type="button" class={isOutOfOrder ? "sort" : "sort none"} onClick={sort}>
           Re-sort
         </button>
-        {isContendedView && (
-          <label class="scope">
-            <input type="checkbox" checked={isAll} onChange={() => navigate({ scope: isAll ? "" : "all" })} /> All namespaces
-          </label>
-        )}
       </header>
-      <table {...interactionHandlers} class={isAll ? "locks all" : "locks"}>
+      <table {...interactionHandlers} class="locks">
         <thead>
           <tr>
             <th scope="col">Lock</th>
@@ -144,9 +141,6 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
             </th>
             <th scope="col" class="n wait">
               Longest wait
-            </th>
-            <th scope="col" class="root">
-              Blocked by
             </th>
           </tr>
         </thead>

@@ -4,7 +4,7 @@ import { Events } from "./events.js";
 import { LockHistory } from "./history.js";
 import { HolderCard, useRenewals } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
-import { formatMode } from "./list.js";
+import { formatMode, LockName } from "./list.js";
 import { Fragment, h, type ComponentChildren } from "./preact.js";
 import { refreshAll, usePoll, type Poll } from "./poll.js";
 import { BlockingChain } from "./root.js";
@@ -231,7 +231,7 @@ export function LockPanel({ namespace, name, contended }: { namespace: string; n
     <aside class="panel" aria-labelledby="lock">
       <header>
         <h2 id="lock" tabIndex={-1} ref={title}>
-          <Text of={name} />
+          <LockName lock={{ namespace, name }} />
         </h2>
         <a class="close" href={href({ lock: "" })} aria-label="Close">
           ×

@@ -1,6 +1,6 @@
 import { call, signInReason, readCredential, ApiError } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
-import { rememberNamespace } from "./route.js";
+import { recordNamespaces } from "./namespaces.js";
 
 export interface Poll<T> {
   /** The latest response to the current query. Never a response to a previous query. */
@@ -16,6 +16,8 @@ export interface Poll<T> {
 
 export const UNREACHABLE_MESSAGE = "node unreachable";
 const ACCESS_DENIED_MESSAGE = "your token has no access to this namespace: choose another one above";
+/** The interval for endpoints that make the node query all its peers. */
+export const FAN_OUT_POLL_MS = 10_000;
 const BACKOFF_MS_MAX = 30_000;
 /** Delay before the next request if a refresh was requested while one was in flight. */
 const REFRESH_DELAY_MS = 500;
@@ -42,7 +44,7 @@ function describeError(error: unknown): string {
  * Polls an endpoint while the page is visible. Does nothing if `body` is undefined. The last response is kept, however old, until a new one
  * arrives, the query changes or a sign-in is required.
  */
-export function usePoll<T>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
+export function usePoll<T extends object>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
   const key = body ? JSON.stringify(body) : "";
   const token = readCredential.use();
   const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
@@ -63,11 +65,10 @@ export function usePoll<T>(path: string, body: object | undefined, intervalMs: n
       const startedAt = performance.now();
       let delayMs = intervalMs;
       try {
-        const request = JSON.parse(key);
-        const data = await call<T>(path, request, token, controller.signal);
+        const data = await call<T>(path, JSON.parse(key), token, controller.signal);
         if (isObsolete()) return;
         setState({ key, data, fetchedAt: performance.now() });
-        if (request.namespace) rememberNamespace(request.namespace);
+        recordNamespaces(data);
         // The node has recovered, so wake the other polls, which may also be backing off.
         if (failures) refreshAll();
         failures = 0;

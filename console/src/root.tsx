@@ -40,7 +40,15 @@ export function BlockingChain({ start, contended }: { start: LockSnapshot; conte
           const isRoot = index === links.length - 1 && !isCycle;
           return (
             <li key={lockId(link.lock)} class={isRoot ? "at-root" : ""}>
-              {link.holder ? <Text of={link.holder.owner} /> : link.lock.delay_left_ms ? "a lock delay" : link.lock.reservations ? "a minimum hold" : "the queue"}
+              {link.holder ? (
+                <Text of={link.holder.owner} />
+              ) : link.lock.delay_left_ms ? (
+                "a lock delay"
+              ) : link.lock.reservations ? (
+                "a minimum hold"
+              ) : (
+                "the queue"
+              )}
               {isRoot && link.holder && <mark>root blocker</mark>}{" "}
               <small>
                 <HeldLock link={link} isOpen={!index} />
@@ -80,9 +88,10 @@ export function TopBlockers({ contended }: { contended: Poll<Locks> }) {
     return [...found.values()].sort((one, other) => other.waiting - one.waiting).slice(0, ROOTS_MAX);
   }, [contended.data]);
   const { rows, interactionHandlers } = useStableRows(roots, ({ link }) => link.holder!.token, contended.queryKey);
+  const emptyTitle = isAllNamespaces(current) ? "Nothing is blocked" : "Nothing is blocked in this namespace";
   return (
     <aside class="panel roots" aria-labelledby="roots">
-      <h2 id="roots">{rows.length || !contended.data ? "Top blockers" : "Nothing is blocked"}</h2>
+      <h2 id="roots">{rows.length || !contended.data ? "Top blockers" : emptyTitle}</h2>
       <ol class="chain" {...interactionHandlers}>
         {rows.map(({ item: { link, waiting }, isRemoved }) => (
           <li key={link.holder!.token} class={isRemoved ? "at-root gone" : "at-root"}>

@@ -1,12 +1,12 @@
 import { Store } from "./cell.js";
 
-export type View = "waits" | "locks" | "sessions" | "cluster";
+export type View = "overview" | "waits" | "locks" | "tracked" | "top" | "sessions" | "cluster";
 
 /** The navigation state. It is stored in the URL fragment, so that links can be shared and the back button works. */
 export interface Route {
   view: View;
   namespace: string;
-  /** With `all`, the contended locks of every namespace are listed, and `namespace` applies only to the detail panel. */
+  /** With `all`, every readable namespace is listed, and `namespace` applies only to the detail panel and to sessions. */
   scope: "" | "all";
   /** The name prefix that filters the list. */
   find: string;
@@ -14,22 +14,15 @@ export interface Route {
   lock: string;
 }
 
+/** The values of the keys that a fragment omits. Existing links depend on them. */
 const DEFAULT_ROUTE: Route = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
 const KEYS = Object.keys(DEFAULT_ROUTE) as (keyof Route)[];
 
 function parseRoute(): Route {
+  if (!location.hash) return { ...DEFAULT_ROUTE, view: "overview", scope: "all" };
   const params = new URLSearchParams(location.hash.slice(1));
   return Object.fromEntries(KEYS.map((key) => [key, params.get(key) || DEFAULT_ROUTE[key]])) as unknown as Route;
 }
-
-const NAMESPACE_STORAGE_KEY = "leasehold.namespace";
-
-/** Stores the last readable namespace for this tab. The page starts there if the URL has no fragment. */
-export const rememberNamespace = (name: string) => sessionStorage.setItem(NAMESPACE_STORAGE_KEY, name);
-
-const savedNamespace = sessionStorage.getItem(NAMESPACE_STORAGE_KEY);
-if (!location.hash && savedNamespace && savedNamespace !== DEFAULT_ROUTE.namespace)
-  history.replaceState(null, "", `#${new URLSearchParams({ namespace: savedNamespace })}`);
 
 export const route = new Store(parseRoute());
 
@@ -39,11 +32,15 @@ addEventListener("hashchange", () => {
 
 export function href(change: Partial<Route>): string {
   const next = { ...route.value, ...change };
-  const params = KEYS.filter((key) => next[key] !== DEFAULT_ROUTE[key]).map((key) => [key, next[key]]);
+  // Always include the view, because an empty fragment is the overview.
+  const params = KEYS.filter((key) => key === "view" || next[key] !== DEFAULT_ROUTE[key]).map((key) => [key, next[key]]);
   return `#${new URLSearchParams(params)}`;
 }
 
-export const isAllNamespaces = ({ view, scope }: Route) => view === "waits" && scope === "all";
+export const isAllNamespaces = ({ view, scope }: Route) => view !== "sessions" && scope === "all";
+
+/** Returns the selected namespace, or an empty string for all namespaces. */
+export const namespaceFilter = (current: Route) => (isAllNamespaces(current) ? "" : current.namespace);
 
 /** Returns the fields of a list request that select its namespaces. */
 export const namespacesOf = (current: Route) => (isAllNamespaces(current) ? { all_namespaces: true } : { namespace: current.namespace });

@@ -1,10 +1,11 @@
 import { call, signInReason, type Session } from "./api.js";
 import { Dialog } from "./dialog.js";
-import { useState } from "./hooks.js";
+import { useEffect, useState } from "./hooks.js";
 import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
+import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { href, route } from "./route.js";
+import { href, replaceRoute, route } from "./route.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -69,8 +70,27 @@ function SessionRow({
   );
 }
 
-export function SessionsView() {
+/** Sessions are listed for one namespace at a time. These links switch between namespaces without narrowing the other views. */
+function NamespaceLinks() {
   const { namespace } = route.use();
+  const seen = seenNamespaces.use();
+  useEffect(() => {
+    // The token may have no access to the default namespace.
+    if (namespace === "default" && seen[0] && !seen.includes(namespace)) replaceRoute({ namespace: seen[0] });
+  }, []);
+  return (
+    <nav class="choices" aria-label="Namespaces">
+      {seen.map((name) => (
+        <a key={name} href={href({ namespace: name, lock: "" })} aria-current={name === namespace}>
+          <Text of={name} />
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+export function SessionsView() {
+  const { namespace, scope } = route.use();
   const [pages, setPages] = useState<string[]>([]);
   const request = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
   const { data, fetchedAt, queryKey, error, refresh } = usePoll<Sessions>("sessions", request, POLL_MS);
@@ -93,6 +113,7 @@ export function SessionsView() {
         <h2>Sessions and their locks</h2>
         <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
+      {scope === "all" && <NamespaceLinks />}
       <p class="outcome" role="status">
         {closed && (
           <>

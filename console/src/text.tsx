@@ -15,6 +15,23 @@ export function Text({ of: text }: { of: string }) {
   );
 }
 
+/** A list of labels and untrusted values. Labels without a value are omitted. */
+export function Details({ of: details }: { of: Record<string, string | false | null | undefined> }) {
+  return (
+    <dl>
+      {Object.entries(details).map(
+        ([name, text]) =>
+          text && [
+            <dt>{name}</dt>,
+            <dd>
+              <Text of={text} />
+            </dd>,
+          ],
+      )}
+    </dl>
+  );
+}
+
 const tickListeners = new Set<() => void>();
 setInterval(() => document.hidden || tickListeners.forEach((tick) => tick()), 1_000);
 

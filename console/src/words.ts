@@ -32,6 +32,10 @@ export function formatDuration(length: number): string {
   return `${Math.floor(ms / unit)} ${name}${rest ? ` ${rest} ${nextName}` : ""}`;
 }
 
+/** Formats a count or a measurement, such as `0.25`, `3.1` or `12,400`. */
+export const formatNumber = (value: number) =>
+  value.toLocaleString("en", value < 10 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 0 });
+
 /** Quotes positional arguments, and prepends `--` if one of them starts with a dash. */
 export function shellOperands(...texts: string[]): string {
   return [...(texts.some((text) => text.startsWith("-")) ? ["--"] : []), ...texts.map(shellQuote)].join(" ");

@@ -214,6 +214,48 @@ const HANDLERS = {
       truncated: entries.length > limit,
     };
   },
+  tracked({ namespace }, readable) {
+    const isListed = (lock) => (namespace ? lock.namespace === namespace : lock.namespace.startsWith(readable));
+    const now = Date.now();
+    const listed = [...locks.values()].filter((lock) => lock.thresholds && isListed(lock));
+    const json = ({ namespace, name, holders, waiters, thresholds }) => {
+      const runs = HANDLERS.history({ namespace, name }).entries;
+      const held_ms = holders.length ? now - holders[0].since : 0;
+      const last_granted_unix_ms = runs[0]?.acquired_unix_ms ?? null;
+      const counts = { holders: holders.length, waiters: waiters.length, grants: runs.length, expired: 0, failed_tries: 0 };
+      const problems = {
+        overdue: now - last_granted_unix_ms > thresholds.expect_every_ms,
+        held_too_long: held_ms > thresholds.held_max_ms,
+        waiting_too_long: false,
+      };
+      return { namespace, name, owner: holders[0]?.owner ?? "", held_ms, last_granted_unix_ms, runs, ...counts, ...problems };
+    };
+    const patterns = listed.map(({ namespace, name, thresholds }) => ({ namespace, pattern: name, lock_count: 1, ...thresholds }));
+    return { patterns, locks: listed.map(json), now_unix_ms: now };
+  },
+  top({ namespace, limit }, readable) {
+    const { locks } = HANDLERS.locks({ namespace, all_namespaces: !namespace, longest_wait_first: true, page_size: limit }, readable);
+    const entry = (namespace, name, waiters) => ({ namespace, name, calls: 6 * waiters, contended: waiters, rate_limited: 0, waiters });
+    const entries = locks.map((lock) => entry(lock.namespace, lock.name, lock.waiter_count));
+    return {
+      busiest_locks: entries,
+      contended_locks: entries,
+      namespaces: [...new Set(locks.map((lock) => lock.namespace))].map((name) => entry(name, "", 10)),
+      principals: [entry("", "(anonymous)", 10)],
+      missing_nodes: state.unreachable,
+    };
+  },
+  trends() {
+    const point = (_, at) => ({
+      unix_ms: (Math.floor(performance.timeOrigin / MINUTE_MS) - 60 + at) * MINUTE_MS,
+      calls_per_second: at,
+      latency_p50_ms: at ? 2 : null,
+      latency_p99_ms: at ? 5 + (at % 4) : null,
+      waiters: at % 9,
+      elections: Number(at % 25 === 0),
+    });
+    return { points: Array.from({ length: 61 }, point), missing_nodes: state.unreachable };
+  },
   sessions({ namespace = "default", ...paging }) {
     const open = [...holds.values()].filter((hold) => hold.namespace === namespace && hold.state !== "ended");
     const [shown, next_page_token] = paginate(open, paging);
@@ -297,14 +339,15 @@ function streamEvents({ namespace = "default", name, prefix = "" }, response) {
 }
 
 /** Returns the prefix of the namespaces that the client may read. */
-function authorize(call, bearer, { namespace = "default", all_namespaces }) {
+function authorize(call, bearer, { namespace = "", all_namespaces }) {
+  const isClusterWide = all_namespaces || (!namespace && ["cluster", "top", "tracked", "trends"].includes(call));
   const isAdminCall = call === "force-release" || call === "session/close";
   const prefix = TOKENS[bearer?.replace("Bearer ", "")];
   if (bearer && prefix === undefined) throw new ApiError(401, "TOKEN_UNKNOWN", "the cluster does not know this token");
   if (isAdminCall && !bearer) throw new ApiError(401, "TOKEN_NEEDED", "this needs the token of an admin, or the password of the console");
   if (state.required && !bearer)
     throw new ApiError(401, "TOKEN_NEEDED", "this cluster takes calls with a token only: ask its operator for one");
-  if (bearer && call !== "cluster" && !all_namespaces && !namespace.startsWith(prefix))
+  if (bearer && !isClusterWide && !namespace.startsWith(prefix))
     throw new ApiError(403, "ACCESS_DENIED", `billing does not have the role read in namespace ${namespace}: ask for another token`);
   if (state.problem && call !== "cluster") throw new ApiError(503, "NO_LEADER", state.problem);
   return prefix ?? "";
@@ -368,6 +411,8 @@ function night() {
   addHold("frank@backup", ["backup"], MINUTE_MS, { lock_delay_ms: 55_000 });
   end(holds.get(`${lastHoldId}`), "forced", "host-3 burnt down");
   addHold("grace@backup-2", ["backup"], 0.1 * MINUTE_MS);
+  lockOf("default", "payments").thresholds = { held_max_ms: 10 * MINUTE_MS };
+  lockOf("default", "cron/vacuum").thresholds = { expect_every_ms: 60 * MINUTE_MS };
   for (let at = 0; at < 140; at++) addHold(`worker-${at % 12}`, [`jobs/${String(at).padStart(4, "0")}`], at * 17_000);
 }
 

@@ -21,6 +21,7 @@ const program = findChromium();
 /** A page expression that resolves once pending updates have been rendered. */
 const RENDERED = "new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))";
 const ACCESS_DENIED_MESSAGE = "our token has no access to this namespace: choose another one above";
+const card = (title) => `.card[aria-label="${title}"]`;
 
 describe("the page", { skip: program ? false : "Chromium is not installed" }, () => {
   const profile = mkdtempSync(join(tmpdir(), "leasehold-console-"));
@@ -41,7 +42,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
   });
 
   /** Opens a new tab and signs in with `token`. */
-  async function open(token, hash = "") {
+  async function open(token, hash = "#view=waits") {
     const page = await browser.open(address + hash);
     await signIn(page, token);
     return page;
@@ -85,21 +86,53 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await assertNoLockShown(page);
   });
 
-  test("a reload opens the last readable namespace", async () => {
-    const page = await open("billing");
-    await fillAndSubmit(page, ".namespace input", "billing-eu");
-    await page.until(".locks tbody", "invoices");
-    await fillAndSubmit(page, ".namespace input", "default");
-    await page.until(".list .empty", ACCESS_DENIED_MESSAGE);
-    await page.evaluate(`location.reload()`);
-    await page.until(".locks tbody", "invoices");
-    assert.equal(await page.evaluate(`document.querySelector(".namespace input").value`), "billing-eu");
+  test("the first page shows every readable namespace", async () => {
+    const page = await open("night", "");
+    await page.until(card("Contended locks"), "8 waiters on 6 locks", "payments", "billing-eu");
+    await page.until(card("Longest held"), "1 held too long", "payments", "jobs/0139", "jobs/0138");
+    await page.until(card("Tracked locks"), "2 of 2 need attention", "held too long", "cron/vacuum", "overdue", "no runs yet");
+    await page.until(card("Load"), "default", "billing-eu", "(anonymous)");
+  });
+
+  test("a token without access to the default namespace finds its locks and sessions", async () => {
+    const page = await open("billing", "");
+    await page.until(card("Contended locks"), "1 waiter on 1 lock", "billing-eu");
+    await page.until(card("Tracked locks"), "leasehold track");
+    await page.press("6");
+    await page.until(".sessions", "clerk@bill-1:12");
+    await page.evaluate(`location.hash = ""`);
+    await page.until(card("Load"));
+    await fillAndSubmit(page, "#find", "invoices");
+    await page.until(".holder", "clerk@bill-1:12");
+  });
+
+  test("a link without a view or a namespace opens the lock in the default namespace", async () => {
+    const page = await open("night", "#lock=invoices");
+    await page.until(".holder", "alice@db-1");
+    assert.doesNotMatch(await page.until(".locks tbody", "payments"), /clerk/);
+  });
+
+  test("charts can be read with the keyboard", async () => {
+    const page = await open("night", "#view=cluster");
+    await page.until(".chart strong", "59");
+    await page.evaluate(`document.querySelector("[role=slider]").focus()`);
+    await page.press("ArrowLeft");
+    await page.until(".chart strong", "58");
+    assert.match(await page.evaluate(`document.activeElement.ariaValueText`), /^58 at /);
+  });
+
+  test("signing out discards the token and the location", async () => {
+    const page = await open("night", "#lock=invoices");
+    await page.until(".holder", "alice@db-1");
+    await page.clickAndLoad(".sign-out");
+    await page.until(".gate", "Access token required");
+    assert.equal(await page.evaluate(`Object.values(sessionStorage).join("") + location.hash`), "");
   });
 
   test("a contended lock is found and opened without knowing its namespace", async () => {
     const page = await open("night");
     await page.until(".locks tbody", "payments");
-    await page.evaluate(`document.querySelector(".scope input").click()`);
+    await page.evaluate(`document.querySelector(".namespace a").click()`);
     await page.until(".locks tbody", "alice@db-1", "billing-eu", "clerk@bill-1:12");
     // Two namespaces have a lock named "invoices".
     await page.evaluate(`[...document.querySelectorAll("[data-row]")].find((row) => row.innerText.includes("billing-eu")).click()`);

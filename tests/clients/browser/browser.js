@@ -26,7 +26,11 @@ const FLAGS = [
 /** For what has to come. */
 const PATIENCE_MS = 60_000;
 const INTERVAL_MS = 50;
-const KEYS = { Enter: { code: "Enter", windowsVirtualKeyCode: 13, text: "\r" }, Escape: { code: "Escape", windowsVirtualKeyCode: 27 } };
+const KEYS = {
+  ArrowLeft: { code: "ArrowLeft", windowsVirtualKeyCode: 37 },
+  Enter: { code: "Enter", windowsVirtualKeyCode: 13, text: "\r" },
+  Escape: { code: "Escape", windowsVirtualKeyCode: 27 },
+};
 
 class Browser {
   constructor() {
@@ -74,9 +78,12 @@ class Browser {
   async open(url) {
     const { targetId } = await this.call("Target.createTarget", { url: "about:blank" });
     const { sessionId } = await this.call("Target.attachToTarget", { targetId, flatten: true });
-    const page = new Page((method, params) => this.call(method, params, sessionId));
+    const page = new Page(
+      (method, params) => this.call(method, params, sessionId),
+      () => this.event("Page.loadEventFired", sessionId),
+    );
     await page.call("Page.enable");
-    const loaded = this.event("Page.loadEventFired", sessionId);
+    const loaded = page.nextLoad();
     const { errorText } = await page.call("Page.navigate", { url });
     if (errorText) throw new Error(`${url}: ${errorText}`);
     await loaded;
@@ -93,8 +100,9 @@ class Browser {
 
 /** What a person does and sees. */
 class Page {
-  constructor(call) {
+  constructor(call, nextLoad) {
     this.call = call;
+    this.nextLoad = nextLoad;
   }
 
   /** What an expression comes to in the page. */
@@ -126,6 +134,11 @@ class Page {
     const event = { key, ...(KEYS[key] ?? { text: key }) };
     await this.call("Input.dispatchKeyEvent", { type: "keyDown", ...event });
     await this.call("Input.dispatchKeyEvent", { type: "keyUp", ...event });
+  }
+
+  /** Clicks an element that loads a new document, and waits for that document. */
+  async clickAndLoad(selector) {
+    await Promise.all([this.nextLoad(), this.evaluate(`document.querySelector(${JSON.stringify(selector)}).click()`)]);
   }
 
   type(text) {

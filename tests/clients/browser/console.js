@@ -4,7 +4,8 @@
 // was seen, and fails at the first that was not.
 //
 // LEASEHOLD_HTTP is the node (HOST:PORT, or a URL), and LEASEHOLD_CONSOLE_PASSWORD is what lets take a lock away. The browser is that of
-// browser.js. In the namespace "default" of the node nobody may wait for a lock.
+// browser.js. In the namespace "default" of the node nobody may wait for a lock. The lock "cron/backup" in the namespace "ops" must be
+// tracked, with a maximum hold of 1 s.
 
 const { randomUUID } = require("node:crypto");
 const { Browser } = require("./browser.js");
@@ -43,8 +44,9 @@ async function call(path, body) {
 const inLine = [];
 
 /** Takes locks, or stands in line for them. Returns the request, which is sent again to hear how things are. */
-async function hold(state, owner, locks) {
+async function hold(state, owner, locks, fields = {}) {
   const request = { id: randomUUID(), locks, owner, client: owner.slice(0, 20), actor: "main", ttl_ms: TTL_MS, wait_ms: 0, send: 1 };
+  Object.assign(request, fields);
   const said = await call("hold", request);
   if (said.state !== state) throw new Error(`${owner} is not ${state}, but ${JSON.stringify(said)}`);
   if (state === "waiting") inLine.push(request);
@@ -62,6 +64,9 @@ function saw(what) {
 
 /** carol waits for bob, and bob, as the last of all that wait, for alice. */
 async function fill() {
+  await hold("held", "backup@db-1", ["cron/backup"], { namespace: "ops" });
+  await hold("refused", "backup@db-2", ["cron/backup"], { namespace: "ops", wait_ms: undefined });
+  await hold("held", "erin@render-7", [{ name: "gpus", permits: 1, limit: 10 }], { namespace: "ops" });
   const alice = await hold("held", "alice@db-1", ["invoices"]);
   await hold("held", "bob@web-2", ["payments"]);
   await hold("waiting", "carol@web-1", ["payments"]);
@@ -75,7 +80,23 @@ async function fill() {
   return alice;
 }
 
+async function readOverview(page) {
+  const card = (title) => `.card[aria-label="${title}"]`;
+  await page.until(card("Contended locks"), "more than", "payments");
+  await page.until(card("Longest held"), "1 held too long", "cron/backup", "payments");
+  await page.until(card("Tracked locks"), "ops", "cron/backup", "held too long");
+  await page.until(card("Load"), "default", "(anonymous)");
+  saw("contention, long holds, tracked locks and load on the first page");
+  await page.evaluate(`document.querySelector('${card("Tracked locks")} [data-row]').click()`);
+  await page.until(".history", "tracked", "1 failed try-lock", "backup@db-1");
+  saw("a failed try-lock in the history");
+  await page.evaluate(`location.hash = "#view=locks&namespace=ops&lock=gpus"`);
+  await page.until(".holder", "erin@render-7 has held 1 of 10 permits for");
+  saw("the holder of a permit");
+}
+
 async function findTheRoot(page) {
+  await page.evaluate(`location.hash = "#scope=all"`);
   await page.until(".health", "Healthy");
   await page.until(".locks tbody tr:first-child", "payments", "bob@web-2");
   saw("the lock that hurts most");
@@ -146,6 +167,7 @@ async function main() {
   const browser = new Browser();
   try {
     const page = await browser.open(`${NODE}/`);
+    await readOverview(page);
     await findTheRoot(page);
     await takeItAway(page, alice);
     await readHostileTexts(page);

@@ -1,10 +1,11 @@
 //! Tests the web console in a real browser, the way an on-call operator would use it.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use leasehold_testkit::clients::{Program, tools};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
 use leasehold_tests::acquire_cluster_permit;
 
 const PASSWORD: &str = "of-the-operators";
@@ -17,6 +18,11 @@ async fn console_finds_and_force_releases_most_contended_lock() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let extra_args = vec!["--console-password".to_owned(), PASSWORD.to_owned()];
     let cluster = Cluster::start(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+    let tracked = Command::new(leasehold_binary()?)
+        .args(["track", "cron/backup", "--namespace", "ops", "--held-max", "1s"])
+        .env("LEASEHOLD_ENDPOINTS", cluster.endpoints().join(","))
+        .output()?;
+    ensure!(tracked.status.success(), "{tracked:?}");
     let profile = tempfile::tempdir()?;
     let mut command = browser.command();
     command.arg(tools::programs_dir().join("browser/console.js"));

@@ -1,14 +1,18 @@
-import { signInReason, readCredential } from "./api.js";
+import { adminCredential, call, signInReason, readCredential } from "./api.js";
 import { ClusterView, Health } from "./cluster.js";
-import { useEffect, useLayoutEffect, useState } from "./hooks.js";
+import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
 import { LockPanel } from "./lock.js";
+import { NamespaceInput } from "./namespaces.js";
+import { Overview } from "./overview.js";
 import { h, render } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { TopBlockers } from "./root.js";
-import { navigate, href, isAllNamespaces, namespacesOf, replaceRoute, route } from "./route.js";
+import { navigate, href, isAllNamespaces, namespaceFilter, namespacesOf, replaceRoute, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
+import { TopView } from "./top.js";
+import { TrackedView } from "./tracked.js";
 import { escapeInvisible } from "./words.js";
 const POLL_MS = 3_000;
 function SignInForm({ reason }) {
@@ -26,6 +30,15 @@ function SignInForm({ reason }) {
    h("input", { type: "password", required: true, autofocus: true, autocomplete: "off", value: token, onInput: (e) => setToken(e.currentTarget.value) })),
   h("button", null, "Sign in")));
 }
+async function findNamespace(name) {
+ const { namespace } = route.value;
+ if (!isAllNamespaces(route.value))
+  return namespace;
+ const results = await Promise.allSettled([call("locks", { all_namespaces: true, prefix: name }), call("tracked", {})]);
+ const locks = results.flatMap((result) => (result.status === "fulfilled" ? [...result.value.locks] : []));
+ const found = locks.filter((lock) => lock.name === name).map((lock) => lock.namespace);
+ return found.includes(namespace) ? namespace : (found[0] ?? namespace);
+}
 function SearchBox() {
  const { view, find } = route.use();
  const [text, setText] = useState(find);
@@ -36,38 +49,36 @@ function SearchBox() {
   const timer = setTimeout(() => replaceRoute({ find: text, ...(view !== "waits" && { view: "locks" }) }), 150);
   return () => clearTimeout(timer);
  }, [text]);
- const open = (event) => {
+ const open = async (event) => {
   event.preventDefault();
   if (text)
-   navigate({ lock: text });
+   navigate({ namespace: await findNamespace(text), lock: text });
  };
  return (h("form", { role: "search", onSubmit: open },
   h("input", { id: "find", type: "search", placeholder: "Find a lock", "aria-label": "Find locks by name prefix", autocomplete: "off", spellcheck: false, maxLength: 512, value: text, onInput: (e) => setText(e.currentTarget.value) }),
   h("kbd", null, "/")));
 }
-function NamespaceInput() {
- const { namespace } = route.use();
- const [text, setText] = useState(namespace);
- useLayoutEffect(() => setText(namespace), [namespace]);
- const change = (typed) => {
-  const name = typed.trim() || "default";
-  setText(name);
-  if (name !== namespace)
-   navigate({ namespace: name, scope: "", lock: "", find: "" });
+function SignOutButton() {
+ const credentials = [readCredential.use(), adminCredential.use()];
+ if (!credentials.some(Boolean))
+  return null;
+ const signOut = () => {
+  readCredential.save("");
+  adminCredential.save("");
+  history.replaceState(null, "", location.pathname);
+  location.reload();
  };
- return (h("label", { class: "namespace" },
-  h("span", null, "Namespace"),
-  h("input", { value: text, maxLength: 128, autocomplete: "off", spellcheck: false, onInput: (e) => setText(e.currentTarget.value), onChange: (e) => change(e.currentTarget.value) })));
+ return (h("button", { type: "button", class: "sign-out", onClick: signOut }, "Sign out"));
 }
 const keyOf = (...parts) => JSON.stringify(parts);
 function MainView({ cluster }) {
  const current = route.use();
  const { view, namespace, find, lock } = current;
- const listedNamespace = isAllNamespaces(current) ? "" : namespace;
+ const listedNamespace = namespaceFilter(current);
  const isLockView = view === "waits" || view === "locks";
- const contended = usePoll("locks", isLockView || lock ? { ...namespacesOf(current), longest_wait_first: true, page_size: PAGE_SIZE } : undefined, POLL_MS);
+ const contended = usePoll("locks", isLockView || view === "overview" || lock ? { ...namespacesOf(current), longest_wait_first: true, page_size: PAGE_SIZE } : undefined, POLL_MS);
  return (h("main", { class: isLockView || lock ? "two" : "" },
-  view === "cluster" ? (h(ClusterView, { cluster: cluster })) : view === "sessions" ? (h(SessionsView, { key: namespace })) : (h(LockList, { key: keyOf(view, listedNamespace, find), contended: contended })),
+  view === "overview" ? (h(Overview, { key: listedNamespace, contended: contended })) : view === "tracked" ? (h(TrackedView, null)) : view === "top" ? (h(TopView, null)) : view === "cluster" ? (h(ClusterView, { cluster: cluster })) : view === "sessions" ? (h(SessionsView, { key: namespace })) : (h(LockList, { key: keyOf(view, listedNamespace, find), contended: contended })),
   lock ? (h(LockPanel, { key: keyOf(namespace, lock), namespace: namespace, name: lock, contended: contended })) : (isLockView && h(TopBlockers, { key: keyOf(listedNamespace, find), contended: contended }))));
 }
 function App() {
@@ -83,6 +94,7 @@ function App() {
    h(Health, { cluster: cluster }),
    h(NamespaceInput, null),
    h(SearchBox, null),
+   !reason && h(SignOutButton, null),
    h("nav", { "aria-label": "Views" }, VIEWS.map(([name, title]) => (h("a", { key: name, href: href({ view: name, lock: "" }), "aria-current": name === view ? "page" : undefined }, title))))),
   reason ? (h("main", null,
    h(SignInForm, { reason: reason }))) : (h(MainView, { cluster: cluster })),

@@ -2,8 +2,9 @@ import { Fragment, h } from "./preact.js";
 import { UNREACHABLE_MESSAGE } from "./poll.js";
 import { RejectionList } from "./rejections.js";
 import { href } from "./route.js";
-import { StaleNotice, Command, Text } from "./text.js";
-import { pluralize } from "./words.js";
+import { StaleNotice, Command, Details, Placeholder } from "./text.js";
+import { TrendCharts } from "./trends.js";
+import { formatNumber, pluralize } from "./words.js";
 function summarizeHealth({ data, error }) {
  if (error)
   return { tone: "bad", text: error };
@@ -53,45 +54,57 @@ function warnings({ nodes, level, advice }) {
   messages.push(`All nodes support format level ${highest}: run leasehold cluster raise-level.`);
  return messages;
 }
-function NodeRow({ node, highestApplied }) {
- const lag = node.up ? Math.max(0, highestApplied - node.applied) : null;
+function NodeCard({ node, highestApplied }) {
  const role = node.catching_up === null ? node.role : `joining (${node.catching_up}%)`;
- return (h("tr", null,
-  h("th", { scope: "row", class: "n" }, node.id),
-  h("td", null,
-   h(Text, { of: node.address })),
-  h("td", null,
-   h(Text, { of: node.peer_address ?? "" })),
-  h("td", { class: node.up ? "" : "bad" }, node.up ? role : "unreachable"),
-  h("td", { class: "n" }, node.up && node.applied),
-  h("td", { class: "n" }, lag),
-  h("td", { class: node.differs_at === null ? "" : "bad" }, node.differs_at !== null ? `diverged at ${node.differs_at}` : node.agreed_at !== null && "consistent"),
-  h("td", null, node.version),
-  h("td", null, node.encryption)));
+ const roundTrips = (node.round_trips ?? []).map((to) => [`RTT to node ${to.node}`, `${formatNumber(to.micros / 1_000)} ms`]);
+ const details = {
+  Address: node.address,
+  "Peer address": node.peer_address,
+  Applied: node.up && `${node.applied} (lag ${highestApplied - node.applied})`,
+  ...Object.fromEntries(roundTrips),
+  "Clock skew": typeof node.clock_skew_ms === "number" && `${node.clock_skew_ms} ms`,
+  "Leader priority": !!node.leader_priority && `${node.leader_priority}`,
+  Version: node.version,
+  TLS: node.encryption,
+ };
+ return (h("li", { class: "card" },
+  h("header", null,
+   h("h3", null,
+    "Node ",
+    node.id),
+   h("span", { class: `badge ${!node.up ? "bad" : role === "leader" ? "good" : "dim"}` }, node.up ? role : "unreachable"),
+   node.differs_at !== null ? (h("span", { class: "badge bad" },
+    "diverged at ",
+    node.differs_at)) : (node.up && node.agreed_at !== null && h("small", null, "state is consistent"))),
+  h(Details, { of: details })));
+}
+function ClusterFacts({ cluster: { nodes, leader, term, level, failures_tolerated: tolerated } }) {
+ const reachable = nodes.filter((node) => node.up).length;
+ const facts = [
+  ["Reachable nodes", `${reachable} of ${nodes.length}`, reachable < nodes.length ? "warn" : ""],
+  ["Failures tolerated", tolerated ?? "–", tolerated ? "" : "warn"],
+  [`Leader in term ${term}`, leader === null ? "none" : `node ${leader}`, leader === null ? "bad" : ""],
+  ["Format level", level, ""],
+ ];
+ return (h("div", { class: "tiles" }, facts.map(([label, value, tone]) => (h("p", { class: "card fact" },
+  h("span", null, label),
+  " ",
+  h("strong", { class: tone }, value))))));
 }
 export function ClusterView({ cluster }) {
  const { data, fetchedAt, error } = cluster;
  const highestApplied = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
- const headings = ["Node", "Address", "Peer address", "Role", "Applied", "Lag", "State", "Version", "TLS"];
  return (h("section", { class: "list", "aria-label": "Cluster" },
   h("header", null,
    h("h2", null, "Cluster"),
+   h("small", null, data?.cluster_id),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   data?.unavailable_reason && h("p", { class: "bad" }, data.unavailable_reason),
   data &&
    warnings(data).map((warning) => (h("p", { key: warning, class: "warn" }, warning))),
-  data && (h("div", { class: "wide" },
-   h("table", { class: "nodes" },
-    h("thead", null,
-     h("tr", null, headings.map((heading) => (h("th", { key: heading, scope: "col", class: /Node|Applied|Lag/.test(heading) ? "n" : "" }, heading))))),
-    h("tbody", null, data.nodes.map((node) => (h(NodeRow, { key: node.id, node: node, highestApplied: highestApplied }))))))),
-  data && (h("p", { class: "dim" },
-   "Format level ",
-   data.level,
-   ", term ",
-   data.term,
-   ", cluster ",
-   data.cluster_id)),
+  data ? h(ClusterFacts, { cluster: data }) : h(Placeholder, { error: error }),
+  h("ol", { class: "nodes" }, data?.nodes.map((node) => (h(NodeCard, { key: node.id, node: node, highestApplied: highestApplied })))),
+  h(TrendCharts, null),
   data?.redis_rejections && h(RejectionList, { rejections: data.redis_rejections, fetchedAt: fetchedAt }),
   h(Command, { subcommand: "cluster status", isClusterWide: true })));
 }

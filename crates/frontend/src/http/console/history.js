@@ -3,23 +3,23 @@ import { formatMode } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { StaleNotice, Command, Placeholder, Text } from "./text.js";
-import { describeEndReason, shellOperands, formatDuration } from "./words.js";
+import { describeEndReason, escapeInvisible, shellOperands, formatDuration, pluralize } from "./words.js";
 const POLL_MS = 5_000;
 const [LIMIT, LIMIT_MAX] = [20, 1_000];
 const WAIT_END_LABELS = { expired: "timed out", released: "cancelled" };
-function formatTimestamp(unixMs, nowUnixMs) {
+export function formatTimestamp(unixMs, nowUnixMs) {
  const time = new Date(unixMs);
  const isToday = time.toDateString() === new Date(nowUnixMs).toDateString();
  const date = isToday ? "" : `${time.toLocaleDateString("en", { month: "short", day: "numeric" })} `;
  return date + time.toTimeString().slice(0, 8);
 }
-const formatPreciseDuration = (ms) => (ms < 1_000 ? `${ms} ms` : formatDuration(ms));
+export const formatPreciseDuration = (ms) => (ms < 1_000 ? `${ms} ms` : formatDuration(ms));
 function phaseTimes(entry, { since_unix_ms, now_unix_ms }) {
  const ended = entry.ended_unix_ms ?? now_unix_ms;
  const acquired = entry.token ? (entry.acquired_unix_ms ?? since_unix_ms) : ended;
  return { queued: acquired - (entry.waited_ms ?? 0), acquired, ended };
 }
-function outcome({ token, reason, ended_unix_ms }) {
+export function outcome({ token, reason, ended_unix_ms }) {
  if (!token)
   return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
  if (ended_unix_ms === null)
@@ -37,6 +37,7 @@ function Entry({ entry, history, start, end }) {
   `${from} – ${entry.ended_unix_ms === null ? "now" : time(ended)}`,
   waited_ms && `waited ${formatPreciseDuration(waited_ms)}`,
   held_ms !== null && `held ${formatPreciseDuration(held_ms)}`,
+  entry.principal && `principal ${escapeInvisible(entry.principal)}`,
  ];
  const [tone, text] = outcome(entry);
  return (h("li", { title: token ? `Fencing token ${token}` : undefined },
@@ -72,14 +73,22 @@ export function LockHistory({ namespace, name }) {
  return (h("section", { class: "history" },
   h("h3", null,
    "History ",
+   data?.tracked && h("span", { class: "badge good" }, "tracked"),
+   " ",
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   !data && h(Placeholder, { error: error }),
+  !!data?.failed_tries && (h("p", { class: "warn", title: "Counted by each reachable node since it started" },
+   pluralize(data.failed_tries, "failed try-lock"),
+   data.last_failed_try_unix_ms && `, most recently at ${formatTimestamp(data.last_failed_try_unix_ms, data.now_unix_ms)}`)),
   data && data.entries.length > 0 && h(Timeline, { history: data }),
   data?.truncated && limit < LIMIT_MAX && (h("button", { type: "button", onClick: () => setLimit(LIMIT_MAX) }, "Show older entries")),
   data && (h("p", { class: "dim" },
    data.truncated ? `Showing the newest ${data.entries.length} entries. ` : !data.entries.length && "No recent holders. ",
-   "This node's history starts at ",
+   data.tracked ? "The" : "This node's",
+   " history starts at ",
    formatTimestamp(data.since_unix_ms, data.now_unix_ms),
-   ".")),
+   ".",
+   !data.tracked && " Track this lock to keep its history across restarts and to count failed try-locks.")),
+  data && !data.tracked && h(Command, { subcommand: "track", rest: shellOperands(name) }),
   h(Command, { subcommand: "history", rest: shellOperands(name) })));
 }

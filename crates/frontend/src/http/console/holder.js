@@ -1,7 +1,6 @@
 import { useRef } from "./hooks.js";
-import { formatMode } from "./list.js";
 import { h } from "./preact.js";
-import { Duration, Text } from "./text.js";
+import { Details, Duration, Text } from "./text.js";
 const JITTER_MS = 500;
 export function useRenewals(holders, fetchedAt) {
  const leases = useRef(new Map()).current;
@@ -15,15 +14,22 @@ export function useRenewals(holders, fetchedAt) {
  }
  return ({ token }) => leases.get(token)?.lastRenewal;
 }
+function describeGrant({ mode, permits, limit }) {
+ if (mode === "permits")
+  return `${permits} of ${limit} permits`;
+ return mode === "exclusive" ? "this lock" : `this lock in ${mode} mode`;
+}
 export function HolderCard({ holder, fetchedAt, lastRenewal, onForceRelease }) {
- const { token, lease, actor, metadata, value, value_hex } = holder;
- const details = { token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
+ const { principal, token, lease, actor, metadata, value, value_hex } = holder;
+ const details = { principal, slot: holder.slot?.toString(), token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
  return (h("li", { class: "holder" },
   h("p", null,
    h("strong", null,
     h(Text, { of: holder.owner })),
-   formatMode(holder),
-   " has held this lock for ",
+   " ",
+   "has held ",
+   describeGrant(holder),
+   " for ",
    h(Duration, { ms: holder.held_ms, at: fetchedAt })),
   lastRenewal ? (h("p", { class: holder.left_ms > lastRenewal.ttl / 3 ? "good" : "bad" },
    holder.left_ms > lastRenewal.ttl / 3 ? "Active" : "Not renewing",
@@ -35,10 +41,6 @@ export function HolderCard({ holder, fetchedAt, lastRenewal, onForceRelease }) {
    "Expires in ",
    h(Duration, { ms: holder.left_ms, at: fetchedAt, isCountdown: true }),
    " unless renewed")),
-  h("dl", null, Object.entries(details).map(([name, text]) => text && [
-   h("dt", null, name),
-   h("dd", null,
-    h(Text, { of: text })),
-  ])),
+  h(Details, { of: details }),
   h("button", { type: "button", class: "act", "data-take": true, onClick: onForceRelease }, "Force release\u2026")));
 }

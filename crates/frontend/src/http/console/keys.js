@@ -1,22 +1,26 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
-import { navigate, route } from "./route.js";
+import { href, navigate, route } from "./route.js";
 export const VIEWS = [
+ ["overview", "Overview"],
  ["waits", "Contended"],
  ["locks", "All locks"],
+ ["tracked", "Tracked"],
+ ["top", "Top"],
  ["sessions", "Sessions"],
  ["cluster", "Cluster"],
 ];
 const SHORTCUTS = [
  ["/", "Find a lock"],
  ["↓ ↑  or  j k", "Move through the list"],
+ ["← →", "Move through the focused chart"],
  ["Enter", "Open"],
  ["Esc", "Close"],
  ["t", "Force-release the lock you are viewing"],
- ["1 2 3 4", "Switch tabs"],
+ [`1 to ${VIEWS.length}`, "Switch tabs"],
  ["?", "Show this help"],
 ];
-const openRow = () => document.querySelector('tr[aria-current="true"] [data-row]');
+const openRow = () => document.querySelector(`[data-row][href="${href({})}"]`);
 function moveFocus(by) {
  const rows = [...document.querySelectorAll("[data-row]")];
  const focused = rows.indexOf(document.activeElement);

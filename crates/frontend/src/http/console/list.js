@@ -2,7 +2,7 @@ import { lockId, WaitGraph } from "./chain.js";
 import { useMemo, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { navigate, href, isAllNamespaces, namespacesOf, route } from "./route.js";
+import { href, isAllNamespaces, namespacesOf, route } from "./route.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { shellOperands } from "./words.js";
@@ -20,9 +20,11 @@ function HeldBy({ lock, fetchedAt }) {
   const others = lock.holder_count - 1;
   return (h(Fragment, null,
    h(Text, { of: first.owner }),
-   h("small", null,
-    formatMode(first),
-    others > 0 && ` and ${others} more`)));
+   others > 0 && h("small", null,
+    " and ",
+    others,
+    " more"),
+   h("small", { class: "line" }, others > 0 && first.limit ? `sharing ${first.limit} permits` : formatMode(first))));
  }
  const reservedMs = lock.reservations?.[0]?.left_ms ?? 0;
  const leftMs = Math.max(lock.delay_left_ms, reservedMs);
@@ -38,6 +40,7 @@ export function LockName({ lock }) {
  return (h(Fragment, null,
   isAllNamespaces(route.value) && (h("small", { class: "tag" },
    h(Text, { of: lock.namespace }))),
+  " ",
   h(Text, { of: lock.name })));
 }
 function LockRow({ lock, fetchedAt, isRemoved, isFirst, root }) {
@@ -52,11 +55,13 @@ function LockRow({ lock, fetchedAt, isRemoved, isFirst, root }) {
    h("a", { href: link, "data-row": true, tabIndex: isOpen || isFirst ? 0 : -1 },
     h(LockName, { lock: lock }))),
   h("td", { class: "by" },
-   h(HeldBy, { lock: lock, fetchedAt: fetchedAt })),
+   h(HeldBy, { lock: lock, fetchedAt: fetchedAt }),
+   root && (h("small", { class: "line root" },
+    "blocked by ",
+    h(Text, { of: root.owner })))),
   h("td", { class: "n for" }, lock.holders[0] && h(Duration, { ms: lock.holders[0].held_ms, at: fetchedAt })),
   h("td", { class: "n count" }, lock.waiter_count || ""),
-  h("td", { class: "n wait" }, isRemoved ? "cleared" : lock.waiter_count > 0 && h(Duration, { ms: longestWait(lock), at: fetchedAt })),
-  h("td", { class: "root" }, root && h(Text, { of: root.owner }))));
+  h("td", { class: "n wait" }, isRemoved ? "cleared" : lock.waiter_count > 0 && h(Duration, { ms: longestWait(lock), at: fetchedAt }))));
 }
 export function LockList({ contended }) {
  const current = route.use();
@@ -81,25 +86,21 @@ export function LockList({ contended }) {
   const { links } = waits.chain({ lock, fetchedAt });
   return links.length > 1 ? links.at(-1).holder : undefined;
  };
- const flag = isAll ? "--all-namespaces" : "--longest-wait";
- const rest = isContendedView ? `${flag} --limit ${PAGE_SIZE}${find && ` ${shellOperands(find)}`}` : find && shellOperands(find);
+ const order = isContendedView ? `--longest-wait --limit ${PAGE_SIZE}` : isAll && "--all";
+ const rest = [isAll && "-A", order, find && shellOperands(find)].filter(Boolean).join(" ");
  return (h("section", { class: "list", "aria-label": isContendedView ? "Contended locks" : "All locks" },
   h("header", null,
    h("h2", null, isContendedView ? "Contended locks, longest wait first" : "All locks, by name"),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error }),
-   h("button", { type: "button", class: isOutOfOrder ? "sort" : "sort none", onClick: sort }, "Re-sort"),
-   isContendedView && (h("label", { class: "scope" },
-    h("input", { type: "checkbox", checked: isAll, onChange: () => navigate({ scope: isAll ? "" : "all" }) }),
-    " All namespaces"))),
-  h("table", { ...interactionHandlers, class: isAll ? "locks all" : "locks" },
+   h("button", { type: "button", class: isOutOfOrder ? "sort" : "sort none", onClick: sort }, "Re-sort")),
+  h("table", { ...interactionHandlers, class: "locks" },
    h("thead", null,
     h("tr", null,
      h("th", { scope: "col" }, "Lock"),
      h("th", { scope: "col" }, "Held by"),
      h("th", { scope: "col", class: "n for" }, "Held for"),
      h("th", { scope: "col", class: "n" }, "Waiters"),
-     h("th", { scope: "col", class: "n wait" }, "Longest wait"),
-     h("th", { scope: "col", class: "root" }, "Blocked by"))),
+     h("th", { scope: "col", class: "n wait" }, "Longest wait"))),
    h("tbody", null, rows.map(({ item, isRemoved }, index) => (h(LockRow, { key: lockId(item), lock: item, fetchedAt: fetchedAt, isRemoved: isRemoved, isFirst: !index, root: isRemoved ? undefined : root(item) }))))),
   !rows.length && h(EmptyList, { isLoaded: !!data, isContendedView: isContendedView, find: find, error: error }),
   h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),

@@ -4,7 +4,7 @@ import { Events } from "./events.js";
 import { LockHistory } from "./history.js";
 import { HolderCard, useRenewals } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
-import { formatMode } from "./list.js";
+import { formatMode, LockName } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { refreshAll, usePoll } from "./poll.js";
 import { BlockingChain } from "./root.js";
@@ -139,7 +139,7 @@ export function LockPanel({ namespace, name, contended }) {
  return (h("aside", { class: "panel", "aria-labelledby": "lock" },
   h("header", null,
    h("h2", { id: "lock", tabIndex: -1, ref: title },
-    h(Text, { of: name })),
+    h(LockName, { lock: { namespace, name } })),
    h("a", { class: "close", href: href({ lock: "" }), "aria-label": "Close" }, "\u00D7")),
   h(StaleNotice, { fetchedAt: shown.lock ? shown.fetchedAt : 0, error: error }),
   shown.lock ? h(LockDetails, { lock: shown.lock, fetchedAt: shown.fetchedAt, contended: contended }) : h(Placeholder, { error: error }),

@@ -1,8 +1,9 @@
 import { call, signInReason, readCredential, ApiError } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
-import { rememberNamespace } from "./route.js";
+import { recordNamespaces } from "./namespaces.js";
 export const UNREACHABLE_MESSAGE = "node unreachable";
 const ACCESS_DENIED_MESSAGE = "your token has no access to this namespace: choose another one above";
+export const FAN_OUT_POLL_MS = 10_000;
 const BACKOFF_MS_MAX = 30_000;
 const REFRESH_DELAY_MS = 500;
 const refreshEvents = new EventTarget();
@@ -37,13 +38,11 @@ export function usePoll(path, body, intervalMs) {
    const startedAt = performance.now();
    let delayMs = intervalMs;
    try {
-    const request = JSON.parse(key);
-    const data = await call(path, request, token, controller.signal);
+    const data = await call(path, JSON.parse(key), token, controller.signal);
     if (isObsolete())
      return;
     setState({ key, data, fetchedAt: performance.now() });
-    if (request.namespace)
-     rememberNamespace(request.namespace);
+    recordNamespaces(data);
     if (failures)
      refreshAll();
     failures = 0;

@@ -29,7 +29,7 @@ export function BlockingChain({ start, contended }) {
    links.map((link, index) => {
     const isRoot = index === links.length - 1 && !isCycle;
     return (h("li", { key: lockId(link.lock), class: isRoot ? "at-root" : "" },
-     link.holder ? h(Text, { of: link.holder.owner }) : link.lock.delay_left_ms ? "a lock delay" : link.lock.reservations ? "a minimum hold" : "the queue",
+     link.holder ? (h(Text, { of: link.holder.owner })) : link.lock.delay_left_ms ? ("a lock delay") : link.lock.reservations ? ("a minimum hold") : ("the queue"),
      isRoot && link.holder && h("mark", null, "root blocker"),
      " ",
      h("small", null,
@@ -60,8 +60,9 @@ export function TopBlockers({ contended }) {
   return [...found.values()].sort((one, other) => other.waiting - one.waiting).slice(0, ROOTS_MAX);
  }, [contended.data]);
  const { rows, interactionHandlers } = useStableRows(roots, ({ link }) => link.holder.token, contended.queryKey);
+ const emptyTitle = isAllNamespaces(current) ? "Nothing is blocked" : "Nothing is blocked in this namespace";
  return (h("aside", { class: "panel roots", "aria-labelledby": "roots" },
-  h("h2", { id: "roots" }, rows.length || !contended.data ? "Top blockers" : "Nothing is blocked"),
+  h("h2", { id: "roots" }, rows.length || !contended.data ? "Top blockers" : emptyTitle),
   h("ol", { class: "chain", ...interactionHandlers }, rows.map(({ item: { link, waiting }, isRemoved }) => (h("li", { key: link.holder.token, class: isRemoved ? "at-root gone" : "at-root" },
    h("span", null,
     h(Text, { of: link.holder.owner }),

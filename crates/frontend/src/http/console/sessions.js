@@ -1,10 +1,11 @@
 import { call, signInReason } from "./api.js";
 import { Dialog } from "./dialog.js";
-import { useState } from "./hooks.js";
+import { useEffect, useState } from "./hooks.js";
 import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
+import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { href, route } from "./route.js";
+import { href, replaceRoute, route } from "./route.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -39,8 +40,18 @@ function SessionRow({ session, fetchedAt, isRemoved, onClose, }) {
   h("td", { class: "n" },
    h("button", { type: "button", "data-row": true, disabled: isRemoved, onClick: onClose }, "Close\u2026"))));
 }
-export function SessionsView() {
+function NamespaceLinks() {
  const { namespace } = route.use();
+ const seen = seenNamespaces.use();
+ useEffect(() => {
+  if (namespace === "default" && seen[0] && !seen.includes(namespace))
+   replaceRoute({ namespace: seen[0] });
+ }, []);
+ return (h("nav", { class: "choices", "aria-label": "Namespaces" }, seen.map((name) => (h("a", { key: name, href: href({ namespace: name, lock: "" }), "aria-current": name === namespace },
+  h(Text, { of: name }))))));
+}
+export function SessionsView() {
+ const { namespace, scope } = route.use();
  const [pages, setPages] = useState([]);
  const request = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
  const { data, fetchedAt, queryKey, error, refresh } = usePoll("sessions", request, POLL_MS);
@@ -62,6 +73,7 @@ export function SessionsView() {
   h("header", null,
    h("h2", null, "Sessions and their locks"),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
+  scope === "all" && h(NamespaceLinks, null),
   h("p", { class: "outcome", role: "status" }, closed && (h(Fragment, null,
    "Closed the session of ",
    h(Text, { of: closed.owner }),

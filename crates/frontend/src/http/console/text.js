@@ -6,6 +6,13 @@ export function Text({ of: text }) {
  const shown = escapeInvisible(text);
  return (h("bdi", { dir: "auto", title: shown }, shown));
 }
+export function Details({ of: details }) {
+ return (h("dl", null, Object.entries(details).map(([name, text]) => text && [
+  h("dt", null, name),
+  h("dd", null,
+   h(Text, { of: text })),
+ ])));
+}
 const tickListeners = new Set();
 setInterval(() => document.hidden || tickListeners.forEach((tick) => tick()), 1_000);
 const EXTRAPOLATION_MS_MAX = 10_000;

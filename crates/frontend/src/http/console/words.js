@@ -21,6 +21,7 @@ export function formatDuration(length) {
  const rest = Math.floor((ms % unit) / next);
  return `${Math.floor(ms / unit)} ${name}${rest ? ` ${rest} ${nextName}` : ""}`;
 }
+export const formatNumber = (value) => value.toLocaleString("en", value < 10 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 0 });
 export function shellOperands(...texts) {
  return [...(texts.some((text) => text.startsWith("-")) ? ["--"] : []), ...texts.map(shellQuote)].join(" ");
 }

@@ -1,0 +1,153 @@
+// The first page: which locks are contended, which are held longest, whether the jobs ran, and where the load comes from.
+
+import type { Lock, LockKey, Locks, Top, Tracked } from "./api.js";
+import { Card, Columns, LockLink, MissingNodes } from "./card.js";
+import { lockId } from "./chain.js";
+import { longestWait } from "./list.js";
+import { h } from "./preact.js";
+import { usePoll, type Poll } from "./poll.js";
+import { isAllNamespaces, namespacesOf, route } from "./route.js";
+import { useStableRows } from "./steady.js";
+import { Command, Duration, Text } from "./text.js";
+import { TopTable, useTop } from "./top.js";
+import { TrackedCard, useTracked } from "./tracked.js";
+import { TrendCharts } from "./trends.js";
+import { formatNumber, pluralize } from "./words.js";
+
+const ROWS = 5;
+/** The API cannot sort by hold time, so the page sorts this many locks itself. */
+const HELD_PAGE_SIZE = 500;
+const HELD_POLL_MS = 10_000;
+
+/** Locks with waiters come first. The top list adds those that are contended by try-locks, which never queue. */
+function ContendedCard({ contended, top }: { contended: Poll<Locks>; top: Top | undefined }) {
+  const queued = new Map(contended.data?.locks.map((lock) => [lockId(lock), lock]));
+  const recent = new Map(top?.contended_locks.map((entry) => [lockId(entry), entry]));
+  const locks = [...new Map<string, LockKey>([...queued, ...recent]).values()].slice(0, ROWS);
+  const { rows, interactionHandlers } = useStableRows(locks, lockId, contended.queryKey);
+  const waiters = [...queued.values()].reduce((sum, lock) => sum + lock.waiter_count, 0);
+  const summary = contended.data?.next_page_token
+    ? `waiters on more than ${queued.size} locks`
+    : `${pluralize(waiters, "waiter")} on ${pluralize(queued.size, "lock")}`;
+  const row = (key: LockKey) => {
+    const [lock, calls] = [queued.get(lockId(key)), recent.get(lockId(key))?.contended];
+    return (
+      <tr key={lockId(key)}>
+        <th scope="row">
+          <LockLink lock={key} />
+        </th>
+        <td class={lock ? "n" : "n dim"} data-label="Waiters">
+          {lock?.waiter_count ?? 0}
+        </td>
+        <td class={lock ? "n" : "n dim"} data-label="Longest wait">
+          {lock ? <Duration ms={longestWait(lock)} at={contended.fetchedAt} /> : "–"}
+        </td>
+        <td class={calls ? "n" : "n dim"} data-label="Last minute" title="Failed try-locks and requests that had to queue">
+          {calls ? `${formatNumber(calls)}×` : "–"}
+        </td>
+      </tr>
+    );
+  };
+  return (
+    <Card
+      title="Contended locks"
+      poll={contended}
+      summary={waiters ? <b class="warn">{summary}</b> : "no waiters"}
+      more={waiters ? "waits" : "top"}
+    >
+      {rows.length ? (
+        <table class="stacked" {...interactionHandlers}>
+          <Columns text={["Lock"]} numeric={["Waiters", "Longest wait", "Last minute"]} />
+          <tbody>{rows.slice(0, ROWS).map(({ item }) => row(item))}</tbody>
+        </table>
+      ) : (
+        <p class="empty">No locks are contended.</p>
+      )}
+    </Card>
+  );
+}
+
+interface HeldLock extends LockKey {
+  owner: string;
+  held_ms: number;
+  fetchedAt: number;
+}
+
+function oldestHolders({ data, fetchedAt }: Poll<Locks>): HeldLock[] {
+  const oldest = ({ namespace, name, holders }: Lock) => holders.slice(0, 1).map((holder) => ({ ...holder, namespace, name, fetchedAt }));
+  return data?.locks.flatMap(oldest) ?? [];
+}
+
+function LongestHeldCard({ contended, tracked }: { contended: Poll<Locks>; tracked: Poll<Tracked> }) {
+  const listed = usePoll<Locks>("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS);
+  const trackedHeld = (tracked.data?.locks ?? []).filter((lock) => lock.holders).map((lock) => ({ ...lock, fetchedAt: tracked.fetchedAt }));
+  const tooLong = new Set(trackedHeld.filter((lock) => lock.held_too_long).map(lockId));
+  // The newest response for a lock replaces the others.
+  const candidates = [...oldestHolders(listed), ...oldestHolders(contended), ...trackedHeld].sort((a, b) => a.fetchedAt - b.fetchedAt);
+  const isTooLong = (lock: HeldLock) => tooLong.has(lockId(lock));
+  const acquiredAt = (lock: HeldLock) => lock.fetchedAt - lock.held_ms;
+  const held = [...new Map(candidates.map((lock) => [lockId(lock), lock])).values()];
+  held.sort((a, b) => +isTooLong(b) - +isTooLong(a) || acquiredAt(a) - acquiredAt(b));
+  const { rows, interactionHandlers } = useStableRows(held.slice(0, ROWS), lockId, listed.queryKey);
+  const isAll = isAllNamespaces(route.value);
+  const isPartial = !!listed.data?.next_page_token;
+  const summary = tooLong.size ? <b class="bad">{tooLong.size} held too long</b> : !isPartial && `${pluralize(held.length, "lock")} held`;
+  return (
+    <Card title="Longest held" poll={listed} summary={summary} more="locks">
+      {rows.length ? (
+        <table class="stacked" {...interactionHandlers}>
+          <Columns text={["Lock", "Held by"]} numeric={["Held for"]} />
+          <tbody>
+            {rows.slice(0, ROWS).map(({ item: lock, isRemoved }) => (
+              <tr key={lockId(lock)} class={isRemoved ? "gone" : ""}>
+                <th scope="row">
+                  <LockLink lock={lock} /> {isTooLong(lock) && <span class="badge bad">too long</span>}
+                </th>
+                <td>
+                  <Text of={lock.owner} />
+                </td>
+                <td class={isTooLong(lock) ? "n bad" : "n"}>
+                  <Duration ms={lock.held_ms} at={lock.fetchedAt} />
+                </td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      ) : (
+        <p class="empty">No locks are held.</p>
+      )}
+      {isPartial && (
+        <p class="note dim">Based on tracked locks, the longest waits and the first {listed.data?.locks.length} locks by name.</p>
+      )}
+      {isPartial && <Command subcommand="ls" rest={`${isAll ? "-A " : ""}--held-longer-than 1h`} isClusterWide={isAll} />}
+    </Card>
+  );
+}
+
+export function Overview({ contended }: { contended: Poll<Locks> }) {
+  const top = useTop();
+  const tracked = useTracked(5);
+  const limited = top.data?.principals.filter((principal) => principal.rate_limited).length;
+  const summary = ["last minute", !!limited && <b class="warn"> · {pluralize(limited, "principal")} rate-limited</b>];
+  return (
+    <section class="list" aria-label="Overview">
+      <div class="cards">
+        <ContendedCard contended={contended} top={top.data} />
+        <LongestHeldCard contended={contended} tracked={tracked} />
+        <TrackedCard tracked={tracked} limit={ROWS} />
+        <Card title="Load" poll={top} summary={summary} more="top">
+          {top.data?.namespaces.length ? (
+            <div class="pair">
+              <TopTable kind="Namespace" entries={top.data.namespaces.slice(0, ROWS)} counters={["calls"]} />
+              <TopTable kind="Principal" entries={top.data.principals.slice(0, ROWS)} counters={["calls"]} />
+            </div>
+          ) : (
+            <p class="empty">No calls in the last minute.</p>
+          )}
+          <MissingNodes nodes={top.data?.missing_nodes} />
+        </Card>
+      </div>
+      <TrendCharts />
+    </section>
+  );
+}

@@ -1,0 +1,164 @@
+import type { HistoryEntry, Tracked, TrackedLock, TrackedPattern } from "./api.js";
+import { Card, Columns, LockLink } from "./card.js";
+import { lockId } from "./chain.js";
+import { formatPreciseDuration, formatTimestamp, outcome } from "./history.js";
+import { LockName } from "./list.js";
+import { Fragment, h } from "./preact.js";
+import { FAN_OUT_POLL_MS, usePoll, type Poll } from "./poll.js";
+import { isAllNamespaces, namespaceFilter, route } from "./route.js";
+import { Command, Duration, Text } from "./text.js";
+import { escapeInvisible, formatDuration, formatNumber, pluralize } from "./words.js";
+
+export const useTracked = (runs: number) => usePoll<Tracked>("tracked", { namespace: namespaceFilter(route.use()), runs }, FAN_OUT_POLL_MS);
+
+function problemsOf(lock: TrackedLock): string[] {
+  const problems = [
+    lock.overdue && "overdue",
+    lock.held_too_long && "held too long",
+    lock.waiting_too_long && "waiting too long",
+    !lock.holders && lock.runs[0]?.reason === "expired" && "last run expired",
+  ];
+  return problems.filter((problem) => problem !== false);
+}
+
+function State({ lock }: { lock: TrackedLock }) {
+  const problems = problemsOf(lock);
+  if (!problems.length) return <span class={lock.holders ? "badge good" : "badge dim"}>{lock.holders ? "held" : "free"}</span>;
+  return <>{problems.map((problem) => [<span class="badge bad">{problem}</span>, " "])}</>;
+}
+
+/** One mark per run, oldest first. A bar's height is the hold time, and a cross is a run that lost the lock. */
+function Runs({ runs, nowUnixMs }: { runs: HistoryEntry[]; nowUnixMs: number }) {
+  const longestMs = Math.max(1, ...runs.map((run) => run.held_ms ?? 0));
+  const mark = (run: HistoryEntry) => {
+    const [tone, text] = outcome(run);
+    const details = [
+      run.acquired_unix_ms && formatTimestamp(run.acquired_unix_ms, nowUnixMs),
+      escapeInvisible(run.owner),
+      run.held_ms && formatPreciseDuration(run.held_ms),
+      text,
+    ];
+    const label = details.filter(Boolean).join(", ");
+    const share = `${(100 * (run.held_ms ?? longestMs)) / longestMs}%`;
+    return <i key={run.token} class={tone} role="img" aria-label={label} title={label} style={{ "--share": share }} />;
+  };
+  return <span class="runs">{runs.map(mark).reverse()}</span>;
+}
+
+/** The tracked locks, those with problems first. With `limit`, it is the short form for the overview. */
+export function TrackedCard({ tracked, limit }: { tracked: Poll<Tracked>; limit?: number }) {
+  const { locks = [], patterns = [], now_unix_ms = 0 } = tracked.data ?? {};
+  const failing = locks.filter((lock) => problemsOf(lock).length);
+  const shown = [...failing, ...locks.filter((lock) => !problemsOf(lock).length)].slice(0, limit);
+  const summary = failing.length ? (
+    <b class="bad">
+      {failing.length} of {locks.length} {failing.length > 1 ? "need" : "needs"} attention
+    </b>
+  ) : (
+    locks.length > 0 && `${pluralize(locks.length, "lock")}, no problems`
+  );
+  const counters = limit
+    ? []
+    : ([
+        ["Waiters", "waiters"],
+        ["Runs", "grants"],
+        ["Expired", "expired"],
+        ["Failed tries", "failed_tries"],
+      ] as const);
+  const row = (lock: TrackedLock) => (
+    <tr key={lockId(lock)}>
+      <th scope="row">
+        <LockLink lock={lock} />
+      </th>
+      <td>
+        <State lock={lock} /> {!limit && lock.holders > 0 && <Text of={lock.owner} />}
+      </td>
+      <td>
+        <Runs runs={lock.runs} nowUnixMs={now_unix_ms} />
+      </td>
+      {lock.last_granted_unix_ms === null ? (
+        <td class="n dim">no runs yet</td>
+      ) : (
+        <td class="n" title={formatTimestamp(lock.last_granted_unix_ms, now_unix_ms)}>
+          <Duration ms={now_unix_ms - lock.last_granted_unix_ms} at={tracked.fetchedAt} /> ago
+        </td>
+      )}
+      {counters.map(([label, field]) => (
+        <td key={field} class={lock[field] ? "n" : "n dim"} data-label={label}>
+          {formatNumber(lock[field])}
+        </td>
+      ))}
+    </tr>
+  );
+  return (
+    <Card title="Tracked locks" poll={tracked} summary={summary} more={limit ? "tracked" : undefined}>
+      {locks.length ? (
+        <table class="stacked">
+          <Columns text={["Lock", "State", limit ? "Runs" : "Recent runs"]} numeric={["Last run", ...counters.map(([label]) => label)]} />
+          <tbody>{shown.map(row)}</tbody>
+        </table>
+      ) : patterns.length ? (
+        <p class="empty">No lock that matches a tracked prefix has been acquired yet.</p>
+      ) : (
+        <>
+          <p class="note dim">No locks are tracked. Track a lock or a prefix to keep its history and to see when a job misses a run:</p>
+          <Command subcommand="track" rest="'cron/*' --expect-every 25h" />
+        </>
+      )}
+      {patterns.some(({ full }) => full) && <p class="note warn">A prefix has reached its limit, so its new locks are not tracked.</p>}
+    </Card>
+  );
+}
+
+const THRESHOLDS = [
+  ["Expected every", "expect_every_ms"],
+  ["Maximum hold", "held_max_ms"],
+  ["Maximum wait", "wait_max_ms"],
+] as const;
+
+function PatternRow({ pattern }: { pattern: TrackedPattern }) {
+  return (
+    <tr>
+      <th scope="row" class="name">
+        <LockName lock={{ namespace: pattern.namespace, name: pattern.pattern }} />
+      </th>
+      {THRESHOLDS.map(([label, field]) => (
+        <td key={field} class={pattern[field] ? "n" : "n dim"} data-label={label}>
+          {pattern[field] ? formatDuration(pattern[field]) : "–"}
+        </td>
+      ))}
+      <td class="n" data-label="Locks">
+        {pattern.full && <span class="badge warn">full</span>} {pattern.lock_count}
+      </td>
+    </tr>
+  );
+}
+
+export function TrackedView() {
+  const tracked = useTracked(10);
+  const isAll = isAllNamespaces(route.use());
+  return (
+    <section class="list" aria-label="Tracked">
+      <TrackedCard tracked={tracked} />
+      {!!tracked.data?.locks.length && (
+        <p class="note dim">
+          Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross expired or was
+          force-released. A release does not prove that the job succeeded.
+        </p>
+      )}
+      {!!tracked.data?.patterns.length && (
+        <Card title="Patterns" poll={tracked}>
+          <table class="stacked">
+            <Columns text={["Name or prefix"]} numeric={[...THRESHOLDS.map(([label]) => label), "Locks"]} />
+            <tbody>
+              {tracked.data.patterns.map((pattern) => (
+                <PatternRow pattern={pattern} />
+              ))}
+            </tbody>
+          </table>
+        </Card>
+      )}
+      <Command subcommand="tracked" rest={isAll ? "-A" : ""} isClusterWide={isAll} />
+    </section>
+  );
+}

@@ -1,0 +1,108 @@
+import { Card, Columns, LockLink } from "./card.js";
+import { lockId } from "./chain.js";
+import { formatPreciseDuration, formatTimestamp, outcome } from "./history.js";
+import { LockName } from "./list.js";
+import { Fragment, h } from "./preact.js";
+import { FAN_OUT_POLL_MS, usePoll } from "./poll.js";
+import { isAllNamespaces, namespaceFilter, route } from "./route.js";
+import { Command, Duration, Text } from "./text.js";
+import { escapeInvisible, formatDuration, formatNumber, pluralize } from "./words.js";
+export const useTracked = (runs) => usePoll("tracked", { namespace: namespaceFilter(route.use()), runs }, FAN_OUT_POLL_MS);
+function problemsOf(lock) {
+ const problems = [
+  lock.overdue && "overdue",
+  lock.held_too_long && "held too long",
+  lock.waiting_too_long && "waiting too long",
+  !lock.holders && lock.runs[0]?.reason === "expired" && "last run expired",
+ ];
+ return problems.filter((problem) => problem !== false);
+}
+function State({ lock }) {
+ const problems = problemsOf(lock);
+ if (!problems.length)
+  return h("span", { class: lock.holders ? "badge good" : "badge dim" }, lock.holders ? "held" : "free");
+ return h(Fragment, null, problems.map((problem) => [h("span", { class: "badge bad" }, problem), " "]));
+}
+function Runs({ runs, nowUnixMs }) {
+ const longestMs = Math.max(1, ...runs.map((run) => run.held_ms ?? 0));
+ const mark = (run) => {
+  const [tone, text] = outcome(run);
+  const details = [
+   run.acquired_unix_ms && formatTimestamp(run.acquired_unix_ms, nowUnixMs),
+   escapeInvisible(run.owner),
+   run.held_ms && formatPreciseDuration(run.held_ms),
+   text,
+  ];
+  const label = details.filter(Boolean).join(", ");
+  const share = `${(100 * (run.held_ms ?? longestMs)) / longestMs}%`;
+  return h("i", { key: run.token, class: tone, role: "img", "aria-label": label, title: label, style: { "--share": share } });
+ };
+ return h("span", { class: "runs" }, runs.map(mark).reverse());
+}
+export function TrackedCard({ tracked, limit }) {
+ const { locks = [], patterns = [], now_unix_ms = 0 } = tracked.data ?? {};
+ const failing = locks.filter((lock) => problemsOf(lock).length);
+ const shown = [...failing, ...locks.filter((lock) => !problemsOf(lock).length)].slice(0, limit);
+ const summary = failing.length ? (h("b", { class: "bad" },
+  failing.length,
+  " of ",
+  locks.length,
+  " ",
+  failing.length > 1 ? "need" : "needs",
+  " attention")) : (locks.length > 0 && `${pluralize(locks.length, "lock")}, no problems`);
+ const counters = limit
+  ? []
+  : [
+   ["Waiters", "waiters"],
+   ["Runs", "grants"],
+   ["Expired", "expired"],
+   ["Failed tries", "failed_tries"],
+  ];
+ const row = (lock) => (h("tr", { key: lockId(lock) },
+  h("th", { scope: "row" },
+   h(LockLink, { lock: lock })),
+  h("td", null,
+   h(State, { lock: lock }),
+   " ",
+   !limit && lock.holders > 0 && h(Text, { of: lock.owner })),
+  h("td", null,
+   h(Runs, { runs: lock.runs, nowUnixMs: now_unix_ms })),
+  lock.last_granted_unix_ms === null ? (h("td", { class: "n dim" }, "no runs yet")) : (h("td", { class: "n", title: formatTimestamp(lock.last_granted_unix_ms, now_unix_ms) },
+   h(Duration, { ms: now_unix_ms - lock.last_granted_unix_ms, at: tracked.fetchedAt }),
+   " ago")),
+  counters.map(([label, field]) => (h("td", { key: field, class: lock[field] ? "n" : "n dim", "data-label": label }, formatNumber(lock[field]))))));
+ return (h(Card, { title: "Tracked locks", poll: tracked, summary: summary, more: limit ? "tracked" : undefined },
+  locks.length ? (h("table", { class: "stacked" },
+   h(Columns, { text: ["Lock", "State", limit ? "Runs" : "Recent runs"], numeric: ["Last run", ...counters.map(([label]) => label)] }),
+   h("tbody", null, shown.map(row)))) : patterns.length ? (h("p", { class: "empty" }, "No lock that matches a tracked prefix has been acquired yet.")) : (h(Fragment, null,
+   h("p", { class: "note dim" }, "No locks are tracked. Track a lock or a prefix to keep its history and to see when a job misses a run:"),
+   h(Command, { subcommand: "track", rest: "'cron/*' --expect-every 25h" }))),
+  patterns.some(({ full }) => full) && h("p", { class: "note warn" }, "A prefix has reached its limit, so its new locks are not tracked.")));
+}
+const THRESHOLDS = [
+ ["Expected every", "expect_every_ms"],
+ ["Maximum hold", "held_max_ms"],
+ ["Maximum wait", "wait_max_ms"],
+];
+function PatternRow({ pattern }) {
+ return (h("tr", null,
+  h("th", { scope: "row", class: "name" },
+   h(LockName, { lock: { namespace: pattern.namespace, name: pattern.pattern } })),
+  THRESHOLDS.map(([label, field]) => (h("td", { key: field, class: pattern[field] ? "n" : "n dim", "data-label": label }, pattern[field] ? formatDuration(pattern[field]) : "–"))),
+  h("td", { class: "n", "data-label": "Locks" },
+   pattern.full && h("span", { class: "badge warn" }, "full"),
+   " ",
+   pattern.lock_count)));
+}
+export function TrackedView() {
+ const tracked = useTracked(10);
+ const isAll = isAllNamespaces(route.use());
+ return (h("section", { class: "list", "aria-label": "Tracked" },
+  h(TrackedCard, { tracked: tracked }),
+  !!tracked.data?.locks.length && (h("p", { class: "note dim" }, "Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross expired or was force-released. A release does not prove that the job succeeded.")),
+  !!tracked.data?.patterns.length && (h(Card, { title: "Patterns", poll: tracked },
+   h("table", { class: "stacked" },
+    h(Columns, { text: ["Name or prefix"], numeric: [...THRESHOLDS.map(([label]) => label), "Locks"] }),
+    h("tbody", null, tracked.data.patterns.map((pattern) => (h(PatternRow, { pattern: pattern }))))))),
+  h(Command, { subcommand: "tracked", rest: isAll ? "-A" : "", isClusterWide: isAll })));
+}
