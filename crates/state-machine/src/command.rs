@@ -106,6 +106,8 @@ pub enum Operation {
     DeleteLatch(DeleteLatch),
     /// Adds or removes a replicated setting.
     ChangeSetting(ChangeSetting),
+    /// Sets the wall-clock time of this entry, for the history of tracked locks. Issued by the leader.
+    SetWallClock { unix_ms: u64 },
 }
 
 impl Operation {
@@ -139,7 +141,7 @@ impl Operation {
             Self::RaiseCounters(_) => LEVEL_RAISE_COUNTERS,
             Self::ShortenGracePeriod(_) => LEVEL_SHORTEN_GRACE_PERIOD,
             Self::UpdateGrant(_) | Self::DeleteLatch(_) => LEVEL_GRANT_UPDATES,
-            Self::ChangeSetting(_) => LEVEL_SETTINGS,
+            Self::ChangeSetting(_) | Self::SetWallClock { .. } => LEVEL_SETTINGS,
         }
     }
 }

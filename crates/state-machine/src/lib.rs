@@ -23,6 +23,7 @@ mod stats;
 pub mod storage;
 mod tables;
 mod text;
+mod tracked;
 pub mod validate;
 mod view;
 
@@ -39,4 +40,5 @@ pub use setting::*;
 pub use stats::*;
 pub use tables::*;
 pub use text::has_control_chars;
+pub use tracked::*;
 pub use view::*;

@@ -71,6 +71,10 @@ pub const RENEWALS_MAX: usize = 10_000;
 pub const LOCK_DELAYS_MAX: usize = 1_000_000;
 /// Reservations: grants that ended before their minimum hold. Further acquires with a minimum hold are rejected.
 pub const RESERVATIONS_MAX: usize = 1_000_000;
+/// Tracked locks in the cluster. Further locks work as usual, but are not tracked.
+pub const TRACKED_LOCKS_MAX: usize = 1_000;
+/// Tracked locks under one prefix.
+pub const TRACKED_PER_PREFIX_MAX: usize = 100;
 /// Latches. A further one evicts the oldest, because a release must not be rejected.
 pub const LATCHES_MAX: usize = 250_000;
 pub const LATCH_TTL_MS_MAX: u64 = 300_000;

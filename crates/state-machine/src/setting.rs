@@ -4,17 +4,65 @@ use serde::{Deserialize, Serialize};
 
 /// The highest Redis database that can be mapped to a namespace.
 pub const REDIS_DATABASE_MAX: u32 = 255;
+pub const TRACKED_PATTERNS_MAX: usize = 128;
+pub const RATE_LIMITS_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Setting {
     /// Redis clients that select `database` use `namespace`.
     RedisDatabase { database: u32, namespace: String },
+    /// The cluster records the history of these locks (M113).
+    Tracked(TrackedPattern),
+    /// Each node accepts this many new acquires per second from the principal.
+    RateLimit { principal: String, per_second: u32 },
+}
+
+impl Setting {
+    /// Returns whether both settings configure the same database, pattern or principal.
+    #[must_use]
+    pub fn has_same_subject(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::RedisDatabase { database: a, .. }, Self::RedisDatabase { database: b, .. }) => a == b,
+            (Self::Tracked(a), Self::Tracked(b)) => a.namespace == b.namespace && a.pattern == b.pattern,
+            (Self::RateLimit { principal: a, .. }, Self::RateLimit { principal: b, .. }) => a == b,
+            _ => false,
+        }
+    }
+}
+
+/// See [`Setting::Tracked`]. The thresholds are only reported; 0 means none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TrackedPattern {
+    pub namespace: String,
+    /// A lock name, or a prefix followed by `*`.
+    pub pattern: String,
+    /// The wall-clock time of the request that first set the pattern.
+    pub since_unix_ms: u64,
+    /// The longest expected time between two grants.
+    pub expect_every_ms: u64,
+    pub held_max_ms: u64,
+    pub wait_max_ms: u64,
+    /// Keeps the locks' names out of `/metrics`, which needs no token.
+    pub without_metrics: bool,
+}
+
+impl TrackedPattern {
+    #[must_use]
+    pub fn prefix(&self) -> Option<&str> {
+        self.pattern.strip_suffix('*')
+    }
+
+    #[must_use]
+    pub fn matches(&self, namespace: &str, name: &str) -> bool {
+        self.namespace == namespace && self.prefix().map_or(name == self.pattern, |prefix| name.starts_with(prefix))
+    }
 }
 
 /// See [`crate::Operation::ChangeSetting`]. Both changes are idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeSetting {
+    /// Replaces a pattern or rate limit with the same subject.
     Set(Setting),
-    /// Has no effect unless exactly this setting exists.
+    /// Removes the setting with the same subject. For a Redis database, the namespace must also match.
     Remove(Setting),
 }

@@ -35,6 +35,8 @@ pub(crate) struct PublishedState {
     log_time: AtomicU64,
     /// The format level after the last applied entry.
     current_level: AtomicU32,
+    /// See [`StateMachine::wall_clock_offset_ms`]; `u64::MAX` if nothing is tracked.
+    wall_clock_offset_ms: AtomicU64,
 }
 
 impl PublishedState {
@@ -57,6 +59,7 @@ impl PublishedState {
             earliest_deadline: AtomicU64::new(u64::MAX),
             log_time: AtomicU64::new(0),
             current_level: AtomicU32::new(0),
+            wall_clock_offset_ms: AtomicU64::new(u64::MAX),
             state: RwLock::new(state),
         };
         {
@@ -74,6 +77,7 @@ impl PublishedState {
         let earliest = state.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
         self.log_time.store(state.now().0, Ordering::Release);
         self.current_level.store(state.level(), Ordering::Release);
+        self.wall_clock_offset_ms.store(state.wall_clock_offset_ms().unwrap_or(u64::MAX), Ordering::Release);
         if self.earliest_deadline.swap(earliest, Ordering::AcqRel) > earliest {
             self.log_clock.proposer_notify.notify_one();
         }
@@ -94,6 +98,10 @@ impl PublishedState {
     /// Returns the format level after the last applied entry. Before bootstrap, this is the lowest level.
     pub(crate) fn current_level(&self) -> u32 {
         self.current_level.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn wall_clock_offset_ms(&self) -> Option<u64> {
+        Some(self.wall_clock_offset_ms.load(Ordering::Acquire)).filter(|offset_ms| *offset_ms != u64::MAX)
     }
 
     /// Returns the applied log time.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ClusterId, LEVEL_RAISE_COUNTERS, Limits, Operation, RAISED_COUNTER_MAX, RestoreCluster,
+    BootstrapCluster, ClusterId, LEVEL_RAISE_COUNTERS, Limits, Operation, RAISED_COUNTER_MAX, RestoreCluster, Setting,
 };
 
 use crate::apply::published::PublishedState;
@@ -97,6 +97,13 @@ impl BootstrapCommand {
             // The longest time that a lease can last (RULES.md, M40).
             ttl_max + ttl_max * (2 * self.drift_max_ppm) / 1_000_000
         });
+        let mut settings = backup.map(|backup| backup.settings.clone()).unwrap_or_default();
+        for setting in &mut settings {
+            // A backup has no history, so with its old start time every tracked job would be overdue.
+            if let Setting::Tracked(pattern) = setting {
+                pattern.since_unix_ms = u64::try_from(unix.as_millis()).unwrap_or_default();
+            }
+        }
         Ok(Operation::Restore(RestoreCluster {
             bootstrap: BootstrapCluster { cluster, counter_start, limits, level },
             limit_overrides: backup.map(|backup| backup.limit_overrides.clone()).unwrap_or_default(),
@@ -104,7 +111,7 @@ impl BootstrapCommand {
             replaced_clusters: backup.map(|backup| backup.clusters_to_replace()).unwrap_or_default(),
             access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
             token_required: backup.is_some_and(|backup| backup.access_required),
-            settings: backup.map(|backup| backup.settings.clone()).unwrap_or_default(),
+            settings,
         }))
     }
 }

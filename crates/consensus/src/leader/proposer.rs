@@ -7,6 +7,7 @@ pub(crate) mod batch;
 mod counters;
 mod in_flight;
 mod pacing;
+mod wall_clock;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,6 +24,7 @@ use openraft::{Instant as _, ServerState};
 use pacing::Pacer;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use wall_clock::WallClockSetter;
 
 use crate::apply::published::PublishedState;
 use crate::leader::bootstrap_command::BootstrapCommand;
@@ -79,6 +81,7 @@ pub(crate) struct Proposer {
     /// The monotonic time before which the bootstrap command is not proposed.
     bootstrap_not_before: Duration,
     counter_raiser: CounterRaiser,
+    wall_clock: WallClockSetter,
     stop: CancellationToken,
 }
 
@@ -106,6 +109,7 @@ impl Proposer {
             bootstrap_leader: None,
             bootstrap_not_before: Duration::ZERO,
             counter_raiser: CounterRaiser::default(),
+            wall_clock: WallClockSetter::default(),
             stop,
         };
         spawn(proposer.run());
@@ -359,6 +363,12 @@ impl Proposer {
             commands.insert(0, raise);
             replies.insert(0, Reply::noop());
         }
+        commands.extend(self.wall_clock.next_command(
+            &self.published,
+            &self.leadership.network.transport.peer_clocks,
+            at,
+            monotonic,
+        ));
         failpoint!("propose::entry::before", pass);
         self.write_entry(at, leader, ProposalBatch { commands, replies, is_expensive }).await?;
         failpoint!("propose::entry::after", pass);

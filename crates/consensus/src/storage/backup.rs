@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, ReplacedCluster, Role, Setting, StateMachine, TokenHash,
+    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, ReplacedCluster, Role, Setting, StateMachine,
+    TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
 
@@ -112,6 +113,8 @@ struct BackupFile {
 #[serde(deny_unknown_fields, tag = "kind", rename_all = "kebab-case")]
 enum SavedSetting {
     RedisDatabase { database: u32, namespace: String },
+    Tracked(TrackedPattern),
+    RateLimit { principal: String, per_second: u32 },
 }
 
 /// An entry of [`Backup::principals`].
@@ -314,13 +317,20 @@ impl SavedPrincipal {
 }
 
 impl SavedSetting {
-    fn from_setting(Setting::RedisDatabase { database, namespace }: Setting) -> Self {
-        Self::RedisDatabase { database, namespace }
+    fn from_setting(setting: Setting) -> Self {
+        match setting {
+            Setting::RedisDatabase { database, namespace } => Self::RedisDatabase { database, namespace },
+            Setting::Tracked(pattern) => Self::Tracked(pattern),
+            Setting::RateLimit { principal, per_second } => Self::RateLimit { principal, per_second },
+        }
     }
 
     fn into_setting(self) -> Setting {
-        let Self::RedisDatabase { database, namespace } = self;
-        Setting::RedisDatabase { database, namespace }
+        match self {
+            Self::RedisDatabase { database, namespace } => Setting::RedisDatabase { database, namespace },
+            Self::Tracked(pattern) => Setting::Tracked(pattern),
+            Self::RateLimit { principal, per_second } => Setting::RateLimit { principal, per_second },
+        }
     }
 }
 
@@ -370,7 +380,15 @@ mod tests {
             replaced_clusters: vec![ReplacedCluster { cluster: ClusterId(9), addresses: vec!["old:1".to_owned()] }],
             principals: vec![access_entry("billing", &[b"new", b"old"]), access_entry("a revoked password", &[])],
             access_required: true,
-            settings: vec![Setting::RedisDatabase { database: 1, namespace: "django".to_owned() }],
+            settings: vec![
+                Setting::RedisDatabase { database: 1, namespace: "django".to_owned() },
+                Setting::Tracked(TrackedPattern {
+                    pattern: "cron/*".into(),
+                    held_max_ms: 5,
+                    ..TrackedPattern::default()
+                }),
+                Setting::RateLimit { principal: "billing".into(), per_second: 9 },
+            ],
         }
     }
 

@@ -1,7 +1,9 @@
 //! The history of a lock.
 
+use std::cmp::Reverse;
+
 use leasehold_proto::v1;
-use leasehold_state_machine::LISTED_MAX;
+use leasehold_state_machine::{HISTORY_GRANTS_MAX, LISTED_MAX, LockHistory};
 
 use super::read::{applied_index, state_lag_ms};
 use super::{CallHandler, CallTiming};
@@ -21,14 +23,50 @@ impl CallHandler {
         validate::lock_name("name", &message.name)?;
         let limit = validate::item_count("limit", message.limit)?;
         let clock = self.prepare_read(false, time, &client, &namespace).await?;
-        let (lock, read_index) = {
+        let (recorded, lock, read_index) = {
             let state = self.authorized_state(&client, &namespace)?;
             let lock = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let lock = lock.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
-            (lock.advanced_by(state_lag_ms(&state, clock)), applied_index(&state))
+            let recorded = state.lock_history(&lock.namespace, &lock.name).cloned();
+            (recorded, lock.advanced_by(state_lag_ms(&state, clock)), applied_index(&state))
         };
         // An entry becomes visible in the state just before its events reach the event bus, so wait for the bus.
         self.node.watch_applied().wait_for(|applied| *applied >= read_index).await.map_err(|_| CallError::Stopping)?;
-        Ok(self.event_bus.history(&lock, read_index, limit).await)
+        let mut response = self.event_bus.history(&lock, read_index, limit).await;
+        if let Some(recorded) = recorded {
+            merge_recorded(&mut response, &recorded, limit);
+            if let Some(failed) = self.failed_tries().await.remove(&(lock.namespace, lock.name)) {
+                (response.failed_tries, response.last_failed_try_unix_ms) = (failed.count, Some(failed.last_unix_ms));
+            }
+        }
+        Ok(response)
     }
+}
+
+/// Adds the replicated history of a tracked lock to this node's recent events, which may reach further back.
+fn merge_recorded(response: &mut v1::HistoryResponse, recorded: &LockHistory, limit: usize) {
+    let entries = &mut response.entries;
+    // Waits have no id. Both sources end with the same wait, so the newest ones are the duplicates.
+    let mut duplicates = 0..recorded.waits.len();
+    entries.retain(|entry| entry.token != 0 || duplicates.next().is_none());
+    entries.extend(recorded.waits.iter().rev().map(convert::recorded_entry));
+    for grant in recorded.grants.iter().map(convert::recorded_entry) {
+        match entries.iter_mut().find(|entry| entry.token == grant.token) {
+            Some(entry) => {
+                *entry = v1::HistoryEntry {
+                    held_ms: grant.held_ms.or(entry.held_ms),
+                    note: std::mem::take(&mut entry.note),
+                    ..grant
+                }
+            }
+            None => entries.push(grant),
+        }
+    }
+    entries.sort_by_key(|entry| Reverse((entry.ended_unix_ms.unwrap_or(u64::MAX), entry.token)));
+    response.truncated |= entries.len() > limit;
+    entries.truncate(limit);
+    let oldest_kept = recorded.grants.front().filter(|_| recorded.grant_count > HISTORY_GRANTS_MAX as u64);
+    let since_unix_ms =
+        oldest_kept.and_then(|record| record.granted).map_or(recorded.since_unix_ms, |(_, unix_ms)| unix_ms);
+    (response.tracked, response.since_unix_ms) = (true, response.since_unix_ms.min(since_unix_ms));
 }

@@ -126,10 +126,10 @@ impl<'a> Timeline<'a> {
                 ..history_entry(Some(holder.token), &holder.owner, Some(holder.mode))
             };
             let entry = self.open_grants.remove(&holder.token).map_or_else(entry_without_event, |(_, entry)| entry);
-            v1::HistoryEntry { held_ms: Some(holder.held_ms), ..entry }
+            v1::HistoryEntry { held_ms: Some(holder.held_ms), principal: holder.principal.clone(), ..entry }
         });
         let entries = current.chain(self.ended_entries).take(self.limit).collect();
-        v1::HistoryResponse { entries, since_unix_ms, now_unix_ms, truncated }
+        v1::HistoryResponse { entries, since_unix_ms, now_unix_ms, truncated, ..Default::default() }
     }
 }
 

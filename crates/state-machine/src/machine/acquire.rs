@@ -153,6 +153,7 @@ impl StateMachine {
         let claim = self.build_claim(acquire, requested);
         if is_grantable {
             let granted = self.grant_locks(claim, acquire.attempt, Some(body_hash), None);
+            self.add_grants_to_history(&granted, 0);
             self.record_lease_owner(acquire.lease, granted.lease, self.acquiring_principal());
             // Update the low-water mark after the grant, because the update prunes old requests. If the client had none
             // left, its entry in the request table would be removed and recreated on every acquire.

@@ -48,6 +48,7 @@ impl StateMachine {
         self.holder_list_bytes_left = HOLDER_LIST_BYTES_PER_ENTRY_MAX;
         self.side_effects_left = self.bounds.side_effects_per_entry_max;
         self.raise_counters_if_first(&batch.commands);
+        self.set_wall_clock_if_last(&batch.commands);
         self.expire_due_items(&batch.commands);
         self.grant_freed_locks();
         // Most commands cause one or two events.
@@ -105,6 +106,7 @@ impl StateMachine {
             Operation::UpdateGrant(update) => self.update_grant(update).map(Outcome::GrantUpdated),
             Operation::DeleteLatch(latch) => self.delete_latch(latch),
             Operation::ChangeSetting(change) => self.change_setting(change),
+            Operation::SetWallClock { unix_ms } => Ok(self.set_wall_clock(*unix_ms)),
         });
         self.grant_freed_locks();
         outcome.unwrap_or_else(Outcome::Rejected)
@@ -129,6 +131,16 @@ impl StateMachine {
             return Err(Rejection::FormatLevel { required, current });
         }
         self.authorize(command)
+    }
+
+    /// Sets the wall clock if that is the entry's last command, so that it also dates the entry's expiries and grants.
+    fn set_wall_clock_if_last(&mut self, commands: &[Command]) {
+        if let Some(last) = commands.last()
+            && let Operation::SetWallClock { unix_ms } = last.operation
+            && self.check_command(last).is_ok()
+        {
+            self.set_wall_clock(unix_ms);
+        }
     }
 
     /// Raises the counters if that is the entry's first command. This must precede everything else in the entry,

@@ -140,6 +140,7 @@ impl StateMachine {
             | Operation::Restore(_)
             | Operation::EndGracePeriod
             | Operation::Tick
+            | Operation::SetWallClock { .. }
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)
             | Operation::ShortenGracePeriod(_)

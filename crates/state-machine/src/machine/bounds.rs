@@ -5,6 +5,7 @@ use crate::{
     EXPIRIES_PER_ENTRY_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LARGE_ENTRY_EXPIRIES_MAX, LATCHES_MAX,
     LEASES_MAX, LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX, LOCK_DELAYS_MAX,
     Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, RESERVATIONS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX,
+    TRACKED_LOCKS_MAX, TRACKED_PER_PREFIX_MAX,
 };
 
 /// Table capacities and work bounds. These are fixed at build time; only tests override them.
@@ -36,6 +37,10 @@ pub struct Bounds {
     pub lock_delays_max: usize,
     /// See [`RESERVATIONS_MAX`].
     pub reservations_max: usize,
+    /// See [`TRACKED_LOCKS_MAX`].
+    pub tracked_locks_max: usize,
+    /// See [`TRACKED_PER_PREFIX_MAX`].
+    pub tracked_per_prefix_max: usize,
     /// See [`LATCHES_MAX`].
     pub latches_max: usize,
     /// See [`ACCESS_ENTRIES_MAX`].
@@ -58,6 +63,8 @@ impl Default for Bounds {
             limited_namespaces_max: LIMITED_NAMESPACES_MAX,
             lock_delays_max: LOCK_DELAYS_MAX,
             reservations_max: RESERVATIONS_MAX,
+            tracked_locks_max: TRACKED_LOCKS_MAX,
+            tracked_per_prefix_max: TRACKED_PER_PREFIX_MAX,
             latches_max: LATCHES_MAX,
             access_entries_max: ACCESS_ENTRIES_MAX,
         }

@@ -1,8 +1,13 @@
 //! Changes and reads replicated settings (RULES.md, M112).
 
+use std::mem::discriminant;
+
 use super::state::StateMachine;
 use crate::validate::{self, invalid_field};
-use crate::{ChangeSetting, Outcome, REDIS_DATABASE_MAX, Rejection, Setting};
+use crate::{
+    ACCESS_NAME_BYTES_MAX, ChangeSetting, Outcome, RATE_LIMITS_MAX, REDIS_DATABASE_MAX, Rejection, Setting,
+    TRACKED_PATTERNS_MAX,
+};
 
 impl StateMachine {
     pub(super) fn change_setting(&mut self, change: &ChangeSetting) -> Result<Outcome, Rejection> {
@@ -14,29 +19,83 @@ impl StateMachine {
     }
 
     pub(super) fn add_setting(&mut self, setting: &Setting) -> Result<(), Rejection> {
-        let Err(position) = self.settings().binary_search(setting) else { return Ok(()) };
-        let Setting::RedisDatabase { database, namespace } = setting;
-        validate::check_namespace(namespace)?;
-        if !(1..=REDIS_DATABASE_MAX).contains(database) {
-            return Err(invalid_field("database", format!("{database} is not between 1 and {REDIS_DATABASE_MAX}")));
+        let previous = self.settings().iter().find(|other| other.has_same_subject(setting));
+        self.check_setting(setting, previous)?;
+        let mut stored = setting.clone();
+        match (&mut stored, previous) {
+            (Setting::Tracked(new), Some(Setting::Tracked(old))) => new.since_unix_ms = old.since_unix_ms,
+            // The leader maintains the wall clock only once it has applied this command.
+            (Setting::Tracked(new), _) if self.wall_clock_offset_ms().is_none() => {
+                drop(self.set_wall_clock(new.since_unix_ms))
+            }
+            _ => {}
         }
-        if let Some(current) = self.redis_namespace(*database) {
-            return Err(invalid_field("database", format!("{database} is mapped to {current:?}: unmap it first")));
+        let settings = &mut self.tables.header_mut().settings;
+        settings.retain(|other| !other.has_same_subject(setting));
+        settings.insert(settings.partition_point(|other| *other < stored), stored);
+        if let Setting::Tracked(pattern) = setting {
+            self.start_tracking(pattern);
         }
-        self.tables.header_mut().settings.insert(position, setting.clone());
         Ok(())
     }
 
+    fn check_setting(&self, setting: &Setting, previous: Option<&Setting>) -> Result<(), Rejection> {
+        let (limit, max) = match setting {
+            Setting::RedisDatabase { database, namespace } => return self.check_redis_database(*database, namespace),
+            Setting::Tracked(pattern) => {
+                self.check_pattern(pattern)?;
+                ("tracked_patterns_max", TRACKED_PATTERNS_MAX)
+            }
+            Setting::RateLimit { principal, per_second } => {
+                validate::check_text("principal", principal, ACCESS_NAME_BYTES_MAX)?;
+                if *per_second == 0 {
+                    return Err(invalid_field("per_second", "must be at least 1"));
+                }
+                ("rate_limits_max", RATE_LIMITS_MAX)
+            }
+        };
+        let count = self.settings().iter().filter(|other| discriminant(*other) == discriminant(setting)).count();
+        if previous.is_none() && count >= max { Err(validate::limit_reached(limit, max as u64)) } else { Ok(()) }
+    }
+
+    fn check_redis_database(&self, database: u32, namespace: &str) -> Result<(), Rejection> {
+        validate::check_namespace(namespace)?;
+        let problem = match self.redis_namespace(database) {
+            Some(current) if current != namespace => format!("{database} is mapped to {current:?}: unmap it first"),
+            _ if (1..=REDIS_DATABASE_MAX).contains(&database) => return Ok(()),
+            _ => format!("{database} is not between 1 and {REDIS_DATABASE_MAX}"),
+        };
+        Err(invalid_field("database", problem))
+    }
+
     fn remove_setting(&mut self, setting: &Setting) -> Result<(), Rejection> {
-        let Ok(position) = self.settings().binary_search(setting) else { return Ok(()) };
-        // Under a new mapping, a second client could acquire a key that is still held in the old namespace.
-        let Setting::RedisDatabase { database, namespace } = setting;
-        if self.tables.lease_count_in(namespace) > 0 {
-            let problem = format!("{database} is mapped to {namespace:?}, which has leases: stop its clients first");
-            return Err(invalid_field("database", problem));
+        if let Setting::RedisDatabase { database, namespace } = setting {
+            if !self.settings().contains(setting) {
+                return Ok(());
+            }
+            // Under a new mapping, a second client could acquire a key that is still held in the old namespace.
+            if self.tables.lease_count_in(namespace) > 0 {
+                let problem =
+                    format!("{database} is mapped to {namespace:?}, which has leases: stop its clients first");
+                return Err(invalid_field("database", problem));
+            }
         }
-        self.tables.header_mut().settings.remove(position);
+        self.tables.header_mut().settings.retain(|other| !other.has_same_subject(setting));
+        if let Setting::Tracked(pattern) = setting {
+            self.stop_tracking(pattern);
+        }
         Ok(())
+    }
+
+    /// Returns the number of new acquires per second that each node accepts from a principal, if it is limited.
+    #[must_use]
+    pub fn rate_limit(&self, name: &str) -> Option<u32> {
+        // Rate limits sort last, so this is cheap while there are none.
+        let mut limits = self.settings().iter().rev().map_while(|setting| match setting {
+            Setting::RateLimit { principal, per_second } => Some((principal, *per_second)),
+            _ => None,
+        });
+        limits.find_map(|(principal, per_second)| (principal == name).then_some(per_second))
     }
 
     /// Returns all settings, sorted.

@@ -4,6 +4,8 @@
 //! index. Readers instead scan a few hundred waiters at a time, so that others can access the state in between. Chunks
 //! are numbered from 0, and an index past the last chunk yields `None`.
 
+use std::sync::Arc;
+
 use super::state::StateMachine;
 use crate::ContendedLock;
 
@@ -13,6 +15,14 @@ impl StateMachine {
     pub fn longest_wait_in_chunk(&self, chunk_index: usize) -> Option<u64> {
         let waiters = self.tables.waiters().iter_chunk(chunk_index)?;
         Some(waiters.map(|(_, waiter)| waiter.queued_at.ms_until(self.now())).max().unwrap_or_default())
+    }
+
+    /// Returns the namespace and age, in ms of log time, of each grant in this chunk of the grants.
+    pub fn holder_ages_in_chunk(&self, chunk_index: usize) -> Option<impl Iterator<Item = (&Arc<str>, u64)>> {
+        let grants = self.tables.grants().iter_chunk(chunk_index)?;
+        Some(grants.map(|(_, grant)| {
+            (self.tables.namespace_of(&self.tables.lease_of(grant).value), grant.granted_at.ms_until(self.now()))
+        }))
     }
 
     /// Returns the locks that the requests in this chunk are waiting for. A lock is included only if `wanted` accepts

@@ -46,7 +46,9 @@ impl StateMachine {
         if mode == Mode::Shared || lock.admits_upgrade() {
             let claim = self.build_claim(acquire, requested);
             self.update_low_water_mark(acquire.request.client, acquire.lowest_unanswered);
-            return Ok(Outcome::Granted(self.replace_grant(token, &claim, acquire.attempt, Some(body_hash))));
+            let granted = self.replace_grant(token, &claim, acquire.attempt, Some(body_hash));
+            self.add_grants_to_history(&granted, 0);
+            return Ok(Outcome::Granted(granted));
         }
         if acquire.wait == Wait::Try {
             return Ok(self.deny_try_lock(acquire, &requested, body_hash));

@@ -106,13 +106,17 @@ impl StateMachine {
         self.lock_denial(sender, reason, target)
     }
 
-    fn lease_target(&self, lease: LeaseId) -> DenialTarget<'_> {
+    /// Returns the namespace and the first lock of a lease.
+    #[must_use]
+    pub fn lease_target(&self, lease: LeaseId) -> DenialTarget<'_> {
         let Some(lease) = self.tables.leases().get(&lease) else { return (None, None) };
         let grant = lease.grants.as_slice().first().and_then(|token| self.tables.grants().get(token));
         (Some(self.tables.namespace_of(lease)), grant.map(|grant| self.tables.lock_of(grant).name()))
     }
 
-    fn request_target(&self, request: RequestId) -> DenialTarget<'_> {
+    /// Returns the namespace and the first lock of a request that is queued or granted.
+    #[must_use]
+    pub fn request_target(&self, request: RequestId) -> DenialTarget<'_> {
         let lock = match self.tables.requests().get(&request).map(|record| &record.state) {
             Some(RequestState::Waiting { waiter, .. }) => {
                 self.tables.waiters().get(waiter).map(|waiter| &waiter.claim.locks[0].lock)

@@ -135,6 +135,7 @@ impl StateMachine {
         let replaced_slot = self.tables.grants().find(&old_token).expect("the converted grant exists");
         let lock = self.tables.lock_of(self.tables.grants().value_at(replaced_slot)).clone();
         let old = self.tables.remove_grant(replaced_slot);
+        self.end_grant_in_history(&lock, old_token, old.granted_at.ms_until(self.now()), LossReason::Converted, "");
         self.record_lost_grant(old.slots.request, LossReason::Converted);
         let token = FencingToken(self.tables.header().next_token);
         self.tables.header_mut().next_token += 1;

@@ -57,7 +57,8 @@ impl StateMachine {
         }
         let owner = self.tables.owners().waiter_owner(id);
         let Some(waiter) = self.tables.remove_waiter(id) else { return };
-        self.stats.record_wait(waiter.queued_at.ms_until(self.now()));
+        let waited_ms = waiter.queued_at.ms_until(self.now());
+        self.stats.record_wait(&waiter.claim.namespace, waited_ms);
         self.consume_side_effect_budget(waiter.claim.locks.len());
         let request = waiter.claim.request;
         let Some(existing) = self.tables.requests().get(&request) else { return };
@@ -67,6 +68,7 @@ impl StateMachine {
             Some(token) => self.replace_grant(token, &waiter.claim, attempt, body_hash),
             None => self.grant_locks(waiter.claim, attempt, body_hash, Some(waiter.deadline)),
         };
+        self.add_grants_to_history(&granted, waited_ms);
         self.record_lease_owner(lease_request, granted.lease, owner);
         if resent {
             let granted = self.tables.requests().get(&request).expect("it was just granted").clone();

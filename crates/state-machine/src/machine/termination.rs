@@ -49,6 +49,7 @@ impl StateMachine {
             }
         }
         let Some(waiter) = self.tables.remove_waiter(id) else { return };
+        self.add_failed_wait_to_history(&waiter, reason);
         let request = waiter.claim.request;
         let slot = self.tables.requests().find(&request).expect("a waiter's request exists");
         let attempt = self.tables.requests().row(slot).value.attempt;
@@ -87,6 +88,11 @@ impl StateMachine {
         if grant.details.min_hold_ms > 0 {
             self.reserve_lock(&lock, token, &grant, reason);
         }
+        let held_ms = grant.granted_at.ms_until(self.now());
+        if self.stats.enabled {
+            self.stats.record_hold(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)), held_ms);
+        }
+        self.end_grant_in_history(&lock, token, held_ms, reason, note);
         self.tables.record_loss(lock, token, reason, note, self.bounds.end_records_max);
         self.record_lost_grant(slots.request, reason);
         grant
@@ -105,6 +111,9 @@ impl StateMachine {
         if let Some(session) = &lease.session {
             let (namespace, owner) = (self.tables.namespace_of(lease).clone(), session.owner.clone());
             self.emit_event(namespace, EventKind::SessionEnded { lease: id, owner, reason });
+        }
+        if reason == LossReason::Expired {
+            self.stats.record_expiry(self.tables.namespace_of(self.tables.leases().value_at(slot)));
         }
         self.tables.remove_lease(slot);
         self.stats.record_lease_end(reason);

@@ -112,6 +112,14 @@ impl StateMachine {
         locks.map(|(key, lock)| self.lock_view(key, Some(lock), LISTED_MAX)).collect()
     }
 
+    /// Returns the first namespace after `after` in which [`Self::list_locks`] finds a lock.
+    #[must_use]
+    pub fn next_namespace_with_locks(&self, after: Option<&str>) -> Option<String> {
+        // A key continues its namespace with NUL, so this sorts after all keys of `after`.
+        let (from, all) = (LockKey::new(&format!("{}\u{1}", after.unwrap_or_default()), ""), LockKey::EMPTY);
+        self.tables.locks().range(Bound::Included(&from), &all).next().map(|(key, _)| key.namespace().to_owned())
+    }
+
     /// Returns the remaining TTL of a lease, in ms of log time.
     #[must_use]
     pub fn lease_left_ms(&self, lease: LeaseId) -> Option<u64> {

@@ -20,8 +20,11 @@ impl LockKey {
         Self::with_key_str(namespace, name, |text| Self(text.into()))
     }
 
+    /// A prefix of every key.
+    pub(crate) const EMPTY: Self = Self(ArcStr::new());
+
     /// Passes the key string to `callback` without allocating. The string can be used for table lookups.
-    pub(super) fn with_key_str<T>(namespace: &str, name: &str, callback: impl FnOnce(&str) -> T) -> T {
+    pub(crate) fn with_key_str<T>(namespace: &str, name: &str, callback: impl FnOnce(&str) -> T) -> T {
         thread_local! {
             static TEXT: RefCell<String> = const { RefCell::new(String::new()) };
         }
@@ -40,6 +43,10 @@ impl LockKey {
             && text.ends_with(name.as_bytes())
             && text.starts_with(namespace.as_bytes())
             && text[namespace.len()] == 0
+    }
+
+    pub(crate) fn starts_with(&self, prefix: &Self) -> bool {
+        self.0.starts_with(prefix.as_str())
     }
 
     fn parse(text: &[u8]) -> Option<Self> {
@@ -126,6 +133,7 @@ pub(crate) enum RowKey {
     WaiterOwner(WaiterId),
     Reservation(FencingToken),
     Latch(u64),
+    TrackedLock(LockKey),
 }
 
 /// Key of the header row, which sorts before all other keys.
@@ -181,6 +189,7 @@ impl RowKey {
             Self::WaiterOwner(waiter) => tagged_key(17, &waiter.0.to_be_bytes()),
             Self::Reservation(token) => tagged_key(18, &token.0.to_be_bytes()),
             Self::Latch(number) => tagged_key(19, &number.to_be_bytes()),
+            Self::TrackedLock(lock) => tagged_key(20, lock.as_str().as_bytes()),
         }
     }
 
@@ -207,6 +216,7 @@ impl RowKey {
             17 => Self::WaiterOwner(WaiterId(parse_u64(key)?)),
             18 => Self::Reservation(FencingToken(parse_u64(key)?)),
             19 => Self::Latch(parse_u64(key)?),
+            20 => Self::TrackedLock(LockKey::parse(key)?),
             _ => return None,
         })
     }

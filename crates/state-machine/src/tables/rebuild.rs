@@ -24,6 +24,7 @@ impl Tables {
         self.rebuild_waiters()?;
         self.check_losses()?;
         self.rebuild_delays()?;
+        self.index_tracked_prefixes();
         self.access.check_consistency()?;
         self.check_owners()?;
         self.check_no_orphans()

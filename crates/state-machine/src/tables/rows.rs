@@ -44,9 +44,12 @@ pub(crate) struct Header {
     /// Sorted.
     #[serde(skip)]
     pub(crate) settings: Vec<Setting>,
+    /// Unix time minus log time, modulo 2^64. Maintained only while locks are tracked.
+    #[serde(skip)]
+    pub(crate) wall_clock_offset_ms: u64,
 }
 
-tail!(Header { 1 => settings since LEVEL_SETTINGS, });
+tail!(Header { 1 => settings since LEVEL_SETTINGS, 2 => wall_clock_offset_ms since LEVEL_SETTINGS, });
 
 impl Default for Header {
     fn default() -> Self {
@@ -63,6 +66,7 @@ impl Default for Header {
             next_delay_id: 1,
             limits: Limits::default(),
             settings: Vec::new(),
+            wall_clock_offset_ms: 0,
         }
     }
 }

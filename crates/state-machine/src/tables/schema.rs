@@ -19,6 +19,7 @@ use super::queue::Lock;
 use super::requests::RequestTable;
 use super::reservations::Reservation;
 use super::rows::{ClientInstance, Grant, Header, Lease, LockDelay, RestoreRecord, Waiter};
+use super::tracked_locks::TrackedLocks;
 use crate::containers::interner::StringInterner;
 use crate::containers::slab::SlotId;
 use crate::containers::table::Table;
@@ -64,6 +65,7 @@ pub(crate) struct Tables {
     pub(super) delays: Table<LockKey, LockDelay>,
     pub(super) reservations: Table<FencingToken, Reservation>,
     pub(super) latches: Latches,
+    pub(super) tracked: TrackedLocks,
     pub(super) limit_overrides: Table<Arc<str>, LimitOverridesRow>,
     pub(super) restore_record: Option<RestoreRecord>,
     pub(super) access: AccessTable,
@@ -110,6 +112,7 @@ impl Tables {
         reservations: Table<FencingToken, Reservation>,
         limit_overrides: Table<Arc<str>, LimitOverridesRow>,
         restore_record: Option<RestoreRecord>,
+        tracked: TrackedLocks,
         access: AccessTable,
         owners: OwnerTable,
         namespaces: NamespaceTable,

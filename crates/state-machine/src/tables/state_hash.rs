@@ -39,6 +39,7 @@ impl Tables {
             RowKey::WaiterOwner(waiter) => Some(codec::encode(&self.owners.waiters.get(waiter)?.principal_id)),
             RowKey::Reservation(token) => self.reservations.get(token).map(tail::encode),
             RowKey::Latch(number) => self.latches.by_number.get(number).map(tail::encode),
+            RowKey::TrackedLock(lock) => self.tracked.rows.get(lock).map(tail::encode),
         }
     }
 
@@ -65,6 +66,7 @@ impl Tables {
             RowKey::WaiterOwner(waiter) => &mut self.owners.waiters.get_mut(waiter)?.dirty_state,
             RowKey::Reservation(token) => &mut self.reservations.get_mut(token)?.dirty_state,
             RowKey::Latch(number) => &mut self.latches.by_number.get_mut(number)?.dirty_state,
+            RowKey::TrackedLock(lock) => &mut self.tracked.rows.get_mut(lock)?.dirty_state,
         })
     }
 
@@ -134,5 +136,6 @@ impl Tables {
             .chain(self.owners.waiters.keys().copied().map(RowKey::WaiterOwner))
             .chain(self.reservations.keys().copied().map(RowKey::Reservation))
             .chain(self.latches.by_number.keys().copied().map(RowKey::Latch))
+            .chain(self.tracked.rows.keys().cloned().map(RowKey::TrackedLock))
     }
 }

@@ -1,0 +1,91 @@
+//! Lists the tracked locks.
+
+use leasehold_proto::v1;
+use leasehold_state_machine::TrackedLockView;
+
+use super::authorization::ALL_NAMESPACES;
+use super::list_scope::ListScope;
+use super::read::state_lag_ms;
+use super::{CallHandler, CallTiming};
+use crate::auth::ClientContext;
+use crate::convert;
+use crate::error::{CallError, CallResult};
+
+const RUNS_MAX: u32 = 10;
+/// The runs of all locks together, which keeps the response below gRPC's default size limit.
+const RESPONSE_RUNS_MAX: usize = 3_000;
+
+impl CallHandler {
+    /// Returns the tracked locks that the client may read. Linearizable, except for the failed try-locks.
+    pub(crate) async fn list_tracked(
+        &self,
+        message: v1::ListTrackedRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::ListTrackedResponse> {
+        if message.runs > RUNS_MAX {
+            return Err(CallError::invalid("runs", format!("{} is above the maximum of {RUNS_MAX}", message.runs)));
+        }
+        let clock = self.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
+        let now_unix_ms = u64::try_from(self.node.wall_clock().0.as_millis()).unwrap_or(u64::MAX);
+        let (patterns, mut locks): (_, Vec<_>) = {
+            let state = self.node.state();
+            let namespace_filter = Some(message.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+            let scope = ListScope { client, namespace_filter };
+            scope.authorize(&state)?;
+            let is_listed = |namespace: &str| scope.includes(&state, namespace);
+            let patterns = state.tracked_patterns().filter(|(pattern, ..)| is_listed(&pattern.namespace));
+            let patterns = patterns.map(|(pattern, lock_count, full)| v1::TrackedPatternStatus {
+                pattern: Some(convert::tracked_pattern(pattern)),
+                lock_count: saturating_u32(lock_count),
+                full,
+            });
+            let locks: Vec<_> = state.tracked_locks().filter(|lock| is_listed(lock.namespace)).collect();
+            let (runs, lag_ms) =
+                ((message.runs as usize).min(RESPONSE_RUNS_MAX / locks.len().max(1)), state_lag_ms(&state, clock));
+            (patterns.collect(), locks.into_iter().map(|lock| describe(lock, runs, lag_ms, now_unix_ms)).collect())
+        };
+        if !locks.is_empty() {
+            let failed = self.failed_tries().await;
+            for lock in &mut locks {
+                lock.failed_tries =
+                    failed.get(&(lock.namespace.clone(), lock.name.clone())).map_or(0, |tries| tries.count);
+            }
+        }
+        Ok(v1::ListTrackedResponse { patterns, locks, now_unix_ms })
+    }
+}
+
+fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms: u64) -> v1::TrackedLock {
+    let TrackedLockView { namespace, name, pattern, history, lock } = tracked;
+    let lock =
+        lock.unwrap_or_else(|| convert::free_lock_view(namespace.to_owned(), name.to_owned())).advanced_by(lag_ms);
+    let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms);
+    let longest_wait_ms = lock.waiters.first().map_or(0, |waiter| waiter.waited_ms);
+    let idle_ms = now_unix_ms.saturating_sub(history.last_granted_unix_ms.unwrap_or(history.since_unix_ms));
+    let exceeds = |ms: u64, threshold_ms: u64| threshold_ms > 0 && ms > threshold_ms;
+    v1::TrackedLock {
+        owner: lock.holders.first().map(|holder| holder.owner.clone()).unwrap_or_default(),
+        namespace: lock.namespace,
+        name: lock.name,
+        pattern: pattern.pattern.clone(),
+        holders: saturating_u32(lock.holder_count),
+        waiters: saturating_u32(lock.waiter_count),
+        held_ms,
+        longest_wait_ms,
+        since_unix_ms: history.since_unix_ms,
+        last_granted_unix_ms: history.last_granted_unix_ms,
+        last_released_unix_ms: history.last_released_unix_ms,
+        grants: history.grant_count,
+        expired: history.expired_count,
+        failed_tries: 0,
+        overdue: exceeds(idle_ms, pattern.expect_every_ms),
+        held_too_long: exceeds(held_ms, pattern.held_max_ms),
+        waiting_too_long: exceeds(longest_wait_ms, pattern.wait_max_ms),
+        runs: history.grants.iter().rev().take(runs).map(convert::recorded_entry).collect(),
+    }
+}
+
+fn saturating_u32(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,101 @@
+//! Records the history of tracked locks (RULES.md, M114).
+
+use std::collections::VecDeque;
+
+use super::state::StateMachine;
+use crate::tables::keys::LockKey;
+use crate::tables::rows::{Grant, Waiter};
+use crate::{
+    FencingToken, GrantOutcome, HISTORY_GRANTS_MAX, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX, HistoryRecord,
+    LossReason, RecordEnd,
+};
+
+impl StateMachine {
+    /// Starts tracking a lock if a tracked prefix has room for it. Returns whether the lock is tracked.
+    pub(super) fn admit_to_tracking(&mut self, lock: &LockKey) -> bool {
+        let tracked = self.tables.tracked();
+        if tracked.rows.contains_key(lock) {
+            return true;
+        }
+        let has_room = |(prefix, count): &(LockKey, usize)| {
+            *count < self.bounds.tracked_per_prefix_max && lock.starts_with(prefix)
+        };
+        let is_admitted = tracked.rows.len() < self.bounds.tracked_locks_max && tracked.prefixes.iter().any(has_room);
+        if is_admitted {
+            self.tables.insert_tracked_lock(lock);
+        }
+        is_admitted
+    }
+
+    #[inline]
+    pub(super) fn add_grants_to_history(&mut self, granted: &GrantOutcome, waited_ms: u64) {
+        if !self.tables.tracked().is_empty() {
+            granted.grants.iter().for_each(|lock| self.add_grant_to_history(lock.token, waited_ms));
+        }
+    }
+
+    pub(super) fn add_grant_to_history(&mut self, token: FencingToken, waited_ms: u64) {
+        let slot = self.tables.grants().find(&token).expect("a held token has a grant");
+        let lock = self.tables.lock_of(self.tables.grants().value_at(slot)).clone();
+        if !self.admit_to_tracking(&lock) {
+            return;
+        }
+        let Grant { owner, details, mode, granted_at, .. } = self.tables.grants().value_at(slot);
+        let unix_ms = self.tables.unix_ms().saturating_sub(granted_at.ms_until(self.now()));
+        let (owner, principal) = (owner.clone(), details.principal.clone());
+        let record =
+            HistoryRecord { granted: Some((token, unix_ms)), owner, principal, mode: *mode, waited_ms, end: None };
+        let history = self.tables.history_mut(&lock).expect("the lock is tracked");
+        history.last_granted_unix_ms = Some(unix_ms);
+        history.grant_count = history.grant_count.saturating_add(1);
+        push_bounded(&mut history.grants, record, HISTORY_GRANTS_MAX);
+    }
+
+    #[inline]
+    pub(super) fn end_grant_in_history(
+        &mut self,
+        lock: &LockKey,
+        token: FencingToken,
+        held_ms: u64,
+        reason: LossReason,
+        note: &str,
+    ) {
+        let unix_ms = self.tables.unix_ms();
+        let Some(history) = self.tables.history_mut(lock) else { return };
+        match reason {
+            LossReason::Released | LossReason::LeaseClosed => history.last_released_unix_ms = Some(unix_ms),
+            LossReason::Expired => history.expired_count = history.expired_count.saturating_add(1),
+            LossReason::Cancelled | LossReason::Forced | LossReason::Converted => {}
+        }
+        let is_this_grant = |record: &&mut HistoryRecord| record.granted.is_some_and(|(found, _)| found == token);
+        if let Some(record) = history.grants.iter_mut().rfind(is_this_grant) {
+            let note = (0..=note.len().min(HISTORY_NOTE_BYTES_MAX)).rev().find_map(|end| note.get(..end));
+            record.end = Some(RecordEnd { unix_ms, held_ms, reason, note: note.unwrap_or_default().to_owned() });
+        }
+    }
+
+    pub(super) fn add_failed_wait_to_history(&mut self, Waiter { claim, queued_at, .. }: &Waiter, reason: LossReason) {
+        for requested in &claim.locks {
+            if !self.tables.tracked().rows.contains_key(&requested.lock) {
+                continue;
+            }
+            let record = HistoryRecord {
+                granted: None,
+                owner: self.tables.owner_of(claim),
+                principal: claim.details.principal.clone(),
+                mode: requested.mode,
+                waited_ms: queued_at.ms_until(self.now()),
+                end: Some(RecordEnd { unix_ms: self.tables.unix_ms(), held_ms: 0, reason, note: String::new() }),
+            };
+            let history = self.tables.history_mut(&requested.lock).expect("the lock is tracked");
+            push_bounded(&mut history.waits, record, HISTORY_WAITS_MAX);
+        }
+    }
+}
+
+fn push_bounded(records: &mut VecDeque<HistoryRecord>, record: HistoryRecord, max: usize) {
+    if records.len() >= max {
+        records.pop_front();
+    }
+    records.push_back(record);
+}

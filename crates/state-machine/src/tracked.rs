@@ -1,0 +1,65 @@
+//! The replicated history of tracked locks (M113 to M115). Wall-clock times are only reported: no lock rule reads them.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{FencingToken, LockView, LossReason, Mode, TrackedPattern};
+
+/// The grants in the history of a tracked lock.
+pub const HISTORY_GRANTS_MAX: usize = 50;
+/// Waits that ended without a grant. They have their own bound, so that they cannot displace the grants.
+pub const HISTORY_WAITS_MAX: usize = 10;
+/// A longer reason for a force-release is truncated.
+pub const HISTORY_NOTE_BYTES_MAX: usize = 128;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockHistory {
+    /// When tracking of this lock began.
+    pub since_unix_ms: u64,
+    pub last_granted_unix_ms: Option<u64>,
+    /// The last time that a holder released the lock or closed its lease.
+    pub last_released_unix_ms: Option<u64>,
+    pub grant_count: u64,
+    pub expired_count: u64,
+    /// In token order.
+    pub grants: VecDeque<HistoryRecord>,
+    /// In the order in which they ended.
+    pub waits: VecDeque<HistoryRecord>,
+}
+
+/// A grant, or a wait that ended without one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryRecord {
+    /// The token and wall-clock time of the grant.
+    pub granted: Option<(FencingToken, u64)>,
+    pub owner: Arc<str>,
+    /// Empty without an access token.
+    pub principal: String,
+    pub mode: Mode,
+    /// In ms of log time.
+    pub waited_ms: u64,
+    /// `None` for a current holder.
+    pub end: Option<RecordEnd>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordEnd {
+    pub unix_ms: u64,
+    /// In ms of log time; 0 for a wait.
+    pub held_ms: u64,
+    pub reason: LossReason,
+    pub note: String,
+}
+
+#[derive(Debug)]
+pub struct TrackedLockView<'a> {
+    pub namespace: &'a str,
+    pub name: &'a str,
+    /// The most specific pattern that matches the lock.
+    pub pattern: &'a TrackedPattern,
+    pub history: &'a LockHistory,
+    /// Lists only the oldest holder and the first waiter.
+    pub lock: Option<LockView>,
+}
