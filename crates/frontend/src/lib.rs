@@ -2,7 +2,7 @@
 //!
 //! The modules are layers. Each imports only from those listed before it, and no API imports another.
 //!
-//! 1. Shared services: `options`, `convert`, `error`, `metrics`, `auth`, `quota`, `watch` and `validate`.
+//! 1. Shared services: `options`, `convert`, `activity`, `error`, `metrics`, `auth`, `quota`, `watch` and `validate`.
 //! 2. `calls` validates a request, and submits a command to [`leasehold_consensus::Node`] or reads its state.
 //! 3. `accept` limits connections, and throttles unauthenticated clients.
 //! 4. `grpc`, `http`, `redis` and `dapr` each translate one API into calls.
@@ -13,6 +13,7 @@
 //! The crate has no lock logic. It only translates between clients and the log.
 
 mod accept;
+mod activity;
 mod auth;
 #[cfg(feature = "counted")]
 #[doc(hidden)]

@@ -24,7 +24,7 @@ const CONSENSUS_LAYERS: Layers = &[
 ];
 
 const FRONTEND_LAYERS: Layers = &[
-    &["options", "convert"],
+    &["options", "convert", "activity"],
     &["error", "metrics"],
     &["auth"],
     &["quota"],

@@ -15,15 +15,17 @@ use leasehold_failpoints::failpoint;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, HeldOutcome, LEVEL_MAX, LeaseRequest, LogTime, LossReason, Operation, Outcome, Role,
-    Wait as WaitMode,
+    Acquire, CancelAcquire, HeldOutcome, LEVEL_MAX, LeaseRequest, LogTime, LossReason, Operation, Outcome, RequestId,
+    RequestView, Role, Wait as WaitMode,
 };
 use tokio::time::timeout_at;
 
 use super::cancel::CancelGuard;
-use super::{CallHandler, CallTiming, WaitEnd, waits};
+use super::counting::lock_names;
+use super::{CallHandler, CallTiming, CountedCall, WaitEnd, waits};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
+use crate::metrics::Api;
 use crate::{convert, validate};
 
 /// A response that has not been delivered yet. Dropping it releases the acquired locks.
@@ -70,6 +72,7 @@ impl GuardedResponse {
 pub(crate) struct ValidatedAcquire {
     pub(crate) acquire: Acquire,
     pub(crate) guard: CancelGuard,
+    pub(crate) counted: CountedCall,
     /// Whether this is a try-lock that the local state would deny. If so, it may not need a log entry.
     appears_held: bool,
     /// Whether the client lacks permission according to the local state. If so, the guard stays disarmed until the
@@ -116,13 +119,19 @@ impl CallHandler {
                 (generated.id(), generated.lowest_unanswered(), Some(generated))
             }
         };
-        let (acquire, appears_held, appears_unauthorized, level) = {
+        let (acquire, counted, appears_held, appears_unauthorized, level) = {
             let state = self.node.state();
             let limits = state.limits(&namespace);
             let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered, &limits)?;
             let appears_held = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
+            let counted = match client.api {
+                // A Redis command may attempt several acquires, so `redis::execute` counts and limits it.
+                Api::Redis => None,
+                _ => self.count_call(&state, client, Role::Use, &acquire.namespace, lock_names(&acquire)),
+            };
+            self.check_rate_limit(&state, &counted, &acquire)?;
             let appears_unauthorized = client.check_role(&state, Role::Use, &acquire.namespace).is_err();
-            (acquire, appears_held, appears_unauthorized, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
+            (acquire, counted, appears_held, appears_unauthorized, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
         };
         if !matches!(acquire.lease, LeaseRequest::Convert { .. }) {
             // A conversion does not add a grant, so it is exempt from these checks.
@@ -131,7 +140,7 @@ impl CallHandler {
         failpoint!("acquire::submit::before", pass);
         let mut guard = self.cancel_queue.new_guard(request, acquire.attempt, level, generated);
         guard.set_armed(!appears_unauthorized && !survives_aborted_call(&acquire, &guard));
-        Ok(ValidatedAcquire { acquire, guard, appears_held, appears_unauthorized })
+        Ok(ValidatedAcquire { acquire, guard, counted, appears_held, appears_unauthorized })
     }
 
     /// Acquires locks. Dropping the future or its result cancels the acquire, as described for
@@ -153,7 +162,7 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<GuardedResponse> {
-        let ValidatedAcquire { acquire, mut guard, appears_held, appears_unauthorized } = validated;
+        let ValidatedAcquire { acquire, mut guard, counted, appears_held, appears_unauthorized } = validated;
         if appears_unauthorized {
             let lock = acquire.locks.first().map(|lock| &*lock.name);
             let authorized = Box::pin(self.authorize(&client, Role::Use, &acquire.namespace, time)).await;
@@ -161,12 +170,13 @@ impl CallHandler {
             guard.set_armed(!survives_aborted_call(&acquire, &guard));
         }
         if let WaitMode::For { .. } = acquire.wait {
-            return Box::pin(self.acquire_with_wait(acquire, time, client, guard)).await;
+            return Box::pin(self.acquire_with_wait(acquire, time, client, guard, counted)).await;
         }
         if appears_held && Box::pin(self.is_still_held(&acquire, time)).await {
             match Box::pin(self.precheck_try_lock(&acquire, time, &client)).await {
                 Ok(None) => {}
                 Ok(Some(held)) => {
+                    self.count_failed_try(&counted, &held.name);
                     return Ok(unguarded_response(
                         self.redact_acquire_response(&client, convert::held_response(held)),
                         guard,
@@ -177,7 +187,7 @@ impl CallHandler {
         }
         let acquire = Operation::Acquire(acquire);
         let outcome = guard.submit(&self.node, client.principal, acquire, time.deadline()).await;
-        self.response_for_outcome(outcome, guard, &client)
+        self.response_for_outcome(outcome, guard, &counted, &client)
     }
 
     /// Returns whether the locks are still held after this node has applied its own writes. The client may have just
@@ -207,7 +217,12 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
         mut guard: CancelGuard,
+        counted: CountedCall,
     ) -> CallResult<GuardedResponse> {
+        // The retry of a queued request is not counted as contended again.
+        let counted = counted.filter(|_| {
+            acquire.attempt <= 1 || self.node.state().request_status(acquire.request) == RequestView::Unknown
+        });
         // Register before submitting, because this node may apply the grant before the outcome arrives.
         let share = self.quotas.wait_shares.try_acquire(self.quota_class(client.principal));
         let registered =
@@ -229,6 +244,7 @@ impl CallHandler {
         };
         let end = match progress {
             AcquireEvent::Outcome(Ok(Outcome::Queued(_))) => {
+                self.count_queued(&counted, &queue.lock);
                 match timeout_at(time.wait_deadline(), wait.wait_for_end()).await {
                     Ok(end) => end,
                     Err(_) if time.has_client_deadline() && outlives_call => {
@@ -241,12 +257,16 @@ impl CallHandler {
             }
             // The command was resent after a leader failure, and the wait ended in the meantime.
             AcquireEvent::Outcome(Ok(Outcome::Ended(ended))) => waits::wait_end_from_outcome(ended),
-            AcquireEvent::Outcome(outcome) => return self.response_for_outcome(outcome, guard, &client),
+            AcquireEvent::Outcome(outcome) => return self.response_for_outcome(outcome, guard, &counted, &client),
             // The client may have sent this request through another node too, and the grant may stem from that copy.
             // That node may abandon the grant unless our copy is also in the log, so wait for the outcome of ours.
             AcquireEvent::WaitEnded(end @ WaitEnd::Granted(_)) => match guard.wait_for_outcome().await {
-                None | Some(Ok(Outcome::Queued(_) | Outcome::Granted(_))) => end,
-                Some(outcome) => return self.response_for_outcome(outcome, guard, &client),
+                Some(Ok(Outcome::Queued(_))) => {
+                    self.count_queued(&counted, &queue.lock);
+                    end
+                }
+                None | Some(Ok(Outcome::Granted(_))) => end,
+                Some(outcome) => return self.response_for_outcome(outcome, guard, &counted, &client),
             },
             AcquireEvent::WaitEnded(end) => end,
         };
@@ -263,13 +283,17 @@ impl CallHandler {
         &self,
         outcome: Result<Outcome, SubmitError>,
         mut guard: CancelGuard,
+        counted: &CountedCall,
         client: &ClientContext,
     ) -> CallResult<GuardedResponse> {
         guard.record_outcome(&outcome);
         let redact = |response| self.redact_acquire_response(client, response);
         match outcome {
             Ok(Outcome::Granted(granted)) => Ok(guarded_response(convert::granted_response(granted), guard)),
-            Ok(Outcome::Held(held)) => Ok(unguarded_response(redact(convert::held_response(held)), guard)),
+            Ok(Outcome::Held(held)) => {
+                self.count_failed_try(counted, &held.name);
+                Ok(unguarded_response(redact(convert::held_response(held)), guard))
+            }
             Ok(Outcome::Ended(ended)) => Ok(unguarded_response(convert::ended_response(ended), guard)),
             Ok(Outcome::Deadlock(deadlock)) => {
                 Ok(unguarded_response(redact(convert::deadlock_response(deadlock)), guard))
@@ -320,6 +344,14 @@ impl CallHandler {
         u32::try_from(length).unwrap_or(u32::MAX)
     }
 
+    /// Counts a call that ends a request, and rejects an anonymous client if tokens are required. The state machine
+    /// cannot do that, because it treats such a command without a principal as issued by a node.
+    pub(super) fn admit_cancel(&self, client: &ClientContext, request: RequestId) -> CallResult<()> {
+        let state = self.node.state();
+        self.count_call_on(&state, client, state.request_target(request));
+        if client.principal.is_none() { client.check_authenticated(&state) } else { Ok(()) }
+    }
+
     /// Cancels an acquire, whether it is queued or already granted.
     pub(crate) async fn cancel_acquire(
         &self,
@@ -330,11 +362,7 @@ impl CallHandler {
         self.check_health()?;
         let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "required"))?;
         let (request, attempt) = (validate::request_id(id)?, validate::attempt(message.attempt));
-        if client.principal.is_none() {
-            // The state machine treats a cancel without a principal as issued by a node, so anonymous clients must be
-            // checked here.
-            client.check_authenticated(&self.node.state())?;
-        }
+        self.admit_cancel(&client, request)?;
         let cancel = Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false });
         match self.node.submit_as(client.principal, cancel, time.deadline()).await?.into_certain()? {
             Outcome::Cancelled(cancelled) => Ok(convert::cancel_response(cancelled)),

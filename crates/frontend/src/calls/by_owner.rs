@@ -193,6 +193,7 @@ impl CallHandler {
             // correct.
             self.authorize(&client, Role::Read, namespace, time).await.map_err(|error| error.with_lock(Some(name)))?;
         }
+        self.count_call(&self.node.state(), &client, Role::Use, namespace, [name]);
         let names = [name.to_owned()];
         let is_owner =
             |summary: &HolderSummary| matches!(summary, HolderSummary::Exclusive(holder) if holder.owner == owner);

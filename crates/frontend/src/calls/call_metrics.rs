@@ -5,6 +5,7 @@ use std::time::Duration;
 use leasehold_consensus::clock::deadline_after;
 use tokio::time::Instant;
 
+use crate::activity::latency;
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult, status};
 use crate::metrics::{self, Api};
@@ -51,5 +52,14 @@ impl Drop for CallTimer {
     fn drop(&mut self) {
         let elapsed = deadline_after(Duration::ZERO).saturating_duration_since(self.started_at);
         metrics::record_call(self.api, self.call, self.result, elapsed);
+        if is_in_latency_trend(self.call) && self.result != status::RATE_LIMITED {
+            latency::record(elapsed);
+        }
     }
+}
+
+/// Returns whether a call acquires, renews or releases locks without waiting for another client.
+fn is_in_latency_trend(call: &str) -> bool {
+    matches!(call, "acquire" | "release" | "renew" | "hold" | "end_hold" | "close_lease" | "try_lock" | "unlock")
+        || matches!(call, "set" | "setnx" | "del" | "delex" | "expire" | "pexpire" | "eval" | "evalsha" | "exec")
 }

@@ -14,13 +14,14 @@ use leasehold_proto::v1::hold_response::State;
 use leasehold_proto::v1::{self, EndHoldRequest};
 use leasehold_state_machine::{
     EndHold, EndedOutcome, GrantOutcome, Hold, LeaseRequest, LogTime, LossReason, Operation, Outcome, Rejection,
-    RequestView, StateMachine, Wait,
+    RequestView, Role, StateMachine, Wait,
 };
 use tokio::time::{Instant, timeout_at};
 
+use super::counting::lock_names;
 use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
 use super::submit::SubmitReply;
-use super::{CallHandler, CallTiming};
+use super::{CallHandler, CallTiming, CountedCall};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
@@ -38,6 +39,8 @@ pub(crate) struct ValidatedHold {
     poll_timeout: Duration,
     /// Whether this is a try-lock on a lock that is held according to the local state.
     appears_held: bool,
+    /// `None` for a waiter's repeated request, which is not counted as contended again.
+    counted: CountedCall,
 }
 
 /// The parts of a hold request that are needed to build its response.
@@ -46,6 +49,7 @@ pub(crate) struct HoldContext {
     names: Vec<String>,
     /// How long a waiting request keeps its queue position.
     queue_ttl_ms: u64,
+    counted: CountedCall,
 }
 
 impl ValidatedHold {
@@ -61,6 +65,7 @@ impl ValidatedHold {
             namespace: acquire.namespace.clone(),
             names: acquire.locks.iter().map(|lock| lock.name.clone()).collect(),
             queue_ttl_ms: if let Wait::For { wait_ms } = acquire.wait { wait_ms } else { 0 },
+            counted: self.counted,
         };
         (Operation::Hold(self.hold), pending)
     }
@@ -93,13 +98,20 @@ impl CallHandler {
         let appears_held = hold.token.is_none()
             && hold.acquire.wait == Wait::Try
             && state.precheck_try_lock(&hold.acquire, LogTime(0)).is_some();
+        let mut counted = self.count_call(&state, client, Role::Use, &namespace, lock_names(&hold.acquire));
+        if hold.token.is_none() {
+            self.check_rate_limit(&state, &counted, &hold.acquire)?;
+            if matches!(state.request_status(hold.acquire.request), RequestView::Waiting { .. }) {
+                counted = None;
+            }
+        }
         drop(state);
         if hold.token.is_none() {
             self.check_can_grant(hold.acquire.request, hold.acquire.attempt)?;
         }
         let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("always a hold request") };
         let poll_timeout = wait.min(Duration::from_millis(ttl_ms / 3)).min(POLL_TIMEOUT_MAX);
-        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, appears_held })
+        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, appears_held, counted })
     }
 
     pub(crate) async fn run_hold(
@@ -110,7 +122,7 @@ impl CallHandler {
     ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
         if validated.appears_held
-            && let Some(denied) = Box::pin(self.deny_if_held(&validated.hold, time, &client)).await?
+            && let Some(denied) = Box::pin(self.deny_if_held(&validated, time, &client)).await?
         {
             return Ok(denied);
         }
@@ -123,11 +135,18 @@ impl CallHandler {
     }
 
     /// Denies a try-lock without a log entry if `Held` is its only possible outcome (M23).
-    async fn deny_if_held(&self, hold: &Hold, time: CallTiming, client: &ClientContext) -> CallResult<Option<State>> {
+    async fn deny_if_held(
+        &self,
+        validated: &ValidatedHold,
+        time: CallTiming,
+        client: &ClientContext,
+    ) -> CallResult<Option<State>> {
+        let ValidatedHold { hold, counted, .. } = validated;
         if !self.is_still_held(&hold.acquire, time).await {
             return Ok(None);
         }
         let held = self.precheck_try_lock(&hold.acquire, time, client).await?;
+        let held = held.inspect(|held| self.count_failed_try(counted, &held.name));
         Ok(held.map(|held| self.denied_state(client, convert::held_response(held))))
     }
 
@@ -147,7 +166,7 @@ impl CallHandler {
             .transpose()?;
         let poll_deadline = time.started_at() + poll_timeout;
         let (operation, pending) = validated.into_command();
-        let HoldContext { namespace, names, queue_ttl_ms } = &pending;
+        let HoldContext { namespace, names, queue_ttl_ms, counted } = &pending;
         match (self.node.submit_as(client.principal, operation, time.deadline()).await, waiting) {
             (Ok(SubmitOutcome::Certain(Outcome::Granted(granted))), None) => {
                 let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
@@ -162,6 +181,7 @@ impl CallHandler {
                 Ok(wait_for_loss(subscription, poll_deadline, held).await)
             }
             (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
+                self.count_queued(counted, &names[0]);
                 Ok(match timeout_at(poll_deadline, subscription.wait_for_update()).await {
                     // No extension is needed. This request extended the queue deadline by at least the full TTL, and
                     // the granted lease lasts until that deadline.
@@ -195,9 +215,15 @@ impl CallHandler {
     ) -> CallResult<State> {
         match submitted?.into_certain()? {
             Outcome::Granted(granted) => Ok(held_state(&granted, &pending.names, granted.left_ms)),
-            Outcome::Queued(queued) => Ok(pending.waiting_state(queued.ahead)),
+            Outcome::Queued(queued) => {
+                self.count_queued(&pending.counted, &pending.names[0]);
+                Ok(pending.waiting_state(queued.ahead))
+            }
             Outcome::Ended(ended) => Ok(self.lost_state_with_note(ended, &pending.namespace, &pending.names)),
-            Outcome::Held(held) => Ok(self.denied_state(client, convert::held_response(held))),
+            Outcome::Held(held) => {
+                self.count_failed_try(&pending.counted, &held.name);
+                Ok(self.denied_state(client, convert::held_response(held)))
+            }
             Outcome::Deadlock(deadlock) => Ok(self.denied_state(client, convert::deadlock_response(deadlock))),
             Outcome::Rejected(Rejection::NotHeld { reason, .. }) => Ok(lost_state(reason, String::new())),
             // This request was delayed, and a later one has superseded it.
@@ -256,11 +282,7 @@ impl CallHandler {
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
         self.check_health()?;
         let request = validate::hold_id(&message.id)?;
-        if client.principal.is_none() {
-            // The state machine treats a command without a principal as issued by a node, so anonymous clients must be
-            // checked here.
-            client.check_authenticated(&self.node.state())?;
-        }
+        self.admit_cancel(client, request)?;
         Ok(Operation::EndHold(EndHold { request }))
     }
 }

@@ -27,6 +27,7 @@ impl CallHandler {
     ) -> CallResult<v1::RenewResponse> {
         self.check_health()?;
         let leases = validate::renewals(&message.leases)?;
+        self.count_renewal(&client, &leases);
         let is_single = message.leases.len() == 1;
         // The flag has no effect on a single lease.
         let all_or_nothing = message.all_or_nothing && !is_single;
@@ -170,6 +171,10 @@ impl CallHandler {
     ) -> CallResult<v1::CloseLeaseResponse> {
         self.check_health()?;
         let lease = validate::lease_id("lease", &message.lease)?;
+        {
+            let state = self.node.state();
+            self.count_call_on(&state, &client, state.lease_target(lease));
+        }
         let close = Operation::CloseLease(CloseLease { lease });
         let outcome = match self.node.submit_as(client.principal, close, time.deadline()).await? {
             // An earlier attempt may have closed the lease. If so, the number of grants that it ended is unknown.

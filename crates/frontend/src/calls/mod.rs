@@ -7,6 +7,7 @@
 //! - `cancel` cleans up after an acquire whose call was aborted.
 //! - `renewal_batcher` batches many renewals into one command.
 //! - `by_owner` serves Redis and Dapr clients, which have no fencing tokens.
+//! - `counting` attributes calls to locks, namespaces and principals.
 //! - `node_health` decides whether this node accepts calls.
 
 mod access;
@@ -17,6 +18,7 @@ mod call_metrics;
 mod cancel;
 mod cluster;
 mod contended;
+mod counting;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod generated_ids;
@@ -25,6 +27,7 @@ mod hold;
 mod hold_subscribers;
 mod lease;
 mod limits;
+mod list_scope;
 mod memory;
 mod node_health;
 mod orphans;
@@ -42,14 +45,19 @@ mod session;
 mod settings;
 mod submit;
 mod time;
+mod top;
+mod tracked;
+mod trends;
 mod value;
 mod waits;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use foldhash::fast::FixedState;
 use leasehold_consensus::Node;
 use leasehold_consensus::clock::Clock;
 use leasehold_platform::random;
@@ -63,6 +71,7 @@ pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome};
 pub(crate) use self::call_metrics::CallTimer;
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::{CancelQueue, Timeouts};
+pub(crate) use self::counting::CountedCall;
 use self::generated_ids::RequestIdGenerator;
 pub(crate) use self::hold::{HoldContext, end_hold_response};
 pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
@@ -76,6 +85,8 @@ use self::renewal_batcher::RenewalBatcher;
 pub(crate) use self::time::CallTiming;
 pub(crate) use self::waits::{WaitEnd, WaitRegistry};
 pub(crate) use self::watch::AuthorizedWatch;
+use crate::activity::trends::Trends;
+use crate::activity::{Activity, FailedTries};
 use crate::auth::PasswordRegistry;
 use crate::error::CallResult;
 use crate::options::FrontendOptions;
@@ -95,6 +106,11 @@ pub(crate) struct CallHandler {
     renewal_batcher: RenewalBatcher,
     passwords: PasswordRegistry,
     redis_rejections: Mutex<RejectionTable>,
+    activity: Mutex<Activity>,
+    activity_hasher: FixedState,
+    trends: Mutex<Trends>,
+    /// By namespace and name, for tracked locks only.
+    failed_tries: Mutex<BTreeMap<(String, String), FailedTries>>,
     pub(crate) quotas: Quotas,
     /// Monotonic time at which this node started counting calls.
     started_at: Duration,
@@ -122,6 +138,9 @@ impl CallHandler {
         let passwords = PasswordRegistry::start(node.clone(), &options, stop.clone());
         let memory_limit = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
         let quotas = Quotas::new(&options);
+        let activity_hasher = FixedState::with_seed(random::rng().random());
+        let started_at = Clock::system().monotonic();
+        let trends = Mutex::new(Trends::new(trends::take_reading(&node, 0)));
         let calls = Arc::new(Self {
             node,
             options,
@@ -135,11 +154,16 @@ impl CallHandler {
             renewal_batcher,
             passwords,
             redis_rejections: Mutex::default(),
+            activity: Mutex::new(Activity::new(&activity_hasher, started_at)),
+            activity_hasher,
+            trends,
+            failed_tries: Mutex::default(),
             quotas,
-            started_at: Clock::system().monotonic(),
+            started_at,
             unread_response_bytes: AtomicUsize::new(0),
         });
         calls.serve_peer_queries();
+        calls.spawn_step_timer(stop.clone());
         calls
     }
 

@@ -10,9 +10,16 @@ use leasehold_consensus::{NodeNumber, PeerQueryError};
 use prost::Message;
 
 use super::CallHandler;
+use crate::activity::FailedTriesReport;
 
 /// The response is a `RedisRejections`.
 pub(super) const REDIS_REJECTIONS: &[u8] = b"redis-rejections";
+/// The response is a `TopReport`.
+pub(super) const TOP: &[u8] = b"top";
+/// The response is a `TrendsReport`.
+pub(super) const TRENDS: &[u8] = b"trends";
+/// The response is a `FailedTriesReport`.
+pub(super) const FAILED_TRIES: &[u8] = b"failed-tries";
 
 impl CallHandler {
     pub(super) fn serve_peer_queries(self: &Arc<Self>) {
@@ -22,9 +29,19 @@ impl CallHandler {
             let calls = calls.upgrade().ok_or(PeerQueryError::Unreachable)?;
             match request {
                 REDIS_REJECTIONS => Ok(calls.local_redis_rejections().encode_to_vec()),
+                TOP => Ok(calls.local_top().encode_to_vec()),
+                TRENDS => Ok(calls.local_trends().encode_to_vec()),
+                FAILED_TRIES => Ok(FailedTriesReport::new(calls.local_failed_tries()).encode_to_vec()),
                 _ => Err(PeerQueryError::Unsupported),
             }
         });
+    }
+
+    /// Returns the responses of the other nodes, and the nodes that are unreachable or do not support the query.
+    pub(super) async fn collect_reports<T: Message + Default>(&self, query: &[u8]) -> (Vec<T>, Vec<NodeNumber>) {
+        let responses = Box::pin(self.query_peers(query)).await;
+        let missing = responses.iter().filter(|(_, response)| response.is_err()).map(|(node, _)| *node).collect();
+        (responses.into_values().flatten().collect(), missing)
     }
 
     pub(super) async fn query_peers<T: Message + Default>(

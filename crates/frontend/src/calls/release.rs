@@ -12,7 +12,7 @@ use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_state_machine::{
     FencingToken, ForceRelease, HeldLock, LEVEL_RELEASED_TOKENS, LossReason, Operation, Outcome, Release,
-    ReleaseOutcome, StateMachine,
+    ReleaseOutcome, Role, StateMachine,
 };
 
 use super::submit::SubmitReply;
@@ -121,12 +121,18 @@ fn attribute_to_first_attempt(lock: &mut ReleaseOutcome, reason: LossReason) {
 }
 
 impl CallHandler {
-    pub(crate) fn validate_release(&self, mut message: v1::ReleaseRequest) -> CallResult<(Release, PendingRelease)> {
+    pub(crate) fn validate_release(
+        &self,
+        mut message: v1::ReleaseRequest,
+        client: &ClientContext,
+    ) -> CallResult<(Release, PendingRelease)> {
         self.check_health()?;
         let has_lock_list = !message.locks.is_empty();
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let locks = validate::release_request(&message)?;
-        let targets = ReleaseTargets::new(&locks, &self.node.state());
+        let state = self.node.state();
+        self.count_call(&state, client, Role::Use, &namespace, locks.iter().map(|lock| &*lock.name));
+        let targets = ReleaseTargets::new(&locks, &state);
         // The flag has no effect on a single lock.
         let all_or_nothing = message.all_or_nothing && locks.len() > 1;
         Ok((Release { namespace, locks, all_or_nothing }, PendingRelease { has_lock_list, targets }))
@@ -185,7 +191,7 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ReleaseResponse> {
-        let (release, pending) = self.validate_release(message)?;
+        let (release, pending) = self.validate_release(message, &client)?;
         let release = Operation::Release(release);
         let mut submitted = self.node.submit_as(client.principal, release, time.deadline()).await;
         if PendingRelease::lacks_loss_reason(&submitted) {

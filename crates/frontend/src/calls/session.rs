@@ -29,6 +29,7 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace.clone())?;
         let limits = self.limits(&namespace);
         let open: OpenSession = validate::open_session_request(message, namespace, &limits)?;
+        self.count_call(&self.node.state(), &client, Role::Use, &open.namespace, []);
         let session = open.session;
         let open = Operation::OpenSession(open);
         match self.node.submit_as(client.principal, open, time.deadline()).await?.into_certain()? {

@@ -2,7 +2,7 @@
 
 use leasehold_consensus::SubmitOutcome;
 use leasehold_proto::v1;
-use leasehold_state_machine::{Operation, Outcome, SetValue, SetValueOutcome};
+use leasehold_state_machine::{Operation, Outcome, Role, SetValue, SetValueOutcome};
 
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
@@ -23,6 +23,7 @@ impl CallHandler {
         validate::lock_name("name", &message.name)?;
         let token = validate::fencing_token("token", message.token)?;
         validate::check_value(&message.value, &limits)?;
+        self.count_call(&self.node.state(), &client, Role::Use, &namespace, [&*message.name]);
         let (name, version, value) = (message.name, message.version, message.value.into());
         let set = SetValue { namespace, name, token, version, value };
         let submitted = self.node.submit_as(client.principal, Operation::SetValue(set), time.deadline()).await?;

@@ -187,6 +187,19 @@ pub enum CallError {
         /// The value of the limit.
         max: usize,
     },
+    /// A new acquire exceeds its principal's rate limit on this node. The call had no effect.
+    #[error(
+        "'{principal}' has reached its rate limit of {per_second} new acquires per second: retry later, or raise the \
+         limit with `leasehold rate-limit set`; nothing was done"
+    )]
+    RateLimited {
+        /// The name of the principal.
+        principal: Box<str>,
+        /// The value of the limit.
+        per_second: u32,
+        /// The time until this node accepts the next acquire.
+        retry_after: Duration,
+    },
     /// An operation reuses the id of a pending operation on the same stream. The call had no effect.
     #[error("operation id {id} is already in use by a pending operation on this stream; nothing was done")]
     DuplicateOperation {
@@ -286,6 +299,7 @@ impl CallError {
             | Self::WaitTooLong
             | Self::TooManyConflicts { .. }
             | Self::Stopping => Some(DEFAULT_RETRY_DELAY),
+            Self::RateLimited { retry_after, .. } => Some(DEFAULT_RETRY_DELAY.max(*retry_after)),
             Self::Denied(_)
             | Self::Rejected(
                 Rejection::DeadlineExceeded { .. }

@@ -14,6 +14,7 @@ use crate::convert;
 
 /// The `google.rpc.ErrorInfo.domain` of all errors.
 const ERROR_DOMAIN: &str = "leasehold";
+pub(crate) const RATE_LIMITED: &str = "RATE_LIMITED";
 
 /// Returns the gRPC code, the reason, and the name of the field or limit.
 fn status_parts(error: &CallError) -> (Code, &'static str, String) {
@@ -57,6 +58,8 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
         CallError::LimitReached { limit, .. }
         | CallError::NodeFull { limit, .. }
         | CallError::ConnectionFull { limit, .. } => (Code::ResourceExhausted, "LIMIT_REACHED", (*limit).into()),
+        // Clients retry `Unavailable` (HTTP 503) with backoff, but give up after `ResourceExhausted` (HTTP 429).
+        CallError::RateLimited { .. } => (Code::Unavailable, RATE_LIMITED, no_field()),
         CallError::DuplicateOperation { .. } => (Code::InvalidArgument, "DUPLICATE_OPERATION", "id".into()),
         CallError::TooManyConflicts { .. } => (Code::Aborted, "MOVING", no_field()),
         CallError::UnexpectedOutcome { .. } => (Code::Internal, "INTERNAL", no_field()),

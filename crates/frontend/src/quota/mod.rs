@@ -1,8 +1,10 @@
-//! Building blocks for quotas: a rate limiter (`rate_limiter`), and fair sharing of a limit among principals
-//! (`shares`).
+//! Building blocks for quotas: rate limiters that delay (`rate_limiter`) or reject (`principal_rates`), and fair
+//! sharing of a limit among principals (`shares`).
 
+mod principal_rates;
 mod rate_limiter;
 mod shares;
 
+pub(crate) use self::principal_rates::PrincipalRates;
 pub(crate) use self::rate_limiter::{RateLimiter, Reservation};
 pub(crate) use self::shares::{FairShares, SharePermit};

@@ -46,8 +46,13 @@ impl CommandError {
     pub(super) fn to_reply(&self, is_exec: bool) -> Reply {
         let (message, had_no_effect) = match self {
             Self::Call(error) => {
-                let had_no_effect =
-                    matches!(error, CallError::InvalidField { .. } | CallError::Rejected(_) | CallError::Denied(_));
+                let had_no_effect = matches!(
+                    error,
+                    CallError::InvalidField { .. }
+                        | CallError::Rejected(_)
+                        | CallError::Denied(_)
+                        | CallError::RateLimited { .. }
+                );
                 let code = match error.denial_reason() {
                     None => "ERR",
                     Some(DenialReason::TokenRequired) => "NOAUTH",

@@ -22,6 +22,7 @@
 //! 5. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
 //!    write (`state-machine/src/machine/authorization.rs`, M89).
 
+mod counting;
 mod effects;
 mod snapshot;
 
@@ -35,6 +36,7 @@ use leasehold_redis::{
 };
 use leasehold_state_machine::{DenialReason, HolderSummary, Role};
 
+use self::counting::{ProgramCounter, blocking_key};
 use self::effects::{EffectOutcome, Execution};
 use self::snapshot::LockSnapshot;
 use super::accounts::Account;
@@ -142,6 +144,7 @@ pub(super) async fn execute(
     // The client's previous command may not be applied here yet. Waiting for it can let a write skip the read barrier.
     let is_read = matches!(program, Program::Command(command) if command.is_read_only());
     let mut has_unapplied_writes = !is_fresh && !is_read && server.calls.node().has_unapplied_writes();
+    let mut counter = ProgramCounter::new(context, names);
     for _ in 0..=READ_ATTEMPTS_MAX {
         if is_fresh || is_expensive {
             turn.wait().await;
@@ -153,7 +156,11 @@ pub(super) async fn execute(
             is_fresh = false;
         }
         let clock = if is_fresh { server.calls.read_barrier(timing).await? } else { None };
-        let locks = LockSnapshot::read(&server.calls.node().state(), namespace, names, clock, reserved.as_deref());
+        let locks = {
+            let state = server.calls.node().state();
+            counter.count_once(&state, if is_read { Role::Read } else { Role::Use });
+            LockSnapshot::read(&state, namespace, names, clock, reserved.as_deref())
+        };
         match context.authorize_evaluation(names, &locks.holders) {
             Ok(()) => {}
             Err(denied) if is_fresh => return Err(denied.into()),
@@ -199,6 +206,8 @@ pub(super) async fn execute(
                 // Nothing was awaited so far, so a pipeline of such scripts would monopolize the worker thread.
                 turn.wait().await;
                 tokio::task::yield_now().await;
+            } else if !is_read && let Some(key) = blocking_key(program, &locks.entries, environment, &evaluation) {
+                counter.count_failed_try(key)?;
             }
             return Ok(ExecutionOutput {
                 reply: fill_tokens(evaluation.reply, names, &locks, &[]),
@@ -206,6 +215,10 @@ pub(super) async fn execute(
             });
         }
         if !is_fresh && !is_verified_on_apply(&evaluation) {
+            is_fresh = true;
+            continue;
+        }
+        if matches!(evaluation.effect, Effect::Acquire { .. }) && !counter.admit_try_lock(is_fresh)? {
             is_fresh = true;
             continue;
         }

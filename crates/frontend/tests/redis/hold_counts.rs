@@ -7,7 +7,7 @@ use crate::resp::{RespClient, Value, bulk, encode_request, start_and_connect};
 use crate::server::{acquire_request, eventually};
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
-const LOCK: &str = "local key, owner = KEYS[1], ARGV[1]
+pub(crate) const LOCK: &str = "local key, owner = KEYS[1], ARGV[1]
     if redis.call('exists', key) > redis.call('hexists', key, owner) then return 0 end
     local count = redis.call('hincrby', key, owner, 1)
     redis.call('pexpire', key, 60000)

@@ -3,6 +3,7 @@
 
 mod absolute_expiry;
 mod access;
+mod activity;
 mod connection_limits;
 mod databases;
 mod disconnects;

@@ -23,7 +23,7 @@ use super::response_queue::{PendingResponse, ResponseQueue, encoded_len_upper_bo
 use super::watches::{StreamWatches, WatchUpdate};
 use crate::accept::call_limits::{CallPermit, REQUEST_BYTES_MAX};
 use crate::auth::ClientContext;
-use crate::calls::{CallHandler, CallTimer, CallTiming, CancelGuard, PendingRelease};
+use crate::calls::{CallHandler, CallTimer, CallTiming, CancelGuard, CountedCall, PendingRelease};
 use crate::error::{CallError, status};
 use crate::metrics::Api;
 
@@ -42,7 +42,7 @@ struct SingleCommandOperation {
 }
 
 enum CommandKind {
-    Acquire(CancelGuard),
+    Acquire(CancelGuard, CountedCall),
     Release(PendingRelease),
 }
 
@@ -140,7 +140,7 @@ impl StreamTask {
         while !submissions.is_empty() {
             submissions.wait_for_completions(&mut completed).await;
             for (SingleCommandOperation { kind, .. }, submitted) in completed.drain(..) {
-                if let CommandKind::Acquire(mut guard) = kind {
+                if let CommandKind::Acquire(mut guard, _) = kind {
                     guard.record_outcome(&submitted.and_then(SubmitOutcome::into_certain));
                 }
             }
@@ -228,7 +228,7 @@ impl StreamTask {
         let timer = CallTimer::with_start_time(time.started_at(), Api::Connect, operations::metric_label(&request));
         match request {
             Request::Acquire(message) => self.start_acquire(id, timer, message, time),
-            Request::Release(message) => match calls.validate_release(message) {
+            Request::Release(message) => match calls.validate_release(message, &self.client) {
                 Ok((release, pending)) => {
                     let command = SingleCommandOperation { id, timer, kind: CommandKind::Release(pending) };
                     let release = Operation::Release(release);
@@ -253,7 +253,8 @@ impl StreamTask {
             Err(error) => return self.fail_operation(id, timer, &error),
         };
         if validated.is_single_command() {
-            let command = SingleCommandOperation { id, timer, kind: CommandKind::Acquire(validated.guard) };
+            let command =
+                SingleCommandOperation { id, timer, kind: CommandKind::Acquire(validated.guard, validated.counted) };
             let acquire = Operation::Acquire(validated.acquire);
             return self.submissions.submit(command, self.client.principal, acquire, time.deadline());
         }
@@ -269,9 +270,9 @@ impl StreamTask {
         let mut completed = std::mem::take(&mut self.completions);
         for (SingleCommandOperation { id, timer, kind }, submitted) in completed.drain(..) {
             match kind {
-                CommandKind::Acquire(guard) => {
+                CommandKind::Acquire(guard, counted) => {
                     let outcome = submitted.and_then(SubmitOutcome::into_certain);
-                    let acquired = self.calls.response_for_outcome(outcome, guard, &self.client);
+                    let acquired = self.calls.response_for_outcome(outcome, guard, &counted, &self.client);
                     self.responses.push(finish_acquire(id, timer, &self.client, acquired));
                 }
                 CommandKind::Release(pending) if PendingRelease::lacks_loss_reason(&submitted) => {

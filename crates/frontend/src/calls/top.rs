@@ -1,0 +1,104 @@
+//! The busiest locks, namespaces and principals of the last minute, over all nodes.
+
+use std::cmp::Reverse;
+
+use leasehold_consensus::clock::Clock;
+use leasehold_proto::v1;
+use leasehold_state_machine::Role;
+
+use super::authorization::ALL_NAMESPACES;
+use super::list_scope::ListScope;
+use super::{CallHandler, CallTiming, peer_queries};
+use crate::activity::{CallCounts, TopReport, sum_by_name};
+use crate::auth::ClientContext;
+use crate::error::CallResult;
+use crate::validate;
+
+const DEFAULT_LIMIT: usize = 10;
+const LIMIT_MAX: usize = 100;
+/// The number of locks with waiters that are ranked even without recent calls: those with the longest waits.
+const QUEUES_MAX: usize = 256;
+
+impl CallHandler {
+    pub(super) fn local_top(&self) -> TopReport {
+        self.activity.lock().top(Clock::system().monotonic())
+    }
+
+    /// Uses the local state, so that it also works while the cluster has no leader.
+    pub(crate) async fn top(
+        &self,
+        message: v1::TopRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::TopResponse> {
+        let limit = if message.limit == 0 { DEFAULT_LIMIT } else { LIMIT_MAX.min(message.limit as usize) };
+        let namespace = Some(message.namespace).filter(|name| !name.is_empty()).map(validate::namespace).transpose()?;
+        let scope = ListScope { client, namespace_filter: namespace.as_deref() };
+        if scope.authorize(&self.node.state()).is_err() {
+            // This node may not have applied the client's access grant yet. The scan checks again.
+            self.read_barrier(time).await?;
+        }
+        let queues = self.scan_contended_locks(scope, "", None, QUEUES_MAX).await?;
+        let (reports, missing_nodes) = self.collect_reports(peer_queries::TOP).await;
+        let mut all = self.local_top();
+        reports.into_iter().for_each(|report| all.append(report));
+        let covers_all =
+            namespace.is_none() && client.check_role(&self.node.state(), Role::Read, ALL_NAMESPACES).is_ok();
+        for entries in [&mut all.locks, &mut all.sources] {
+            entries.retain(|entry| covers_all || scope.includes(&self.node.state(), &entry.namespace));
+        }
+
+        let mut locks = sum_by_name(&all.locks, |lock| (&lock.namespace, &lock.name));
+        let mut contended = locks.clone();
+        contended.retain(|_, counts| counts.contended > 0);
+        for key in queues.iter().map(|lock| (&*lock.namespace, &*lock.name)) {
+            contended.insert(key, *locks.entry(key).or_default());
+        }
+        let contended = contended.into_iter().map(|lock| self.with_lock_state(top_entry(lock)));
+        let by_calls = |entry: &v1::TopEntry| entry.calls;
+        let busiest = highest(locks.into_iter().map(top_entry), by_calls, limit);
+        let namespaces = sum_by_name(&all.sources, |source| (&source.namespace, ""));
+        let principals = if covers_all { &all.principals } else { &all.sources };
+        let principals = sum_by_name(principals, |source| ("", &source.name));
+        Ok(v1::TopResponse {
+            window_ms: all.window_ms,
+            busiest_locks: busiest.into_iter().map(|lock| self.with_lock_state(lock)).collect(),
+            contended_locks: highest(contended, |lock| lock.contended.max(lock.waiters.into()), limit),
+            namespaces: highest(namespaces.into_iter().map(top_entry), by_calls, limit),
+            principals: highest(principals.into_iter().map(top_entry), by_calls, limit),
+            missing_nodes,
+        })
+    }
+
+    fn with_lock_state(&self, entry: v1::TopEntry) -> v1::TopEntry {
+        let lock = self.node.state().get_lock_truncated(&entry.namespace, &entry.name, 1).unwrap_or_default();
+        let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms);
+        v1::TopEntry { waiters: u32::try_from(lock.waiter_count).unwrap_or(u32::MAX), held_ms, ..entry }
+    }
+}
+
+fn top_entry(((namespace, name), counts): ((&str, &str), CallCounts)) -> v1::TopEntry {
+    let CallCounts { calls, contended, rate_limited } = counts;
+    // A contended lock may have been evicted from the sketch that counts its calls.
+    let calls = calls.max(contended + rate_limited);
+    v1::TopEntry {
+        namespace: namespace.into(),
+        name: name.into(),
+        calls,
+        contended,
+        rate_limited,
+        ..Default::default()
+    }
+}
+
+/// Returns the entries with the highest scores above 0. Ties keep their order.
+fn highest(
+    entries: impl Iterator<Item = v1::TopEntry>,
+    score: impl Fn(&v1::TopEntry) -> u64,
+    limit: usize,
+) -> Vec<v1::TopEntry> {
+    let mut entries: Vec<_> = entries.filter(|entry| score(entry) > 0).collect();
+    entries.sort_by_key(|entry| Reverse(score(entry)));
+    entries.truncate(limit);
+    entries
+}

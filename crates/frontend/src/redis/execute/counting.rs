@@ -1,0 +1,81 @@
+//! Counts a program as one call however often it is evaluated, and applies the rate limit if it is a try-lock.
+
+use leasehold_redis::{Budget, CompanionKey, Effect, Entry, Environment, Evaluation};
+use leasehold_state_machine::{Role, StateMachine};
+
+use super::{CommandContext, Program};
+use crate::calls::CountedCall;
+use crate::error::CallResult;
+
+pub(super) struct ProgramCounter<'a> {
+    context: &'a CommandContext<'a>,
+    names: &'a [String],
+    call: CountedCall,
+    /// The principal's rate limit, until the program has been charged to it.
+    rate_limit: Option<u32>,
+}
+
+impl<'a> ProgramCounter<'a> {
+    pub(super) fn new(context: &'a CommandContext<'a>, names: &'a [String]) -> Self {
+        Self { context, names, call: None, rate_limit: None }
+    }
+
+    fn locks(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().map(String::as_str).filter(|name| CompanionKey::parse(name.as_bytes()).is_none())
+    }
+
+    pub(super) fn count_once(&mut self, state: &StateMachine, role: Role) {
+        if self.call.is_none() {
+            let CommandContext { server, identity, account, .. } = self.context;
+            self.call = server.calls.count_call(state, identity, role, &account.namespace, self.locks());
+            self.rate_limit = self.call.as_ref().and_then(|source| state.rate_limit(&source.principal));
+        }
+    }
+
+    /// Returns false if the try-lock exceeds the rate limit but the read may have been stale. The caller must then read
+    /// again, because a re-entry looks like a new acquire on a lagging node.
+    pub(super) fn admit_try_lock(&mut self, is_fresh: bool) -> CallResult<bool> {
+        let (Some(source), Some(per_second)) = (&self.call, self.rate_limit) else { return Ok(true) };
+        let calls = &self.context.server.calls;
+        match calls.quotas.principal_rates.try_charge(&source.principal, per_second) {
+            Ok(()) => {
+                self.rate_limit = None;
+                Ok(true)
+            }
+            Err(_) if !is_fresh => Ok(false),
+            Err(error) => {
+                calls.count_rate_limited(&self.call, self.locks());
+                Err(error)
+            }
+        }
+    }
+
+    pub(super) fn count_failed_try(&mut self, key: usize) -> CallResult<()> {
+        self.admit_try_lock(true)?;
+        self.context.server.calls.count_failed_try(&self.call, &self.names[key]);
+        Ok(())
+    }
+}
+
+/// Returns the key that made a try-lock fail, given an evaluation without an effect. A program is a failed try-lock if,
+/// with all locks free, it would have acquired that key and replied differently.
+pub(super) fn blocking_key(
+    program: &Program<'_>,
+    entries: &[Entry],
+    environment: Environment,
+    actual: &Evaluation,
+) -> Option<usize> {
+    let is_taken = |entry: &Entry| matches!(entry, Entry::Held(_) | Entry::InLockDelay { .. } | Entry::NonExclusive);
+    if !entries.iter().any(is_taken) {
+        return None;
+    }
+    let free: Vec<_> =
+        entries.iter().map(|entry| if is_taken(entry) { Entry::Absent } else { entry.clone() }).collect();
+    let if_free = program.evaluate(&free, Environment { budget: Budget::small(free.len()), ..environment }).ok()?;
+    match if_free.effect {
+        Effect::Acquire { keys, .. } if if_free.reply != actual.reply => {
+            keys.into_iter().find(|key| is_taken(&entries[*key]))
+        }
+        _ => None,
+    }
+}
