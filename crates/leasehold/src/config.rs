@@ -221,6 +221,7 @@ impl Settings {
             redis,
             memory_max,
             http_origins,
+            metrics_principals: args.metrics_principals.or(file.metrics_principals).unwrap_or_default(),
             console_password,
             security,
             is_plaintext_exposed,

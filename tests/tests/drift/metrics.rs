@@ -51,7 +51,7 @@ async fn reference_page_for_metrics_is_up_to_date() -> Result<()> {
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
     let mut metrics = parse_exposition(&response);
-    let sources = ["mod", "node_metrics", "limit_use"];
+    let sources = ["mod", "node_metrics", "limit_use", "namespaces", "tracked"];
     let sources = sources.map(|name| CHECKOUT.file_text(&format!("crates/frontend/src/metrics/{name}.rs")));
     metrics.extend(sources.into_iter().flat_map(parse_describe_macros));
     let unknown: Vec<&str> =

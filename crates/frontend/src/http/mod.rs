@@ -5,6 +5,7 @@ pub(crate) mod console;
 pub(crate) mod failpoints;
 pub(crate) mod v1;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, State};
@@ -18,8 +19,8 @@ use leasehold_platform::net::TlsPolicy;
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
-use crate::calls::NodeHealth;
-use crate::metrics::{limit_use, node_metrics};
+use crate::calls::{CallHandler, NodeHealth};
+use crate::metrics::{limit_use, namespaces, node_metrics, tracked};
 use crate::options::FrontendOptions;
 
 /// Maximum size of a request body. None of these routes reads the body.
@@ -40,13 +41,16 @@ struct VersionJson {
 struct RouterState {
     health: NodeHealth,
     node: Node,
+    calls: Arc<CallHandler>,
     security: Option<TlsPolicy>,
     is_plaintext_exposed: bool,
+    metrics_principals: bool,
 }
 
 /// Builds the routes `/livez`, `/readyz`, `/version` and `/metrics`.
-pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) -> Router {
+pub(crate) fn router(health: NodeHealth, node: Node, calls: Arc<CallHandler>, options: &FrontendOptions) -> Router {
     let (security, is_plaintext_exposed) = (options.security.clone(), options.is_plaintext_exposed);
+    let metrics_principals = options.metrics_principals;
     Router::new()
         // `get` also handles HEAD. HAProxy's health check uses OPTIONS by default.
         .route("/livez", get(livez).options(livez))
@@ -55,7 +59,7 @@ pub(crate) fn router(health: NodeHealth, node: Node, options: &FrontendOptions) 
         .route("/metrics", get(serve_metrics))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT))
-        .with_state(RouterState { health, node, security, is_plaintext_exposed })
+        .with_state(RouterState { health, node, calls, security, is_plaintext_exposed, metrics_principals })
 }
 
 async fn livez() -> &'static str {
@@ -77,7 +81,10 @@ async fn serve_metrics(State(state): State<RouterState>) -> impl IntoResponse {
     let text = node_metrics::render(&state.node, ready).await
         + &limit_use::render(&state.node).await
         + &node_metrics::render_tls_metrics(state.security.as_ref(), state.is_plaintext_exposed)
-        + &node_metrics::render_access_metrics();
+        + &node_metrics::render_access_metrics()
+        + &namespaces::render_oldest_holders(&state.node).await
+        + &namespaces::render_calls(&state.calls.call_totals(), state.metrics_principals)
+        + &tracked::render(&state.node, &state.calls);
     ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }
 

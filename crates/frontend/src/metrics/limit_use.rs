@@ -1,9 +1,9 @@
 //! Computes the utilization of limits, for `/metrics` and for the calls that read and change limits.
 
-use std::fmt::Write;
-
 use leasehold_consensus::Node;
 use leasehold_state_machine::{Limit, NamespaceUsage};
+
+use super::text::{MetricsText, label};
 
 const METRIC_NAME: &str = "leasehold_limit_use_ratio";
 /// Maximum number of namespaces in the metric. Clients create namespaces implicitly, so there can be millions.
@@ -42,22 +42,17 @@ fn usage_ratio(used: u64, max: u64) -> f64 {
 /// each namespace forever.
 pub(crate) async fn render(node: &Node) -> String {
     let cluster = node.state().cluster_usage();
-    let mut text = format!("# HELP {METRIC_NAME} Utilization of a limit, from 0 to 1\n# TYPE {METRIC_NAME} gauge\n");
-    for limit in cluster {
-        write_line(&mut text, "", limit.limit, usage_ratio(limit.used, limit.max));
-    }
-    for usage in fullest_namespaces(node, REPORTED_NAMESPACES_MAX, |_| true).await {
-        let utilization = usage_ratio(usage.lease_count, usage.leases_max);
-        write_line(&mut text, &usage.namespace, Limit::LeasesMax.name(), utilization);
-    }
-    text
-}
-
-fn write_line(text: &mut String, namespace: &str, limit: &str, ratio: f64) {
-    // Namespace names cannot contain control characters, so newlines need no escaping.
-    let namespace = namespace.replace('\\', r"\\").replace('"', r#"\""#);
-    // Writing to a String cannot fail.
-    let _infallible = writeln!(text, r#"{METRIC_NAME}{{namespace="{namespace}",limit="{limit}"}} {ratio}"#);
+    let fullest = fullest_namespaces(node, REPORTED_NAMESPACES_MAX, |_| true).await;
+    let sample = |namespace: &str, limit: &str, used, max| {
+        (format!("{},{}", label("namespace", namespace), label("limit", limit)), usage_ratio(used, max))
+    };
+    let cluster = cluster.iter().map(|usage| sample("", usage.limit, usage.used, usage.max));
+    let fullest = fullest
+        .iter()
+        .map(|usage| sample(&usage.namespace, Limit::LeasesMax.name(), usage.lease_count, usage.leases_max));
+    let mut output = MetricsText::default();
+    output.labeled(METRIC_NAME, "gauge", "Utilization of a limit, from 0 to 1", cluster.chain(fullest));
+    output.0
 }
 
 #[cfg(test)]
@@ -71,12 +66,5 @@ mod tests {
         let mut usage = vec![entry("a", 5, 100), entry("b", 1, 2), entry("c", 1, 2), entry("d", 99, 100)];
         keep_fullest(&mut usage, 3);
         assert_eq!(usage, [entry("d", 99, 100), entry("b", 1, 2), entry("c", 1, 2)]);
-    }
-
-    #[test]
-    fn namespace_label_is_escaped() {
-        let mut text = String::new();
-        write_line(&mut text, r#"a "b" \c"#, "leases_max", 0.5);
-        assert_eq!(text, "leasehold_limit_use_ratio{namespace=\"a \\\"b\\\" \\\\c\",limit=\"leases_max\"} 0.5\n");
     }
 }

@@ -1,10 +1,13 @@
-//! Prometheus metrics. This file defines those that are recorded while serving clients. [`node_metrics`] and
-//! [`limit_use`] compute the others when `/metrics` is scraped.
+//! Prometheus metrics. This file defines those that are recorded while serving clients. The submodules
+//! compute the others when `/metrics` is scraped.
 //!
 //! Names and labels are part of the public interface.
 
 pub(crate) mod limit_use;
+pub(crate) mod namespaces;
 pub(crate) mod node_metrics;
+mod text;
+pub(crate) mod tracked;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +15,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
+use leasehold_consensus::{Node, Readiness};
 use leasehold_platform::tls::Protocol;
 use metrics::{
     Counter, Gauge, Histogram, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -142,6 +146,12 @@ pub(crate) fn install_recorder() {
 /// Renders the recorded metrics in the Prometheus text format.
 pub(crate) fn render() -> String {
     RECORDER.get().and_then(Option::as_ref).map(PrometheusHandle::render).unwrap_or_default()
+}
+
+/// Returns false while the node has no leader, replays its log or lags. It then omits the series about individual locks
+/// and holders, because an old time of the last grant would fire an alert.
+fn is_up_to_date(node: &Node) -> bool {
+    matches!(node.readiness(), Readiness::Ready | Readiness::NoNewGrants(_))
 }
 
 /// Periodically drains histogram samples into their buckets until `stop` is canceled. Otherwise they would accumulate

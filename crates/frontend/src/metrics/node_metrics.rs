@@ -2,15 +2,15 @@
 //!
 //! Names and labels are part of the public interface.
 
-use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use leasehold_consensus::{HistogramSnapshot, Node, NodeMetrics, build_id};
+use leasehold_consensus::{Node, NodeMetrics, build_id};
 use leasehold_platform::memory;
 use leasehold_platform::net::TlsPolicy;
-use leasehold_state_machine::{ApplyStats, WAIT_BUCKETS_MS};
+use leasehold_state_machine::{DurationHistogram, WAIT_BUCKETS_MS};
 
-use super::{ANONYMOUS_CALLS, DENIED_CALLS};
+use super::text::{MetricsText, duration_histogram};
+use super::{ANONYMOUS_CALLS, DENIED_CALLS, namespaces};
 
 /// Renders the node's metrics, followed by those recorded while serving clients.
 pub(crate) async fn render(node: &Node, ready: bool) -> String {
@@ -62,13 +62,6 @@ pub(crate) fn render_access_metrics() -> String {
     output.counter_by_api("leasehold_denied_total", help, DENIED_CALLS.counts());
     output.0
 }
-
-/// The label of a histogram series, which may be empty, and its samples.
-type Series<'a> = (String, &'a HistogramSnapshot);
-
-/// Builds output in the Prometheus text format.
-#[derive(Default)]
-struct MetricsText(String);
 
 impl MetricsText {
     fn write_all(&mut self, node: &NodeMetrics, ready: bool) {
@@ -142,7 +135,10 @@ impl MetricsText {
         }
         let help = "Time that requests waited for locks, measured from log timestamps on the leader; excludes \
              immediate grants";
-        self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), &wait_distribution(&node.apply_stats))]);
+        let waits = DurationHistogram { counts: node.apply_stats.wait_histogram, sum_ms: node.apply_stats.wait_sum_ms };
+        let waits = duration_histogram(&WAIT_BUCKETS_MS, &waits);
+        self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), waits)]);
+        namespaces::write_apply_stats(self, &node.apply_stats);
     }
 
     fn write_resources(&mut self, node: &NodeMetrics) {
@@ -157,85 +153,5 @@ impl MetricsText {
         self.write_metric("leasehold_disk_free_bytes", "gauge", help, disk.total_and_free_bytes.map(|(_, free)| free));
         let help = "Age of this node's latest snapshot";
         self.write_metric("leasehold_snapshot_age_seconds", "gauge", help, disk.snapshot_age.map(|age| age.as_secs()));
-    }
-
-    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
-        self.write_metric(name, "gauge", help, Some(value));
-    }
-
-    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
-        self.write_metric(name, "counter", help, Some(value));
-    }
-
-    /// Writes a counter with one sample per API. The `door` label is a legacy alias for `api`.
-    fn counter_by_api(&mut self, name: &str, help: &str, counts: impl IntoIterator<Item = (impl Display, u64)>) {
-        self.write_header(name, "counter", help);
-        for (api, count) in counts {
-            self.write_sample(name, &format!(r#"{{door="{api}",api="{api}"}}"#), count);
-        }
-    }
-
-    /// Writes a metric without labels. If `value` is `None`, only the header is written.
-    fn write_metric(&mut self, name: &str, kind: &str, help: &str, value: Option<impl Display>) {
-        self.write_header(name, kind, help);
-        if let Some(value) = value {
-            self.write_sample(name, "", value);
-        }
-    }
-
-    /// Writes a histogram with one series per label.
-    fn histogram<'a>(&mut self, name: &str, help: &str, series: impl IntoIterator<Item = Series<'a>>) {
-        self.write_header(name, "histogram", help);
-        for (label, snapshot) in series {
-            let (comma, braces) = if label.is_empty() { ("", String::new()) } else { (",", format!("{{{label}}}")) };
-            let bounds = snapshot.bounds.iter().map(ToString::to_string).chain(["+Inf".to_owned()]);
-            let mut count = 0;
-            for (bound, bucket_count) in bounds.zip(&snapshot.counts) {
-                count += bucket_count;
-                self.write_sample(&format!("{name}_bucket"), &format!("{{{label}{comma}le=\"{bound}\"}}"), count);
-            }
-            self.write_sample(&format!("{name}_sum"), &braces, snapshot.sum_seconds);
-            self.write_sample(&format!("{name}_count"), &braces, count);
-        }
-    }
-
-    fn write_header(&mut self, name: &str, kind: &str, help: &str) {
-        let _infallible = writeln!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    }
-
-    fn write_sample(&mut self, name: &str, labels: &str, value: impl Display) {
-        let _infallible = writeln!(self.0, "{name}{labels} {value}");
-    }
-}
-
-fn wait_distribution(stats: &ApplyStats) -> HistogramSnapshot {
-    let seconds = |ms: u64| Duration::from_millis(ms).as_secs_f64();
-    HistogramSnapshot {
-        bounds: WAIT_BUCKETS_MS.into_iter().map(seconds).collect(),
-        counts: stats.wait_histogram.to_vec(),
-        sum_seconds: seconds(stats.wait_sum_ms),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn histogram_buckets_are_cumulative_and_labeled() {
-        let snapshot = HistogramSnapshot { bounds: vec![0.0005, 1.0], counts: vec![2, 0, 3], sum_seconds: 7.5 };
-        let mut output = MetricsText::default();
-        output.histogram("x_seconds", "Help", [("peer=\"2\"".to_owned(), &snapshot)]);
-        output.histogram("y_seconds", "Help", [(String::new(), &snapshot)]);
-        let expected = "# HELP x_seconds Help\n# TYPE x_seconds histogram\n\
-                        x_seconds_bucket{peer=\"2\",le=\"0.0005\"} 2\nx_seconds_bucket{peer=\"2\",le=\"1\"} 2\n\
-                        x_seconds_bucket{peer=\"2\",le=\"+Inf\"} 5\nx_seconds_sum{peer=\"2\"} 7.5\n\
-                        x_seconds_count{peer=\"2\"} 5\n";
-        assert!(output.0.starts_with(expected), "{}", output.0);
-        assert!(
-            output.0.ends_with("y_seconds_bucket{le=\"+Inf\"} 5\ny_seconds_sum 7.5\ny_seconds_count 5\n"),
-            "{}",
-            output.0
-        );
     }
 }

@@ -14,7 +14,7 @@ use crate::server::{
 };
 
 /// Returns the value of the sample with this name and these labels.
-fn sample_value(text: &str, series: &str) -> Option<f64> {
+pub(crate) fn sample_value(text: &str, series: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.map(|value| value.parse().unwrap())
 }

@@ -25,6 +25,8 @@ pub(super) struct File {
     pub(super) peer_listen: Option<String>,
     pub(super) http_listen: Option<String>,
     pub(super) http_origins: Option<String>,
+    #[serde(default, deserialize_with = "lenient::boolean")]
+    pub(super) metrics_principals: Option<bool>,
     #[serde(default, deserialize_with = "lenient::secret")]
     pub(super) console_password: Option<Secret>,
     pub(super) console_password_file: Option<PathBuf>,

@@ -35,6 +35,10 @@ pub(crate) struct ServeArgs {
     /// Web origins allowed to use the HTTP port, such as https://locks.example.org; other sites are rejected
     #[arg(long, env = "LEASEHOLD_HTTP_ORIGINS", value_name = "ORIGIN,…")]
     pub(super) http_origins: Option<String>,
+    /// Export calls by principal. Their names become visible in /metrics, which needs no token
+    #[arg(long, env = "LEASEHOLD_METRICS_PRINCIPALS", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", value_name = "BOOL", value_parser = BoolishValueParser::new())]
+    pub(super) metrics_principals: Option<bool>,
     /// Password that lets operators force-release locks over HTTP while access tokens are optional (default: none)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD", hide_env_values = true, value_name = "TEXT")]
     pub(super) console_password: Option<Secret>,

@@ -47,6 +47,7 @@ fn bundle_contains_no_configured_secrets() {
         ),
     );
     let cluster = Cluster::start_secured(1, &secret_file);
+    assert_eq!(cluster.run(["track", "payroll*"]).code, 0);
     cluster.acquire("payroll");
     let token = cluster.run(["access", "grant", "billing", "--namespace", "*"]).stdout;
     let words = "word-of-console word-of-redis word-of-redis-file word-of-dapr word-of-dapr-file word-of-variable";
@@ -69,6 +70,7 @@ fn bundle_contains_no_configured_secrets() {
         assert!(text.contains(expected), "{expected} in {text}");
     }
     assert!(text.contains("\"peer_address\"") && text.contains("leasehold_ready 1"), "{text}");
+    assert!(text.contains(r#"leasehold_tracked_holders{namespace="(removed)",lock="(removed)"} 1"#), "{text}");
     for hidden in words.split(' ').chain([secret.trim(), token.trim(), "key-in-pem", "payroll"]) {
         assert!(!text.contains(hidden), "{hidden} in {text}");
     }

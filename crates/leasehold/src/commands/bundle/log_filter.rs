@@ -15,9 +15,9 @@ const SAFE_LOG_TARGETS: [&str; 6] = [
 /// Substrings that identify systemd's messages about the service, and the first line of a panic. The panic message
 /// itself is on the next line, so it is not matched.
 const PROCESS_EVENT_MARKERS: [&str; 3] = ["leasehold.service: ", "leasehold.service - ", " panicked at "];
-/// Lowercase names of settings and fields that identify a namespace or a client.
-const IDENTIFYING_FIELDS: [&str; 7] =
-    ["namespace", "passwords", "app_id", "app-id", "dapr_store", "dapr-store", "dapr.tokens"];
+/// Lowercase names of settings and fields that identify a namespace, a tracked lock or a client.
+const IDENTIFYING_FIELDS: [&str; 9] =
+    ["namespace", "pattern", "principal", "passwords", "app_id", "app-id", "dapr_store", "dapr-store", "dapr.tokens"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogSource {

@@ -48,8 +48,8 @@ pub(crate) struct BundleArgs {
     /// HTTP addresses to collect node metrics from (default: each node's client port + 2)
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT")]
     http: Vec<String>,
-    /// Also include namespace names, error messages of commands, and audit log lines, which contain lock names, client
-    /// names and reasons
+    /// Also include the names in metric labels, error messages of commands, and audit log lines, which contain lock
+    /// names, client names and reasons
     #[arg(long)]
     with_names: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Redacts secrets and, unless `--with-names` is set, namespace labels.
+//! Redacts secrets and, unless `--with-names` is set, the names in metric labels.
 
 use std::borrow::Cow;
 
@@ -8,6 +8,7 @@ const PLACEHOLDER: &str = "(removed)";
 /// The minimum length of a secret that is searched for. A shorter one would also match harmless text. Settings that
 /// hold a secret are never copied anyway.
 const SECRET_BYTES_MIN: usize = 4;
+const NAME_LABELS: [&str; 4] = ["namespace", "lock", "pattern", "principal"];
 
 pub(super) struct Redactor {
     /// Sorted longest first, because one secret may contain another.
@@ -37,20 +38,28 @@ impl Redactor {
     }
 
     fn redact_line<'a>(&self, line: &'a str) -> Cow<'a, str> {
-        let mut line = Cow::Borrowed(line);
+        // Labels come first, because a password such as "lock" also matches the name of a label.
+        let mut line = if self.with_names { Cow::Borrowed(line) } else { redact_labels(line).into() };
         for secret in &self.secrets {
             if line.contains(secret) {
                 line = line.replace(secret, PLACEHOLDER).into();
             }
         }
-        if !self.with_names
-            && let Some((before, rest)) = line.split_once("namespace=\"")
-        {
-            let after = skip_label_value(rest);
-            line = format!("{before}namespace=\"{PLACEHOLDER}{after}").into();
-        }
         line
     }
+}
+
+fn redact_labels(mut rest: &str) -> String {
+    let mut redacted = String::new();
+    while let Some((before, value)) = rest.split_once("=\"") {
+        redacted.extend([before, "=\""]);
+        rest = value;
+        if NAME_LABELS.iter().any(|label| before.ends_with(label)) {
+            redacted.push_str(PLACEHOLDER);
+            rest = skip_label_value(value);
+        }
+    }
+    redacted + rest
 }
 
 /// Returns the rest of `text`, starting at the closing quote of the label value.
@@ -76,6 +85,13 @@ mod tests {
         let text = format!("a=hunter2 b=hunter2-longer x\n{key}\n{token}\nafter");
         let expected = "a=(removed) b=(removed) x\n(removed)\n(removed)\n(removed)\n(removed)\nafter\n";
         assert_eq!(redactor.redact(&text), expected);
+    }
+
+    #[test]
+    fn every_name_in_a_line_is_redacted() {
+        let text = r#"x{namespace="lock=",lock="a\\",pattern="b\",le=\"*",principal="c",le="1"} 2"#;
+        let redacted = Redactor::new(vec!["lock".into()], false).redact(text).replace(PLACEHOLDER, "_");
+        assert_eq!(redacted.trim_end(), r#"x{namespace="_",_="_",pattern="_",principal="_",le="1"} 2"#);
     }
 
     #[test]

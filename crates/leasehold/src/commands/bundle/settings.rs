@@ -11,7 +11,7 @@ use toml::{Table, Value};
 const CONFIG_PATH_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLE_PREFIX: &str = "leasehold-";
 /// Settings whose values are copied. For all others, the bundle records only that they are set.
-const SAFE_SETTINGS: [&str; 29] = [
+const SAFE_SETTINGS: [&str; 30] = [
     "advertise",
     "bootstrap",
     "config",
@@ -28,6 +28,7 @@ const SAFE_SETTINGS: [&str; 29] = [
     "listen",
     "log",
     "log-format",
+    "metrics-principals",
     "node-id",
     "peer-listen",
     "peers",

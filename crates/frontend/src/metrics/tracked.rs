@@ -1,0 +1,83 @@
+//! Metrics of tracked locks.
+
+use leasehold_consensus::Node;
+use leasehold_state_machine::TrackedLockView;
+
+use super::text::{MetricsText, label, seconds};
+use crate::calls::CallHandler;
+
+/// The name, the help text and the value of a metric. A lock without a value has no series.
+type LockMetric = (&'static str, &'static str, fn(&TrackedLockView<'_>) -> Option<f64>);
+
+const LOCK_METRICS: [LockMetric; 12] = [
+    ("leasehold_tracked_holders", "Holders of a tracked lock", |view| {
+        Some(view.lock.as_ref().map_or(0.0, |lock| lock.holder_count as f64))
+    }),
+    ("leasehold_tracked_waiters", "Requests waiting for a tracked lock", |view| {
+        Some(view.lock.as_ref().map_or(0.0, |lock| lock.waiter_count as f64))
+    }),
+    ("leasehold_tracked_holder_age_seconds", "Age of a tracked lock's oldest current grant, or 0", |view| {
+        Some(view.lock.as_ref().and_then(|lock| lock.holders.first()).map_or(0.0, |holder| seconds(holder.held_ms)))
+    }),
+    ("leasehold_tracked_longest_wait_seconds", "Age of the first request in a tracked lock's queue, or 0", |view| {
+        Some(view.lock.as_ref().and_then(|lock| lock.waiters.first()).map_or(0.0, |waiter| seconds(waiter.waited_ms)))
+    }),
+    ("leasehold_tracked_last_grant_timestamp_seconds", "Unix time of a tracked lock's last grant, if any", |view| {
+        view.history.last_granted_unix_ms.map(seconds)
+    }),
+    (
+        "leasehold_tracked_last_release_timestamp_seconds",
+        "Unix time of a tracked lock's last release, if any",
+        |view| view.history.last_released_unix_ms.map(seconds),
+    ),
+    ("leasehold_tracked_since_timestamp_seconds", "Unix time at which tracking of a lock began", |view| {
+        Some(seconds(view.history.since_unix_ms))
+    }),
+    ("leasehold_tracked_grants_total", "Grants of a tracked lock in the whole cluster", |view| {
+        Some(view.history.grant_count as f64)
+    }),
+    ("leasehold_tracked_expired_total", "Expired grants of a tracked lock in the whole cluster", |view| {
+        Some(view.history.expired_count as f64)
+    }),
+    ("leasehold_tracked_expect_every_seconds", "Alert threshold for the time since the last grant, if set", |view| {
+        threshold(view.pattern.expect_every_ms)
+    }),
+    ("leasehold_tracked_held_max_seconds", "Alert threshold for the age of a grant, if set", |view| {
+        threshold(view.pattern.held_max_ms)
+    }),
+    ("leasehold_tracked_wait_max_seconds", "Alert threshold for the age of a waiting request, if set", |view| {
+        threshold(view.pattern.wait_max_ms)
+    }),
+];
+
+fn threshold(ms: u64) -> Option<f64> {
+    (ms > 0).then(|| seconds(ms))
+}
+
+pub(crate) fn render(node: &Node, calls: &CallHandler) -> String {
+    let (mut locks, mut prefixes) = (Vec::new(), Vec::new());
+    if super::is_up_to_date(node) {
+        // Only copy while the state is locked. The number of tracked locks is bounded.
+        let state = node.state();
+        locks.extend(state.tracked_locks().filter(|view| !view.pattern.without_metrics).map(|view| {
+            ((view.namespace.to_owned(), view.name.to_owned()), LOCK_METRICS.map(|(_, _, value)| value(&view)))
+        }));
+        prefixes.extend(state.tracked_patterns().map(|(pattern, _, is_full)| (pattern.clone(), is_full)));
+    }
+    let labels = |namespace: &str, key, name: &str| format!("{},{}", label("namespace", namespace), label(key, name));
+    let locks: Vec<_> = locks.iter().map(|(lock, values)| (labels(&lock.0, "lock", &lock.1), lock, values)).collect();
+    let mut output = MetricsText::default();
+    for (index, (name, help, _)) in LOCK_METRICS.into_iter().enumerate() {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        output.labeled(name, kind, help, locks.iter().filter_map(|(labels, _, values)| Some((labels, values[index]?))));
+    }
+    let (failed, help) = (calls.local_failed_tries(), "Failed try-locks of a tracked lock on this node");
+    let failed = locks.iter().map(|(labels, lock, _)| (labels, failed.get(*lock).map_or(0, |tries| tries.count)));
+    output.labeled("leasehold_tracked_failed_tries_total", "counter", help, failed);
+    let full = prefixes
+        .iter()
+        .filter(|(pattern, _)| pattern.prefix().is_some() && !pattern.without_metrics)
+        .map(|(pattern, is_full)| (labels(&pattern.namespace, "pattern", &pattern.pattern), u8::from(*is_full)));
+    output.labeled("leasehold_tracked_prefix_full", "gauge", "1 if a prefix cannot track any more locks", full);
+    output.0
+}
