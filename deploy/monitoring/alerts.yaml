@@ -167,3 +167,57 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           action: "Replace the certificate and its key. No restart is needed."
           runbook: docs/runbook.md#certificate-about-to-expire
+      # The thresholds of the next rules are set with `leasehold track`. A node without a leader, or one that lags, omits
+      # these series. Of the other nodes, each rule takes the most favorable value.
+      - alert: LeaseholdLockNotRun
+        # A lock that was never granted counts from the start of its tracking.
+        expr: |
+          time() - max by (cluster, namespace, lock) (
+            leasehold_tracked_last_grant_timestamp_seconds or leasehold_tracked_since_timestamp_seconds
+          ) > max by (cluster, namespace, lock) (leasehold_tracked_expect_every_seconds)
+        for: 30s
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.lock }} in {{ $labels.namespace }} has not been acquired for {{ $value | humanizeDuration }}"
+          action: "Check the job's scheduler and `leasehold history`. If the job is retired, run `leasehold untrack`."
+          runbook: docs/runbook.md#lock-alerts
+      - alert: LeaseholdLockHeldTooLong
+        expr: |
+          min by (cluster, namespace, lock) (leasehold_tracked_holder_age_seconds)
+            > max by (cluster, namespace, lock) (leasehold_tracked_held_max_seconds)
+        for: 30s
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.lock }} in {{ $labels.namespace }} has been held for {{ $value | humanizeDuration }}"
+          action: "Find the holder with `leasehold tracked -A`, and stop it if it hangs."
+          runbook: docs/runbook.md#lock-alerts
+      - alert: LeaseholdLockWaitingTooLong
+        expr: |
+          min by (cluster, namespace, lock) (leasehold_tracked_longest_wait_seconds)
+            > max by (cluster, namespace, lock) (leasehold_tracked_wait_max_seconds)
+        for: 30s
+        labels: {severity: ticket}
+        annotations:
+          summary: "A request has waited {{ $value | humanizeDuration }} for {{ $labels.lock }} in {{ $labels.namespace }}"
+          action: "Check the holder and the queue length with `leasehold tracked -A`."
+          runbook: docs/runbook.md#lock-alerts
+      - alert: LeaseholdTrackedPrefixFull
+        expr: min by (cluster, namespace, pattern) (leasehold_tracked_prefix_full) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.pattern }} in {{ $labels.namespace }} cannot track any more locks"
+          action: "Track narrower prefixes, then remove this one with `leasehold untrack`."
+          runbook: docs/runbook.md#lock-alerts
+      - alert: LeaseholdLimitAlmostReached
+        # Only the leader counts, because a lagging node reports old usage.
+        expr: |
+          max by (cluster, namespace, limit) (
+            leasehold_limit_use_ratio and on (cluster, instance) leasehold_is_leader == 1
+          ) > 0.8
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ or $labels.namespace $labels.cluster }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
+          action: "Check `leasehold limits`, and look for a client that leaks leases."
+          runbook: docs/runbook.md#lock-alerts

@@ -74,7 +74,8 @@ up() {
     fi
     wanted=$(cat "$cluster/nodes")
     for ((tries = 0; tries < 300; tries++)); do
-        pid_of >/dev/null || { tail -n 5 "$dir/prometheus.log" >&2; fail "it ended; its log is $dir/prometheus.log"; }
+        # pid_of would fail until the child has executed Prometheus.
+        kill -0 "$(cat "$dir/pid")" 2>/dev/null || { tail -n 5 "$dir/prometheus.log" >&2; fail "it ended; its log is $dir/prometheus.log"; }
         case $(query 'sum(up{job="leasehold"})' 2>/dev/null) in
             *"\"$wanted\"]"*) say "Prometheus watches $wanted nodes: http://$address/alerts"; return ;;
         esac

@@ -85,8 +85,10 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
-# Both need the Prometheus Operator.
 metrics:
+  # Export calls by principal. Their names become visible in /metrics, which needs no token.
+  principals: false
+  # This and prometheusRule need the Prometheus Operator.
   serviceMonitor:
     enabled: false
     interval: 15s

@@ -36,6 +36,7 @@ fn promtool_accepts_alert_rules_and_their_tests() -> Result<()> {
         ["check", "rules", "alerts.yaml"],
         ["test", "rules", "alerts-test.yaml"],
         ["test", "rules", "incidents-test.yaml"],
+        ["test", "rules", "locks-test.yaml"],
     ] {
         let mut promtool = Command::new("promtool");
         promtool.args(arguments).current_dir(repo_root().join("deploy/monitoring"));

@@ -32,5 +32,6 @@ priorityClassName: important
 podAnnotations: {example.org/team: shop}
 podLabels: {team: shop}
 metrics:
+  principals: true
   serviceMonitor: {enabled: true, labels: {release: prometheus}}
   prometheusRule: {enabled: true, labels: {release: prometheus}}

@@ -17,6 +17,8 @@ spec:
   endpoints:
   - port: http
     interval: {{ .interval }}
+    # Keeps a lock's namespace in the `namespace` label, which would otherwise be the pod's.
+    honorLabels: true
     # The labels that the alert rules and the dashboard expect.
     relabelings:
     - {targetLabel: job, replacement: leasehold}

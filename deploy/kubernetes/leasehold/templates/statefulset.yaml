@@ -130,6 +130,9 @@ spec:
         {{- with $console.origins }}
         - --http-origins={{ join "," . }}
         {{- end }}
+        {{- if .Values.metrics.principals }}
+        - --metrics-principals
+        {{- end }}
         {{- with .Values.extraArgs }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
