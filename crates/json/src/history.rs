@@ -12,17 +12,27 @@ pub struct HistoryJson<'a> {
     since_unix_ms: u64,
     now_unix_ms: u64,
     truncated: bool,
+    tracked: bool,
+    failed_tries: u64,
+    last_failed_try_unix_ms: Option<u64>,
 }
 
 impl<'a> From<&'a HistoryResponse> for HistoryJson<'a> {
     fn from(history: &'a HistoryResponse) -> Self {
-        let &HistoryResponse { ref entries, since_unix_ms, now_unix_ms, truncated } = history;
-        Self { entries: entries.iter().map(Into::into).collect(), since_unix_ms, now_unix_ms, truncated }
+        Self {
+            entries: history.entries.iter().map(Into::into).collect(),
+            since_unix_ms: history.since_unix_ms,
+            now_unix_ms: history.now_unix_ms,
+            truncated: history.truncated,
+            tracked: history.tracked,
+            failed_tries: history.failed_tries,
+            last_failed_try_unix_ms: history.last_failed_try_unix_ms,
+        }
     }
 }
 
 #[derive(Debug, Serialize)]
-struct HistoryEntryJson<'a> {
+pub(crate) struct HistoryEntryJson<'a> {
     token: Option<String>,
     owner: &'a str,
     #[serde(flatten)]
@@ -33,6 +43,7 @@ struct HistoryEntryJson<'a> {
     ended_unix_ms: Option<u64>,
     reason: Option<String>,
     note: Option<&'a str>,
+    principal: Option<&'a str>,
 }
 
 impl<'a> From<&'a HistoryEntry> for HistoryEntryJson<'a> {
@@ -47,6 +58,7 @@ impl<'a> From<&'a HistoryEntry> for HistoryEntryJson<'a> {
             ended_unix_ms: entry.ended_unix_ms,
             reason: reason_name(entry.reason()),
             note: non_empty(&entry.note),
+            principal: non_empty(&entry.principal),
         }
     }
 }

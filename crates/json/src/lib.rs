@@ -3,6 +3,7 @@
 //! Each type is converted from a message of [`leasehold_proto::v1`]. Fencing tokens are strings, because many JSON
 //! parsers cannot represent 64-bit integers.
 
+mod activity;
 mod admin;
 mod cluster;
 mod deadlock;
@@ -13,8 +14,10 @@ mod lock;
 mod redis_rejections;
 mod revision;
 mod session;
+mod tracked;
 mod value;
 
+pub use activity::{TopJson, TrendsJson};
 pub use admin::{CloseSessionJson, ForceReleaseJson};
 pub use cluster::{SecretRotation, StatusJson};
 pub use deadlock::DeadlockStepJson;
@@ -24,4 +27,5 @@ pub use history::HistoryJson;
 pub use lock::{GrantJson, HolderJson, LockJson, LossJson, ModeJson};
 pub use revision::RevisionText;
 pub use session::SessionJson;
+pub use tracked::{TrackedJson, TrackedPatternJson};
 pub use value::ValueJson;

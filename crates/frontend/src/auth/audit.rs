@@ -1,6 +1,7 @@
 //! The audit log. It has one line for each administrative action, whether or not the action succeeded, and records
 //! calls that were denied for lack of permission.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use leasehold_consensus::AUDIT_TARGET;
@@ -106,11 +107,30 @@ impl AuditGuard {
                 info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, limits, result, why, left_out);
             }
             AuditAction::ChangeSetting(change) => {
-                let (act, Setting::RedisDatabase { database, namespace }) = match change {
-                    ChangeSetting::Set(setting) => ("redis_map", setting),
-                    ChangeSetting::Remove(setting) => ("redis_unmap", setting),
-                };
-                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, database, namespace, result, why, left_out);
+                let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = change;
+                let is_set = matches!(change, ChangeSetting::Set(_));
+                match setting {
+                    Setting::RedisDatabase { database, namespace } => {
+                        let act = if is_set { "redis_map" } else { "redis_unmap" };
+                        info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, database, namespace, result, why, left_out);
+                    }
+                    Setting::Tracked(tracked) => {
+                        let act = if is_set { "track" } else { "untrack" };
+                        let (namespace, pattern) = (&tracked.namespace, truncate_text(&tracked.pattern));
+                        let metrics = is_set.then_some(!tracked.without_metrics);
+                        let [expect_every_ms, held_max_ms, wait_max_ms] =
+                            [tracked.expect_every_ms, tracked.held_max_ms, tracked.wait_max_ms].map(NonZeroU64::new);
+                        info!(
+                            target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, pattern, metrics,
+                            expect_every_ms, held_max_ms, wait_max_ms, result, why, left_out
+                        );
+                    }
+                    Setting::RateLimit { principal: name, per_second } => {
+                        let act = if is_set { "set_rate_limit" } else { "remove_rate_limit" };
+                        let per_second = is_set.then_some(per_second);
+                        info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, name, per_second, result, why, left_out);
+                    }
+                }
             }
             AuditAction::ChangeAccess(change) => {
                 let (act, name, rights) = access_change_fields(change);

@@ -1,8 +1,9 @@
 //! Lists contended locks, longest wait first.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{ContendedLock, LISTED_MAX, Role, StateMachine};
+use leasehold_state_machine::{ContendedLock, LISTED_MAX};
 
+use super::list_scope::ListScope;
 use super::pages::{self, Page};
 use super::read::{LOCKS_PER_CHUNK, applied_index, state_lag_ms};
 use super::{CallHandler, CallTiming};
@@ -54,7 +55,7 @@ impl CallHandler {
     }
 
     /// Returns up to `limit` contended locks that follow `after`, longest wait first.
-    async fn scan_contended_locks(
+    pub(super) async fn scan_contended_locks(
         &self,
         scope: ListScope<'_>,
         prefix: &str,
@@ -81,28 +82,6 @@ impl CallHandler {
         }
         dedup_and_truncate(&mut longest, limit);
         Ok(longest)
-    }
-}
-
-/// The namespaces that a listing covers.
-#[derive(Clone, Copy)]
-struct ListScope<'a> {
-    client: ClientContext,
-    /// `None` covers all namespaces that the client may read.
-    namespace_filter: Option<&'a str>,
-}
-
-impl ListScope<'_> {
-    fn authorize(&self, state: &StateMachine) -> CallResult<()> {
-        match self.namespace_filter {
-            Some(namespace) => self.client.check_role(state, Role::Read, namespace),
-            None => self.client.check_authenticated(state),
-        }
-    }
-
-    fn includes(&self, state: &StateMachine, namespace: &str) -> bool {
-        self.namespace_filter
-            .map_or_else(|| self.client.check_role(state, Role::Read, namespace).is_ok(), |only| only == namespace)
     }
 }
 

@@ -4,7 +4,8 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{LISTED_MAX, LogTime, Rejection, Role, StateMachine};
 use parking_lot::RwLockReadGuard;
 
-use super::pages::{self, Page};
+use super::list_scope::{ListCursor, ListScope};
+use super::pages::Page;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -27,6 +28,7 @@ impl CallHandler {
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let (view, elapsed, revision) = {
             let state = self.authorized_state(&client, &namespace)?;
+            self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             (view, state_lag_ms(&state, clock), applied_index(&state))
         };
@@ -36,7 +38,7 @@ impl CallHandler {
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
     }
 
-    /// Returns a page of the locks in a namespace.
+    /// Returns a page of the locks in one namespace, or in all namespaces that the client may read.
     pub(crate) async fn list(
         &self,
         message: v1::ListRequest,
@@ -46,32 +48,33 @@ impl CallHandler {
         if message.longest_wait_first {
             return self.list_contended(message, time, client).await;
         }
-        if message.all_namespaces {
-            return Err(CallError::invalid("all_namespaces", "requires longest_wait_first"));
-        }
+        let v1::ListRequest { prefix, all_namespaces, .. } = message;
         let namespace = validate::namespace(message.namespace)?;
-        validate::prefix(&message.prefix)?;
+        validate::prefix(&prefix)?;
         let size = validate::page_size(message.page_size)?;
-        let mut after = pages::decode_token(&message.page_token)?;
+        let scope = ListScope { client, namespace_filter: (!all_namespaces).then_some(&namespace) };
+        let mut cursor = ListCursor::decode(scope, &message.page_token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        self.count_call(&self.node.state(), &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
         let mut page = Page::new(size);
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
-            let (views, elapsed, revision) = {
-                let state = self.authorized_state(&client, &namespace)?;
-                // Fetch one extra lock to detect whether more follow.
-                let views = state.list_locks(&namespace, &message.prefix, after.as_deref(), chunk_size + 1);
-                (views, state_lag_ms(&state, clock), applied_index(&state))
+            let ((views, more), elapsed, revision) = {
+                let state = self.node.state();
+                scope.authorize(&state)?;
+                (cursor.advance(&state, scope, &prefix, chunk_size), state_lag_ms(&state, clock), applied_index(&state))
             };
-            let more = views.len() > chunk_size;
-            after = views.iter().take(chunk_size).next_back().map(|view| view.name.clone()).or(after);
-            let views = views.into_iter().take(chunk_size);
-            page.fill(views.map(|view| convert::lock_info(view.advanced_by(elapsed), revision)), more);
+            page.fill(views.into_iter().map(|view| convert::lock_info(view.advanced_by(elapsed), revision)), more);
             tokio::task::consume_budget().await;
         }
         let (mut locks, more) = page.into_parts();
         self.redact_locks(&client, &mut locks);
-        let next = locks.last().filter(|_| more).map(|lock: &v1::LockInfo| pages::encode_token(&lock.name));
-        Ok(v1::ListResponse { locks, next_page_token: next.unwrap_or_default(), ..Default::default() })
+        let next = locks.last().filter(|_| more).map(|lock| ListCursor::encode(scope, lock));
+        Ok(v1::ListResponse {
+            locks,
+            next_page_token: next.unwrap_or_default(),
+            longest_wait_first: false,
+            all_namespaces,
+        })
     }
 
     /// Checks whether a fencing token is current for a lock.
@@ -86,6 +89,7 @@ impl CallHandler {
         let token = validate::fencing_token("token", message.token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let state = self.authorized_state(&client, &namespace)?;
+        self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
         let view = state.check_token(&namespace, &message.name, token).advanced_by(state_lag_ms(&state, clock));
         Ok(convert::check_token_response(view, applied_index(&state)))
     }

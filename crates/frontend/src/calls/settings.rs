@@ -1,7 +1,7 @@
 //! Lists and changes the replicated settings.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{ChangeSetting, Operation, Outcome, Role, Setting};
+use leasehold_state_machine::{ChangeSetting, Operation, Outcome, Role, Setting, TrackedPattern};
 
 use super::authorization::ALL_NAMESPACES;
 use super::{CallHandler, CallTiming};
@@ -11,7 +11,7 @@ use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
 impl CallHandler {
-    /// Returns the settings of the namespaces that the client may read.
+    /// Returns the settings of the namespaces that the client may read. Rate limits are listed only to admins.
     pub(crate) async fn list_settings(
         &self,
         _: v1::ListSettingsRequest,
@@ -22,7 +22,10 @@ impl CallHandler {
         let state = self.node.state();
         client.check_authenticated(&state)?;
         let is_readable = |setting: &&Setting| match setting {
-            Setting::RedisDatabase { namespace, .. } => client.check_role(&state, Role::Read, namespace).is_ok(),
+            Setting::RedisDatabase { namespace, .. } | Setting::Tracked(TrackedPattern { namespace, .. }) => {
+                client.check_role(&state, Role::Read, namespace).is_ok()
+            }
+            Setting::RateLimit { .. } => client.check_role(&state, Role::Admin, ALL_NAMESPACES).is_ok(),
         };
         let settings = state.settings().iter().filter(is_readable).map(convert::setting).collect();
         Ok(v1::ListSettingsResponse { settings })
@@ -36,20 +39,18 @@ impl CallHandler {
     ) -> CallResult<v1::ChangeSettingResponse> {
         self.check_health()?;
         let mut change = validate::setting_change(message)?;
-        if let ChangeSetting::Remove(Setting::RedisDatabase { database, namespace }) = &mut change
-            && namespace.is_empty()
-        {
-            self.read_barrier(time).await?;
-            // If the database is not mapped, the command is still authorized and audited, and has no effect.
-            self.node.state().redis_namespace(*database).unwrap_or_default().clone_into(namespace);
-        }
+        self.read_barrier(time).await?;
+        let previous = self.complete_setting_change(&mut change).as_ref().map(convert::setting);
         let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &change;
-        let response = v1::ChangeSettingResponse { setting: Some(convert::setting(setting)) };
+        let response = v1::ChangeSettingResponse { setting: Some(convert::setting(setting)), previous };
         let audit = self.begin_audit(client, AuditAction::ChangeSetting(change.clone()));
         let changed = async {
             // The role of an authenticated client is checked when the command is applied.
             if client.principal.is_none() {
                 self.check_secret_if_set(&client)?;
+            }
+            if let ChangeSetting::Set(Setting::RateLimit { principal, .. }) = &change {
+                self.check_principal_name(&client, principal)?;
             }
             let operation = Operation::ChangeSetting(change);
             match self.node.submit_as(client.principal, operation, time.deadline()).await?.into_certain()? {
@@ -58,5 +59,36 @@ impl CallHandler {
             }
         };
         audit.finish(changed.await, |_| "done")
+    }
+
+    /// Fills in the fields that the node supplies. Returns the setting that the change replaces or removes.
+    fn complete_setting_change(&self, change: &mut ChangeSetting) -> Option<Setting> {
+        let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &*change;
+        let previous = self.node.state().settings().iter().find(|other| other.has_same_subject(setting)).cloned();
+        match (change, &previous) {
+            (
+                ChangeSetting::Remove(Setting::RedisDatabase { namespace, .. }),
+                Some(Setting::RedisDatabase { namespace: current, .. }),
+            ) if namespace.is_empty() => namespace.clone_from(current),
+            // Always the current time: the state machine may set its wall clock from it (M115).
+            (ChangeSetting::Set(Setting::Tracked(pattern)), _) => {
+                pattern.since_unix_ms = u64::try_from(self.node.wall_clock().0.as_millis()).unwrap_or(u64::MAX);
+            }
+            _ => {}
+        }
+        previous
+    }
+
+    /// Rejects an unknown name. Checks the client's role first, so that only admins can find out which names exist.
+    fn check_principal_name(&self, client: &ClientContext, name: &str) -> CallResult<()> {
+        let state = self.node.state();
+        client.check_role(&state, Role::Admin, ALL_NAMESPACES)?;
+        if state.access_entries().any(|entry| entry.name == name) {
+            return Ok(());
+        }
+        Err(CallError::invalid(
+            "principal",
+            format!("{name:?} does not exist: `leasehold access ls` lists the principals"),
+        ))
     }
 }

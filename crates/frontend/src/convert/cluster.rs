@@ -1,8 +1,7 @@
-//! Converts the cluster status and settings to protobuf messages.
+//! Converts the cluster status to protobuf messages.
 
 use leasehold_consensus::{ClusterStatus, LevelChange, NodeState, Role};
 use leasehold_proto::v1;
-use leasehold_state_machine::Setting;
 
 pub(crate) fn cluster_status(status: ClusterStatus) -> v1::StatusResponse {
     let highest_applied = status.nodes.iter().map(|node| node.applied).max().unwrap_or_default();
@@ -61,9 +60,4 @@ fn node_status(node: NodeState, highest_applied: u64) -> v1::NodeStatus {
 
 pub(crate) fn raise_level_response(raised: LevelChange) -> v1::RaiseLevelResponse {
     v1::RaiseLevelResponse { level: raised.level, level_before: raised.previous_level }
-}
-
-pub(crate) fn setting(setting: &Setting) -> v1::Setting {
-    let Setting::RedisDatabase { database, namespace } = setting.clone();
-    v1::Setting { kind: Some(v1::setting::Kind::RedisDatabase(v1::RedisDatabase { database, namespace })) }
 }

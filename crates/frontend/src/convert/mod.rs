@@ -8,6 +8,7 @@ mod history;
 mod limits;
 mod lock;
 mod session;
+mod settings;
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{FencingToken, LossReason, LossView, Mode, Revision};
@@ -17,12 +18,13 @@ pub(crate) use self::acquire::{
     cancel_response, deadlock_response, ended_response, force_release_response, granted_response, grants,
     held_response, release_response, set_value_response, wait_ended_response,
 };
-pub(crate) use self::cluster::{cluster_status, raise_level_response, setting};
+pub(crate) use self::cluster::{cluster_status, raise_level_response};
 pub(crate) use self::event::push_watch_events;
-pub(crate) use self::history::history_entry;
+pub(crate) use self::history::{history_entry, recorded_entry};
 pub(crate) use self::limits::{cluster_limit, namespace_limit};
 pub(crate) use self::lock::{check_token_response, free_lock_view, lock_info, principal_lock};
 pub(crate) use self::session::session_info;
+pub(crate) use self::settings::{setting, tracked_pattern};
 
 /// The wire representation of a mode. `permits` and `limit` are set only for [`Mode::Permits`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! `leasehold.v1.ClusterService`: cluster status, format level, limits, settings and leadership.
+//! `leasehold.v1.ClusterService`: cluster status, format level, limits, settings, leadership and lock activity.
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::cluster_service_server::ClusterService;
@@ -39,6 +39,9 @@ impl ClusterService for GrpcHandler {
         remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse = remove_node;
         list_settings(v1::ListSettingsRequest) -> v1::ListSettingsResponse = list_settings, audit_denial_as "list_settings";
         change_setting(v1::ChangeSettingRequest) -> v1::ChangeSettingResponse = change_setting;
+        list_tracked(v1::ListTrackedRequest) -> v1::ListTrackedResponse = list_tracked, audit_denial_as "list_tracked";
+        top(v1::TopRequest) -> v1::TopResponse = top, audit_denial_as "top";
+        trends(v1::TrendsRequest) -> v1::TrendsResponse = trends, audit_denial_as "trends";
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {

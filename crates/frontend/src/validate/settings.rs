@@ -2,7 +2,7 @@
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::change_setting_request::Change;
-use leasehold_state_machine::{ChangeSetting, Setting};
+use leasehold_state_machine::{ACCESS_NAME_BYTES_MAX, ChangeSetting, Setting, TrackedPattern, validate as rules};
 
 use crate::error::{CallError, CallResult};
 
@@ -20,6 +20,22 @@ fn setting(message: v1::Setting) -> CallResult<Setting> {
             // A removal can omit the namespace. The state machine rejects a new mapping without one.
             let namespace = super::namespace_or_all(namespace)?.unwrap_or_default();
             Ok(Setting::RedisDatabase { database, namespace })
+        }
+        Some(v1::setting::Kind::Tracked(tracked)) => {
+            super::lock_name("pattern", &tracked.pattern)?;
+            Ok(Setting::Tracked(TrackedPattern {
+                namespace: super::namespace(tracked.namespace)?,
+                pattern: tracked.pattern,
+                since_unix_ms: 0,
+                expect_every_ms: tracked.expect_every_ms,
+                held_max_ms: tracked.held_max_ms,
+                wait_max_ms: tracked.wait_max_ms,
+                without_metrics: tracked.without_metrics,
+            }))
+        }
+        Some(v1::setting::Kind::RateLimit(v1::RateLimit { principal, per_second })) => {
+            rules::check_text("principal", &principal, ACCESS_NAME_BYTES_MAX)?;
+            Ok(Setting::RateLimit { principal, per_second })
         }
         None => Err(CallError::invalid("kind", "is missing, or requires a newer version of Leasehold on this node")),
     }

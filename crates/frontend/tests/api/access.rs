@@ -114,11 +114,39 @@ async fn contended_locks_are_listed_across_readable_namespaces() {
     assert_eq!((listed, &*last.next_page_token), (vec!["billing-us", "billing-eu", "billing-ap"], ""));
 
     assert_eq!(
-        code_and_reason(server.lock_client().list(all.clone()).await),
+        code_and_reason(server.lock_client().list(all).await),
         expected_error(Code::Unauthenticated, "TOKEN_NEEDED")
     );
-    let by_name = viewer.list(v1::ListRequest { longest_wait_first: false, ..all }).await;
-    assert_eq!(code_and_reason(by_name), expected_error(Code::InvalidArgument, "INVALID_FIELD"));
+}
+
+#[tokio::test]
+async fn all_locks_are_paged_by_name_across_readable_namespaces() {
+    let server = Server::start().await;
+    for namespace in ["stock", "billing-us", "audit", "billing"] {
+        for name in ["job/2", "job/1", "other"] {
+            let request = v1::AcquireRequest { namespace: namespace.into(), ..acquire_request(name, None) };
+            expect_granted(server.lock_client().acquire(request).await.unwrap().into_inner());
+        }
+    }
+    server.grant_access("viewer", "lht_viewer", Role::Read, &["billing*"]).await;
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
+    let mut viewer = client_with_token(&server, "lht_viewer");
+    let mut request = v1::ListRequest { all_namespaces: true, prefix: "job/".into(), ..Default::default() };
+    for page_size in 1..=5 {
+        let mut listed = Vec::new();
+        loop {
+            let page = viewer.list(v1::ListRequest { page_size, ..request.clone() }).await.unwrap().into_inner();
+            assert!(page.all_namespaces && page.locks.len() <= page_size as usize, "{page:?}");
+            listed.extend(page.locks.iter().map(|lock| format!("{} {}", lock.namespace, lock.name)));
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() {
+                break;
+            }
+        }
+        assert_eq!(listed, ["billing job/1", "billing job/2", "billing-us job/1", "billing-us job/2"], "{page_size}");
+    }
+    let anonymous = server.lock_client().list(request).await;
+    assert_eq!(code_and_reason(anonymous), expected_error(Code::Unauthenticated, "TOKEN_NEEDED"));
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! The history of a lock.
 
 use leasehold_frontend::FrontendOptions;
+use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::{self, LossReason, Mode};
 
 use crate::server::{Server, acquire_request, expect_granted, invalid_field, session_acquire_request, spawn_waiter};
@@ -15,6 +16,12 @@ async fn get_history(server: &Server, limit: u32) -> v1::HistoryResponse {
 
 fn acquire_with_owner(owner: &str, wait_ms: Option<u64>) -> v1::AcquireRequest {
     v1::AcquireRequest { owner: owner.into(), ..acquire_request("job", wait_ms) }
+}
+
+pub(crate) async fn track_all_locks(server: &Server) {
+    let kind = Some(v1::setting::Kind::Tracked(v1::TrackedPattern { pattern: "*".into(), ..Default::default() }));
+    let change = Some(v1::change_setting_request::Change::Set(v1::Setting { kind }));
+    ClusterServiceClient::new(server.channel()).change_setting(v1::ChangeSettingRequest { change }).await.unwrap();
 }
 
 #[tokio::test]
@@ -80,4 +87,18 @@ async fn grant_older_than_event_buffer_is_still_listed() {
     let ended = get_history(&server, 0).await.entries;
     let [alice] = ended.as_slice() else { panic!("{ended:?}") };
     assert_eq!((alice.reason(), alice.acquired_unix_ms, alice.waited_ms), (LossReason::Released, None, None));
+}
+
+#[tokio::test]
+async fn tracked_history_survives_overflow_of_event_buffer() {
+    let server = Server::start_with(FrontendOptions { watch_events_max: 2, ..FrontendOptions::default() }).await;
+    track_all_locks(&server).await;
+    let token = server.acquire_now(acquire_with_owner("alice", None)).await.token;
+    server.release("job", token).await;
+    let before = get_history(&server, 0).await;
+    assert!(before.tracked && before.entries.len() == 1, "{before:?}");
+    for name in ["one", "two", "three"] {
+        server.hold_lock(name).await;
+    }
+    assert_eq!(get_history(&server, 0).await.entries, before.entries);
 }

@@ -500,6 +500,12 @@ pub struct HistoryResponse {
     pub now_unix_ms: u64,
     #[prost(bool, tag = "4")]
     pub truncated: bool,
+    #[prost(bool, tag = "5")]
+    pub tracked: bool,
+    #[prost(uint64, tag = "6")]
+    pub failed_tries: u64,
+    #[prost(uint64, optional, tag = "7")]
+    pub last_failed_try_unix_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryEntry {
@@ -525,6 +531,8 @@ pub struct HistoryEntry {
     pub reason: i32,
     #[prost(string, tag = "11")]
     pub note: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub principal: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
@@ -2535,7 +2543,7 @@ pub struct BackupResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {
-    #[prost(oneof = "setting::Kind", tags = "1")]
+    #[prost(oneof = "setting::Kind", tags = "1, 2, 3")]
     pub kind: ::core::option::Option<setting::Kind>,
 }
 /// Nested message and enum types in `Setting`.
@@ -2544,6 +2552,10 @@ pub mod setting {
     pub enum Kind {
         #[prost(message, tag = "1")]
         RedisDatabase(super::RedisDatabase),
+        #[prost(message, tag = "2")]
+        Tracked(super::TrackedPattern),
+        #[prost(message, tag = "3")]
+        RateLimit(super::RateLimit),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2552,6 +2564,30 @@ pub struct RedisDatabase {
     pub database: u32,
     #[prost(string, tag = "2")]
     pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackedPattern {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub pattern: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub since_unix_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub expect_every_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub held_max_ms: u64,
+    #[prost(uint64, tag = "6")]
+    pub wait_max_ms: u64,
+    #[prost(bool, tag = "7")]
+    pub without_metrics: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RateLimit {
+    #[prost(string, tag = "1")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub per_second: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSettingsRequest {}
@@ -2579,6 +2615,137 @@ pub mod change_setting_request {
 pub struct ChangeSettingResponse {
     #[prost(message, optional, tag = "1")]
     pub setting: ::core::option::Option<Setting>,
+    #[prost(message, optional, tag = "2")]
+    pub previous: ::core::option::Option<Setting>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTrackedRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub runs: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTrackedResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub patterns: ::prost::alloc::vec::Vec<TrackedPatternStatus>,
+    #[prost(message, repeated, tag = "2")]
+    pub locks: ::prost::alloc::vec::Vec<TrackedLock>,
+    #[prost(uint64, tag = "3")]
+    pub now_unix_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrackedPatternStatus {
+    #[prost(message, optional, tag = "1")]
+    pub pattern: ::core::option::Option<TrackedPattern>,
+    #[prost(uint32, tag = "2")]
+    pub lock_count: u32,
+    #[prost(bool, tag = "3")]
+    pub full: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrackedLock {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub pattern: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub holders: u32,
+    #[prost(uint32, tag = "5")]
+    pub waiters: u32,
+    #[prost(string, tag = "6")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "7")]
+    pub held_ms: u64,
+    #[prost(uint64, tag = "8")]
+    pub longest_wait_ms: u64,
+    #[prost(uint64, tag = "9")]
+    pub since_unix_ms: u64,
+    #[prost(uint64, optional, tag = "10")]
+    pub last_granted_unix_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "11")]
+    pub last_released_unix_ms: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "12")]
+    pub grants: u64,
+    #[prost(uint64, tag = "13")]
+    pub expired: u64,
+    #[prost(uint64, tag = "14")]
+    pub failed_tries: u64,
+    #[prost(bool, tag = "15")]
+    pub overdue: bool,
+    #[prost(bool, tag = "16")]
+    pub held_too_long: bool,
+    #[prost(bool, tag = "17")]
+    pub waiting_too_long: bool,
+    #[prost(message, repeated, tag = "18")]
+    pub runs: ::prost::alloc::vec::Vec<HistoryEntry>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopResponse {
+    #[prost(uint64, tag = "1")]
+    pub window_ms: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub busiest_locks: ::prost::alloc::vec::Vec<TopEntry>,
+    #[prost(message, repeated, tag = "3")]
+    pub contended_locks: ::prost::alloc::vec::Vec<TopEntry>,
+    #[prost(message, repeated, tag = "4")]
+    pub namespaces: ::prost::alloc::vec::Vec<TopEntry>,
+    #[prost(message, repeated, tag = "5")]
+    pub principals: ::prost::alloc::vec::Vec<TopEntry>,
+    #[prost(uint64, repeated, tag = "6")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopEntry {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub calls: u64,
+    #[prost(uint64, tag = "4")]
+    pub contended: u64,
+    #[prost(uint64, tag = "5")]
+    pub rate_limited: u64,
+    #[prost(uint32, tag = "6")]
+    pub waiters: u32,
+    #[prost(uint64, tag = "7")]
+    pub held_ms: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrendsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrendsResponse {
+    #[prost(uint64, tag = "1")]
+    pub step_ms: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub points: ::prost::alloc::vec::Vec<TrendPoint>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct TrendPoint {
+    #[prost(uint64, tag = "1")]
+    pub unix_ms: u64,
+    #[prost(double, tag = "2")]
+    pub calls_per_second: f64,
+    #[prost(double, optional, tag = "3")]
+    pub latency_p50_ms: ::core::option::Option<f64>,
+    #[prost(double, optional, tag = "4")]
+    pub latency_p99_ms: ::core::option::Option<f64>,
+    #[prost(uint64, tag = "5")]
+    pub waiters: u64,
+    #[prost(uint64, tag = "6")]
+    pub elections: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -2939,6 +3106,72 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.ClusterService", "ChangeSetting"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn list_tracked(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTrackedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTrackedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/ListTracked",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.v1.ClusterService", "ListTracked"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn top(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/Top",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.v1.ClusterService", "Top"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn trends(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TrendsRequest>,
+        ) -> std::result::Result<tonic::Response<super::TrendsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/Trends",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.v1.ClusterService", "Trends"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3011,6 +3244,21 @@ pub mod cluster_service_server {
             tonic::Response<super::ChangeSettingResponse>,
             tonic::Status,
         >;
+        async fn list_tracked(
+            &self,
+            request: tonic::Request<super::ListTrackedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTrackedResponse>,
+            tonic::Status,
+        >;
+        async fn top(
+            &self,
+            request: tonic::Request<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status>;
+        async fn trends(
+            &self,
+            request: tonic::Request<super::TrendsRequest>,
+        ) -> std::result::Result<tonic::Response<super::TrendsResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct ClusterServiceServer<T> {
@@ -3479,6 +3727,140 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeSettingSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/ListTracked" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTrackedSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::ListTrackedRequest>
+                    for ListTrackedSvc<T> {
+                        type Response = super::ListTrackedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTrackedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::list_tracked(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTrackedSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/Top" => {
+                    #[allow(non_camel_case_types)]
+                    struct TopSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::TopRequest> for TopSvc<T> {
+                        type Response = super::TopResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TopRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::top(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TopSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/Trends" => {
+                    #[allow(non_camel_case_types)]
+                    struct TrendsSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::TrendsRequest>
+                    for TrendsSvc<T> {
+                        type Response = super::TrendsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TrendsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::trends(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TrendsSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

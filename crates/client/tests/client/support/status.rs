@@ -58,6 +58,21 @@ impl ClusterService for FakeClusterService {
         Err(Status::unimplemented("not used by any test"))
     }
 
+    async fn list_tracked(
+        &self,
+        _: Request<v1::ListTrackedRequest>,
+    ) -> Result<Response<v1::ListTrackedResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
+    async fn top(&self, _: Request<v1::TopRequest>) -> Result<Response<v1::TopResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
+    async fn trends(&self, _: Request<v1::TrendsRequest>) -> Result<Response<v1::TrendsResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
     async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
         Err(Status::unimplemented("no test asks for it"))
     }

@@ -41,12 +41,15 @@ const OPENAPI_SPEC: &str = include_str!("openapi.json");
 const OPENAPI_FILE_NAME: &str = "openapi.json";
 
 /// The endpoints, by their path under `/v1/`.
-const ENDPOINTS: [(&str, Endpoint); 11] = [
+const ENDPOINTS: [(&str, Endpoint); 14] = [
     ("hold", Endpoint::Hold),
     ("release", Endpoint::Release),
     ("locks", Endpoint::ListLocks),
     ("lock", Endpoint::GetLock),
     ("history", Endpoint::History),
+    ("tracked", Endpoint::ListTracked),
+    ("top", Endpoint::Top),
+    ("trends", Endpoint::Trends),
     ("sessions", Endpoint::ListSessions),
     ("events", Endpoint::Events),
     ("watch", Endpoint::Watch),
@@ -62,6 +65,9 @@ enum Endpoint {
     ListLocks,
     GetLock,
     History,
+    ListTracked,
+    Top,
+    Trends,
     ListSessions,
     Events,
     Watch,
@@ -171,6 +177,9 @@ impl HttpApiState {
             Endpoint::ListLocks => Box::pin(handler.list_locks(fields)).await,
             Endpoint::GetLock => Box::pin(handler.get_lock(fields)).await,
             Endpoint::History => Box::pin(handler.history(fields)).await,
+            Endpoint::ListTracked => Box::pin(handler.list_tracked(fields)).await,
+            Endpoint::Top => Box::pin(handler.top(fields)).await,
+            Endpoint::Trends => Box::pin(handler.trends(fields)).await,
             Endpoint::ListSessions => Box::pin(handler.list_sessions(fields)).await,
             Endpoint::Events => Box::pin(handler.stream_events(fields)).await,
             Endpoint::Watch => Box::pin(handler.poll_events(fields)).await,
@@ -192,6 +201,9 @@ impl Endpoint {
             Self::ListLocks => "list",
             Self::GetLock => "get",
             Self::History => "history",
+            Self::ListTracked => "list_tracked",
+            Self::Top => "top",
+            Self::Trends => "trends",
             Self::ListSessions => "list_sessions",
             Self::Events => "watch",
             Self::Watch => "watch_wait",

@@ -1,6 +1,6 @@
 //! Read-only endpoints for locks, sessions and the cluster. The responses match the CLI's `-o json` output.
 
-use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, non_empty};
+use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, TopJson, TrackedJson, TrendsJson, non_empty};
 use leasehold_proto::v1;
 use serde::Serialize;
 
@@ -53,6 +53,27 @@ impl RequestHandler<'_> {
             .history(v1::HistoryRequest { namespace, name, limit }, self.timing, self.client.identity)
             .await?;
         Ok(LabeledResponse::ok(&HistoryJson::from(&history)))
+    }
+
+    pub(super) async fn list_tracked(&self, mut fields: JsonFields) -> EndpointResult {
+        let message =
+            v1::ListTrackedRequest { namespace: fields.take_string("namespace")?, runs: fields.take_u32("runs")? };
+        fields.finish()?;
+        let tracked = self.calls.list_tracked(message, self.timing, self.client.identity).await?;
+        Ok(LabeledResponse::ok(&TrackedJson::from(&tracked)))
+    }
+
+    pub(super) async fn top(&self, mut fields: JsonFields) -> EndpointResult {
+        let message = v1::TopRequest { namespace: fields.take_string("namespace")?, limit: fields.take_u32("limit")? };
+        fields.finish()?;
+        let top = self.calls.top(message, self.timing, self.client.identity).await?;
+        Ok(LabeledResponse::ok(&TopJson::from(&top)))
+    }
+
+    pub(super) async fn trends(&self, fields: JsonFields) -> EndpointResult {
+        fields.finish()?;
+        let trends = self.calls.trends(v1::TrendsRequest {}, self.timing, self.client.identity).await?;
+        Ok(LabeledResponse::ok(&TrendsJson::from(&trends)))
     }
 
     pub(super) async fn list_sessions(&self, mut fields: JsonFields) -> EndpointResult {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{OPENAPI_SPEC, call_with_token, hold_body, hold_id, raw_request, resolve_ref, round_trip};
 use super::schema::find_violation;
+use crate::history::track_all_locks;
 use crate::server::{Server, open_session_request, session_id};
 
 #[tokio::test]
@@ -26,6 +27,7 @@ async fn node_serves_openapi_spec_listing_all_endpoints() {
 async fn requests_and_responses_match_openapi_spec() {
     let console_password = Some(Secret::from("sesame"));
     let server = Server::start_with(FrontendOptions { console_password, ..FrontendOptions::default() }).await;
+    track_all_locks(&server).await;
     let (grant, _) = server.hold_lock("forced").await;
     server.lock_client().open_session(open_session_request(1)).await.unwrap();
     let full = json!({
@@ -45,6 +47,10 @@ async fn requests_and_responses_match_openapi_spec() {
         ("force-release", json!({"name": "forced", "token": grant.token.to_string(), "reason": "test"})),
         ("history", json!({"name": "a"})),
         ("history", json!({"namespace": "default", "name": "forced", "limit": 10})),
+        ("tracked", json!({"namespace": "default", "runs": 10})),
+        ("top", json!({"namespace": "default", "limit": 5})),
+        ("trends", json!({})),
+        ("locks", json!({"all_namespaces": true})),
         ("session/close", json!({"session": session_id(1)})),
         ("release", json!({"id": hold_id(1)})),
         ("release", json!({"id": hold_id(1)})),

@@ -23,13 +23,16 @@ const SEED_BODIES: [&str; 8] = [
     r#"{"name":"a","token":12,"reason":"test","namespace":""}"#,
     r#"{"session":"00000000000000010000000000000001"}"#,
 ];
-const ENDPOINTS: [&str; 11] = [
+const ENDPOINTS: [&str; 14] = [
     "hold",
     "hold",
     "release",
     "locks",
     "lock",
     "history",
+    "tracked",
+    "top",
+    "trends",
     "sessions",
     "events",
     "cluster",

@@ -7,3 +7,4 @@ mod redaction;
 #[path = "../../redis/resp.rs"]
 #[allow(dead_code, reason = "the Redis suite uses the rest")]
 mod resp;
+mod settings;

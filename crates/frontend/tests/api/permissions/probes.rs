@@ -233,7 +233,11 @@ impl Probe<'_> {
             }
             "ListSettings" => !client.call_grpc::<_, v1::ListSettingsResponse>(&method, ()).await?.settings.is_empty(),
             "ChangeSetting" => client.call_grpc::<_, ()>(&method, map_database_request()).await.is_some(),
-            "Backup" | "RaiseLevel" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
+            "ListTracked" => {
+                client.call_grpc::<_, ()>(&method, v1::ListTrackedRequest { namespace, runs: 1 }).await.is_some()
+            }
+            "Top" => client.call_grpc::<_, ()>(&method, v1::TopRequest { namespace, limit: 1 }).await.is_some(),
+            "Backup" | "RaiseLevel" | "Trends" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
             "TransferLeader" => {
                 is_permitted(client.try_call_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await)
             }
@@ -275,6 +279,8 @@ impl Probe<'_> {
             "/livez" | "/readyz" | "/metrics" | "/version" | "/v1.0/metadata" => (None, ""),
             "/v1/cluster" => (Some(json!({})), "peer_address"),
             "/v1/locks" | "/v1/sessions" | "/v1/events" | "/v1/watch" => (Some(json!({})), ""),
+            "/v1/trends" => (Some(json!({})), "points"),
+            "/v1/tracked" | "/v1/top" => (Some(json!({"namespace": "default"})), ""),
             "/v1/lock" | "/v1/history" => (Some(json!({"name": name})), ""),
             "/v1/hold" => (Some(json!({"id": session_id(self.id), "lock": name})), r#""held""#),
             "/v1/release" => (Some(json!({"id": self.prepare_hold().await})), r#""released":true"#),
