@@ -165,6 +165,16 @@ pub fn format_duration_ms(millis: u64) -> String {
     format_duration(Duration::from_millis(millis))
 }
 
+/// Formats a duration with less precision as it grows: `250ms`, `3m 20s`, `1day 2h 5m`.
+pub fn format_age_ms(millis: u64) -> String {
+    let unit_ms = match millis {
+        0..1_000 => 1,
+        1_000..3_600_000 => 1_000,
+        _ => 60_000,
+    };
+    format_duration_ms(millis - millis % unit_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,5 +194,6 @@ mod tests {
     fn durations_are_formatted_with_units() {
         assert_eq!(format_duration_ms(29_940), "29s 940ms");
         assert_eq!(format_duration_ms(0), "0s");
+        assert_eq!([250, 200_999, 93_959_000].map(format_age_ms), ["250ms", "3m 20s", "1day 2h 5m"]);
     }
 }

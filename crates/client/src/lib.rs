@@ -86,6 +86,7 @@ mod wire;
 pub use acquire::request::Wait;
 pub use actor::Actor;
 pub use api::access::{access, change_access, principal_locks};
+pub use api::activity::{top, tracked_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{
@@ -117,12 +118,13 @@ pub use leasehold_proto::v1::change_setting_request::Change as SettingChange;
 pub use leasehold_proto::v1::setting::Kind as SettingKind;
 /// Protobuf messages about locks, sessions and the cluster, which the client returns unchanged.
 pub use leasehold_proto::v1::{
-    AccessEntry, AccessRole, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType, GetLimitsResponse,
-    GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange, LimitChanged, LimitInfo,
-    LimitUnit, ListAccessResponse, LockInfo, LossReason, Mode, NodeStatus, PrincipalLock, RaiseLevelResponse,
-    RedisDatabase, RedisRejection, RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role,
-    RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse, Setting, StatusResponse, TransferLeaderResponse,
-    UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
+    GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange,
+    LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListTrackedResponse, LockInfo, LossReason, Mode,
+    NodeStatus, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisRejection, RedisRejections,
+    RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
+    Setting, StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern, TrackedPatternStatus,
+    TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

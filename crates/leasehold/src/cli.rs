@@ -12,7 +12,8 @@ use leasehold_platform::settings;
 use crate::commands::cluster::{self, can_stop, health};
 use crate::commands::{
     access, acquire, backup, bundle, check, convert, debug, demo, elect, force_release, get, history, limits, lock, ls,
-    manual, observe, redis, release, remove, renew, secret, session, set_value, transfer_leader, watch,
+    manual, observe, rate_limit, redis, release, remove, renew, secret, session, set_value, top, track, tracked,
+    transfer_leader, watch,
 };
 use crate::dev::DevArgs;
 use crate::reaper::{LaunchArgs, ReaperArgs};
@@ -58,6 +59,9 @@ pub(crate) enum CliCommand {
     /// Show and change limits
     #[command(subcommand)]
     Limits(LimitsCommand),
+    /// Limit how fast a principal can acquire locks
+    #[command(subcommand)]
+    RateLimit(rate_limit::RateLimitCommand),
     /// Manage access tokens and roles
     #[command(subcommand)]
     Access(AccessCommand),
@@ -82,6 +86,17 @@ pub(crate) enum CliCommand {
     /// List locks
     #[command(alias = "list")]
     Ls(ls::LsArgs),
+    /// Show the most contended locks, and the busiest locks, namespaces and principals
+    #[command(after_help = top::HELP)]
+    Top(top::TopArgs),
+    /// Keep a durable history of a lock or prefix, and report it if it is overdue or held too long
+    #[command(after_help = track::HELP)]
+    Track(track::TrackArgs),
+    /// Stop tracking a lock or prefix, and delete its durable history
+    Untrack(track::PatternArgs),
+    /// Show when each tracked lock was last granted, and whether it is overdue or held too long
+    #[command(after_help = tracked::HELP)]
+    Tracked(tracked::TrackedArgs),
     /// Check whether a fencing token is still current
     Check(check::CheckArgs),
     /// Update the value published with a held lock

@@ -42,7 +42,7 @@ const UNAVAILABLE_RESET_THRESHOLD: Duration = Duration::from_secs(10);
 /// Reasons of an `Unavailable` error that guarantee that the request never reached the log. With any other reason the
 /// request may still be queued: a node that shuts down or loses its leader fails its pending waits without dequeuing
 /// them.
-const NOT_PROPOSED_REASONS: [&str; 5] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_READY", "NOT_FOUNDED"];
+const NOT_PROPOSED_REASONS: [&str; 6] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_READY", "NOT_FOUNDED", "RATE_LIMITED"];
 
 /// The outcome of all attempts sent under one request id.
 pub(crate) enum RequestOutcome {

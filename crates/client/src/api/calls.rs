@@ -163,13 +163,26 @@ impl Client {
         prefix: &str,
         page_token: &str,
     ) -> Result<v1::ListResponse, Error> {
-        let request = self.page_request(prefix, page_token);
-        let page =
-            self.fetch_page(v1::ListRequest { longest_wait_first: true, all_namespaces: true, ..request }).await?;
-        if page.all_namespaces {
-            return Ok(page);
+        self.fetch_page_in_all_namespaces(v1::ListRequest {
+            longest_wait_first: true,
+            ..self.page_request(prefix, page_token)
+        })
+        .await
+    }
+
+    /// Like [`Client::list_page`], but for every namespace that this client may read, ordered by namespace and name.
+    /// Older nodes do not support this.
+    pub async fn list_page_in_all_namespaces(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
+        self.fetch_page_in_all_namespaces(self.page_request(prefix, page_token)).await
+    }
+
+    async fn fetch_page_in_all_namespaces(&self, request: v1::ListRequest) -> Result<v1::ListResponse, Error> {
+        let too_old = || Error::server("the node is too old to list all namespaces: upgrade the node");
+        match self.fetch_page(v1::ListRequest { all_namespaces: true, ..request }).await {
+            Ok(page) if !page.all_namespaces => Err(too_old()),
+            Err(Error::InvalidArgument { field, .. }) if field == "all_namespaces" => Err(too_old()),
+            result => result,
         }
-        Err(Error::server("the node is too old to list all namespaces: upgrade the node"))
     }
 
     fn page_request(&self, prefix: &str, page_token: &str) -> v1::ListRequest {

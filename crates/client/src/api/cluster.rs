@@ -8,9 +8,9 @@ use leasehold_platform::net::AuthChannel;
 use leasehold_proto::v1::change_setting_request::Change;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::{
-    BackupRequest, ChangeSettingRequest, GetLimitsRequest, GetLimitsResponse, LimitChange, ListSettingsRequest,
-    RaiseLevelRequest, RaiseLevelResponse, RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse, Setting,
-    StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    BackupRequest, ChangeSettingRequest, ChangeSettingResponse, GetLimitsRequest, GetLimitsResponse, LimitChange,
+    ListSettingsRequest, RaiseLevelRequest, RaiseLevelResponse, RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse,
+    Setting, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use tonic::Code;
 
@@ -25,7 +25,7 @@ const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum size of a backup response. A backup of 10,000 namespaces that each override every limit is about 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
-type ClusterClient = ClusterServiceClient<AuthChannel>;
+pub(super) type ClusterClient = ClusterServiceClient<AuthChannel>;
 
 /// Returns the cluster status. Queries all endpoints concurrently, and uses the first response that reports a leader,
 /// or any response if none does.
@@ -127,11 +127,11 @@ pub async fn settings(options: &ClientOptions) -> Result<Vec<Setting>, Error> {
     Ok(call_cluster_service(options, CallKind::Read, call).await?.settings)
 }
 
-/// Adds or removes a replicated setting, and returns that setting. Requires format level 5.
-pub async fn change_setting(options: &ClientOptions, change: Change) -> Result<Setting, Error> {
+/// Adds or removes a replicated setting, and returns it with its previous value. Requires format level 5.
+pub async fn change_setting(options: &ClientOptions, change: Change) -> Result<ChangeSettingResponse, Error> {
     let request = &ChangeSettingRequest { change: Some(change) };
     let call = |mut node: ClusterClient| async move { node.change_setting(request.clone()).await };
-    Ok(call_cluster_service(options, CallKind::Idempotent, call).await?.setting.unwrap_or_default())
+    call_cluster_service(options, CallKind::Idempotent, call).await
 }
 
 /// Determines whether a call is retried after an attempt with an unknown outcome.
@@ -144,7 +144,7 @@ pub(super) enum CallKind {
     AtMostOnce,
 }
 
-async fn call_cluster_service<T, F: Future<Output = RpcResult<T>>>(
+pub(super) async fn call_cluster_service<T, F: Future<Output = RpcResult<T>>>(
     options: &ClientOptions,
     kind: CallKind,
     call: impl Fn(ClusterClient) -> F,

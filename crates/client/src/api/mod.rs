@@ -4,6 +4,7 @@
 //! `lease` and `wire` must not depend on it.
 
 pub(crate) mod access;
+pub(crate) mod activity;
 pub(crate) mod builder;
 mod calls;
 pub(crate) mod client;

@@ -37,19 +37,27 @@ pub(super) async fn run(args: HistoryArgs) -> Result<Exit, Failure> {
 }
 
 fn print_table(history: &HistoryResponse) {
-    let header = ["OWNER", "MODE", "TOKEN", "WAITED", "ACQUIRED", "ENDED", "HELD", "OUTCOME"];
-    output::print_table(header, history.entries.iter().map(history_row));
+    let header = ["OWNER", "MODE", "TOKEN", "WAITED", "ACQUIRED", "ENDED", "HELD", "OUTCOME", "PRINCIPAL"];
+    output::print_compact_table(header.len() - 1, header, history.entries.iter().map(history_row));
     if history.truncated {
         print_notice(&format!("leasehold: showing only the newest {} entries (see --limit)", history.entries.len()));
     }
     let age = format_duration_ms(history.now_unix_ms.saturating_sub(history.since_unix_ms) / 1_000 * 1_000);
-    print_notice(&format!(
-        "leasehold: this node's history starts at {} ({age} ago)",
-        format_timestamp(history.since_unix_ms)
-    ));
+    let since = format_timestamp(history.since_unix_ms);
+    if history.tracked {
+        let last = history.last_failed_try_unix_ms.map(|at| format!(", most recently at {}", format_timestamp(at)));
+        let (count, last) = (history.failed_tries, last.unwrap_or_default());
+        print_notice(&format!("leasehold: failed try-locks since the nodes started: {count}{last}"));
+        print_notice(&format!("leasehold: this tracked lock's history starts at {since} ({age} ago)"));
+    } else {
+        print_notice(&format!("leasehold: this node's history starts at {since} ({age} ago)"));
+        print_notice(
+            "leasehold: to keep the history across restarts and count failed try-locks, use `leasehold track`",
+        );
+    }
 }
 
-fn history_row(entry: &HistoryEntry) -> [String; 8] {
+fn history_row(entry: &HistoryEntry) -> [String; 9] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     [
         entry.owner.clone(),
@@ -60,10 +68,11 @@ fn history_row(entry: &HistoryEntry) -> [String; 8] {
         or_dash(entry.ended_unix_ms.map(format_timestamp)),
         or_dash(entry.held_ms.map(format_duration_ms)),
         outcome_text(entry),
+        entry.principal.clone(),
     ]
 }
 
-fn outcome_text(entry: &HistoryEntry) -> String {
+pub(super) fn outcome_text(entry: &HistoryEntry) -> String {
     let outcome = match entry.reason() {
         _ if entry.ended_unix_ms.is_none() => "still held",
         LossReason::Expired if entry.token == 0 => "timed out",

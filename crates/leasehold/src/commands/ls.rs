@@ -1,11 +1,12 @@
 //! `leasehold ls`: lists locks.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::args::{ClientArgs, OutputArgs, parse_duration};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, StreamingTable, format_duration_ms, print_notice};
+use leasehold_cli::output::{self, Format, StreamingTable, format_age_ms, format_duration_ms, print_notice};
 use leasehold_client::{LockInfo, Reservation};
 use leasehold_json::LockJson;
 
@@ -19,9 +20,15 @@ pub(crate) struct LsArgs {
     /// Only contended locks, longest wait first
     #[arg(long)]
     longest_wait: bool,
-    /// List contended locks in every namespace that you can read; implies --longest-wait
+    /// List contended locks in every namespace that you can read; implies --longest-wait. Add --all for all locks
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    /// With -A, also list locks without waiters, by namespace and name. Shows how long each lock has been held
+    #[arg(long, conflicts_with = "longest_wait")]
+    all: bool,
+    /// Only locks whose oldest holder has held them for longer than this; implies --all
+    #[arg(long, value_parser = parse_duration, value_name = "DUR", conflicts_with = "longest_wait")]
+    held_longer_than: Option<Duration>,
     /// Show only the first N locks
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
@@ -31,32 +38,57 @@ pub(crate) struct LsArgs {
     output: OutputArgs,
 }
 
-pub(super) async fn run(args: LsArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(mut args: LsArgs) -> Result<Exit, Failure> {
+    args.all |= args.held_longer_than.is_some();
     let client = connectivity::connect(&args.client).await?;
     let mut printer = Printer::new(&args);
     let (mut left, mut page_token) = (args.limit.unwrap_or(usize::MAX), String::new());
+    let mut has_matches = false;
     // Print page by page: buffering a million locks would take a lot of memory and delay the first output.
     loop {
         let mut page = match args.longest_wait {
+            _ if args.all_namespaces && args.all => {
+                client.list_page_in_all_namespaces(&args.prefix, &page_token).await?
+            }
             _ if args.all_namespaces => client.list_awaited_page_in_all_namespaces(&args.prefix, &page_token).await?,
             true => client.list_awaited_page(&args.prefix, &page_token).await?,
             false => client.list_page(&args.prefix, &page_token).await?,
         };
+        if let Some(threshold) = args.held_longer_than {
+            page.locks.retain(|lock| held_ms(lock).is_some_and(|ms| Duration::from_millis(ms) > threshold));
+        }
+        has_matches |= !page.locks.is_empty();
         page.locks.truncate(left);
         left -= page.locks.len();
         page_token = page.next_page_token;
         let is_last = page_token.is_empty() || left == 0;
-        if is_last && page.locks.is_empty() && args.prefix.contains(['*', '?']) {
-            let prefix = args.prefix.split(['*', '?']).next().unwrap_or_default();
-            print_notice(&format!(
-                "leasehold: no match for {:?}: ls takes a prefix, not a glob; try `leasehold ls {prefix}`",
-                args.prefix
-            ));
+        if is_last && !has_matches {
+            explain_empty_list(&args);
+        }
+        // The first page that is printed determines the widths of the header.
+        if page.locks.is_empty() && !is_last {
+            continue;
         }
         if !printer.print_page(&page.locks, is_last)? || is_last {
             return Ok(Exit::Ok);
         }
     }
+}
+
+fn explain_empty_list(args: &LsArgs) {
+    if let Some((prefix, _)) = args.prefix.split_once(['*', '?']) {
+        print_notice(&format!(
+            "leasehold: no match for {:?}: ls takes a prefix, not a glob; try `leasehold ls {prefix}`",
+            args.prefix
+        ));
+    } else if args.all_namespaces && !args.all && args.output.output == Format::Table {
+        print_notice("leasehold: no contended locks; `leasehold ls -A --all` also lists locks without waiters");
+    }
+}
+
+/// Returns the age of the oldest holder.
+fn held_ms(lock: &LockInfo) -> Option<u64> {
+    lock.holders.iter().map(|holder| holder.held_ms).max()
 }
 
 /// Prints successive pages as a single list.
@@ -76,6 +108,7 @@ impl Printer {
             Format::Table => {
                 let is_shown = |at: &usize| match HEADER[*at] {
                     "NAMESPACE" => args.all_namespaces,
+                    "HELD" => args.all,
                     "LONGEST WAIT" => args.all_namespaces || args.longest_wait,
                     _ => true,
                 };
@@ -116,8 +149,8 @@ impl Printer {
     }
 }
 
-const HEADER: [&str; 10] =
-    ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS", "LONGEST WAIT", "PRINCIPAL", "DETAILS"];
+const HEADER: [&str; 11] =
+    ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "HELD", "LEFT", "WAITERS", "LONGEST WAIT", "PRINCIPAL", "DETAILS"];
 
 type Row = [String; HEADER.len()];
 
@@ -127,7 +160,8 @@ fn full_row(lock: &LockInfo) -> Row {
     let [name, mode, owner, token, left, waiters] = base_row(lock);
     let principals: BTreeSet<&str> = lock.holders.iter().map(|holder| &*holder.principal).collect();
     let principals = principals.into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join(",");
-    [lock.namespace.clone(), name, mode, owner, token, left, waiters, longest, principals, details(lock)]
+    let held = held_ms(lock).map_or_else(|| "-".to_owned(), format_age_ms);
+    [lock.namespace.clone(), name, mode, owner, token, held, left, waiters, longest, principals, details(lock)]
 }
 
 /// Describes the held slots, the longest minimum hold and the reservations, as in `slots 0-2,5; 1 reserved`.

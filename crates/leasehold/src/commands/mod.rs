@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format};
 use leasehold_cli::{broken_pipe, connectivity, signals};
@@ -34,6 +35,7 @@ pub(crate) mod ls;
 pub(crate) mod manual;
 pub(crate) mod observe;
 mod outage_monitor;
+pub(crate) mod rate_limit;
 pub(crate) mod redis;
 pub(crate) mod release;
 pub(crate) mod remove;
@@ -41,9 +43,21 @@ pub(crate) mod renew;
 pub(crate) mod secret;
 pub(crate) mod session;
 pub(crate) mod set_value;
+pub(crate) mod top;
+pub(crate) mod track;
+pub(crate) mod tracked;
 pub(crate) mod transfer_leader;
 mod wait_reporter;
 pub(crate) mod watch;
+
+// The flags of the subcommands that list or change cluster-wide settings.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SettingArgs {
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
 
 pub(crate) async fn run(subcommand: CliCommand) -> Result<Exit, Failure> {
     let result = tokio::select! {
@@ -89,6 +103,11 @@ async fn dispatch(subcommand: CliCommand) -> Result<Exit, Failure> {
         CliCommand::Get(args) => get::run(args).await,
         CliCommand::History(args) => history::run(args).await,
         CliCommand::Ls(args) => ls::run(args).await,
+        CliCommand::Top(args) => Box::pin(top::run(args)).await,
+        CliCommand::Track(args) => Box::pin(track::track(args)).await,
+        CliCommand::Untrack(args) => Box::pin(track::untrack(args)).await,
+        CliCommand::Tracked(args) => Box::pin(tracked::run(args)).await,
+        CliCommand::RateLimit(subcommand) => Box::pin(rate_limit::run(subcommand)).await,
         CliCommand::Check(args) => check::run(args).await,
         CliCommand::SetValue(args) => set_value::run(args).await,
         CliCommand::Watch(args) => watch::run(args).await,

@@ -1,21 +1,20 @@
 //! `leasehold redis`: maps Redis databases to namespaces.
 
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
 use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
 use leasehold_consensus::REDIS_DATABASE_MAX;
 use serde::Serialize;
 
-use super::{diagnose, print_result};
+use super::{SettingArgs, diagnose, print_result};
 
 const HEADER: [&str; 2] = ["DATABASE", "NAMESPACE"];
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum RedisCommand {
     /// List the mapped databases whose namespaces you may read
-    Databases(CommonArgs),
+    Databases(SettingArgs),
     /// Map a database to a namespace on all nodes, so that Redis clients can select it
     Map {
         /// Database number, from 1 to 255
@@ -25,7 +24,7 @@ pub(crate) enum RedisCommand {
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         namespace: String,
         #[command(flatten)]
-        common: CommonArgs,
+        common: SettingArgs,
     },
     /// Remove the mapping of a database; rejected while its namespace has locks or sessions
     Unmap {
@@ -33,16 +32,8 @@ pub(crate) enum RedisCommand {
         #[arg(value_parser = parse_database)]
         database: u32,
         #[command(flatten)]
-        common: CommonArgs,
+        common: SettingArgs,
     },
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct CommonArgs {
-    #[command(flatten)]
-    connection: ConnectionArgs,
-    #[command(flatten)]
-    output: OutputArgs,
 }
 
 #[derive(Debug, Serialize)]
@@ -54,7 +45,7 @@ struct MappingJson {
 
 impl MappingJson {
     fn from_setting(setting: Setting) -> Option<Self> {
-        let SettingKind::RedisDatabase(RedisDatabase { database, namespace }) = setting.kind?;
+        let SettingKind::RedisDatabase(RedisDatabase { database, namespace }) = setting.kind? else { return None };
         Some(Self { database, namespace: Some(namespace).filter(|name| !name.is_empty()) })
     }
 
@@ -76,12 +67,13 @@ pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
         }
     };
     let options = args.connection.client_options();
-    let mapping = MappingJson::from_setting(diagnose(&options, change_setting(&options, change).await).await?);
+    let changed = diagnose(&options, change_setting(&options, change).await).await?;
+    let mapping = changed.setting.and_then(MappingJson::from_setting);
     print_result(args.output.output, &mapping, || output::print_table(header, mapping.iter().map(MappingJson::row)))?;
     Ok(Exit::Ok)
 }
 
-async fn list(args: CommonArgs) -> Result<Exit, Failure> {
+async fn list(args: SettingArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
     let settings = diagnose(&options, settings(&options).await).await?;
     let mappings: Vec<_> = settings.into_iter().filter_map(MappingJson::from_setting).collect();

@@ -25,14 +25,14 @@ fn path_of(file: &NamedTempFile) -> &str {
 }
 
 /// A cluster that uses a secret, and the CA certificate for clients that do not have the secret.
-struct SecuredCluster {
-    cluster: Cluster,
+pub(crate) struct SecuredCluster {
+    pub(crate) cluster: Cluster,
     ca_file: NamedTempFile,
     secret_file: NamedTempFile,
 }
 
 impl SecuredCluster {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let secret_file = temp_file_with(&run(leasehold().arg("secret")).stdout);
         let ca_file = temp_file_with(&run(leasehold().args(["secret", "ca", path_of(&secret_file)])).stdout);
         Self { cluster: Cluster::start_secured(1, path_of(&secret_file)), ca_file, secret_file }
@@ -49,11 +49,11 @@ impl SecuredCluster {
         command
     }
 
-    fn run(&self, token: Option<&NamedTempFile>, arguments: &[&str]) -> RunOutput {
+    pub(crate) fn run(&self, token: Option<&NamedTempFile>, arguments: &[&str]) -> RunOutput {
         run(&mut self.command(token, arguments))
     }
 
-    fn grant(&self, name: &str, namespace: &str) -> NamedTempFile {
+    pub(crate) fn grant(&self, name: &str, namespace: &str) -> NamedTempFile {
         let granted = self.cluster.run(["access", "grant", name, "--namespace", namespace]);
         assert_eq!(granted.code, 0, "{granted:?}");
         assert!(granted.stdout.starts_with("lht_") && granted.stdout.len() == 48, "only the token: {granted:?}");

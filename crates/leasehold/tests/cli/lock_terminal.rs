@@ -8,7 +8,7 @@ fn shell() {
     exec_shell_if_requested();
 }
 
-fn open_terminal(cluster: &Cluster) -> Terminal {
+pub(crate) fn open_terminal(cluster: &Cluster) -> Terminal {
     Terminal::open(&[("LEASEHOLD_ENDPOINTS", &cluster.endpoints), ("PATH", &path_with_binary())])
 }
 

@@ -31,5 +31,7 @@ mod settings;
 mod shutdown;
 mod support;
 mod systemd;
+mod top;
+mod tracked;
 mod unreachable;
 mod usage;

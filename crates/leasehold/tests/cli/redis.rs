@@ -7,12 +7,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::bundle::unpack_bundle;
-use crate::support::{Cluster, RunOutput, eventually, leasehold, run};
-
-#[track_caller]
-fn assert_fails(output: RunOutput, code: i32, text: &str) {
-    assert!(output.code == code && output.stderr.contains(text), "{output:?}");
-}
+use crate::support::{Cluster, assert_fails, eventually, leasehold, run};
 
 #[test]
 fn databases_are_mapped_listed_unmapped_and_audited() {

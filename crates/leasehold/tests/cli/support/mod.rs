@@ -59,9 +59,20 @@ pub(crate) struct RunOutput {
 }
 
 impl RunOutput {
+    #[track_caller]
+    pub(crate) fn expect_success(self) -> Self {
+        assert_eq!(self.code, 0, "{self:?}");
+        self
+    }
+
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
+}
+
+#[track_caller]
+pub(crate) fn assert_fails(output: RunOutput, code: i32, text: &str) {
+    assert!(output.code == code && output.stderr.contains(text), "{output:?}");
 }
 
 /// Returns the exit code as a shell would report it.
@@ -254,6 +265,16 @@ impl Cluster {
             assert_eq!(node.wait().unwrap().code(), Some(0));
         }
         self.nodes = start_nodes(&self.dir, &self.node_args, flags);
+        Self::wait_for_leader(self)
+    }
+
+    /// Kills all nodes with SIGKILL, restarts them on their existing data, and waits for a leader.
+    pub(crate) fn kill_and_restart(mut self) -> Self {
+        self.signal_all(Signal::KILL);
+        for node in &mut self.nodes {
+            node.wait().unwrap();
+        }
+        self.nodes = start_nodes(&self.dir, &self.node_args, &[]);
         Self::wait_for_leader(self)
     }
 

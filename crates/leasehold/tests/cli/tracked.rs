@@ -1,0 +1,104 @@
+//! Tests for `track`, `untrack` and `tracked`, and for the history of tracked locks.
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually, run};
+
+fn tracked(cluster: &Cluster) -> Value {
+    cluster.run(["tracked", "-o", "json"]).json()
+}
+
+fn history(cluster: &Cluster, name: &str) -> Value {
+    cluster.run(["history", name, "-o", "json"]).json()["entries"].take()
+}
+
+#[test]
+fn patterns_are_tracked_replaced_untracked_and_audited() {
+    let mut cluster = Cluster::start();
+    assert!(cluster.run(["history", "cron/a"]).stderr.contains("leasehold track"));
+    let first = cluster.run(["track", "cron/*", "--held-max", "1h", "-o", "json"]);
+    assert!(first.stderr.contains("/metrics") && first.json()["held_max_ms"] == 3_600_000, "{first:?}");
+    let second = cluster.run(["track", "cron/*", "--no-metrics", "-o", "json"]);
+    assert!(second.stderr.contains("replaced") && !second.stderr.contains("/metrics"), "{second:?}");
+    assert_eq!(second.json()["since_unix_ms"], first.json()["since_unix_ms"]);
+    assert_eq!(tracked(&cluster)["patterns"][0]["without_metrics"], true);
+
+    for batch in 0..2 {
+        run(cluster.command(["acquire"]).args((0..51).map(|job| format!("cron/{batch}/{job}")))).expect_success();
+    }
+    assert!(cluster.run(["tracked"]).stderr.contains("is full at 100 locks"));
+    assert!(cluster.run(["untrack", "cron/0/0"]).expect_success().stderr.contains("nothing changed"));
+    assert_eq!(cluster.run(["untrack", "cron/*", "-o", "json"]).json()["removed"], true);
+    assert_eq!(tracked(&cluster)["locks"], json!([]));
+
+    let log = cluster.stop_all_and_read_logs(Signal::TERM).concat();
+    for words in [["track", "cron/*", "held_max_ms"], ["untrack", "cron/*", "done"]] {
+        assert!(log.lines().any(|line| words.iter().all(|word| line.contains(word))), "{log}");
+    }
+}
+
+#[test]
+fn invalid_and_shell_expanded_patterns_are_reported() {
+    let cluster = Cluster::start();
+    assert_fails(cluster.run(["track", "cron/*/daily"]), 64, "only at the end");
+    assert_fails(cluster.run(["track", "cron/a", "cron/b"]), 64, "in quotes");
+    assert!(cluster.run(["track", &cluster.data_dir()]).expect_success().stderr.contains("in quotes"));
+}
+
+#[test]
+fn tracking_requires_format_level_5() {
+    assert_fails(Cluster::start_with_flags(&["--level-max", "4"]).run(["track", "job"]), 65, "raise-level");
+}
+
+#[test]
+fn exceeded_thresholds_and_failed_tries_are_shown() {
+    let cluster = Cluster::start();
+    for (name, max) in [("late", "1ms"), ("punctual", "1h")] {
+        cluster.run(["track", name, "--expect-every", max, "--held-max", max, "--wait-max", max]).expect_success();
+    }
+    let (token, _) = cluster.acquire("late");
+    cluster.acquire("punctual");
+    assert_eq!(cluster.run(["acquire", "late", "--try"]).code, 75);
+    let waiter = BackgroundProcess::start(&mut cluster.command(["acquire", "late", "--wait", "30s"]));
+    eventually("all three states", || {
+        let table = cluster.run(["tracked"]).stdout;
+        table.contains("late      overdue, held too long, waiting too long") && table.contains("punctual  ok")
+    });
+    assert_eq!(tracked(&cluster)["locks"][0]["failed_tries"], 1);
+    assert!(cluster.run(["history", "late"]).stderr.contains("since the nodes started: 1, most recently at 20"));
+    cluster.run(["release", "late", &token]).expect_success();
+    waiter.wait().expect_success();
+}
+
+#[test]
+fn history_and_times_survive_sigkill_of_all_nodes() {
+    let cluster = Cluster::start_three_nodes();
+    cluster.run(["track", "cron/*", "--expect-every", "25h"]).expect_success();
+    cluster.run(["release", "cron/backup", &cluster.acquire("cron/backup").0]).expect_success();
+    let (token, _) = cluster.acquire("cron/backup");
+    cluster.run(["force-release", "cron/backup", &token, "--reason", "stuck"]).expect_success();
+    let (locks, entries) = (tracked(&cluster)["locks"].take(), history(&cluster, "cron/backup"));
+    assert!(locks[0]["last_released_unix_ms"].is_u64() && locks[0]["overdue"] == false, "{locks}");
+    assert!(entries[0]["note"] == "stuck" && entries[1]["reason"] == "released", "{entries}");
+
+    let cluster = cluster.kill_and_restart();
+    assert_eq!(tracked(&cluster)["locks"], locks);
+    assert_eq!(history(&cluster, "cron/backup"), entries);
+}
+
+/// Log time stops while the cluster is idle or down, so it would date the grant too early.
+#[test]
+fn grant_after_idle_period_is_dated_by_wall_clock() {
+    const CLOCK_TOLERANCE_MS: u64 = 500;
+    let cluster = Cluster::start();
+    cluster.run(["track", "job", "--expect-every", "2s"]).expect_success();
+    eventually("the job is overdue", || tracked(&cluster)["locks"][0]["overdue"] == true);
+    let cluster = cluster.kill_and_restart();
+    let earliest = tracked(&cluster)["now_unix_ms"].as_u64().unwrap() - CLOCK_TOLERANCE_MS;
+    cluster.acquire("job");
+    let after = tracked(&cluster);
+    let latest = after["now_unix_ms"].as_u64().unwrap() + CLOCK_TOLERANCE_MS;
+    let granted = after["locks"][0]["last_granted_unix_ms"].as_u64().unwrap();
+    assert!((earliest..=latest).contains(&granted), "{earliest}: {after}");
+}
