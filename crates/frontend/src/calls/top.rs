@@ -8,6 +8,7 @@ use leasehold_state_machine::Role;
 
 use super::authorization::ALL_NAMESPACES;
 use super::list_scope::ListScope;
+use super::read::state_lag_ms;
 use super::{CallHandler, CallTiming, peer_queries};
 use crate::activity::{CallCounts, TopReport, sum_by_name};
 use crate::auth::ClientContext;
@@ -71,8 +72,10 @@ impl CallHandler {
     }
 
     fn with_lock_state(&self, entry: v1::TopEntry) -> v1::TopEntry {
-        let lock = self.node.state().get_lock_truncated(&entry.namespace, &entry.name, 1).unwrap_or_default();
-        let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms);
+        let clock = self.node.now();
+        let state = self.node.state();
+        let lock = state.get_lock_truncated(&entry.namespace, &entry.name, 1).unwrap_or_default();
+        let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms + state_lag_ms(&state, Some(clock)));
         v1::TopEntry { waiters: u32::try_from(lock.waiter_count).unwrap_or(u32::MAX), held_ms, ..entry }
     }
 }
