@@ -1,10 +1,11 @@
 //! The busiest locks, namespaces and principals of the last minute, over all nodes.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
-use leasehold_state_machine::Role;
+use leasehold_state_machine::{LogTime, Role};
 
 use super::authorization::ALL_NAMESPACES;
 use super::list_scope::ListScope;
@@ -19,13 +20,15 @@ const DEFAULT_LIMIT: usize = 10;
 const LIMIT_MAX: usize = 100;
 /// The number of locks with waiters that are ranked even without recent calls: those with the longest waits.
 const QUEUES_MAX: usize = 256;
+/// How long to wait for the leader's clock. Without it, holder ages are as of the last applied entry.
+const LEADER_CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl CallHandler {
     pub(super) fn local_top(&self) -> TopReport {
         self.activity.lock().top(Clock::system().monotonic())
     }
 
-    /// Uses the local state, so that it also works while the cluster has no leader.
+    /// Falls back to the local state, so that it also works while the cluster has no leader.
     pub(crate) async fn top(
         &self,
         message: v1::TopRequest,
@@ -39,6 +42,8 @@ impl CallHandler {
             // This node may not have applied the client's access grant yet. The scan checks again.
             self.read_barrier(time).await?;
         }
+        let clock_time = CallTiming::start(Some(LEADER_CLOCK_TIMEOUT), &self.options);
+        let clock = self.read_barrier(clock_time).await.ok().flatten();
         let queues = self.scan_contended_locks(scope, "", None, QUEUES_MAX).await?;
         let (reports, missing_nodes) = self.collect_reports(peer_queries::TOP).await;
         let mut all = self.local_top();
@@ -55,7 +60,7 @@ impl CallHandler {
         for key in queues.iter().map(|lock| (&*lock.namespace, &*lock.name)) {
             contended.insert(key, *locks.entry(key).or_default());
         }
-        let contended = contended.into_iter().map(|lock| self.with_lock_state(top_entry(lock)));
+        let contended = contended.into_iter().map(|lock| self.with_lock_state(top_entry(lock), clock));
         let by_calls = |entry: &v1::TopEntry| entry.calls;
         let busiest = highest(locks.into_iter().map(top_entry), by_calls, limit);
         let namespaces = sum_by_name(&all.sources, |source| (&source.namespace, ""));
@@ -63,7 +68,7 @@ impl CallHandler {
         let principals = sum_by_name(principals, |source| ("", &source.name));
         Ok(v1::TopResponse {
             window_ms: all.window_ms,
-            busiest_locks: busiest.into_iter().map(|lock| self.with_lock_state(lock)).collect(),
+            busiest_locks: busiest.into_iter().map(|lock| self.with_lock_state(lock, clock)).collect(),
             contended_locks: highest(contended, |lock| lock.contended.max(lock.waiters.into()), limit),
             namespaces: highest(namespaces.into_iter().map(top_entry), by_calls, limit),
             principals: highest(principals.into_iter().map(top_entry), by_calls, limit),
@@ -71,11 +76,10 @@ impl CallHandler {
         })
     }
 
-    fn with_lock_state(&self, entry: v1::TopEntry) -> v1::TopEntry {
-        let clock = self.node.now();
+    fn with_lock_state(&self, entry: v1::TopEntry, clock: Option<LogTime>) -> v1::TopEntry {
         let state = self.node.state();
         let lock = state.get_lock_truncated(&entry.namespace, &entry.name, 1).unwrap_or_default();
-        let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms + state_lag_ms(&state, Some(clock)));
+        let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms + state_lag_ms(&state, clock));
         v1::TopEntry { waiters: u32::try_from(lock.waiter_count).unwrap_or(u32::MAX), held_ms, ..entry }
     }
 }
