@@ -22,8 +22,8 @@ use foldhash::fast::FixedState;
 
 pub(crate) use self::reports::{CallCounts, FailedTries, FailedTriesReport, NamedCounts, TopReport, sum_by_name};
 use self::sketch::Sketch;
-pub(crate) use self::totals::{CallTotals, OTHER};
 use self::totals::CappedTotals;
+pub(crate) use self::totals::{CallTotals, OTHER};
 
 pub(crate) const STEP_MS: u64 = 10_000;
 /// The number of completed steps that `top` covers in addition to the current one.

@@ -208,7 +208,7 @@ impl Frontend {
             }
         };
         runtime::spawn(monitor_leader(node.watch_leader(), on_contact_change, options.no_leader_timeout, stop.clone()));
-        let http_router = crate::http::router(health.clone(), node.clone(), &options);
+        let http_router = crate::http::router(health.clone(), node.clone(), Arc::clone(&calls), &options);
         #[cfg(feature = "failpoints")]
         let http_router = http_router.merge(crate::http::failpoints::routes());
         let dapr_routes = crate::dapr::routes(Arc::clone(&dapr_locks), health.clone(), None);

@@ -17,6 +17,7 @@ mod http;
 mod isolation;
 mod levels;
 mod limits;
+mod lock_metrics;
 mod metrics;
 mod modes;
 mod monitoring;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use leasehold_client::{ClientOptions, Setting, SettingChange, SettingKind, TrackedPattern, change_setting};
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
@@ -127,6 +128,9 @@ impl Testbed {
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
         let formed = testbed.wait_for_convergence(&deadline).await;
         ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
+        if settings.workload != WorkloadKind::Compete && !plan.start_at_first_level {
+            track_contended_locks(&*testbed.target, &specs).await?;
+        }
         if settings.workload == WorkloadKind::Tokens {
             let (dir, clients) = (&settings.dir, settings.clients);
             testbed.principals = Some(ClientPrincipals::provision(&*testbed.target, &specs, dir, clients).await?);
@@ -301,4 +305,13 @@ fn build_node(
         wrapper.monotonic_offset_s = Some(monotonic_offset_s(settings.seed.rotate_left(u32::try_from(spec.id)? * 13)));
     }
     Ok(NodeProcess::new(spec.clone(), options, wrapper))
+}
+
+/// Makes lock histories and the replicated wall clock part of the state that the nodes must agree on.
+async fn track_contended_locks(target: &dyn Target, nodes: &[NodeSpec]) -> Result<()> {
+    let endpoints = nodes.iter().map(NodeSpec::client_address);
+    let options = ClientOptions { dialer: target.dialer(), ..ClientOptions::new(endpoints) };
+    let pattern = TrackedPattern { namespace: "default".into(), pattern: "lock-*".into(), ..TrackedPattern::default() };
+    change_setting(&options, SettingChange::Set(Setting { kind: Some(SettingKind::Tracked(pattern)) })).await?;
+    Ok(())
 }
