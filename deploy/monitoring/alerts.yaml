@@ -212,12 +212,12 @@ groups:
       - alert: LeaseholdLimitAlmostReached
         # Only the leader counts, because a lagging node reports old usage.
         expr: |
-          max by (cluster, namespace, limit) (
+          max by (cluster, namespace, exported_namespace, limit) (
             leasehold_limit_use_ratio and on (cluster, instance) leasehold_is_leader == 1
           ) > 0.8
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ or $labels.namespace $labels.cluster }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
+          summary: "{{ or $labels.exported_namespace $labels.namespace $labels.cluster }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
           action: "Check `leasehold limits`, and look for a client that leaks leases."
           runbook: docs/runbook.md#lock-alerts

@@ -18,7 +18,9 @@ spec:
   - port: http
     interval: {{ .interval }}
     # Keeps a lock's namespace in the `namespace` label, which would otherwise be the pod's.
-    honorLabels: true
+    # `honorLabels` would also rename the `exported_namespace` label of leasehold_limit_use_ratio.
+    metricRelabelings:
+    - {sourceLabels: [__name__, exported_namespace], regex: "leasehold_(?:namespace|tracked)_[a-z_]+;(.+)", targetLabel: namespace}
     # The labels that the alert rules and the dashboard expect.
     relabelings:
     - {targetLabel: job, replacement: leasehold}
