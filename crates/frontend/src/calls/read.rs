@@ -28,7 +28,10 @@ impl CallHandler {
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let (view, elapsed, revision) = {
             let state = self.authorized_state(&client, &namespace)?;
-            self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
+            // The Rust client pings its stream with this read.
+            if !(message.stale && message.name == "-") {
+                self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
+            }
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             (view, state_lag_ms(&state, clock), applied_index(&state))
         };

@@ -186,3 +186,14 @@ async fn rate_limit_rejects_redis_polling_but_not_reentry_on_a_lagging_node() {
     assert_eq!(redis.call("PEXPIRE k 90000").await, Value::Integer(1));
     assert_eq!(redis.eval(RELEASE, &["k"], &["me"]).await, Value::Integer(1));
 }
+
+#[tokio::test]
+async fn client_ping_is_not_counted_as_a_lock() {
+    let server = Server::start().await;
+    server.grant_access("app", "lht_app", Role::Use, &["*"]).await;
+    for name in ["-", "orders"] {
+        let read = v1::GetRequest { name: name.into(), stale: true, ..Default::default() };
+        v1::lock_service_client::LockServiceClient::new(server.channel()).get(read).await.unwrap();
+    }
+    assert_eq!(rows(&top(&server, "app").await.busiest_locks), [("default", "orders", 1, 0)]);
+}
