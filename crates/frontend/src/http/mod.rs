@@ -84,7 +84,7 @@ async fn serve_metrics(State(state): State<RouterState>) -> impl IntoResponse {
         + &node_metrics::render_access_metrics()
         + &namespaces::render_oldest_holders(&state.node).await
         + &namespaces::render_calls(&state.calls.call_totals(), state.metrics_principals)
-        + &tracked::render(&state.node, &state.calls);
+        + &tracked::render(&state.node, &state.calls.local_failed_tries());
     ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }
 

@@ -1,10 +1,12 @@
 //! Metrics of tracked locks.
 
+use std::collections::BTreeMap;
+
 use leasehold_consensus::Node;
 use leasehold_state_machine::TrackedLockView;
 
 use super::text::{MetricsText, label, seconds};
-use crate::calls::CallHandler;
+use crate::activity::FailedTries;
 
 /// The name, the help text and the value of a metric. A lock without a value has no series.
 type LockMetric = (&'static str, &'static str, fn(&TrackedLockView<'_>) -> Option<f64>);
@@ -54,7 +56,7 @@ fn threshold(ms: u64) -> Option<f64> {
     (ms > 0).then(|| seconds(ms))
 }
 
-pub(crate) fn render(node: &Node, calls: &CallHandler) -> String {
+pub(crate) fn render(node: &Node, failed: &BTreeMap<(String, String), FailedTries>) -> String {
     let (mut locks, mut prefixes) = (Vec::new(), Vec::new());
     if super::is_up_to_date(node) {
         // Only copy while the state is locked. The number of tracked locks is bounded.
@@ -71,7 +73,7 @@ pub(crate) fn render(node: &Node, calls: &CallHandler) -> String {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         output.labeled(name, kind, help, locks.iter().filter_map(|(labels, _, values)| Some((labels, values[index]?))));
     }
-    let (failed, help) = (calls.local_failed_tries(), "Failed try-locks of a tracked lock on this node");
+    let help = "Failed try-locks of a tracked lock on this node";
     let failed = locks.iter().map(|(labels, lock, _)| (labels, failed.get(*lock).map_or(0, |tries| tries.count)));
     output.labeled("leasehold_tracked_failed_tries_total", "counter", help, failed);
     let full = prefixes

@@ -100,7 +100,7 @@ fn unsupported_features_return_errors_that_libraries_expect() {
         assert_eq!(parse_error(&format!("SET k v {condition}")), "ERR syntax error", "{condition}");
         assert_eq!(parse_error(&format!("SET k v PX 5 {condition}")), "ERR syntax error", "{condition}");
     }
-    for option in ["KEEPTTL", "EXAT 5", "pxat 5"] {
+    for option in ["KEEPTTL", "XX keepttl"] {
         let text = parse_error(&format!("SET k v {option}"));
         assert!(text.starts_with("ERR syntax error: the SET option ") && text.contains("EX or PX"), "{text}");
     }

@@ -172,13 +172,13 @@ fn unsupported_syntax_error_reports_line_and_sha1() {
 #[test]
 fn disallowed_command_is_rejected_only_when_executed() {
     let body =
-        "if redis.call('DEL', KEYS[1]) == 0 then return 'free' end\nreturn redis.pcall('H' .. 'GET', KEYS[1], 'f')";
+        "if redis.call('DEL', KEYS[1]) == 0 then return 'free' end\nreturn redis.pcall('H' .. 'DEL', KEYS[1], 'f')";
     assert_eq!(reply_and_effect(body, &[], &[Entry::Absent]).0, Reply::text("free"));
     let rejection = expect_rejection(body, &[], &[held_entry("x")]);
     assert_eq!(rejection.kind, "not_understood");
     let name = sha1(body.as_bytes());
     let expected = format!("ERR Unknown Redis command called from script script: {name}, on @user_script:2. ");
-    assert!(rejection.message.starts_with(&expected) && rejection.message.contains("'HGET'"), "{}", rejection.message);
+    assert!(rejection.message.starts_with(&expected) && rejection.message.contains("'HDEL'"), "{}", rejection.message);
     for (body, redis) in [
         ("return redis.call('TIME')", "ERR Unknown Redis command called from script script: "),
         ("return redis.call('eval', '', 0)", "ERR This Redis command is not allowed from script script: "),
