@@ -122,7 +122,7 @@ async fn clock_skew_is_reported_in_log_status_and_metric_until_fixed() -> Result
     eventually(CLUSTER_TIMEOUT, "node 2 logs its skew", is_logged).await?;
     for (node, expected) in [(1, ":0"), (2, "-ERR an absolute expiry time cannot be used")] {
         let (mut redis, mut reply) = (TcpStream::connect(cluster.node(node).redis_address()).await?, String::new());
-        redis.write_all(b"PEXPIREAT k 1\r\nQUIT\r\n").await?;
+        redis.write_all(b"EXPIREAT k 99999999999\r\nQUIT\r\n").await?;
         redis.read_to_string(&mut reply).await?;
         ensure!(reply.starts_with(expected), "node {node}: {reply}");
     }
