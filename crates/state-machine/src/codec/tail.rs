@@ -131,7 +131,15 @@ pub(crate) fn encode<T: Serialize + Tail>(value: &T) -> Vec<u8> {
 /// Decodes what [`encode`] wrote.
 pub(crate) fn decode<T: DeserializeOwned + Tail>(bytes: &[u8]) -> Result<T, DecodeError> {
     let mut input = value::strip_version(bytes, value::VALUE_BYTES_MAX + 1)?;
-    let mut value: T = value::decode_prefix(&mut input)?;
+    // A command is large. Unwrapping the result and wrapping it again would copy it twice.
+    let mut decoded: Result<T, _> = value::decode_prefix(&mut input);
+    if let (Ok(value), false) = (&mut decoded, input.is_empty()) {
+        read_tail(value, input)?;
+    }
+    decoded
+}
+
+fn read_tail(value: &mut impl Tail, mut input: &[u8]) -> Result<(), DecodeError> {
     let mut last = 0;
     while let Some((&tag, rest)) = input.split_first() {
         if tag <= last {
@@ -140,7 +148,7 @@ pub(crate) fn decode<T: DeserializeOwned + Tail>(bytes: &[u8]) -> Result<T, Deco
         (last, input) = (tag, rest);
         value.read_field(tag, &mut input)?;
     }
-    Ok(value)
+    Ok(())
 }
 
 #[cfg(test)]

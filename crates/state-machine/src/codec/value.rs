@@ -100,8 +100,11 @@ pub(super) fn strip_version(bytes: &[u8], max: usize) -> Result<&[u8], DecodeErr
 /// Decodes one value from the front of `input` and advances `input` past it.
 #[inline]
 pub(super) fn decode_prefix<T: DeserializeOwned>(input: &mut &[u8]) -> Result<T, DecodeError> {
-    let (value, used) = bincode::serde::decode_from_slice(input, bincode_config())
-        .map_err(|e| DecodeError::Malformed(e.to_string()))?;
-    *input = &input[used..];
-    Ok(value)
+    match bincode::serde::decode_from_slice(input, bincode_config()) {
+        Ok((value, used)) => {
+            *input = &input[used..];
+            Ok(value)
+        }
+        Err(error) => Err(DecodeError::Malformed(error.to_string())),
+    }
 }
