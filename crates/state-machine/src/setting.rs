@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 
 /// The highest Redis database that can be mapped to a namespace.
 pub const REDIS_DATABASE_MAX: u32 = 255;
+/// Names and prefixes that are tracked.
 pub const TRACKED_PATTERNS_MAX: usize = 128;
+/// Principals that have a rate limit.
 pub const RATE_LIMITS_MAX: usize = 256;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

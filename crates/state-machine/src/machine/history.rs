@@ -11,20 +11,13 @@ use crate::{
 };
 
 impl StateMachine {
-    /// Starts tracking a lock if a tracked prefix has room for it. Returns whether the lock is tracked.
-    pub(super) fn admit_to_tracking(&mut self, lock: &LockKey) -> bool {
+    /// Returns whether a tracked prefix has room for a lock that is not tracked yet.
+    fn has_room_to_track(&self, lock: &LockKey) -> bool {
         let tracked = self.tables.tracked();
-        if tracked.rows.contains_key(lock) {
-            return true;
-        }
         let has_room = |(prefix, count): &(LockKey, usize)| {
             *count < self.bounds.tracked_per_prefix_max && lock.starts_with(prefix)
         };
-        let is_admitted = tracked.rows.len() < self.bounds.tracked_locks_max && tracked.prefixes.iter().any(has_room);
-        if is_admitted {
-            self.tables.insert_tracked_lock(lock);
-        }
-        is_admitted
+        tracked.rows.len() < self.bounds.tracked_locks_max && tracked.prefixes.iter().any(has_room)
     }
 
     #[inline]
@@ -36,16 +29,18 @@ impl StateMachine {
 
     pub(super) fn add_grant_to_history(&mut self, token: FencingToken, waited_ms: u64) {
         let slot = self.tables.grants().find(&token).expect("a held token has a grant");
-        let lock = self.tables.lock_of(self.tables.grants().value_at(slot)).clone();
-        if !self.admit_to_tracking(&lock) {
-            return;
-        }
+        let lock = self.tables.lock_of(self.tables.grants().value_at(slot));
+        let row = match self.tables.tracked().find(lock) {
+            Some(row) => row,
+            None if self.has_room_to_track(lock) => self.tables.insert_tracked_lock(&lock.clone()),
+            None => return,
+        };
         let Grant { owner, details, mode, granted_at, .. } = self.tables.grants().value_at(slot);
         let unix_ms = self.tables.unix_ms().saturating_sub(granted_at.ms_until(self.now()));
         let (owner, principal) = (owner.clone(), details.principal.clone());
         let record =
             HistoryRecord { granted: Some((token, unix_ms)), owner, principal, mode: *mode, waited_ms, end: None };
-        let history = self.tables.history_mut(&lock).expect("the lock is tracked");
+        let history = self.tables.history_mut(row);
         history.last_granted_unix_ms = Some(unix_ms);
         history.grant_count = history.grant_count.saturating_add(1);
         push_bounded(&mut history.grants, record, HISTORY_GRANTS_MAX);
@@ -60,8 +55,9 @@ impl StateMachine {
         reason: LossReason,
         note: &str,
     ) {
+        let Some(row) = self.tables.tracked().find(lock) else { return };
         let unix_ms = self.tables.unix_ms();
-        let Some(history) = self.tables.history_mut(lock) else { return };
+        let history = self.tables.history_mut(row);
         match reason {
             LossReason::Released | LossReason::LeaseClosed => history.last_released_unix_ms = Some(unix_ms),
             LossReason::Expired => history.expired_count = history.expired_count.saturating_add(1),
@@ -76,9 +72,7 @@ impl StateMachine {
 
     pub(super) fn add_failed_wait_to_history(&mut self, Waiter { claim, queued_at, .. }: &Waiter, reason: LossReason) {
         for requested in &claim.locks {
-            if !self.tables.tracked().rows.contains_key(&requested.lock) {
-                continue;
-            }
+            let Some(row) = self.tables.tracked().find(&requested.lock) else { continue };
             let record = HistoryRecord {
                 granted: None,
                 owner: self.tables.owner_of(claim),
@@ -87,8 +81,7 @@ impl StateMachine {
                 waited_ms: queued_at.ms_until(self.now()),
                 end: Some(RecordEnd { unix_ms: self.tables.unix_ms(), held_ms: 0, reason, note: String::new() }),
             };
-            let history = self.tables.history_mut(&requested.lock).expect("the lock is tracked");
-            push_bounded(&mut history.waits, record, HISTORY_WAITS_MAX);
+            push_bounded(&mut self.tables.history_mut(row).waits, record, HISTORY_WAITS_MAX);
         }
     }
 }

@@ -81,7 +81,8 @@ impl StateMachine {
 
     #[must_use]
     pub fn lock_history(&self, namespace: &str, name: &str) -> Option<&LockHistory> {
-        LockKey::with_key_str(namespace, name, |key| self.tables.tracked().rows.get(key)).map(|row| &row.history)
+        let rows = &self.tables.tracked().rows;
+        LockKey::with_key_str(namespace, name, |key| rows.find(key)).map(|slot| &rows.value_at(slot).history)
     }
 
     /// Iterates over the tracked locks, by namespace and name.

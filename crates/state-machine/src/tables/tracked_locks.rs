@@ -1,13 +1,13 @@
 //! The rows of tracked locks (M113).
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::change_tracker::DirtyState;
 use super::keys::{LockKey, RowKey};
 use super::schema::Tables;
 use crate::codec::tail::{self, tail};
+use crate::containers::slab::SlotId;
+use crate::containers::table::{Row, Table};
 use crate::{LockHistory, Setting, TrackedPattern};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -21,14 +21,19 @@ tail!(TrackedLock {});
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackedLocks {
-    pub(crate) rows: BTreeMap<LockKey, TrackedLock>,
+    pub(crate) rows: Table<LockKey, TrackedLock>,
     /// Each tracked prefix, with the number of rows under it. Derived from the settings.
     pub(crate) prefixes: Vec<(LockKey, usize)>,
 }
 
 impl TrackedLocks {
     pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.prefixes.is_empty()
+        self.rows.len() == 0 && self.prefixes.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn find(&self, lock: &LockKey) -> Option<SlotId> {
+        if self.rows.len() == 0 { None } else { self.rows.find(lock) }
     }
 }
 
@@ -49,21 +54,19 @@ impl Tables {
     pub(crate) fn index_tracked_prefixes(&mut self) {
         let with_count = |pattern: &TrackedPattern| {
             let prefix = LockKey::new(&pattern.namespace, pattern.prefix()?);
-            let count =
-                self.tracked.rows.range(prefix.clone()..).take_while(|(lock, _)| lock.starts_with(&prefix)).count();
+            let count = self.tracked.rows.iter_unordered().filter(|(lock, _)| lock.starts_with(&prefix)).count();
             Some((prefix, count))
         };
         self.tracked.prefixes = self.tracked_patterns().filter_map(with_count).collect();
     }
 
-    pub(crate) fn insert_tracked_lock(&mut self, lock: &LockKey) {
+    pub(crate) fn insert_tracked_lock(&mut self, lock: &LockKey) -> SlotId {
         for (prefix, count) in &mut self.tracked.prefixes {
             *count += usize::from(lock.starts_with(prefix));
         }
         let history = LockHistory { since_unix_ms: self.unix_ms(), ..LockHistory::default() };
         let dirty_state = self.tracker.record_insert(RowKey::TrackedLock(lock.clone()));
-        let replaced = self.tracked.rows.insert(lock.clone(), TrackedLock { history, dirty_state });
-        assert!(replaced.is_none(), "{lock:?} was not tracked before");
+        self.tracked.rows.insert_new(lock.clone(), TrackedLock { history, dirty_state })
     }
 
     pub(crate) fn remove_tracked_lock(&mut self, lock: LockKey) {
@@ -73,10 +76,10 @@ impl Tables {
     }
 
     /// Marks the row as changed, and returns its history.
-    pub(crate) fn history_mut(&mut self, lock: &LockKey) -> Option<&mut LockHistory> {
-        let row = self.tracked.rows.get_mut(lock)?;
+    pub(crate) fn history_mut(&mut self, slot: SlotId) -> &mut LockHistory {
+        let Row { key: lock, value: row } = self.tracked.rows.row_mut(slot);
         row.dirty_state =
             self.tracker.record_update(row.dirty_state, || RowKey::TrackedLock(lock.clone()), || tail::encode(row));
-        Some(&mut row.history)
+        &mut row.history
     }
 }
