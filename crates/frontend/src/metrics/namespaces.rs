@@ -79,10 +79,15 @@ pub(crate) async fn render_oldest_holders(node: &Node) -> String {
 struct OldestHolders {
     ages_ms: BTreeMap<Arc<str>, u64>,
     other_ms: Option<u64>,
+    /// The greatest age that was folded into `other_ms`. A younger grant cannot change the result.
+    folded_ms: u64,
 }
 
 impl OldestHolders {
     fn record(&mut self, namespace: &Arc<str>, age_ms: u64) {
+        if age_ms < self.folded_ms {
+            return;
+        }
         if &**namespace == OTHER {
             self.other_ms = self.other_ms.max(Some(age_ms));
         } else if let Some(oldest_ms) = self.ages_ms.get_mut(namespace) {
@@ -98,6 +103,7 @@ impl OldestHolders {
             let mut ages: Vec<_> = std::mem::take(&mut self.ages_ms).into_iter().collect();
             let (_, (_, age_ms), _) = ages.select_nth_unstable_by_key(STATS_NAMESPACES_MAX, |(_, ms)| Reverse(*ms));
             self.other_ms = self.other_ms.max(Some(*age_ms));
+            self.folded_ms = *age_ms;
             self.ages_ms.extend(ages.into_iter().take(STATS_NAMESPACES_MAX));
         }
     }
