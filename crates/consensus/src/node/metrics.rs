@@ -11,6 +11,7 @@ use super::{Node, RaftInstance};
 use crate::integrity::divergence::DivergenceStats;
 use crate::raft::membership;
 use crate::transport::links::LinkStats;
+use crate::transport::peer_clocks;
 use crate::types::histogram::HistogramSnapshot;
 use crate::types::{NodeNumber, RaftId, Role};
 
@@ -54,6 +55,12 @@ pub struct NodeMetrics {
 }
 
 impl Node {
+    /// Returns this node's wall-clock time.
+    #[must_use]
+    pub fn unix_ms(&self) -> u64 {
+        peer_clocks::unix_ms(&self.instance().options.clock)
+    }
+
     /// Returns this node's Unix time and, if it has been measured, its skew from the other nodes in ms.
     #[must_use]
     pub fn wall_clock(&self) -> (Duration, Option<i64>) {

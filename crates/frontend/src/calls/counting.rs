@@ -80,7 +80,7 @@ impl CallHandler {
         if let Some(source) = call
             && self.node.state().lock_history(&source.namespace, lock).is_some()
         {
-            let tries = FailedTries { count: 1, last_unix_ms: self.node.wall_clock().0.as_millis() as u64 };
+            let tries = FailedTries { count: 1, last_unix_ms: self.node.unix_ms() };
             *self.failed_tries.lock().entry((source.namespace.clone(), lock.to_owned())).or_default() += tries;
         }
     }

@@ -72,7 +72,7 @@ impl CallHandler {
             ) if namespace.is_empty() => namespace.clone_from(current),
             // Always the current time: the state machine may set its wall clock from it (M115).
             (ChangeSetting::Set(Setting::Tracked(pattern)), _) => {
-                pattern.since_unix_ms = u64::try_from(self.node.wall_clock().0.as_millis()).unwrap_or(u64::MAX);
+                pattern.since_unix_ms = self.node.unix_ms();
             }
             _ => {}
         }

@@ -8,7 +8,7 @@ use super::list_scope::ListScope;
 use super::read::state_lag_ms;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
-use crate::convert;
+use crate::convert::{self, saturating_u32};
 use crate::error::{CallError, CallResult};
 
 const RUNS_MAX: u32 = 10;
@@ -27,7 +27,7 @@ impl CallHandler {
             return Err(CallError::invalid("runs", format!("{} is above the maximum of {RUNS_MAX}", message.runs)));
         }
         let clock = self.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
-        let now_unix_ms = u64::try_from(self.node.wall_clock().0.as_millis()).unwrap_or(u64::MAX);
+        let now_unix_ms = self.node.unix_ms();
         let (patterns, mut locks): (_, Vec<_>) = {
             let state = self.node.state();
             let namespace_filter = Some(message.namespace.as_str()).filter(|namespace| !namespace.is_empty());
@@ -84,8 +84,4 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
         waiting_too_long: exceeds(longest_wait_ms, pattern.wait_max_ms),
         runs: history.grants.iter().rev().take(runs).map(convert::recorded_entry).collect(),
     }
-}
-
-fn saturating_u32(count: usize) -> u32 {
-    u32::try_from(count).unwrap_or(u32::MAX)
 }

@@ -60,7 +60,7 @@ impl CallHandler {
 }
 
 pub(super) fn take_reading(node: &Node, calls: u64) -> Reading {
-    let unix_ms = node.wall_clock().0.as_millis() as u64;
+    let unix_ms = node.unix_ms();
     let state = node.state();
     Reading {
         monotonic: Clock::system().monotonic(),

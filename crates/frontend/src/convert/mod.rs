@@ -70,6 +70,6 @@ pub(crate) fn revision(revision: Revision) -> v1::Revision {
 }
 
 /// Converts a count to its 32-bit wire type. Real counts are far below the maximum.
-fn saturating_u32(length: usize) -> u32 {
+pub(crate) fn saturating_u32(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
