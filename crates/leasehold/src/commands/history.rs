@@ -32,7 +32,13 @@ pub(crate) struct HistoryArgs {
 pub(super) async fn run(args: HistoryArgs) -> Result<Exit, Failure> {
     let options = args.client.options();
     let history = diagnose(&options, leasehold_client::history(&options, &args.name, args.limit).await).await?;
-    print_result(args.output.output, &HistoryJson::from(&history), || print_table(&history))?;
+    print_result(args.output.output, &HistoryJson::from(&history), || {
+        if history.entries.is_empty() {
+            let (name, namespace) = (&args.name, &options.namespace);
+            print_notice(&format!("leasehold: no history for {name:?} in namespace {namespace:?} (see --namespace)"));
+        }
+        print_table(&history);
+    })?;
     Ok(Exit::Ok)
 }
 

@@ -16,6 +16,7 @@ fn history(cluster: &Cluster, name: &str) -> Value {
 #[test]
 fn patterns_are_tracked_replaced_untracked_and_audited() {
     let mut cluster = Cluster::start();
+    assert!(cluster.run(["history", "unused"]).stderr.contains(r#"no history for "unused" in namespace "default""#));
     assert!(cluster.run(["history", "cron/a"]).stderr.contains("leasehold track"));
     let first = cluster.run(["track", "cron/*", "--held-max", "1h", "-o", "json"]);
     assert!(first.stderr.contains("/metrics") && first.json()["held_max_ms"] == 3_600_000, "{first:?}");
