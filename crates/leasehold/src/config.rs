@@ -4,6 +4,7 @@ mod addresses;
 mod console;
 mod dapr;
 mod diagnostics;
+mod effective;
 mod encryption;
 mod error;
 mod file;

@@ -66,6 +66,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
             output::print_notice(&format!("leasehold: {warning}"));
         }
         output::print_output(&settings.summary());
+        output::print_output(&settings.list_effective());
         return Ok(Exit::Ok);
     }
     logging::init(settings.log_format, LOG_FILTER_DEFAULT).map_err(Failure::usage)?;

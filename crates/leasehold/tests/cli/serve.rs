@@ -408,3 +408,22 @@ fn serve_check_reports_same_restore_problems_as_startup() {
     let restored = warnings(restore("new").arg("--test-clock").arg(path("clock")));
     assert!(!restored.contains("would wait"), "{restored}");
 }
+
+#[test]
+fn serve_check_prints_merged_settings_without_secrets() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("node.toml");
+    std::fs::write(&config, "leader-priority = 1\ntuning.log-mib = 99\n[[redis.passwords]]\npassword = 'sesame'")
+        .unwrap();
+    let mut command = serve_command(&dir.path().join("data"));
+    command
+        .args(["--check", "--leader-priority", "7", "--config"])
+        .arg(config)
+        .env("LEASEHOLD_CONSOLE_PASSWORD", "sesame");
+    let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    for expected in ["leader-priority 7", "tuning.log-mib 99", "redis.namespace default", "redis.passwords (1 hidden)"]
+    {
+        assert!(output.lines().any(|line| line.split_whitespace().eq(expected.split(' '))), "{expected}: {output}");
+    }
+    assert!(!output.contains("sesame"), "{output}");
+}
