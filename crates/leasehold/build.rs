@@ -1,7 +1,8 @@
-//! Compiles the C code that must run before the Rust runtime starts, and derives the build id.
+//! Compiles the C code that must run before the Rust runtime starts, and derives the build id and the commit.
 
 use std::path::Path;
-use std::{fs, io};
+use std::process::Command;
+use std::{env, fs, io};
 
 /// The source paths that are hashed into the build id. A change to any of them rebuilds this crate anyway, so the build
 /// id causes no extra rebuilds.
@@ -30,7 +31,24 @@ fn main() -> io::Result<()> {
         hash = hash_sources(hash, Path::new(source))?;
     }
     println!("cargo:rustc-env=SOURCE_HASH={hash:08x}");
+    println!("cargo:rerun-if-env-changed=LEASEHOLD_COMMIT");
+    let commit = env::var("LEASEHOLD_COMMIT").ok().or_else(checked_out_commit);
+    let commit = commit.filter(|commit| !commit.is_empty() && commit.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    println!("cargo:rustc-env=SOURCE_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
     Ok(())
+}
+
+fn checked_out_commit() -> Option<String> {
+    // Without `--git-dir`, sources unpacked inside another repository would report its commit.
+    let rev_parse = |args: [&str; 2]| {
+        let output = Command::new("git").args(["--git-dir=../../.git", "rev-parse"]).args(args).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    // The reflog grows whenever HEAD moves. Cargo would treat a missing file as changed on every build.
+    if let Some(reflog) = rev_parse(["--git-path", "logs/HEAD"]).filter(|path| Path::new(path).exists()) {
+        println!("cargo:rerun-if-changed={reflog}");
+    }
+    rev_parse(["--short=10", "HEAD"])
 }
 
 /// FNV-1a over the file contents, so that the same sources have the same id with every compiler, target and path.

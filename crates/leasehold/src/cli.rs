@@ -21,7 +21,8 @@ use crate::serve::ServeArgs;
 
 /// A Raft-replicated lock service: named locks, leases, fencing tokens.
 #[derive(Debug, Parser)]
-#[command(name = "leasehold", version, max_term_width = 100, arg_required_else_help = true)]
+#[command(version = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("SOURCE_COMMIT"), ")"))]
+#[command(name = "leasehold", max_term_width = 100, arg_required_else_help = true)]
 #[command(
     after_help = "Exit codes: 0 success, 64 usage error, 65 refused or stale, 69 unavailable or outcome unknown, \
      70 internal error, 75 not acquired, 76 lock lost.\n\nQuotes and spaces around an environment variable's \

@@ -32,7 +32,7 @@ use command_line::{CommandLine, CommandLineError};
 /// Parses the command line and runs the subcommand.
 #[must_use]
 pub fn main() -> ExitCode {
-    leasehold_consensus::build_id::set(env!("SOURCE_HASH"));
+    leasehold_consensus::build_id::set(env!("SOURCE_HASH"), env!("SOURCE_COMMIT"));
     let CommandLine { subcommand, warnings } = match command_line::parse() {
         Ok(line) => line,
         Err(CommandLineError::Variable(failure)) => return exit::report_result(Err(failure)),

@@ -74,10 +74,11 @@ impl MetricsText {
         self.gauge("leasehold_voters", "Voting members", node.voter_count);
         let help = "Additional voter failures that the cluster can tolerate; reported by the leader only";
         self.write_metric("leasehold_failures_tolerated", "gauge", help, node.failures_tolerated);
-        let help = "Always 1, labeled with this node's version and build id, and the cluster's format level";
+        let help = "Always 1, labeled with this node's version, commit and build id, and the cluster's format level";
         self.write_header("leasehold_build_info", "gauge", help);
-        let (version, build) = (env!("CARGO_PKG_VERSION"), build_id::get());
-        let labels = format!("{{version=\"{version}\",level=\"{}\",build=\"{build}\"}}", node.level);
+        let (version, commit, build) = (env!("CARGO_PKG_VERSION"), build_id::commit(), build_id::get());
+        let labels =
+            format!("{{version=\"{version}\",level=\"{}\",commit=\"{commit}\",build=\"{build}\"}}", node.level);
         self.write_sample("leasehold_build_info", &labels, 1);
         self.gauge("leasehold_format_level", "The cluster's current format level", node.level);
         let help = "The highest format level that this node supports";

@@ -108,7 +108,12 @@ fn status_metrics_and_version_page_report_build_id() {
     let (version, build) = (env!("CARGO_PKG_VERSION"), env!("SOURCE_HASH"));
     assert_eq!((&node["version"], &node["build"]), (&json!(version), &json!(build)));
     assert!(cluster.run(["cluster", "status"]).stdout.contains(&format!("{version}+{build}")));
-    assert!(http_get(cluster.listen_addresses()[2], "/metrics").contains(&format!(r#"build="{build}"}} 1"#)));
+    let commit = env!("SOURCE_COMMIT");
+    assert_eq!(run(leasehold().arg("--version")).stdout.trim(), format!("leasehold {version} (commit {commit})"));
+    assert!(
+        http_get(cluster.listen_addresses()[2], "/metrics")
+            .contains(&format!(r#"commit="{commit}",build="{build}"}} 1"#))
+    );
     assert!(http_get(cluster.listen_addresses()[2], "/version").contains(&format!(r#""build":"{build}""#)));
 }
 
