@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::cluster::{free_port, leasehold_binary};
+use leasehold_testkit::cluster::{LOCAL_CLUSTER_PORTS, free_port_block, leasehold_binary};
 use tempfile::TempDir;
 
 struct ClusterScript {
@@ -44,7 +44,7 @@ impl Drop for ClusterScript {
 
 #[test]
 fn cluster_script_subcommands_control_local_cluster() -> Result<()> {
-    let script = ClusterScript { dir: tempfile::tempdir()?, port: free_port()?, secret: None };
+    let script = ClusterScript { dir: tempfile::tempdir()?, port: free_port_block(LOCAL_CLUSTER_PORTS)?, secret: None };
     script.run_ok(&["up", "3"])?;
     ensure!(script.run_ok(&["status"])?.matches(": running").count() == 3, "all three should be running");
     script.run_ok(&["up"])?;
@@ -75,7 +75,7 @@ fn cluster_script_subcommands_control_local_cluster() -> Result<()> {
 fn cluster_script_creates_secret_and_enables_tls() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let secret = Some(dir.path().join("secret"));
-    let script = ClusterScript { dir, port: free_port()?, secret };
+    let script = ClusterScript { dir, port: free_port_block(LOCAL_CLUSTER_PORTS)?, secret };
     script.run_ok(&["up", "1"])?;
     let status = script.run(&["status"])?;
     let text = String::from_utf8(status.stderr).context("invalid UTF-8")?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::cluster::{free_port, leasehold_binary};
+use leasehold_testkit::cluster::{LOCAL_CLUSTER_PORTS, free_port_block, leasehold_binary};
 use leasehold_tests::acquire_cluster_permit;
 use leasehold_tests::transcript::{Block, IdMap, Terminal, parse_blocks};
 use tempfile::TempDir;
@@ -205,7 +205,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
     let file = repo_root().join(path);
     let page = std::fs::read_to_string(&file)?;
     let blocks = parse_blocks(&page)?;
-    let (port, data) = (free_port()?, tempfile::tempdir()?);
+    let (port, data) = (free_port_block(LOCAL_CLUSTER_PORTS)?, tempfile::tempdir()?);
     let (data, is_updating) =
         (data.path().join("cluster"), std::env::var("LEASEHOLD_WALKTHROUGH").is_ok_and(|it| it == "write"));
     let mut runner = PageRunner {

@@ -13,7 +13,7 @@ mod status;
 pub use binary::{client_example_binary, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
 pub use node::{Node, last_lines};
 pub(crate) use node::{dump_raft_log, send_signal};
-pub use ports::free_port;
+pub use ports::{LOCAL_CLUSTER_PORTS, free_port, free_port_block};
 pub use proxy::Proxy;
 pub use status::{StatusClient, eventually};
 
@@ -48,6 +48,8 @@ pub struct ClusterOptions {
     pub redis: bool,
     /// Whether the nodes run the binary built with failpoints; see [`Node::failpoints`].
     pub failpoints: bool,
+    /// If set, the nodes run this binary instead of the current build.
+    pub binary: Option<PathBuf>,
     /// If set, each node gets its own disk of this many bytes; see [`crate::disk`].
     pub disk_bytes: Option<u64>,
     /// If set, connections are encrypted with the secret in this file.
@@ -65,6 +67,7 @@ impl Default for ClusterOptions {
             config_lines: Vec::new(),
             redis: false,
             failpoints: false,
+            binary: None,
             disk_bytes: None,
             secret_file: None,
             extra_args: Vec::new(),
@@ -118,6 +121,7 @@ impl Cluster {
     /// Sets up a new cluster without starting its nodes.
     pub fn new_unstarted(options: &ClusterOptions) -> Result<Self> {
         let binary = if options.failpoints { leasehold_binary_with_failpoints()? } else { leasehold_binary()? };
+        let binary = options.binary.as_deref().unwrap_or(binary);
         let dir = tempfile::Builder::new().prefix("leasehold-").tempdir()?;
         let has_config = !options.tuning.is_empty() || !options.config_lines.is_empty();
         let config = has_config.then(|| dir.path().join("leasehold.toml"));

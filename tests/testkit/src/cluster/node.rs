@@ -91,6 +91,11 @@ impl Node {
         peers.clone_into(&mut self.peers);
     }
 
+    /// Sets the server binary, effective from the next start.
+    pub fn set_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
+    }
+
     /// Sets extra command-line arguments, effective from the next start.
     pub fn set_extra_args(&mut self, args: &[&str]) {
         self.extra_args = args.iter().map(ToString::to_string).collect();
