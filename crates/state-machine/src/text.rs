@@ -6,7 +6,8 @@ use serde::de::{Deserializer, Error, Visitor};
 
 /// Returns whether `text` contains control characters. Has a fast path for printable ASCII, the common case.
 pub fn has_control_chars(text: &str) -> bool {
-    !text.bytes().all(|byte| matches!(byte, b' '..=b'~')) && text.chars().any(char::is_control)
+    // Unlike `all`, a fold has no early exit, so the compiler vectorizes it.
+    !text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~')) && text.chars().any(char::is_control)
 }
 
 struct StringVisitor;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::codec::GrantRecords;
 use crate::{FencingToken, LockView, LossReason, Mode, TrackedPattern};
 
 /// The grants in the history of a tracked lock.
@@ -15,7 +16,7 @@ pub const HISTORY_WAITS_MAX: usize = 10;
 pub const HISTORY_NOTE_BYTES_MAX: usize = 128;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LockHistory {
+pub struct LockHistory<Grants = VecDeque<HistoryRecord>> {
     /// When tracking of this lock began.
     pub since_unix_ms: u64,
     pub last_granted_unix_ms: Option<u64>,
@@ -24,7 +25,7 @@ pub struct LockHistory {
     pub grant_count: u64,
     pub expired_count: u64,
     /// In token order.
-    pub grants: VecDeque<HistoryRecord>,
+    pub grants: Grants,
     /// In the order in which they ended.
     pub waits: VecDeque<HistoryRecord>,
 }
@@ -59,7 +60,7 @@ pub struct TrackedLockView<'a> {
     pub name: &'a str,
     /// The most specific pattern that matches the lock.
     pub pattern: &'a TrackedPattern,
-    pub history: &'a LockHistory,
+    pub history: &'a LockHistory<GrantRecords>,
     /// Lists only the oldest holder and the first waiter.
     pub lock: Option<LockView>,
 }

@@ -27,7 +27,7 @@ impl CallHandler {
             let state = self.authorized_state(&client, &namespace)?;
             let lock = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let lock = lock.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
-            let recorded = state.lock_history(&lock.namespace, &lock.name).cloned();
+            let recorded = state.lock_history(&lock.namespace, &lock.name).map(LockHistory::decoded);
             (recorded, lock.advanced_by(state_lag_ms(&state, clock)), applied_index(&state))
         };
         // An entry becomes visible in the state just before its events reach the event bus, so wait for the bus.

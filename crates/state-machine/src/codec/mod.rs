@@ -5,10 +5,12 @@
 //! them. FORMAT.md describes the layout of all stored data.
 
 mod batch;
+mod grant_records;
 mod outcome;
 pub(crate) mod tail;
 mod value;
 
 pub use batch::*;
+pub use grant_records::GrantRecords;
 pub use outcome::*;
 pub use value::*;

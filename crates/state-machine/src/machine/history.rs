@@ -1,13 +1,10 @@
 //! Records the history of tracked locks (RULES.md, M114).
 
-use std::collections::VecDeque;
-
 use super::state::StateMachine;
 use crate::tables::keys::LockKey;
 use crate::tables::rows::{Grant, Waiter};
 use crate::{
-    FencingToken, GrantOutcome, HISTORY_GRANTS_MAX, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX, HistoryRecord,
-    LossReason, RecordEnd,
+    FencingToken, GrantOutcome, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX, HistoryRecord, LossReason, RecordEnd,
 };
 
 impl StateMachine {
@@ -43,7 +40,7 @@ impl StateMachine {
         let history = self.tables.history_mut(row);
         history.last_granted_unix_ms = Some(unix_ms);
         history.grant_count = history.grant_count.saturating_add(1);
-        push_bounded(&mut history.grants, record, HISTORY_GRANTS_MAX);
+        history.grants.push(record);
     }
 
     #[inline]
@@ -63,8 +60,7 @@ impl StateMachine {
             LossReason::Expired => history.expired_count = history.expired_count.saturating_add(1),
             LossReason::Cancelled | LossReason::Forced | LossReason::Converted => {}
         }
-        let is_this_grant = |record: &&mut HistoryRecord| record.granted.is_some_and(|(found, _)| found == token);
-        if let Some(record) = history.grants.iter_mut().rfind(is_this_grant) {
+        if let Some(record) = history.grants.current_mut(token) {
             let note = (0..=note.len().min(HISTORY_NOTE_BYTES_MAX)).rev().find_map(|end| note.get(..end));
             record.end = Some(RecordEnd { unix_ms, held_ms, reason, note: note.unwrap_or_default().to_owned() });
         }
@@ -81,14 +77,11 @@ impl StateMachine {
                 waited_ms: queued_at.ms_until(self.now()),
                 end: Some(RecordEnd { unix_ms: self.tables.unix_ms(), held_ms: 0, reason, note: String::new() }),
             };
-            push_bounded(&mut self.tables.history_mut(row).waits, record, HISTORY_WAITS_MAX);
+            let waits = &mut self.tables.history_mut(row).waits;
+            if waits.len() >= HISTORY_WAITS_MAX {
+                waits.pop_front();
+            }
+            waits.push_back(record);
         }
     }
-}
-
-fn push_bounded(records: &mut VecDeque<HistoryRecord>, record: HistoryRecord, max: usize) {
-    if records.len() >= max {
-        records.pop_front();
-    }
-    records.push_back(record);
 }

@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use super::state::StateMachine;
+use crate::codec::GrantRecords;
 use crate::tables::keys::LockKey;
 use crate::validate::{self, invalid_field, limit_reached};
 use crate::{HISTORY_GRANTS_MAX, LockHistory, Outcome, Rejection, TrackedLockView, TrackedPattern};
@@ -80,7 +81,7 @@ impl StateMachine {
     }
 
     #[must_use]
-    pub fn lock_history(&self, namespace: &str, name: &str) -> Option<&LockHistory> {
+    pub fn lock_history(&self, namespace: &str, name: &str) -> Option<&LockHistory<GrantRecords>> {
         let rows = &self.tables.tracked().rows;
         LockKey::with_key_str(namespace, name, |key| rows.find(key)).map(|slot| &rows.value_at(slot).history)
     }

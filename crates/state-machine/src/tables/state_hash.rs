@@ -39,7 +39,7 @@ impl Tables {
             RowKey::WaiterOwner(waiter) => Some(codec::encode(&self.owners.waiters.get(waiter)?.principal_id)),
             RowKey::Reservation(token) => self.reservations.get(token).map(tail::encode),
             RowKey::Latch(number) => self.latches.by_number.get(number).map(tail::encode),
-            RowKey::TrackedLock(lock) => self.tracked.rows.get(lock).map(tail::encode),
+            RowKey::TrackedLock(lock) => self.tracked.rows.get(lock).map(|row| row.history.encode()),
         }
     }
 

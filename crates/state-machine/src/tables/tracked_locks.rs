@@ -1,18 +1,19 @@
 //! The rows of tracked locks (M113).
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::change_tracker::DirtyState;
 use super::keys::{LockKey, RowKey};
 use super::schema::Tables;
-use crate::codec::tail::{self, tail};
+use crate::codec::GrantRecords;
+use crate::codec::tail::tail;
 use crate::containers::slab::SlotId;
 use crate::containers::table::{Row, Table};
 use crate::{LockHistory, Setting, TrackedPattern};
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Deserialize)]
 pub(crate) struct TrackedLock {
-    pub(crate) history: LockHistory,
+    pub(crate) history: LockHistory<GrantRecords>,
     #[serde(skip)]
     pub(super) dirty_state: DirtyState,
 }
@@ -71,15 +72,15 @@ impl Tables {
 
     pub(crate) fn remove_tracked_lock(&mut self, lock: LockKey) {
         if let Some(row) = self.tracked.rows.remove(&lock) {
-            self.tracker.record_removal(row.dirty_state, || RowKey::TrackedLock(lock), || tail::encode(&row));
+            self.tracker.record_removal(row.dirty_state, || RowKey::TrackedLock(lock), || row.history.encode());
         }
     }
 
     /// Marks the row as changed, and returns its history.
-    pub(crate) fn history_mut(&mut self, slot: SlotId) -> &mut LockHistory {
+    pub(crate) fn history_mut(&mut self, slot: SlotId) -> &mut LockHistory<GrantRecords> {
         let Row { key: lock, value: row } = self.tracked.rows.row_mut(slot);
         row.dirty_state =
-            self.tracker.record_update(row.dirty_state, || RowKey::TrackedLock(lock.clone()), || tail::encode(row));
+            self.tracker.record_update(row.dirty_state, || RowKey::TrackedLock(lock.clone()), || row.history.encode());
         &mut row.history
     }
 }

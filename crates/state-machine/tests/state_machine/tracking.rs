@@ -18,8 +18,8 @@ fn untrack(pattern: &str) -> Operation {
     Operation::ChangeSetting(ChangeSetting::Remove(tracked(pattern)))
 }
 
-fn history(log: &TestLog) -> &LockHistory {
-    log.machine.lock_history(NAMESPACE, "a").unwrap()
+fn history(log: &TestLog) -> LockHistory {
+    log.machine.lock_history(NAMESPACE, "a").unwrap().decoded()
 }
 
 fn names_and_patterns(log: &TestLog) -> Vec<(&str, &str)> {
@@ -111,7 +111,7 @@ fn history_keeps_the_newest_records_and_truncates_notes() {
     }
     log.restore_from_rows(Bounds::default());
     let LockHistory { grants, waits, grant_count, .. } = history(&log);
-    assert_eq!((*grant_count, grants.len(), waits.len()), (60, 50, 10));
+    assert_eq!((grant_count, grants.len(), waits.len()), (60, 50, 10));
     assert_eq!((&*grants[0].owner, &*waits[0].owner), ("owner-11", "owner-51"));
     assert_eq!(grants[0].end.as_ref().unwrap().note, "€".repeat(42));
 }
@@ -128,7 +128,7 @@ fn largest_row_is_below_33_kib() {
         waited_ms: max,
         end: Some(RecordEnd { unix_ms: max, held_ms, reason: LossReason::Forced, note: "n".repeat(note_bytes) }),
     };
-    let history = LockHistory {
+    let history: LockHistory = LockHistory {
         since_unix_ms: max,
         last_granted_unix_ms: Some(max),
         last_released_unix_ms: Some(max),

@@ -62,9 +62,12 @@ impl CheckedMachine {
         assert!(self.machine.tracked_patterns().eq(self.rebuilt_machine.tracked_patterns()));
         assert!(self.machine.tracked_locks().count() <= self.bounds.tracked_locks_max);
         for lock in self.machine.tracked_locks() {
-            assert_eq!(self.rebuilt_machine.lock_history(lock.namespace, lock.name), Some(lock.history));
+            assert_eq!(
+                self.rebuilt_machine.lock_history(lock.namespace, lock.name).map(|history| history.decoded()),
+                Some(lock.history.decoded())
+            );
             let holders = self.machine.get_lock(lock.namespace, lock.name).map(|view| view.holders).unwrap_or_default();
-            for record in &lock.history.grants {
+            for record in lock.history.grants.iter() {
                 let (token, _) = record.granted.expect("a grant has a token");
                 assert_eq!(record.end.is_none(), holders.iter().any(|holder| holder.token == token), "{record:?}");
             }

@@ -35,8 +35,10 @@ pub fn compare_tracking(machine: &StateMachine, model: &Model) -> CheckResult {
     for principal in PRINCIPALS {
         ensure_equal("rate limit", &machine.rate_limit(principal), &model.rate_limit(principal))?;
     }
-    let actual: Vec<_> = machine.tracked_locks().map(|lock| (lock.namespace, lock.name, lock.history)).collect();
-    let expected = model.lock_histories().iter().map(|(lock, history)| (lock.0.as_str(), lock.1.as_str(), history));
+    let actual: Vec<_> =
+        machine.tracked_locks().map(|lock| (lock.namespace, lock.name, lock.history.decoded())).collect();
+    let expected =
+        model.lock_histories().iter().map(|(lock, history)| (lock.0.as_str(), lock.1.as_str(), history.clone()));
     ensure_equal("histories", &actual, &expected.collect())?;
     ensure_equal("patterns", &machine.tracked_patterns().collect::<Vec<_>>(), &model.tracked_patterns().collect())
 }
