@@ -80,9 +80,15 @@ impl TestRun {
         permit: Option<SemaphorePermit<'static>>,
     ) -> Result<Self> {
         let seed = test_seed(test);
+        // An earlier release may be below format level 3.
+        let sends_duplicates = options.binary.is_none();
         let cluster = Cluster::start(options).await?;
         let recorder = Recorder::new();
-        let clients = WorkloadOptions { pinned_client_per_endpoint: permit.is_none(), ..WorkloadOptions::new(seed) };
+        let clients = WorkloadOptions {
+            pinned_client_per_endpoint: permit.is_none(),
+            sends_duplicates,
+            ..WorkloadOptions::new(seed)
+        };
         let workload = Workload::start(&cluster.endpoints(), &clients, &recorder).await?;
         let run = Self { cluster, workload, recorder, name: format!("{program}-{test}"), seed, _permit: permit };
         run.wait_for_progress().await?;

@@ -18,3 +18,4 @@ mod multi_site;
 mod restore;
 mod sessions;
 mod storage;
+mod upgrade;
