@@ -118,7 +118,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: sick}
             exp_annotations:
               summary: "sick had 15 elections in 15 minutes"
-              action: "Check for a slow disk, an overloaded machine, or high network latency."
+              action: "Check for an overloaded machine, packet loss, or nodes that restart."
               runbook: docs/runbook.md#frequent-elections-or-slow-writes
   - name: calls that fail count, and locks that are held do not
     interval: 1m

@@ -89,7 +89,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.cluster }} had {{ $value }} elections in 15 minutes"
-          action: "Check for a slow disk, an overloaded machine, or high network latency."
+          action: "Check for an overloaded machine, packet loss, or nodes that restart."
           runbook: docs/runbook.md#frequent-elections-or-slow-writes
       - alert: LeaseholdSlowDisk
         expr: |

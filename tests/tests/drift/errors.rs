@@ -22,9 +22,11 @@ const HTTP_403_REASONS: [&str; 2] = ["FOREIGN_PAGE", "ONLY_TLS"];
 fn parse_reasons<'a>(source: &'a str, prefix: &str) -> BTreeMap<&'a str, BTreeSet<String>> {
     let is_reason = |word: &&str| word.len() > 3 && word.chars().all(|c| c.is_ascii_uppercase() || c == '_');
     let (mut found, mut pending) = (BTreeMap::<_, BTreeSet<_>>::new(), Vec::new());
-    for line in strip_tests(source).lines().filter(|line| !line.contains("==")) {
+    for line in strip_tests(source).lines().filter(|line| !line.contains("==") && !line.contains(": &str = ")) {
         pending.extend(line.split('"').skip(1).step_by(2).filter(is_reason));
         if let Some(code) = line.split(prefix).nth(1).and_then(|rest| rest.split([',', ')']).next()) {
+            // A reason can also be a constant of the same name.
+            pending.extend(line.split(prefix).nth(1).and_then(|rest| rest.split(", ").nth(1)).filter(is_reason));
             for reason in pending.drain(..) {
                 found.entry(reason).or_default().insert(to_screaming_snake_case(code));
             }
@@ -80,4 +82,6 @@ fn reasons_are_parsed_with_their_codes() {
     let source = "A => (Code::NotFound, \"GONE\", \"name\"),\nB => \"LATER\",\n(Code::Aborted, reason)\n";
     let found: Vec<String> = parse_reasons(source, "(Code::").iter().map(|pair| format!("{pair:?}")).collect();
     assert_eq!(found, [r#"("GONE", {"NOT_FOUND"})"#, r#"("LATER", {"ABORTED"})"#]);
+    let source = "const SLOW: &str = \"SLOW\";\nA => (Code::Aborted, other),\nB => (Code::Unavailable, SLOW, field),\n";
+    assert_eq!(format!("{:?}", parse_reasons(source, "(Code::")), r#"{"SLOW": {"UNAVAILABLE"}}"#);
 }

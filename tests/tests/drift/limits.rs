@@ -163,7 +163,7 @@ fn fixed_limits_table() -> Result<String> {
 fn unnamed_limits_table() -> Result<String> {
     let node = FrontendOptions::default();
     let mut rows = vec![
-        ["Connections on each port".to_owned(), format_number(node.connections_max as u64)],
+        ["Connections on each gRPC or HTTP port".to_owned(), format_number(node.connections_max as u64)],
         ["Idle time before a gRPC connection is closed".to_owned(), format!("{} s", node.idle_timeout.as_secs())],
         [
             "Events per second for the watches of one principal".to_owned(),
