@@ -43,7 +43,7 @@ func main() {
 }
 `
 
-// buildReadmePrograms compiles the Go code blocks of this README and the top-level one in a separate module, as a user would. It returns
+// buildReadmePrograms compiles the Go code blocks of this README and docs/clients.md in a separate module, as a user would. It returns
 // the paths of the complete program and of the program with all other blocks.
 func buildReadmePrograms(t *testing.T) (job, snippets string) {
 	t.Helper()
@@ -53,7 +53,7 @@ func buildReadmePrograms(t *testing.T) (job, snippets string) {
 		t.Fatal(err)
 	}
 	names := []string{"first", "job", "elect", "follow", "get", "slot", "nested", "metrics", "fake", "top-level"}
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, "../../README.md"), -1)
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, "../../docs/clients.md"), -1)
 	if len(blocks) != len(names) {
 		t.Fatalf("got %d code blocks, want %v", len(blocks), names)
 	}

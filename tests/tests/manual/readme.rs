@@ -1,4 +1,4 @@
-//! Runs the commands and programs in the README verbatim.
+//! Runs the commands and programs in the README and docs/clients.md verbatim.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,10 @@ fn repo_root() -> PathBuf {
 
 /// Returns the code block that follows the line starting with `prefix`.
 fn code_block_after(prefix: &str) -> Result<String> {
-    let readme = std::fs::read_to_string(repo_root().join("README.md"))?;
+    let read = |page| std::fs::read_to_string(repo_root().join(page));
+    let readme = read("README.md")? + &read("docs/clients.md")?;
     let found = code_blocks(&readme).into_iter().find(|block| block.preceding_line.starts_with(prefix));
-    Ok(found.with_context(|| format!("the README has no block after {prefix:?}"))?.text)
+    Ok(found.with_context(|| format!("neither page has a block after {prefix:?}"))?.text)
 }
 
 /// Returns the first number in `text` that looks like a fencing token.
@@ -48,7 +49,7 @@ fn readme_cli_commands_succeed() -> Result<()> {
 #[test]
 fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
     if Command::new("curl").arg("--version").output().is_err() {
-        leasehold_testkit::report_skipped("curl is not installed; its commands in the README are not run");
+        leasehold_testkit::report_skipped("curl is not installed; its commands in docs/clients.md are not run");
         return Ok(());
     }
     let output = DevNode::start()?.run_shell(&code_block_after("Acquire a lock from any language")?)?;

@@ -22,14 +22,14 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Compiles every Java example in this client's pages and the top-level README, and runs those that take a client. */
+/** Compiles every Java example in this client's pages and docs/clients.md, and runs those that take a client. */
 @Timeout(120)
 class ReadmeTest {
     @Test
     void examplesCompileAndRun(@TempDir Path classes) throws Exception {
         var readme = Files.readString(Path.of("../README.md"))
                 + Files.readString(Path.of("../SPRING.md"))
-                + Files.readString(Path.of("../../../README.md"));
+                + Files.readString(Path.of("../../../docs/clients.md"));
         var runnable = new ArrayList<String>();
         var blocks = Pattern.compile("```java\n(.*?)```", Pattern.DOTALL).matcher(readme);
         List<JavaFileObject> sources = new ArrayList<>();
