@@ -100,7 +100,7 @@ fn send_outcome(send: &SentAcquire<'_>, lock: &str) -> SendOutcome {
 }
 
 /// Returns the overall outcome of an acquire. If any send was granted, the first grant received wins. Otherwise the
-/// last attempt determines the outcome, except that a later failure does not override an unknown outcome.
+/// last attempt determines the outcome, unless it failed while an earlier attempt may still have been pending.
 fn combine_outcomes(mut outcomes: Vec<SendOutcome>) -> (Option<Moment>, Response) {
     let grants = outcomes.iter().filter(|outcomes| matches!(outcomes.response, Response::Granted { .. }));
     if let Some(first) = grants.min_by_key(|outcomes| outcomes.completed_at) {
@@ -110,8 +110,10 @@ fn combine_outcomes(mut outcomes: Vec<SendOutcome>) -> (Option<Moment>, Response
     let mut combined: Option<(Option<Moment>, Response)> = None;
     for duplicates in outcomes.chunk_by(|one, other| one.attempt == other.attempt) {
         let last = combine_duplicates(duplicates);
-        let is_known = !matches!((&combined, &last.response), (Some((_, Response::Unknown)), Response::Failed { .. }));
-        if is_known {
+        let was_pending = combined.as_ref().is_some_and(|(completed_at, response)| {
+            *response == Response::Unknown || *completed_at > last.completed_at
+        });
+        if !(was_pending && matches!(last.response, Response::Failed { .. })) {
             combined = Some((last.completed_at, last.response.clone()));
         }
     }
@@ -222,6 +224,15 @@ mod tests {
             combined_outcome(&[(1, None), (2, Some((25, held_response())))]),
             (Some(Moment(25)), Response::Held)
         );
+    }
+
+    /// Found by simulation seed 108: the queued request caused a denial, for which the checker found no reason.
+    #[test]
+    fn rejected_retry_does_not_end_wait_of_earlier_attempt() {
+        let result = Some(AcquireResult::WaitEnded(Default::default()));
+        let sends =
+            [(1, Some((90, Answer::Acquire(v1::AcquireResponse { result })))), (2, Some((25, limit_response())))];
+        assert_eq!(combined_outcome(&sends), (Some(Moment(90)), Response::WaitEnded));
     }
 
     #[test]
