@@ -99,7 +99,7 @@ async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
 
 async fn cut_all_power_and_check(harness: &mut Harness) -> Result<Report> {
     cut_power_and_restart(harness, &[1, 2, 3]).await?;
-    harness.run.wait_for_progress().await?;
+    // Progress is not required: a grant whose release was lost blocks its lock for as long as its session lives.
     harness.run.checker_report().await
 }
 
@@ -110,8 +110,7 @@ fn fatal_error(node: &mut Node) -> Option<String> {
 }
 
 fn reports_data_loss(report: &Report) -> bool {
-    let text = report.to_string();
-    ["C2", "C6", "C7"].iter().any(|invariant| text.contains(invariant))
+    report.violations().iter().any(|violation| [C2, C6, C7].contains(&violation.invariant))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
