@@ -2,6 +2,8 @@
 FROM rust:1.90-slim-bookworm AS build
 WORKDIR /source
 COPY . .
+# This image has no Git. Pass --build-arg LEASEHOLD_COMMIT="$(git rev-parse --short=10 HEAD)" for --version.
+ARG LEASEHOLD_COMMIT
 RUN cargo build --locked --profile dist --package leasehold
 
 FROM debian:bookworm-slim
