@@ -87,10 +87,14 @@ async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
             ensure!(!report.is_clean(), "the loss of unsynced grants was not detected:\n{report}");
             ensure!(reports_data_loss(&report), "the violations found are not data loss:\n{report}");
         }
-        // A node's remaining files may be inconsistent, in which case it fails to start or exits.
+        // A node's remaining files may be inconsistent, in which case it exits or rejects the leader's log.
         Err(error) => {
-            let message =
-                harness.run.cluster.ids().into_iter().find_map(|id| fatal_error(harness.run.cluster.node_mut(id)));
+            let message = harness
+                .run
+                .cluster
+                .ids()
+                .into_iter()
+                .find_map(|id| data_loss_message(harness.run.cluster.node_mut(id)));
             report_outcome("fsync does nothing, power cut of all nodes", &message.ok_or(error)?);
         }
     }
@@ -99,12 +103,15 @@ async fn power_cut_data_loss_is_detected_when_fsync_is_skipped() -> Result<()> {
 
 async fn cut_all_power_and_check(harness: &mut Harness) -> Result<Report> {
     cut_power_and_restart(harness, &[1, 2, 3]).await?;
-    // Progress is not required: a grant whose release was lost blocks its lock for as long as its session lives.
     harness.run.checker_report().await
 }
 
-/// Returns the node's final error message if it exited with a fatal error.
-fn fatal_error(node: &mut Node) -> Option<String> {
+/// Returns the node's final error message if it exited with a fatal error, or its report of a log conflict.
+fn data_loss_message(node: &mut Node) -> Option<String> {
+    // If every node's checkpoint is ahead of its log, no log gains a majority, so no node exits.
+    if let Some(line) = node.log_text().lines().find(|line| line.contains("Raft log conflicts with entries")) {
+        return Some(line.to_owned());
+    }
     node.poll_exit().filter(|status| status.code() == Some(EXIT_INTERNAL))?;
     node.log_text().lines().last().filter(|line| line.starts_with("leasehold: ")).map(ToOwned::to_owned)
 }
