@@ -31,12 +31,15 @@ async fn invariants_hold_during_rolling_upgrade() -> Result<()> {
         node.start()?;
         run.cluster.wait_until_all_applied().await?;
         run.wait_for_progress().await?;
-        // Elections must also work among mixed builds.
-        let leader = run.cluster.wait_for_leader().await?;
-        run.cluster.node_mut(leader).kill()?;
-        run.wait_for_progress().await?;
-        run.cluster.node_mut(leader).start()?;
-        run.cluster.wait_until_all_applied().await?;
+        // Elections must also work among mixed builds. A node compacts its log after a second restart, and C8 needs one
+        // complete log, so there is no third kill.
+        if id < 3 {
+            let leader = run.cluster.wait_for_leader().await?;
+            run.cluster.node_mut(leader).kill()?;
+            run.wait_for_progress().await?;
+            run.cluster.node_mut(leader).start()?;
+            run.cluster.wait_until_all_applied().await?;
+        }
         run.end_fault(fault);
     }
     let raised = raise_level(&operator, None).await?;
