@@ -68,6 +68,8 @@ pub struct WorkloadOptions {
     /// cannot distinguish such duplicates: if the client drops one, the node that was serving it cancels the grant that
     /// the client received through another.
     pub sends_duplicates: bool,
+    /// Whether raw gRPC clients resend a request while an earlier send is still pending.
+    pub hedges: bool,
     /// Whether clients request minimum holds, which needs format level 5.
     pub sends_min_holds: bool,
     /// Receives the responses to the try-locks of raw gRPC clients.
@@ -88,6 +90,7 @@ impl WorkloadOptions {
             pinned_client_per_endpoint: false,
             seed,
             sends_duplicates: true,
+            hedges: true,
             sends_min_holds: false,
             try_lock_observer: None,
             external_resources: None,

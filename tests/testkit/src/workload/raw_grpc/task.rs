@@ -193,7 +193,7 @@ impl ClientTask {
             if send_index > 0 {
                 let pause = self.random_duration(RESEND_DELAY_MS);
                 granted = self.wait_for_grant(&mut in_flight, pause).await;
-                if granted.is_some() || in_flight == 0 {
+                if granted.is_some() || in_flight == 0 || !self.options.hedges {
                     break;
                 }
                 // Either increment the attempt as the .proto file specifies, or resend identical bytes like a proxy
