@@ -121,3 +121,10 @@ fn invalid_argument_is_named_in_error() {
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("--seeds: 0 is not between 1 and"), "{output:?}");
 }
+
+/// A wait expires, the same hold is granted later, and its renewal reaches a node that has applied only the expiry.
+#[test]
+fn lagging_node_does_not_report_expired_wait_as_lost_lock() {
+    let (output, summary) = run_sim(&["--seed", "1488", "--once"]).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+}

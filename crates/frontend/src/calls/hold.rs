@@ -172,7 +172,10 @@ impl CallHandler {
                 let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
                 // The subscription reports a loss from now on. Check the state for one that has already happened.
                 let view = self.node.state().request_status(request);
-                if let RequestView::Ended { outcome, .. } = view {
+                // A lagging node may still have the end of an earlier wait of this hold, which is not a loss.
+                if let RequestView::Ended { outcome, .. } = view
+                    && granted.grants.iter().any(|grant| outcome.token == Some(grant.token))
+                {
                     return Ok(self.lost_state_with_note(outcome, namespace, names));
                 }
                 let held = held_state(&granted, names, granted.left_ms);
