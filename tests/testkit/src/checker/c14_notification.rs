@@ -17,8 +17,8 @@ use super::replay::ReplayedGrant;
 use super::report::{Invariant::C14, Report};
 use crate::history::{Call, Response};
 
-/// Minimum slack for a superseded attempt. A node that is still joining after all faults have ended cannot see that a
-/// later attempt was granted elsewhere, so it keeps the earlier one pending for up to `leader-wait-max`.
+/// Minimum slack for a superseded or duplicate send. A node that is still joining after all faults have ended cannot
+/// see that another send was granted elsewhere, so it keeps its own pending for up to `leader-wait-max`.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
@@ -26,6 +26,12 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut granted: BTreeMap<RequestId, Vec<&ReplayedGrant>> = BTreeMap::new();
     for grant in replay.grants.values() {
         granted.entry(grant.request).or_default().push(grant);
+    }
+    let mut send_counts: BTreeMap<_, usize> = BTreeMap::new();
+    for record in facts.records {
+        if let Call::Wait { request, attempt } = record.call {
+            *send_counts.entry((request, attempt)).or_default() += 1;
+        }
     }
     let (applied, outages) = (LatestApplyTimes::from_facts(facts), Outages::from_faults(facts.faults));
     for record in facts.records {
@@ -40,7 +46,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             continue;
         };
         let slack = Duration::from_millis(facts.bounds.notification_slack_ms);
-        let slack = if grant.attempt > *attempt { slack.max(LEADER_WAIT_MAX) } else { slack };
+        let has_other_send = grant.attempt > *attempt || send_counts[&(*request, *attempt)] > 1;
+        let slack = if has_other_send { slack.max(LEADER_WAIT_MAX) } else { slack };
         report.check(C14, ended_at.duration_since(granted_by) <= outages + slack, || {
             let end = match &record.response {
                 Response::Unknown => "given up without an answer".to_owned(),
@@ -115,6 +122,13 @@ mod tests {
         with_wait(log(), 1, Some(5_036), Response::Unknown).assert_violated(C14, &["attempt 1"]);
         let later = with_wait(with_wait(log(), 3, Some(6_000), Response::Unknown), 2, Some(40), Response::Unknown);
         later.assert_holds(C14);
+    }
+
+    #[test]
+    fn duplicate_send_may_wait_for_a_leader() {
+        let answered = || with_wait(waiter_grant_fixture(), 1, Some(40), Response::granted(2, "2".into(), 0));
+        with_wait(answered(), 1, Some(5_035), Response::Unknown).assert_holds(C14);
+        with_wait(answered(), 1, Some(5_036), Response::Unknown).assert_violated(C14, &["attempt 1"]);
     }
 
     #[test]
