@@ -97,7 +97,8 @@ impl From<Error> for Failure {
             Error::Deadlock(deadlock) => format_deadlock(deadlock),
             Error::Refused { reason, message, .. } if ACCESS_DENIED_REASONS.contains(&reason.as_str()) => {
                 let ignored = |why| format!("{message}. The node ignored --tls-cert: {why}");
-                client_certificate_error().map_or_else(|| message.clone(), ignored)
+                let hint = if reason == "TOKEN_NEEDED" { " (for this command, use --token-file)" } else { "" };
+                client_certificate_error().map_or_else(|| format!("{message}{hint}"), ignored)
             }
             other => other.to_string(),
         };

@@ -21,7 +21,9 @@ use crate::serve::ServeArgs;
 
 /// A Raft-replicated lock service: named locks, leases, fencing tokens.
 #[derive(Debug, Parser)]
-#[command(version = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("SOURCE_COMMIT"), ")"))]
+#[command(version = concat!(
+    env!("CARGO_PKG_VERSION"), " (commit ", env!("SOURCE_COMMIT"), ", build ", env!("SOURCE_HASH"), ")"
+))]
 #[command(name = "leasehold", max_term_width = 100, arg_required_else_help = true)]
 #[command(
     after_help = "Exit codes: 0 success, 64 usage error, 65 refused or stale, 69 unavailable or outcome unknown, \

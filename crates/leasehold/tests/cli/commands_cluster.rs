@@ -109,7 +109,10 @@ fn status_metrics_and_version_page_report_build_id() {
     assert_eq!((&node["version"], &node["build"]), (&json!(version), &json!(build)));
     assert!(cluster.run(["cluster", "status"]).stdout.contains(&format!("{version}+{build}")));
     let commit = env!("SOURCE_COMMIT");
-    assert_eq!(run(leasehold().arg("--version")).stdout.trim(), format!("leasehold {version} (commit {commit})"));
+    assert_eq!(
+        run(leasehold().arg("--version")).stdout.trim(),
+        format!("leasehold {version} (commit {commit}, build {build})")
+    );
     assert!(
         http_get(cluster.listen_addresses()[2], "/metrics")
             .contains(&format!(r#"commit="{commit}",build="{build}"}} 1"#))
