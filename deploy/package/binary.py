@@ -11,7 +11,7 @@ from pathlib import Path
 from files import File, gzipped
 
 ROOT = Path(__file__).resolve().parents[2]
-BYTES_MAX = 25_000_000
+BYTES_MAX = 35_000_000
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/leasehold",
     "zsh": "usr/share/zsh/vendor-completions/_leasehold",
