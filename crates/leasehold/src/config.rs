@@ -31,8 +31,8 @@ pub(crate) use self::addresses::client_address;
 use self::addresses::{ListenAddresses, parse_address, parse_origins, unreachable_peer_warning};
 pub(crate) use self::console::PASSWORD_FLAG_WARNING;
 pub(crate) use self::dapr::DEMO_STORE_NAME;
-use self::encryption::is_exposed_in_plaintext;
 pub(crate) use self::encryption::write_tls_only_marker;
+use self::encryption::{EncryptionArgs, is_exposed_in_plaintext};
 pub(crate) use self::error::ConfigError;
 use self::file::{File, parse_file, read_file};
 pub(crate) use self::flags::ServeArgs;
@@ -63,6 +63,8 @@ pub(crate) struct Settings {
     /// `None` disables the dedicated Sentinel listener.
     pub(crate) sentinel_listen: Option<String>,
     pub(crate) log_format: LogFormat,
+    /// The settings from which `frontend.security` was loaded.
+    encryption: EncryptionArgs,
     /// Warnings for the operator about how the settings were interpreted.
     pub(crate) warnings: Vec<String>,
 }
@@ -163,7 +165,7 @@ impl Settings {
         let ListenAddresses { client: listen, peer: peer_listen, http: http_listen, redis: redis_listen, sentinel } =
             ListenAddresses::resolve(&mut args, &mut file, own_peer_address)?;
         warnings.extend(peers.iter().filter_map(|(id, address)| unreachable_peer_warning(*id, address, peers.len())));
-        let file_encryption = file.take_encryption_args();
+        let encryption = args.encryption.with_fallback(file.take_encryption_args());
         let advertise = args.advertise.or(file.advertise);
         let advertise = advertise.map(|address| parse_address("advertise", &address)).transpose()?;
         let redis_advertise = args.redis_advertise.take().or(file.redis.advertise.take());
@@ -180,10 +182,9 @@ impl Settings {
             .chain(&sentinel)
             .chain(dapr_addresses);
         let listen_addresses: Vec<&String> = listen_addresses.collect();
-        let allows_plaintext = args.encryption.insecure.or(file_encryption.insecure).unwrap_or_default();
+        let allows_plaintext = encryption.insecure.unwrap_or_default();
         let advertised: Vec<&String> = file.redis.advertise.iter().chain(&file.redis.sentinel_advertise).collect();
-        let security =
-            args.encryption.resolve(file_encryption, &data_dir, &listen_addresses, &advertised, &mut warnings)?;
+        let security = encryption.resolve(&data_dir, &listen_addresses, &advertised, &mut warnings)?;
         let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &listen_addresses);
         let node = NodeOptions {
             node_id,
@@ -237,6 +238,7 @@ impl Settings {
             redis_listen,
             sentinel_listen: sentinel,
             log_format,
+            encryption,
             warnings,
         })
     }

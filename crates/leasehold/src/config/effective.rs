@@ -6,8 +6,9 @@ use humantime::format_duration;
 use leasehold_consensus::Tuning;
 use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
 use leasehold_platform::net::PlaintextMode;
+use leasehold_platform::settings::display_path;
 
-use super::Settings;
+use super::{EncryptionArgs, Settings};
 use crate::logging::LogFormat;
 
 #[derive(Default)]
@@ -37,6 +38,7 @@ impl Settings {
             .as_ref()
             .map(|tls| if tls.plaintext == PlaintextMode::Allowed { "allow" } else { "deny" });
         listing.add("plaintext", plaintext.unwrap_or("allow (TLS is off)"));
+        listing.add_encryption(&self.encryption);
         listing.add_tuning(&node.tuning);
         listing.add_all("tuning.memory-mib", frontend.memory_max.map(|bytes| bytes >> 20));
         listing.add_all("redis.listen", &self.redis_listen);
@@ -66,6 +68,17 @@ impl Listing {
 
     fn add_secrets(&mut self, key: &str, count: usize) {
         self.add_all(key, (count > 0).then(|| format!("({count} hidden)")));
+    }
+
+    fn add_encryption(&mut self, encryption: &EncryptionArgs) {
+        let EncryptionArgs { secret_file, tls_names, tls_cert, tls_key, tls_ca, insecure, plaintext: _ } = encryption;
+        self.add_all("secret-file", secret_file.as_deref().map(display_path));
+        // `tls-names` takes effect only with `secret-file`, and `tls-ca` only with `tls-cert`.
+        self.add_all("tls-names", secret_file.as_ref().and(tls_names.as_ref()));
+        self.add_all("tls-cert", tls_cert.as_deref().map(display_path));
+        self.add_all("tls-key", tls_key.as_deref().map(display_path));
+        self.add_all("tls-ca", tls_cert.as_ref().and(tls_ca.as_deref()).map(display_path));
+        self.add("insecure", insecure.unwrap_or_default());
     }
 
     fn add_tuning(&mut self, tuning: &Tuning) {

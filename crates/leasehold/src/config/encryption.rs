@@ -56,41 +56,49 @@ pub(super) enum PlaintextPolicy {
 }
 
 impl EncryptionArgs {
+    /// Fills the settings that no flag or variable sets from the config file.
+    pub(super) fn with_fallback(self, file: Self) -> Self {
+        Self {
+            secret_file: self.secret_file.or(file.secret_file),
+            plaintext: self.plaintext.or(file.plaintext),
+            tls_names: self.tls_names.or(file.tls_names),
+            tls_cert: self.tls_cert.or(file.tls_cert),
+            tls_key: self.tls_key.or(file.tls_key),
+            tls_ca: self.tls_ca.or(file.tls_ca),
+            insecure: self.insecure.or(file.insecure),
+        }
+    }
+
     /// Loads the cluster secret or the certificates. Returns `None` if TLS is not configured. `listen` contains the
     /// node's listen addresses, and the hosts of `advertised` are added to the names in the certificate.
     pub(super) fn resolve(
-        self,
-        file: Self,
+        &self,
         data_dir: &Path,
         listen: &[&String],
         advertised: &[&String],
         warnings: &mut Vec<String>,
     ) -> Result<Option<TlsPolicy>, ConfigError> {
-        let names = self.tls_names.or(file.tls_names).unwrap_or_default();
+        let names = self.tls_names.as_deref().unwrap_or_default();
         let names =
             names.split([',', ';', ' ']).map(settings::trim_quotes_and_whitespace).filter(|name| !name.is_empty());
         let advertised = advertised.iter().filter_map(|address| address.rsplit_once(':'));
         let names = names.chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
-        let secret_file = self.secret_file.or(file.secret_file);
-        let certificate_files = [
-            ("tls-cert", self.tls_cert.or(file.tls_cert)),
-            ("tls-key", self.tls_key.or(file.tls_key)),
-            ("tls-ca", self.tls_ca.or(file.tls_ca)),
-        ];
-        let tls = match (secret_file, certificate_files) {
+        let certificate_files =
+            [("tls-cert", self.tls_cert.clone()), ("tls-key", self.tls_key.clone()), ("tls-ca", self.tls_ca.clone())];
+        let tls = match (&self.secret_file, certificate_files) {
             // Ignore `tls-ca`: its variable may be set for a client on the same machine.
             (Some(path), [(_, None), (_, None), _]) => {
-                let invalid = |reason| ConfigError::new("secret-file", format!("{} {reason}", display_path(&path)));
-                read_secrets(&path).map_err(invalid)?;
+                let invalid = |reason| ConfigError::new("secret-file", format!("{} {reason}", display_path(path)));
+                read_secrets(path).map_err(invalid)?;
                 let names = names.map(str::to_owned).collect();
-                NodeTls::from_secret_file(&path, names).map_err(|reason| ConfigError::new("tls-names", reason))?
+                NodeTls::from_secret_file(path, names).map_err(|reason| ConfigError::new("tls-names", reason))?
             }
             (None, [(_, Some(certificate)), (_, Some(key)), (_, Some(authority))]) => {
                 NodeTls::from_files(CertificateFiles { certificate, key, authority })
                     .map_err(|reason| ConfigError::new("tls-cert", reason))?
             }
             (None, [(_, None), (_, None), _]) => {
-                let is_insecure = self.insecure.or(file.insecure).unwrap_or_default();
+                let is_insecure = self.insecure.unwrap_or_default();
                 if !is_insecure && let Some(address) = listen.iter().find(|address| !is_loopback(address)) {
                     warnings.push(format!(
                         "connections are not encrypted, and other machines can reach {address}: \
@@ -98,7 +106,7 @@ impl EncryptionArgs {
                      the network is trusted"
                     ));
                 }
-                if self.plaintext.or(file.plaintext) == Some(PlaintextPolicy::Deny) {
+                if self.plaintext == Some(PlaintextPolicy::Deny) {
                     let problem = "\"deny\" requires TLS: set --secret-file";
                     return Err(ConfigError::new("plaintext", problem));
                 }
@@ -119,7 +127,7 @@ impl EncryptionArgs {
             }
         };
         let denies_plaintext_by_default = !is_data_dir(data_dir) || data_dir.join(TLS_ONLY_MARKER_FILE).exists();
-        let plaintext = match self.plaintext.or(file.plaintext) {
+        let plaintext = match self.plaintext {
             Some(PlaintextPolicy::Allow) => PlaintextMode::Allowed,
             Some(PlaintextPolicy::Deny) => PlaintextMode::Rejected,
             None if denies_plaintext_by_default => PlaintextMode::Rejected,

@@ -415,15 +415,25 @@ fn serve_check_prints_merged_settings_without_secrets() {
     let config = dir.path().join("node.toml");
     std::fs::write(&config, "leader-priority = 1\ntuning.log-mib = 99\n[[redis.passwords]]\npassword = 'sesame'")
         .unwrap();
+    let secret = String::from_utf8(leasehold().arg("secret").output().unwrap().stdout).unwrap();
+    std::fs::write(dir.path().join("cluster-secret"), &secret).unwrap();
     let mut command = serve_command(&dir.path().join("data"));
     command
-        .args(["--check", "--leader-priority", "7", "--config"])
+        .current_dir(dir.path())
+        .args(["--check", "--secret-file", "cluster-secret", "--tls-ca", "unused.pem"])
+        .args(["--leader-priority", "7", "--config"])
         .arg(config)
         .env("LEASEHOLD_CONSOLE_PASSWORD", "sesame");
     let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
-    for expected in ["leader-priority 7", "tuning.log-mib 99", "redis.namespace default", "redis.passwords (1 hidden)"]
-    {
+    for expected in [
+        "leader-priority 7",
+        "tuning.log-mib 99",
+        "redis.namespace default",
+        "redis.passwords (1 hidden)",
+        "secret-file cluster-secret",
+        "tls-ca (not set)",
+    ] {
         assert!(output.lines().any(|line| line.split_whitespace().eq(expected.split(' '))), "{expected}: {output}");
     }
-    assert!(!output.contains("sesame"), "{output}");
+    assert!(!output.contains("sesame") && !output.contains(secret.trim()), "{output}");
 }
