@@ -60,7 +60,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
         let lines = [round_trips_summary, leader_priorities_summary, encryption_summary, secrets_summary]
             .map(|line| line(&status.nodes));
         let upgrade = format_level::upgrade_advice(&status);
-        let tolerance = status.failures_tolerated.map(failure_tolerance_text);
+        let tolerance = status.failures_tolerated.map(|failures| failure_tolerance_text(failures, &status.nodes));
         let advice = non_empty(&status.advice).map(str::to_owned);
         let rejections = status.redis_rejections.iter().flat_map(redis_rejections::summary);
         for line in lines.into_iter().chain([upgrade, tolerance, advice]).flatten().chain(rejections) {
@@ -125,8 +125,9 @@ fn group_nodes_by<'a, K: Ord>(nodes: &'a [NodeStatus], key_of: impl Fn(&'a NodeS
     groups.into_iter().map(|(common, ids)| (common, name(ids))).collect()
 }
 
-fn failure_tolerance_text(failures: u32) -> String {
+fn failure_tolerance_text(failures: u32, nodes: &[NodeStatus]) -> String {
     match failures {
+        0 if nodes.len() == 1 => "has a single node and no redundancy".to_owned(),
         0 => "cannot tolerate another node failure".to_owned(),
         1 => "tolerates 1 node failure".to_owned(),
         more => format!("tolerates {more} node failures"),

@@ -60,7 +60,8 @@ fn single_node_is_healthy_but_cannot_stop_and_both_checks_need_token() {
     std::fs::write(path("secret"), run(leasehold().arg("secret")).stdout).unwrap();
     let cluster = Cluster::start_secured(1, &path("secret"));
     std::fs::write(path("ca.pem"), cluster.run(["secret", "ca", &path("secret")]).stdout).unwrap();
-    assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
+    let health = cluster.run(["cluster", "health", "--wait", "30s"]);
+    assert!(health.code == 0 && health.stdout.contains("a single node and no redundancy"), "{health:?}");
     assert_eq!(cluster.run(["access", "require", "on"]).code, 0);
     let needed = cluster.run(["cluster", "can-stop", "--wait", "1h"]);
     assert!(needed.code == 75 && needed.stdout.contains("fewer than three nodes"), "{needed:?}");

@@ -60,7 +60,8 @@ impl HealthReport {
         let Some(quorum) = Quorum::from_status(status).filter(|_| status.trouble.is_empty()) else {
             return Self::unavailable(quorum::outage_reason(status));
         };
-        let (mut problems, tolerance) = (quorum.problems(), failure_tolerance_text(quorum.failures_tolerated));
+        let tolerance = failure_tolerance_text(quorum.failures_tolerated, &status.nodes);
+        let mut problems = quorum.problems();
         if problems.is_empty() {
             return Self { health: "healthy", reason: format!("the cluster {tolerance}"), exit: Exit::Ok };
         }
