@@ -26,7 +26,7 @@ use crate::serve::ServeArgs;
 ))]
 #[command(name = "leasehold", max_term_width = 100, arg_required_else_help = true)]
 #[command(
-    after_help = "Exit codes: 0 success, 64 usage error, 65 refused or stale, 69 unavailable or outcome unknown, \
+    after_help = "Exit codes: 0 success, 64 usage error, 65 rejected or stale, 69 unavailable or outcome unknown, \
      70 internal error, 75 not acquired, 76 lock lost.\n\nQuotes and spaces around an environment variable's \
      value are ignored; an empty variable counts as unset."
 )]
