@@ -18,6 +18,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const CONCURRENT_CLUSTERS: usize = 2;
 /// Number of further entries that a node must apply to count as having survived an injected error.
 const ENTRIES_AFTER_ERROR: u64 = 20;
+/// Number of entries within which a node hits every failpoint twice. The rarest is a purge, after 256 entries and the
+/// next snapshot.
+const ENTRIES_UNTIL_HIT_MAX: u64 = 700;
 /// Exit code of a node that hit a fatal error.
 pub(crate) const EXIT_INTERNAL: i32 = 70;
 
@@ -139,17 +142,7 @@ impl Harness {
     ) -> Result<String> {
         let start = Moment::now();
         let log_offsets: Vec<usize> = nodes.iter().map(|id| self.run.cluster.node(*id).log_text().len()).collect();
-        let clients: Vec<(u64, FailpointClient)> = nodes.iter().map(|id| (*id, self.failpoints(*id))).collect();
-        let fired = || async {
-            for (id, failpoints) in &clients {
-                // The request fails if the node has just exited or has not started yet.
-                if failpoints.get(point).await.is_ok_and(|point| point.fired > 0) {
-                    return Some(*id);
-                }
-            }
-            None
-        };
-        let result = self.run.cluster.wait_for_exit_or_condition(nodes, fired).await;
+        let result = self.wait_for_hit(nodes, point).await;
         let result = result.with_context(|| format!("{point} with {} was not hit on {nodes:?}", effect.action()))?;
         let (id, outcome) = match result {
             ExitOrCondition::Exited { id, status } => (id, self.check_exit(id, status, effect)),
@@ -161,6 +154,32 @@ impl Harness {
         })?;
         self.heal(nodes, down).await.with_context(|| format!("after {point} with {}", effect.action()))?;
         Ok(format!("node {id} {outcome}, whole again after {} ms", start.elapsed().as_millis()))
+    }
+
+    /// Waits until `point` fires on one of `nodes`. On a slow machine, the log can take several timeouts to get there.
+    async fn wait_for_hit(&mut self, nodes: &[u64], point: &str) -> Result<ExitOrCondition<u64>> {
+        let clients: Vec<(u64, FailpointClient)> = nodes.iter().map(|id| (*id, self.failpoints(*id))).collect();
+        let fired = || async {
+            for (id, failpoints) in &clients {
+                // The request fails if the node has just exited or has not started yet.
+                if failpoints.get(point).await.is_ok_and(|point| point.fired > 0) {
+                    return Some(*id);
+                }
+            }
+            None
+        };
+        let (mut first, mut previous) = (None, 0);
+        loop {
+            let timeout = match self.run.cluster.wait_for_exit_or_condition(nodes, fired).await {
+                Ok(hit) => return Ok(hit),
+                Err(timeout) => timeout,
+            };
+            let applied = applied_index(&self.run.cluster.node(nodes[0]).client_address(), nodes[0]).await.unwrap_or(0);
+            if applied <= previous || applied > *first.get_or_insert(applied) + ENTRIES_UNTIL_HIT_MAX {
+                return Err(timeout);
+            }
+            previous = applied;
+        }
     }
 
     /// Clears the failpoints, restarts stopped nodes, and waits until all nodes have caught up and are serving.
@@ -198,10 +217,7 @@ impl Harness {
 
     async fn wait_for_progress_or_exit(&mut self, id: u64, effect: FailpointEffect) -> Result<String> {
         let address = self.run.cluster.node(id).client_address();
-        let applied = || async {
-            let status = StatusClient::fetch(&address).await?;
-            status.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
-        };
+        let applied = || applied_index(&address, id);
         let reached = match self.run.cluster.wait_for_exit_or_condition(&[id], applied).await? {
             ExitOrCondition::Exited { status, .. } => return self.check_exit(id, status, effect),
             ExitOrCondition::ConditionMet(applied) => applied,
@@ -219,6 +235,11 @@ impl Harness {
             }
         }
     }
+}
+
+async fn applied_index(address: &str, id: u64) -> Option<u64> {
+    let status = StatusClient::fetch(address).await?;
+    status.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
 }
 
 fn log_tail(text: &str) -> String {
