@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the fastest leasehold there is: builds it so that it counts what runs, puts load on a cluster of it on this
 # machine, and builds it again by what was counted. Takes twice as long as `cargo build --profile dist`, and the result
-# does a quarter more for the same processor (docs/performance.md). An entry of the log passes through dozens of short
+# does a quarter more for the same processor. An entry of the log passes through dozens of short
 # tasks, which drive each other's code out of the processor's caches: by the counts, the code that runs lies together.
 #
 #   build-profiled.sh          the binary is target/profiled/leasehold afterwards
