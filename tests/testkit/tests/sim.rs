@@ -45,6 +45,7 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
 
 /// Takes longer than 5 s: runs full simulations until one fails.
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn excessive_clock_drift_is_detected() {
     let (output, summary) =
         run_sim(&["--seeds", "8", "--seed", "3", "--once", "--stop-at-first", "--jobs", "1", "--clock-ppm", "50000"])
@@ -57,6 +58,7 @@ fn excessive_clock_drift_is_detected() {
 
 /// Takes longer than 5 s: runs full simulations until one fails.
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn disks_that_drop_syncs_are_detected() {
     let (output, summary) =
         run_sim(&["--seeds", "4", "--seed", "1", "--once", "--stop-at-first", "--jobs", "1", "--lying-disks"]).unwrap();
@@ -66,6 +68,7 @@ fn disks_that_drop_syncs_are_detected() {
 
 /// Takes longer than 5 s: runs several full simulations.
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn disk_pause_does_not_change_leader() {
     let args = ["--seeds", "4", "--seed", "1", "--once", "--fixed-members", "--only", "disk-pause"];
     let (output, summary) = run_sim(&args).unwrap();
@@ -75,6 +78,7 @@ fn disk_pause_does_not_change_leader() {
 }
 
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn high_latency_cluster_keeps_its_leader() {
     let base_args =
         ["--seeds", "3", "--seed", "1", "--once", "--fixed-members", "--only", "client-kill", "--steps", "5000"];
@@ -96,6 +100,7 @@ fn rejected_resend_does_not_hide_effect_of_first_send() {
 /// At format level 3, holds are applied as in older builds, which had the bugs listed below. The simulation includes
 /// the hold client only if it uses no access tokens, which is the case for this seed.
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn hold_violations_at_format_level_3_are_detected() {
     let base_args = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
     let (_, summary) = run_sim(&[&base_args[..], &["--steps", "15000", "--level", "3"]].concat()).unwrap();

@@ -237,6 +237,7 @@ async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
 ///
 /// Takes longer than 5 s: it starts every library, in four languages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn password_selects_namespace_for_every_library() -> Result<()> {
     let libraries = installed_libraries()?;
     if libraries.is_empty() {
@@ -269,6 +270,7 @@ async fn password_selects_namespace_for_every_library() -> Result<()> {
 
 /// Takes longer than 5 s: the leader is killed while programs in four languages contend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<()> {
     // Redisson changes nodes only through Sentinel, which the next two tests cover.
     let libraries = installed_libraries()?.into_iter().filter(|library| library.name != "redisson");
@@ -291,6 +293,7 @@ async fn libraries_fail_over_through_sentinel() -> Result<()> {
 ///
 /// Takes longer than 5 s: Redisson leaves a frozen node only after its timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn redisson_keeps_hold_counts_while_leaders_are_killed_and_frozen() -> Result<()> {
     let program = LockLibrary::redisson()?.map(|library| (library, vec![("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER)]));
     run_contention_test(program.into_iter().collect(), 1, kill_and_freeze_leading_master).await

@@ -56,7 +56,10 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         chaos_tier(),
         model_check_tier(),
         fuzz_tier(),
-        many_waiters_tier(),
+        ignored_tests_tier("waiters", "cluster"),
+        ignored_tests_tier("sim-cases", "sim"),
+        ignored_tests_tier("libraries", "clients"),
+        ignored_tests_tier("runbooks", "manual"),
         packages_tier(),
         rustdoc_tier(),
     ])
@@ -157,10 +160,10 @@ fn instruction_counts_tier() -> LongTier {
     LongTier { name: "instruction-counts", slices: vec![new_slice("instruction-counts", "all", steps)] }
 }
 
-fn many_waiters_tier() -> LongTier {
-    let run = "test --locked --workspace --test cluster -- --ignored ten_thousand_waiters";
-    let steps = vec![SliceStep::Cargo(split_args(run))];
-    LongTier { name: "waiters", slices: vec![new_slice("waiters", "ten-thousand", steps)] }
+/// Returns a tier that runs the tests of `rig` that are too slow to run for every commit.
+fn ignored_tests_tier(name: &'static str, rig: &str) -> LongTier {
+    let run = format!("test --locked --workspace --test {rig} -- --ignored");
+    LongTier { name, slices: vec![new_slice(name, "all", vec![SliceStep::Cargo(split_args(&run))])] }
 }
 
 fn fuzz_tier() -> LongTier {

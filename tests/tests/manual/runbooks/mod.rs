@@ -95,6 +95,7 @@ async fn bootstrap_cluster(deployment: &mut Deployment) -> Result<()> {
 
 /// Takes longer than 5 s: nodes are restarted many times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence runbooks"]
 async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     run_all_runbooks(Deployment::new()?, read_runbooks(DEPLOYMENT_PAGE)?.into_iter()).await
@@ -102,6 +103,7 @@ async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
 
 /// Takes longer than 5 s: it runs many failure scenarios.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence runbooks"]
 async fn failure_recovery_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut deployment = Deployment::new()?;
@@ -111,6 +113,7 @@ async fn failure_recovery_runbooks_succeed() -> Result<()> {
 
 /// Takes longer than 5 s: all nodes are restarted six times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence runbooks"]
 async fn tls_and_secret_rotation_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut deployment = Deployment::new()?;
