@@ -120,12 +120,17 @@ async fn clock_skew_is_reported_in_log_status_and_metric_until_fixed() -> Result
     ensure!(read_metric(&cluster, 2, "leasehold_clock_skew_seconds").await? < -3_500.0);
     let is_logged = || async { cluster.node(2).log_tail().contains("wall clock is 1h behind").then_some(()) };
     eventually(CLUSTER_TIMEOUT, "node 2 logs its skew", is_logged).await?;
-    for (node, expected) in [(1, ":0"), (2, "-ERR an absolute expiry time cannot be used")] {
+    let expire_at = async |node| {
         let (mut redis, mut reply) = (TcpStream::connect(cluster.node(node).redis_address()).await?, String::new());
         redis.write_all(b"EXPIREAT k 99999999999\r\nQUIT\r\n").await?;
         redis.read_to_string(&mut reply).await?;
-        ensure!(reply.starts_with(expected), "node {node}: {reply}");
-    }
+        anyhow::Ok(reply)
+    };
+    let reply = expire_at(2).await?;
+    ensure!(reply.starts_with("-ERR an absolute expiry time cannot be used"), "{reply}");
+    // Until node 1 has read the clock of node 3, it cannot tell whether its own clock or that of node 2 is wrong.
+    let is_accepted = || async { expire_at(1).await.ok().filter(|reply| reply.starts_with(":0")) };
+    eventually(CLUSTER_TIMEOUT, "node 1 accepts an absolute expiry time", is_accepted).await?;
 
     set_offset(0)?;
     wait_for_status(&cluster, 1, "no clock is reported", |status| status.advice.is_empty()).await?;
