@@ -6,6 +6,7 @@ use anyhow::{Context, Error, Result, ensure};
 use leasehold_client::{Client, ClientOptions, transfer_leader};
 use leasehold_platform::tls::ClusterSecret;
 use leasehold_proto::v1::StatusResponse;
+use leasehold_testkit::clients::RespConnection;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, dialer_from_secret, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -121,10 +122,8 @@ async fn clock_skew_is_reported_in_log_status_and_metric_until_fixed() -> Result
     let is_logged = || async { cluster.node(2).log_tail().contains("wall clock is 1h behind").then_some(()) };
     eventually(CLUSTER_TIMEOUT, "node 2 logs its skew", is_logged).await?;
     let expire_at = async |node| {
-        let (mut redis, mut reply) = (TcpStream::connect(cluster.node(node).redis_address()).await?, String::new());
-        redis.write_all(b"EXPIREAT k 99999999999\r\nQUIT\r\n").await?;
-        redis.read_to_string(&mut reply).await?;
-        anyhow::Ok(reply)
+        let mut redis = RespConnection::connect(&cluster.node(node).redis_address()).await?;
+        anyhow::Ok(String::from_utf8(redis.call(&["EXPIREAT", "k", "99999999999"]).await?)?)
     };
     let reply = expire_at(2).await?;
     ensure!(reply.starts_with("-ERR an absolute expiry time cannot be used"), "{reply}");

@@ -237,7 +237,7 @@ impl Harness {
     }
 }
 
-async fn applied_index(address: &str, id: u64) -> Option<u64> {
+pub(crate) async fn applied_index(address: &str, id: u64) -> Option<u64> {
     let status = StatusClient::fetch(address).await?;
     status.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
 }

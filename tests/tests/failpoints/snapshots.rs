@@ -4,7 +4,7 @@ use anyhow::Result;
 use leasehold_testkit::checker::Invariant::{C1, C2, C11};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 
-use super::harness::{Harness, choose_effects, frequent_snapshot_options, report_failpoint};
+use super::harness::{Harness, applied_index, choose_effects, frequent_snapshot_options, report_failpoint};
 
 /// Number of entries kept in the log although a snapshot covers them.
 const KEEP_ENTRIES: u64 = 5;
@@ -44,10 +44,8 @@ impl Harness {
         let victim = self.random_follower().await?;
         self.run.cluster.node_mut(victim).kill()?;
         let leader = self.run.cluster.wait_for_leader().await?;
-        let applied = || async {
-            let status = self.run.cluster.status(leader).await?;
-            status.nodes.iter().find(|node| node.id == leader).map(|node| node.applied)
-        };
+        let address = self.run.cluster.node(leader).client_address();
+        let applied = || applied_index(&address, leader);
         let applied_at_kill = eventually(CLUSTER_TIMEOUT, "the leader tells what it has applied", applied).await?;
         let is_far_ahead = || async { applied().await.filter(|now| *now > applied_at_kill + LAG_ENTRIES) };
         eventually(CLUSTER_TIMEOUT, "the dead node is far behind", is_far_ahead).await?;
