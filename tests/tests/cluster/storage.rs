@@ -97,12 +97,8 @@ async fn lagging_node_catches_up_from_snapshot() -> Result<()> {
     let victim = run.cluster.ids().into_iter().find(|id| *id != leader).unwrap_or(leader);
     let fault = run.begin_fault("kill -9 of a follower", Some(victim));
     run.cluster.node_mut(victim).kill()?;
-    let applied = |status: leasehold_proto::v1::StatusResponse| {
-        status.nodes.iter().find(|node| node.id == leader).map_or(0, |node| node.applied)
-    };
-    let applied_at_kill = run.cluster.status(leader).await.map_or(0, applied);
-    let is_far_ahead =
-        || async { (run.cluster.status(leader).await.map_or(0, applied) > applied_at_kill + 150).then_some(()) };
+    let applied_at_kill = run.cluster.applied_index(leader).await.unwrap_or(0);
+    let is_far_ahead = || async { (run.cluster.applied_index(leader).await? > applied_at_kill + 150).then_some(()) };
     eventually(CLUSTER_TIMEOUT, "the log is purged past the dead node", is_far_ahead).await?;
     run.cluster.node_mut(victim).start()?;
     run.cluster.wait_until_all_applied().await?;

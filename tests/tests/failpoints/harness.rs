@@ -174,7 +174,7 @@ impl Harness {
                 Ok(hit) => return Ok(hit),
                 Err(timeout) => timeout,
             };
-            let applied = applied_index(&self.run.cluster.node(nodes[0]).client_address(), nodes[0]).await.unwrap_or(0);
+            let applied = self.run.cluster.applied_index(nodes[0]).await.unwrap_or(0);
             if applied <= previous || applied > *first.get_or_insert(applied) + ENTRIES_UNTIL_HIT_MAX {
                 return Err(timeout);
             }

@@ -259,6 +259,11 @@ impl Cluster {
         StatusClient::fetch_with_dialer(&self.dialer, &self.node(id).client_address()).await
     }
 
+    /// Returns the last log index that a node has applied, or `None` if it does not respond.
+    pub async fn applied_index(&self, id: u64) -> Option<u64> {
+        self.status(id).await?.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
+    }
+
     /// Waits until all running nodes, including the leader itself, report the same leader.
     pub async fn wait_for_leader(&self) -> Result<u64> {
         self.wait_for("all running nodes name one leader", || self.agreed_leader()).await
@@ -280,8 +285,7 @@ impl Cluster {
     async fn applied_indexes(&self) -> Option<Vec<u64>> {
         let mut applied = Vec::new();
         for node in self.nodes.values().filter(|node| node.is_responsive()) {
-            let status = self.status(node.id()).await?;
-            applied.push(status.nodes.iter().find(|state| state.id == node.id())?.applied);
+            applied.push(self.applied_index(node.id()).await?);
         }
         Some(applied)
     }
