@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds the fastest leasehold there is: builds it so that it counts what runs, puts load on a cluster of it on this
-# machine, and builds it again by what was counted. Takes twice as long as `cargo build --profile dist`, and the result
-# does a quarter more for the same processor. An entry of the log passes through dozens of short
-# tasks, which drive each other's code out of the processor's caches: by the counts, the code that runs lies together.
+# Builds leasehold with profile-guided optimization: builds an instrumented binary, puts load on a local cluster of it,
+# and builds again with the recorded profile. This takes twice as long as `cargo build --profile dist`. A log entry
+# passes through dozens of short tasks that evict each other's code from the CPU caches, and the profile lets the
+# compiler place the hot code together.
 #
 #   build-profiled.sh          the binary is target/profiled/leasehold afterwards
 #
