@@ -63,7 +63,7 @@ pub enum LogRetention {
     /// The target's default.
     #[default]
     Default,
-    /// Retains the whole log, so that it can be checked from the first entry.
+    /// Retains the log until the node compacts it by size, so that a short run can be checked from the first entry.
     Full,
     /// Takes frequent snapshots and retains very few entries.
     Short,

@@ -141,7 +141,8 @@ fn chaos_tier() -> LongTier {
             format!("--short --runs {CHAOS_RUNS_PER_SLICE} --at-once 4 --seed {seed} --out target/chaos/seed-{seed}");
         new_slice("chaos", &format!("seed-{seed}"), steps(run))
     });
-    let tokens = steps("--minutes 1 --workload tokens --seed 1 --out target/chaos/tokens".to_owned());
+    // A short run, because a longer one compacts the revocation out of the log, and C15 is then not checked.
+    let tokens = steps("--short --workload tokens --seed 1 --out target/chaos/tokens".to_owned());
     LongTier { name: "chaos", slices: short.chain([new_slice("chaos", "tokens", tokens)]).collect() }
 }
 
