@@ -1,12 +1,14 @@
 //! Rebuilds derived state after rows are loaded, and checks the rows for consistency.
 
+use std::collections::BTreeSet;
+
 use super::change_tracker::DirtyState;
 use super::deadlines::ExpiryItem;
 use super::details::CowDetails;
 use super::keys::{LockKey, WaiterId};
 use super::permit_slots::PermitSlot;
 use super::restore_error::{RestoreError, inconsistency_error};
-use super::rows::{Claim, Grant, GrantSlots, Lease, RequestState};
+use super::rows::{Claim, Grant, GrantSlots, Lease, RequestState, RequestedLock};
 use super::schema::Tables;
 use super::stored_rows::{StoredGrant, StoredLease};
 use crate::{FencingToken, LeaseId, LeaseRequest, Mode};
@@ -161,6 +163,7 @@ impl Tables {
                 format!("waiter {} does not match its request", id.0)
             })?;
             self.check_claim_references(&waiter.claim)
+                .and_then(|()| check_claim_locks(&waiter.claim))
                 .map_err(|message| inconsistency_error(format!("waiter {}: {message}", id.0)))?;
             self.index_waiter(id, &waiter);
             self.waiters.insert(id, waiter);
@@ -258,6 +261,16 @@ impl Tables {
         }
         Ok(())
     }
+}
+
+fn check_claim_locks(claim: &Claim) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for RequestedLock { lock, .. } in &claim.locks {
+        if *lock.namespace() != *claim.namespace || !seen.insert(lock) {
+            return Err(format!("{lock:?} is outside its namespace, or is requested twice"));
+        }
+    }
+    Ok(())
 }
 
 fn ensure_consistent(condition: bool, message: impl FnOnce() -> String) -> Result<(), RestoreError> {

@@ -159,6 +159,21 @@ fn waiters_with_invalid_references_are_rejected() {
 }
 
 #[test]
+fn waiters_with_foreign_or_repeated_locks_are_rejected() {
+    let invalid_lock = "is outside its namespace, or is requested twice";
+    // The first has its own lease and the last is an upgrade, so no session reveals their namespace.
+    for waiter in [0, 2] {
+        assert_rejected(invalid_lock, |fixture, tables| {
+            waiter_mut(tables, fixture.waiters[waiter]).claim.namespace = "other".into();
+        });
+    }
+    assert_rejected(invalid_lock, |fixture, tables| {
+        let claim = &mut waiter_mut(tables, fixture.waiters[0]).claim;
+        claim.locks = [claim.locks[0].clone(), claim.locks[0].clone()].into();
+    });
+}
+
+#[test]
 fn inconsistent_principals_and_owners_are_rejected() {
     let add_two_principals = |tables: &mut Tables| {
         let entry = |name: &str| AccessEntry {
