@@ -238,8 +238,7 @@ impl Harness {
 }
 
 pub(crate) async fn applied_index(address: &str, id: u64) -> Option<u64> {
-    let status = StatusClient::fetch(address).await?;
-    status.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
+    StatusClient::applied_index(&StatusClient::fetch(address).await?, id)
 }
 
 fn log_tail(text: &str) -> String {

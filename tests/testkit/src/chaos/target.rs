@@ -266,7 +266,7 @@ impl Target for LeaseholdTarget {
     fn status<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, Option<NodeStatus>> {
         Box::pin(async move {
             let status = self.fetch_status(node).await?;
-            let applied_index = status.nodes.iter().find(|state| state.id == node.id).map_or(0, |state| state.applied);
+            let applied_index = StatusClient::applied_index(&status, node.id).unwrap_or(0);
             Some(NodeStatus { term: status.term, leader: status.leader, applied_index })
         })
     }

@@ -261,7 +261,7 @@ impl Cluster {
 
     /// Returns the last log index that a node has applied, or `None` if it does not respond.
     pub async fn applied_index(&self, id: u64) -> Option<u64> {
-        self.status(id).await?.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
+        StatusClient::applied_index(&self.status(id).await?, id)
     }
 
     /// Waits until all running nodes, including the leader itself, report the same leader.
@@ -327,8 +327,7 @@ impl Cluster {
         let mut nodes = BTreeMap::new();
         for node in self.nodes.values().filter(|node| node.is_responsive()) {
             let status = self.status(node.id()).await.unwrap_or_default();
-            let applied_index =
-                status.nodes.iter().find(|state| state.id == node.id()).map_or(0, |local| local.applied);
+            let applied_index = StatusClient::applied_index(&status, node.id()).unwrap_or(0);
             nodes.insert(node.id(), FinalNodeState { leader: status.leader, applied_index, state_hash: None });
         }
         nodes

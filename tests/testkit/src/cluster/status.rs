@@ -32,6 +32,12 @@ impl StatusClient {
         let response = ClusterServiceClient::new(channel).status(StatusRequest::default()).await.ok()?;
         Some(response.into_inner())
     }
+
+    /// Returns the last log index that node `id` has applied, according to `status`.
+    #[must_use]
+    pub fn applied_index(status: &StatusResponse, id: u64) -> Option<u64> {
+        status.nodes.iter().find(|node| node.id == id).map(|node| node.applied)
+    }
 }
 
 /// Calls `poll` until it returns a value. Fails after `timeout`.
