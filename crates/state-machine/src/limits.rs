@@ -117,7 +117,7 @@ pub const PRUNED_REQUESTS_PER_COMMAND_MAX: usize = 1_024;
 pub const INSTANCES_MAX: usize = 1_000_000;
 /// Remembered requests, whether queued, granted or ended. Further ones are rejected.
 pub const REQUESTS_MAX: usize = 8_000_000;
-/// Leases in the cluster, beyond which no session can be opened. Other leases are bounded by [`REQUESTS_MAX`].
+/// Leases in the cluster, beyond which no session can be opened. Other leases are bounded by `requests_max`.
 pub const LEASES_MAX: usize = 8_000_000;
 /// Namespaces with limits of their own.
 pub const LIMITED_NAMESPACES_MAX: usize = 10_000;

@@ -49,7 +49,7 @@ const KEEPALIVE_PROBES: u32 = 4;
 /// connection runs one command at a time. This keeps pipelines from filling the leader's queue, which all other
 /// commands share.
 const PIPELINED_COMMANDS_MAX: usize = 8_192;
-/// Rate limit for scripts that exceed [`leasehold_redis::Budget::small`]. No lock library sends such scripts.
+/// Rate limit for scripts that use over 1 % of their budget, plus 0.1 % per key. No lock library sends such scripts.
 const EXPENSIVE_SCRIPTS_PER_SECOND: u32 = 20;
 
 /// State shared by all Redis connections of a node.
