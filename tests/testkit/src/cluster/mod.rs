@@ -104,7 +104,7 @@ pub fn dialer_from_secret(secret_file: &Path) -> Result<Dialer> {
 const PORT_CONFLICTS_MAX: usize = 5;
 
 impl Cluster {
-    /// Starts a new cluster and waits until all nodes report the same leader.
+    /// Starts a new cluster and waits until all nodes are bootstrapped and report the same leader.
     pub async fn start(options: ClusterOptions) -> Result<Self> {
         let mut port_conflicts = 0;
         loop {
@@ -264,7 +264,7 @@ impl Cluster {
         StatusClient::applied_index(&self.status(id).await?, id)
     }
 
-    /// Waits until all running nodes, including the leader itself, report the same leader.
+    /// Waits until all running nodes, including the leader itself, are bootstrapped and report the same leader.
     pub async fn wait_for_leader(&self) -> Result<u64> {
         self.wait_for("all running nodes name one leader", || self.agreed_leader()).await
     }
@@ -272,7 +272,8 @@ impl Cluster {
     async fn agreed_leader(&self) -> Option<u64> {
         let mut leader = None;
         for node in self.nodes.values().filter(|node| node.is_responsive()) {
-            let reported = self.status(node.id()).await?.leader?;
+            // A new cluster elects a leader first. Its id and format level are set by a later entry.
+            let reported = self.status(node.id()).await.filter(|status| !status.cluster_id.is_empty())?.leader?;
             if leader.is_some_and(|leader| leader != reported) || !self.node(reported).is_responsive() {
                 return None;
             }
