@@ -68,7 +68,6 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
     }
     cluster.wait_for_leader().await?;
     let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
-    // Retry, because the bootstrap command is applied shortly after the leader is elected.
     let grant = || async {
         let grant = client.lock("a").acquire().await.ok()?;
         let token = grant.token();
@@ -102,6 +101,20 @@ async fn survives_faults_in_new_cluster_odd_cases() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn survives_faults_in_new_cluster_even_cases() -> Result<()> {
     run_every_second_case(1).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wait_for_leader_waits_for_bootstrap_of_new_cluster() -> Result<()> {
+    let _permit = acquire_cluster_permit().await?;
+    let options = ClusterOptions { nodes: 1, failpoints: true, ..ClusterOptions::default() };
+    let mut cluster = Cluster::new_unstarted(&options)?;
+    // Widen the window between the election and the bootstrap entry.
+    cluster.node_mut(1).add_startup_failpoint("propose::entry::before", "delay(500ms)");
+    cluster.node_mut(1).start()?;
+    cluster.wait_for_leader().await?;
+    let status = cluster.status(1).await.context("no status")?;
+    ensure!(status.level == leasehold_state_machine::LEVEL_MAX, "{status:?}");
+    Ok(())
 }
 
 /// Failpoints hit while restoring a cluster, each with the number of hits to skip. The `apply` cases skip two entries
