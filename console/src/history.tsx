@@ -122,6 +122,7 @@ export function LockHistory({ namespace, name }: { namespace: string; name: stri
         <p class="dim">
           {data.truncated ? `Showing the newest ${data.entries.length} entries. ` : !data.entries.length && "No recent holders. "}
           {data.tracked ? "The" : "This node's"} history starts at {formatTimestamp(data.since_unix_ms, data.now_unix_ms)}.
+          {!data.tracked && " Events that the node replayed after a restart or an outage can be dated too late."}
           {!data.tracked && " Track this lock to keep its history across restarts and to count failed try-locks."}
         </p>
       )}

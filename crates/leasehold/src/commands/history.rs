@@ -57,6 +57,7 @@ fn print_table(history: &HistoryResponse) {
         print_notice(&format!("leasehold: this tracked lock's history starts at {since} ({age} ago)"));
     } else {
         print_notice(&format!("leasehold: this node's history starts at {since} ({age} ago)"));
+        print_notice("leasehold: events that the node replayed after a restart or an outage can be dated too late");
         print_notice(
             "leasehold: to keep the history across restarts and count failed try-locks, use `leasehold track`",
         );

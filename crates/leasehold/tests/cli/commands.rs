@@ -297,6 +297,7 @@ fn history_shows_holders_and_outcomes() {
     assert!(newer.contains(&second) && newer.ends_with("still held"), "{table:?}");
     assert!(older.contains(&first) && older.ends_with("force-released: stuck"), "{table:?}");
     assert!(table.stderr.contains("history starts at 20"), "{table:?}");
+    assert!(table.stderr.contains("can be dated too late"), "{table:?}");
     let newest = cluster.run(["history", "a", "--limit", "1", "-o", "json"]).json();
     assert_eq!((&newest["entries"][0]["token"], &newest["truncated"]), (&json!(second), &json!(true)));
 }

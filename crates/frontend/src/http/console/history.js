@@ -88,6 +88,7 @@ export function LockHistory({ namespace, name }) {
    " history starts at ",
    formatTimestamp(data.since_unix_ms, data.now_unix_ms),
    ".",
+   !data.tracked && " Events that the node replayed after a restart or an outage can be dated too late.",
    !data.tracked && " Track this lock to keep its history across restarts and to count failed try-locks.")),
   data && !data.tracked && h(Command, { subcommand: "track", rest: shellOperands(name) }),
   h(Command, { subcommand: "history", rest: shellOperands(name) })));
