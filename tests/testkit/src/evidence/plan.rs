@@ -181,7 +181,9 @@ fn packages_tier() -> LongTier {
 }
 
 fn rustdoc_tier() -> LongTier {
-    let run = "doc --locked --workspace --no-deps --config build.rustdocflags=['-Dwarnings']";
+    // In CI, Clippy has already checked the dependencies in this directory.
+    let run =
+        "doc --locked --workspace --no-deps --target-dir target/clippy --config build.rustdocflags=['-Dwarnings']";
     LongTier { name: "rustdoc", slices: vec![new_slice("rustdoc", "all", vec![SliceStep::Cargo(split_args(run))])] }
 }
 
