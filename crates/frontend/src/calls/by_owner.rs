@@ -8,18 +8,22 @@
 //! That read therefore needs no round trip to the leader, and an unlock by owner costs the same as one by token. If no
 //! command follows (the lock is free or has another owner), or if a token is no longer current, the call reads again
 //! after a read barrier. A follower first waits until it has applied its own writes, which usually avoids the barrier.
+//!
+//! Only a command that finds its token current confirms the read. A resent release that finds the token already
+//! released confirms nothing: either its first attempt released the token, or an earlier unlock did, and the owner may
+//! hold the lock again under a token that this node had not seen. Its outcome is therefore unknown.
 
 mod hold_counts;
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_state_machine::{
-    ExclusiveHolder, HeldLock, HolderSummary, LogTime, Operation, Outcome, Release, Renew, RenewLease, RenewOutcome,
-    Role,
+    ExclusiveHolder, HeldLock, HolderSummary, LogTime, LossReason, Operation, Outcome, Release, Renew, RenewLease,
+    RenewOutcome, Role,
 };
 
 use super::lease::renewal_results;
 use super::read::state_lag_ms;
-use super::release::{ReleaseTargets, resolve_ambiguous_release};
+use super::release::ReleaseTargets;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -113,7 +117,16 @@ impl CallHandler {
         if matches!(submitted, SubmitOutcome::Ambiguous(_)) {
             submitted = Box::pin(self.fill_loss_reasons(&targets, Ok(submitted), time)).await?;
         }
-        match resolve_ambiguous_release(submitted)? {
+        let outcome = match submitted {
+            // An earlier attempt would have released all grants.
+            SubmitOutcome::Ambiguous(Outcome::Released(locks))
+                if locks.iter().any(|lock| lock.reason != Some(LossReason::Released)) =>
+            {
+                return Ok(CasOutcome::Conflict);
+            }
+            submitted => submitted.into_certain()?,
+        };
+        match outcome {
             Outcome::Released(released) => {
                 let done = released.iter().all(|result| result.released);
                 Ok(if done { CasOutcome::Applied } else { CasOutcome::Conflict })

@@ -95,7 +95,7 @@ impl PendingRelease {
 }
 
 /// Infers the effect of an earlier attempt of a release from the loss reasons of its grants.
-pub(super) fn resolve_ambiguous_release(submitted: SubmitOutcome) -> Result<Outcome, SubmitError> {
+fn resolve_ambiguous_release(submitted: SubmitOutcome) -> Result<Outcome, SubmitError> {
     match submitted {
         SubmitOutcome::Ambiguous(Outcome::Released(mut locks)) => {
             // If any grant is still held, no attempt released anything.

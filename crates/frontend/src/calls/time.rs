@@ -49,6 +49,10 @@ impl CallTiming {
         self.started_at
     }
 
+    pub(crate) fn elapsed(&self) -> Duration {
+        deadline_after(Duration::ZERO).duration_since(self.started_at)
+    }
+
     /// Returns the deadline for commands and reads.
     pub(crate) fn deadline(&self) -> Instant {
         self.client_deadline.unwrap_or(self.default_deadline)

@@ -27,9 +27,7 @@ mod effects;
 mod snapshot;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use leasehold_consensus::clock::deadline_after;
 use leasehold_proto::v1;
 use leasehold_redis::{
     Budget, CommandRejection, CompanionKey, Effect, Entry, Environment, Evaluation, KeyCommand, Reply, Script,
@@ -321,6 +319,5 @@ fn arrival_unix_ms(context: &CommandContext<'_>) -> Result<i64> {
         );
         return Err(CommandError::rejected("clock_skew", problem));
     }
-    let elapsed = deadline_after(Duration::ZERO).duration_since(context.timing.started_at());
-    Ok(i64::try_from(unix_time.saturating_sub(elapsed).as_millis()).unwrap_or(i64::MAX))
+    Ok(i64::try_from(unix_time.saturating_sub(context.timing.elapsed()).as_millis()).unwrap_or(i64::MAX))
 }

@@ -21,6 +21,8 @@ pub(crate) enum LinkState {
     /// Forwarded commands are delivered, but their outcomes are dropped. Their connection closes when the link becomes
     /// healthy again.
     DropsOutcomes,
+    /// Requests are held back until the state changes, so a follower lags, but can still forward commands.
+    Stalled,
 }
 
 const SLOW_LINK_DELAY: Duration = Duration::from_millis(20);
@@ -98,7 +100,7 @@ async fn relay(mut from: TcpStream, mut to: TcpStream, mut link: watch::Receiver
     let mut is_forwarding_connection = false;
     loop {
         tokio::select! {
-            read = from.read(&mut request) => {
+            read = from.read(&mut request), if *link.borrow() != LinkState::Stalled => {
                 let bytes @ [_, ..] = &request[..read?] else { return Ok(()) };
                 is_forwarding_connection |= bytes.windows(7).any(|word| word == b"default");
                 if *link.borrow() == LinkState::Slow {

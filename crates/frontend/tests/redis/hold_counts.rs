@@ -13,7 +13,7 @@ pub(crate) const LOCK: &str = "local key, owner = KEYS[1], ARGV[1]
     redis.call('pexpire', key, 60000)
     return count";
 /// Returns the remaining count.
-const UNLOCK: &str = "local key, latch, owner = KEYS[1], KEYS[2], ARGV[1]
+pub(crate) const UNLOCK: &str = "local key, latch, owner = KEYS[1], KEYS[2], ARGV[1]
     local count = tonumber(redis.call('get', latch))
     if count or redis.call('hexists', key, owner) == 0 then return count end
     count = redis.call('hincrby', key, owner, -1)
@@ -29,7 +29,7 @@ async fn lock(client: &mut RespClient, key: &str, owner: &str) -> i64 {
     client.eval(LOCK, &[key], &[owner]).await.expect_integer()
 }
 
-fn latch(key: &str, request: usize) -> String {
+pub(crate) fn latch(key: &str, request: usize) -> String {
     format!("redisson_unlock_latch:{{{key}}}:{request}")
 }
 

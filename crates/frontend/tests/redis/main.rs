@@ -18,6 +18,7 @@ mod pipelines;
 mod policies;
 mod rejection_reports;
 mod resp;
+mod reused_owners;
 mod scripts;
 mod sentinel;
 #[path = "../api/server.rs"]

@@ -1,10 +1,12 @@
 //! Calls for reentrant locks on the Redis port. Unlike an owner, a hold count can be stale on this node, so its
 //! commands are conditional on the grant's version as well as its token (M109).
 
+use std::time::Duration;
+
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_state_machine::{
     DeleteLatch, ExclusiveHolder, GrantChange, LossReason, Operation, Outcome, Renew, RenewLease, RenewOutcome,
-    SetValueOutcome, UpdateGrant,
+    SetLatch, SetValueOutcome, UpdateGrant,
 };
 
 use super::CasOutcome;
@@ -22,22 +24,38 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<CasOutcome> {
-        use SetValueOutcome::{Conflict, NotHeld, Set};
+        use SetValueOutcome::{Conflict, Set};
         self.check_health()?;
         let (is_release, next_version) = (update.change == GrantChange::Release, update.version.saturating_add(1));
+        let latch = update.latch.clone().map(|latch| (update.namespace.clone(), latch));
         let operation = Operation::UpdateGrant(Box::new(update));
         match self.node.submit_as(client.principal, operation, time.deadline()).await? {
             SubmitOutcome::Certain(Outcome::GrantUpdated(Set { .. })) => Ok(CasOutcome::Applied),
             SubmitOutcome::Certain(Outcome::GrantUpdated(_)) => Ok(CasOutcome::Conflict),
             SubmitOutcome::Certain(other) => Err(CallError::from_outcome(other, "UpdateGrant")),
-            SubmitOutcome::Ambiguous(Outcome::GrantUpdated(outcome)) => match outcome {
-                // An earlier attempt would have ended the grant, or been recognized by its update id.
-                Conflict { version } if is_release || version <= next_version => Ok(CasOutcome::Conflict),
-                NotHeld { reason: Some(LossReason::Released) } if is_release => Ok(CasOutcome::Applied),
-                _ => Err(SubmitError::OutcomeUnknown.into()),
-            },
-            SubmitOutcome::Ambiguous(_) => Err(SubmitError::OutcomeUnknown.into()),
+            // An earlier attempt would have ended the grant, or been recognized by its update id.
+            SubmitOutcome::Ambiguous(Outcome::GrantUpdated(Conflict { version }))
+                if is_release || version <= next_version =>
+            {
+                Ok(CasOutcome::Conflict)
+            }
+            SubmitOutcome::Ambiguous(_) => {
+                let (namespace, latch) = latch.ok_or(SubmitError::OutcomeUnknown)?;
+                let outcome = Box::pin(self.outcome_from_latch(&namespace, &latch, time)).await;
+                Ok(outcome.ok_or(SubmitError::OutcomeUnknown)?)
+            }
         }
+    }
+
+    /// Determines whether an update took effect from its latch, whose name is unique to one unlock (M110).
+    async fn outcome_from_latch(&self, namespace: &str, latch: &SetLatch, time: CallTiming) -> Option<CasOutcome> {
+        self.read_barrier(time).await.ok()?;
+        let stored = self.node.state().get_latch(namespace, &latch.name);
+        if stored.is_some_and(|stored| stored.result == latch.result) {
+            return Some(CasOutcome::Applied);
+        }
+        let may_have_expired = time.elapsed() >= Duration::from_millis(latch.ttl_ms);
+        (!may_have_expired).then_some(CasOutcome::Conflict)
     }
 
     pub(crate) async fn delete_latch(
