@@ -42,7 +42,7 @@ const UNAVAILABLE_RESET_THRESHOLD: Duration = Duration::from_secs(10);
 /// Reasons of an `Unavailable` error that guarantee that the request never reached the log. With any other reason the
 /// request may still be queued: a node that shuts down or loses its leader fails its pending waits without dequeuing
 /// them.
-const NOT_PROPOSED_REASONS: [&str; 6] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_READY", "NOT_FOUNDED", "RATE_LIMITED"];
+const NOT_PROPOSED_REASONS: [&str; 5] = ["NO_LEADER", "BUSY", "BEHIND", "NOT_READY", "NOT_FOUNDED"];
 
 /// The outcome of all attempts sent under one request id.
 pub(crate) enum RequestOutcome {
@@ -250,6 +250,15 @@ impl<'a> AcquireCall<'a> {
         let may_be_queued = self.wait != Wait::Try && !NOT_PROPOSED_REASONS.contains(&error.reason.as_str());
         match RetryDecision::from(error) {
             RetryDecision::Fail(rejection) => Err(self.retry_state.attempts.rejection_error(rejection)),
+            // The node is healthy, so the wait continues until the caller's own deadline.
+            RetryDecision::Retry(retry) if retry.reason == "RATE_LIMITED" && self.wait != Wait::Try => {
+                let now = self.inner.clock.now();
+                let pause = self.wait_deadline.map_or(retry.retry_after, |end| retry.retry_after.min(end.since(now)));
+                self.retry_state.reset();
+                self.retry_deadline = self.wait_deadline;
+                self.outage_started_at = now.after(pause);
+                Ok(NextStep::RetryAfter(pause))
+            }
             RetryDecision::Retry(mut retry) => {
                 self.record_failure(sent_at, UNAVAILABLE_RESET_THRESHOLD);
                 self.inner.endpoints.demote(endpoint);

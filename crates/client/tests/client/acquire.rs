@@ -345,3 +345,18 @@ async fn retry_has_longer_timeout_after_node_timed_out() {
         second.fail(Code::InvalidArgument, "INVALID_FIELD").await;
     }
 }
+
+#[tokio::test]
+async fn rate_limited_wait_is_not_treated_as_a_node_failure() {
+    let (mut cluster, client) = FakeCluster::start_with_client(2).await;
+    let waiting = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Forever));
+    let mut call = cluster.next_acquire().await.1;
+    let node = call.node;
+    for _ in 0..5 {
+        call.fail(Code::Unavailable, "RATE_LIMITED").await;
+        call = cluster.next_acquire().await.1;
+        assert_eq!(call.node, node);
+    }
+    call.reply_granted(7, 30_000, false).await;
+    waiting.await.unwrap().unwrap();
+}
