@@ -21,9 +21,9 @@ pub fn decode_acquire(bytes: Bytes, limits: &Limits) -> Operation {
     let namespace = validate::namespace(std::mem::take(&mut message.namespace)).expect("a valid namespace");
     let id = message.request_id.expect("a request with an id");
     let (request, lowest_unanswered) = (validate::request_id(id).expect("a valid id"), message.lowest_unanswered);
-    Operation::Acquire(
-        validate::acquire_request(message, namespace, request, lowest_unanswered, limits).expect("a valid request"),
-    )
+    let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered).expect("a valid request");
+    validate::check_acquire(&acquire, limits).expect("a request within the limits");
+    Operation::Acquire(acquire)
 }
 
 /// Encodes the response to an acquire that was granted or denied.

@@ -96,7 +96,9 @@ fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<O
             let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
             let request = validate::request_id(message.request_id.unwrap_or(v1::RequestId { client: 1, counter: 1 }))?;
             let (lowest_unanswered, limits) = (message.lowest_unanswered, limits(&namespace));
-            Operation::Acquire(validate::acquire_request(message, namespace, request, lowest_unanswered, &limits)?)
+            let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered)?;
+            validate::check_acquire(&acquire, &limits)?;
+            Operation::Acquire(acquire)
         }
         Request::Cancel(message) => {
             let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "is missing"))?;

@@ -35,6 +35,13 @@ mod server;
 mod validate;
 mod watch;
 
+// The admission test matches on these, so that a new policy or API does not compile without its cases.
+#[doc(hidden)]
+pub use {
+    calls::Policy,
+    metrics::{ALL_APIS, Api},
+};
+
 pub use error::CallError;
 pub use options::{
     AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,

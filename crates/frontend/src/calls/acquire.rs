@@ -10,22 +10,23 @@
 //! **Waits.** A call registers its wait before it submits the command, because this node may apply the grant before the
 //! outcome arrives. See `waits` for how a wait ends, and `cancel` for aborted calls.
 
+use std::time::Duration;
+
 use leasehold_consensus::SubmitError;
 use leasehold_failpoints::failpoint;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, HeldOutcome, LEVEL_MAX, LeaseRequest, LogTime, LossReason, Operation, Outcome, RequestId,
-    RequestView, Role, Wait as WaitMode,
+    Acquire, CancelAcquire, HeldOutcome, LEVEL_MAX, LeaseRequest, LogTime, LossReason, Operation, Outcome, Role,
+    Wait as WaitMode,
 };
 use tokio::time::timeout_at;
 
+use super::admission::{Admission, Request};
 use super::cancel::CancelGuard;
-use super::counting::lock_names;
 use super::{CallHandler, CallTiming, CountedCall, WaitEnd, waits};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
-use crate::metrics::Api;
 use crate::{convert, validate};
 
 /// A response that has not been delivered yet. Dropping it releases the acquired locks.
@@ -75,15 +76,15 @@ pub(crate) struct ValidatedAcquire {
     pub(crate) counted: CountedCall,
     /// Whether this is a try-lock that the local state would deny. If so, it may not need a log entry.
     appears_held: bool,
-    /// Whether the client lacks permission according to the local state. If so, the guard stays disarmed until the
-    /// client is authorized, because a cancel would let an unauthorized client write to the log.
-    appears_unauthorized: bool,
+    /// See [`Admission`]. The guard stays disarmed until the acquire is admitted, because a cancel would let a rejected
+    /// client write to the log.
+    pub(crate) is_admitted: bool,
 }
 
 impl ValidatedAcquire {
     /// Returns whether the response follows directly from the outcome of one command, with no further steps.
     pub(crate) fn is_single_command(&self) -> bool {
-        self.acquire.wait == WaitMode::Try && !self.appears_held && !self.appears_unauthorized
+        self.acquire.wait == WaitMode::Try && !self.appears_held && self.is_admitted
     }
 }
 
@@ -110,7 +111,6 @@ impl CallHandler {
         mut message: v1::AcquireRequest,
         client: &ClientContext,
     ) -> CallResult<ValidatedAcquire> {
-        self.check_health()?;
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let (request, lowest_unanswered, generated) = match message.request_id {
             Some(id) => (validate::request_id(id)?, message.lowest_unanswered, None),
@@ -119,28 +119,16 @@ impl CallHandler {
                 (generated.id(), generated.lowest_unanswered(), Some(generated))
             }
         };
-        let (acquire, counted, appears_held, appears_unauthorized, level) = {
-            let state = self.node.state();
-            let limits = state.limits(&namespace);
-            let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered, &limits)?;
-            let appears_held = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
-            let counted = match client.api {
-                // A Redis command may attempt several acquires, so `redis::execute` counts and limits it.
-                Api::Redis => None,
-                _ => self.count_call(&state, client, Role::Use, &acquire.namespace, lock_names(&acquire)),
-            };
-            self.check_rate_limit(&state, &counted, &acquire)?;
-            let appears_unauthorized = client.check_role(&state, Role::Use, &acquire.namespace).is_err();
-            (acquire, counted, appears_held, appears_unauthorized, state.cluster().map_or(LEVEL_MAX, |_| state.level()))
-        };
-        if !matches!(acquire.lease, LeaseRequest::Convert { .. }) {
-            // A conversion does not add a grant, so it is exempt from these checks.
-            self.check_can_grant(request, acquire.attempt)?;
-        }
+        let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered)?;
+        let state = self.node.state();
+        let Admission { is_admitted, counted } = self.admit(&state, Request::Acquire(&acquire), client)?;
+        let appears_held = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
+        let level = state.cluster().map_or(LEVEL_MAX, |_| state.level());
+        drop(state);
         failpoint!("acquire::submit::before", pass);
         let mut guard = self.cancel_queue.new_guard(request, acquire.attempt, level, generated);
-        guard.set_armed(!appears_unauthorized && !survives_aborted_call(&acquire, &guard));
-        Ok(ValidatedAcquire { acquire, guard, counted, appears_held, appears_unauthorized })
+        guard.set_armed(is_admitted && !survives_aborted_call(&acquire, &guard));
+        Ok(ValidatedAcquire { acquire, guard, counted, appears_held, is_admitted })
     }
 
     /// Acquires locks. Dropping the future or its result cancels the acquire, as described for
@@ -159,14 +147,20 @@ impl CallHandler {
     pub(crate) async fn submit_acquire(
         &self,
         validated: ValidatedAcquire,
-        time: CallTiming,
+        mut time: CallTiming,
         client: ClientContext,
     ) -> CallResult<GuardedResponse> {
-        let ValidatedAcquire { acquire, mut guard, counted, appears_held, appears_unauthorized } = validated;
-        if appears_unauthorized {
-            let lock = acquire.locks.first().map(|lock| &*lock.name);
-            let authorized = Box::pin(self.authorize(&client, Role::Use, &acquire.namespace, time)).await;
-            authorized.map_err(|error| error.with_lock(lock))?;
+        let ValidatedAcquire { mut acquire, mut guard, counted, appears_held, is_admitted } = validated;
+        if !is_admitted {
+            let Some(admitted) = Box::pin(self.confirm_acquire(&mut acquire, &counted, time, &client)).await? else {
+                return self.response_for_wait_end(
+                    WaitEnd::TimedOut,
+                    &QueueKey::from_acquire(&acquire),
+                    guard,
+                    &client,
+                );
+            };
+            time = admitted;
             guard.set_armed(!survives_aborted_call(&acquire, &guard));
         }
         if let WaitMode::For { .. } = acquire.wait {
@@ -188,6 +182,28 @@ impl CallHandler {
         let acquire = Operation::Acquire(acquire);
         let outcome = guard.submit(&self.node, client.principal, acquire, time.deadline()).await;
         self.response_for_outcome(outcome, guard, &counted, &client)
+    }
+
+    /// Confirms the admission of an acquire, and subtracts the time that this took from its wait. Returns `None` if the
+    /// wait ended while the acquire was throttled.
+    async fn confirm_acquire(
+        &self,
+        acquire: &mut Acquire,
+        counted: &CountedCall,
+        time: CallTiming,
+        client: &ClientContext,
+    ) -> CallResult<Option<CallTiming>> {
+        let wait = Duration::from_millis(if let WaitMode::For { wait_ms } = acquire.wait { wait_ms } else { 0 });
+        let confirmed = self.confirm_admission(Request::Acquire(acquire), counted, wait, time, client).await;
+        if let WaitMode::For { wait_ms } = &mut acquire.wait {
+            let left = wait.saturating_sub(time.elapsed());
+            // A response covers all earlier attempts, so without a log entry only the first can get one (as in M23).
+            if left.is_zero() && acquire.attempt == 1 && matches!(confirmed, Err(CallError::RateLimited { .. })) {
+                return Ok(None);
+            }
+            *wait_ms = (*wait_ms).min(left.as_millis() as u64 + 1);
+        }
+        confirmed.map(Some)
     }
 
     /// Returns whether the locks are still held after this node has applied its own writes. The client may have just
@@ -219,10 +235,6 @@ impl CallHandler {
         mut guard: CancelGuard,
         counted: CountedCall,
     ) -> CallResult<GuardedResponse> {
-        // The retry of a queued request is not counted as contended again.
-        let counted = counted.filter(|_| {
-            acquire.attempt <= 1 || self.node.state().request_status(acquire.request) == RequestView::Unknown
-        });
         // Register before submitting, because this node may apply the grant before the outcome arrives.
         let share = self.quotas.wait_shares.try_acquire(self.quota_class(client.principal));
         let registered =
@@ -344,14 +356,6 @@ impl CallHandler {
         u32::try_from(length).unwrap_or(u32::MAX)
     }
 
-    /// Counts a call that ends a request, and rejects an anonymous client if tokens are required. The state machine
-    /// cannot do that, because it treats such a command without a principal as issued by a node.
-    pub(super) fn admit_cancel(&self, client: &ClientContext, request: RequestId) -> CallResult<()> {
-        let state = self.node.state();
-        self.count_call_on(&state, client, state.request_target(request));
-        if client.principal.is_none() { client.check_authenticated(&state) } else { Ok(()) }
-    }
-
     /// Cancels an acquire, whether it is queued or already granted.
     pub(crate) async fn cancel_acquire(
         &self,
@@ -359,10 +363,9 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::CancelAcquireResponse> {
-        self.check_health()?;
         let id = message.request_id.ok_or_else(|| CallError::invalid("request_id", "required"))?;
         let (request, attempt) = (validate::request_id(id)?, validate::attempt(message.attempt));
-        self.admit_cancel(&client, request)?;
+        self.admit_end(request, &client)?;
         let cancel = Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false });
         match self.node.submit_as(client.principal, cancel, time.deadline()).await?.into_certain()? {
             Outcome::Cancelled(cancelled) => Ok(convert::cancel_response(cancelled)),

@@ -18,7 +18,7 @@ mod hold_counts;
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_state_machine::{
     ExclusiveHolder, HeldLock, HolderSummary, LogTime, LossReason, Operation, Outcome, Release, Renew, RenewLease,
-    RenewOutcome, Role,
+    RenewOutcome, Role, StateMachine,
 };
 
 use super::lease::renewal_results;
@@ -62,6 +62,17 @@ pub(crate) enum UnlockOutcome {
     HeldByOther,
 }
 
+/// Like [`CallHandler::holder_summaries`], for a caller that has the state's read guard.
+pub(crate) fn holder_summaries(
+    state: &StateMachine,
+    namespace: &str,
+    names: &[String],
+    clock: Option<LogTime>,
+) -> Vec<HolderSummary> {
+    let elapsed = state_lag_ms(state, clock);
+    names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(elapsed)).collect()
+}
+
 impl CallHandler {
     /// Returns the holders of these locks from one consistent read of the local state. Linearizable after
     /// [`CallHandler::read_barrier`].
@@ -74,9 +85,7 @@ impl CallHandler {
         names: &[String],
         clock: Option<LogTime>,
     ) -> Vec<HolderSummary> {
-        let state = self.node.state();
-        let elapsed = state_lag_ms(&state, clock);
-        names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(elapsed)).collect()
+        holder_summaries(&self.node.state(), namespace, names, clock)
     }
 
     /// Makes subsequent reads linearizable, and returns the leader's clock if the leader reported it. Fails if this

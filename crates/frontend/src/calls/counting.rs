@@ -43,7 +43,7 @@ impl CallHandler {
                 "" => client.check_authenticated(state).ok()?,
                 _ => state.check_access(client.principal.as_ref(), role, namespace).ok()?,
             }
-            let principal = client.principal.as_ref().map_or(ANONYMOUS, |principal| state.principal_name(principal));
+            let principal = principal_name(state, client);
             Some(Arc::new(CallSource { key, namespace: namespace.to_owned(), principal: principal.to_owned() }))
         };
         self.activity.lock().record(key, resolve, locks.into_iter().take(COUNTED_LOCKS_MAX), CallCounts::CALL)
@@ -121,4 +121,8 @@ impl CallHandler {
 
 pub(super) fn lock_names(acquire: &Acquire) -> impl Iterator<Item = &str> {
     acquire.locks.iter().map(|lock| &*lock.name)
+}
+
+pub(super) fn principal_name<'a>(state: &'a StateMachine, client: &ClientContext) -> &'a str {
+    client.principal.as_ref().map_or(ANONYMOUS, |principal| state.principal_name(principal))
 }

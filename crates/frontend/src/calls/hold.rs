@@ -5,6 +5,8 @@
 //! response is based only on the renewal that its own command made, so a lagging node never reports more TTL than the
 //! client has.
 
+mod anonymous;
+
 use std::time::Duration;
 
 use leasehold_consensus::SubmitOutcome;
@@ -14,11 +16,11 @@ use leasehold_proto::v1::hold_response::State;
 use leasehold_proto::v1::{self, EndHoldRequest};
 use leasehold_state_machine::{
     EndHold, EndedOutcome, GrantOutcome, Hold, LeaseRequest, LogTime, LossReason, Operation, Outcome, Rejection,
-    RequestView, Role, StateMachine, Wait,
+    RequestId, RequestView, StateMachine, Wait,
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::counting::lock_names;
+use super::admission::{Admission, Request};
 use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
 use super::submit::SubmitReply;
 use super::{CallHandler, CallTiming, CountedCall};
@@ -39,12 +41,15 @@ pub(crate) struct ValidatedHold {
     poll_timeout: Duration,
     /// Whether this is a try-lock on a lock that is held according to the local state.
     appears_held: bool,
-    /// `None` for a waiter's repeated request, which is not counted as contended again.
+    /// See [`Admission`].
+    is_admitted: bool,
     counted: CountedCall,
 }
 
 /// The parts of a hold request that are needed to build its response.
 pub(crate) struct HoldContext {
+    request: RequestId,
+    ttl_ms: u64,
     namespace: String,
     names: Vec<String>,
     /// How long a waiting request keeps its queue position.
@@ -56,12 +61,14 @@ impl ValidatedHold {
     /// Returns whether [`Self::into_command`] and [`CallHandler::hold_state`] can be used instead of
     /// [`CallHandler::run_hold`].
     pub(crate) fn is_single_command(&self) -> bool {
-        self.poll_timeout.is_zero() && !self.appears_held
+        self.poll_timeout.is_zero() && !self.appears_held && self.is_admitted
     }
 
     pub(crate) fn into_command(self) -> (Operation, HoldContext) {
         let acquire = &self.hold.acquire;
         let pending = HoldContext {
+            request: acquire.request,
+            ttl_ms: self.ttl_ms,
             namespace: acquire.namespace.clone(),
             names: acquire.locks.iter().map(|lock| lock.name.clone()).collect(),
             queue_ttl_ms: if let Wait::For { wait_ms } = acquire.wait { wait_ms } else { 0 },
@@ -90,37 +97,36 @@ impl CallHandler {
     }
 
     pub(crate) fn validate_hold(&self, message: v1::HoldRequest, client: &ClientContext) -> CallResult<ValidatedHold> {
-        self.check_health()?;
         let wait = Duration::from_millis(message.wait_ms.unwrap_or(0));
         let namespace = validate::namespace(message.namespace.clone())?;
         let state = self.node.state();
-        let hold = validate::hold_request(message, &namespace, client.address, &state.limits(&namespace))?;
+        let wait_ms_max = state.limits(&namespace).wait_ms_max;
+        let hold = validate::hold_request(message, namespace, client.address, wait_ms_max)?;
+        let Admission { is_admitted, counted } = self.admit(&state, Request::Hold(&hold), client)?;
         let appears_held = hold.token.is_none()
             && hold.acquire.wait == Wait::Try
             && state.precheck_try_lock(&hold.acquire, LogTime(0)).is_some();
-        let mut counted = self.count_call(&state, client, Role::Use, &namespace, lock_names(&hold.acquire));
-        if hold.token.is_none() {
-            self.check_rate_limit(&state, &counted, &hold.acquire)?;
-            if matches!(state.request_status(hold.acquire.request), RequestView::Waiting { .. }) {
-                counted = None;
-            }
-        }
-        drop(state);
-        if hold.token.is_none() {
-            self.check_can_grant(hold.acquire.request, hold.acquire.attempt)?;
-        }
         let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("always a hold request") };
         let poll_timeout = wait.min(Duration::from_millis(ttl_ms / 3)).min(POLL_TIMEOUT_MAX);
-        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, appears_held, counted })
+        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, appears_held, is_admitted, counted })
     }
 
     pub(crate) async fn run_hold(
         &self,
         validated: ValidatedHold,
-        time: CallTiming,
+        mut time: CallTiming,
         client: ClientContext,
     ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
+        if let ValidatedHold { is_admitted: false, hold, counted, poll_timeout, .. } = &validated {
+            match Box::pin(self.confirm_admission(Request::Hold(hold), counted, *poll_timeout, time, &client)).await {
+                // Clients treat an error as the failure of a node, whereas `waiting` makes them repeat the request.
+                Err(CallError::RateLimited { .. }) if hold.acquire.wait != Wait::Try => {
+                    return Ok(State::Waiting(v1::HoldWaiting::default()));
+                }
+                confirmed => time = confirmed?,
+            }
+        }
         if validated.appears_held
             && let Some(denied) = Box::pin(self.deny_if_held(&validated, time, &client)).await?
         {
@@ -130,8 +136,22 @@ impl CallHandler {
             return Box::pin(self.long_poll(validated, time, client)).await;
         }
         let (operation, pending) = validated.into_command();
-        let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await;
+        let submitted = self.submit_hold(operation, &pending, time, &client).await;
         self.hold_state(&pending, submitted, &client)
+    }
+
+    async fn submit_hold(
+        &self,
+        operation: Operation,
+        pending: &HoldContext,
+        time: CallTiming,
+        client: &ClientContext,
+    ) -> SubmitReply {
+        let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await;
+        if HoldContext::lacks_access_token(&submitted) {
+            return Box::pin(self.renew_anonymous_hold(pending, submitted, time)).await;
+        }
+        submitted
     }
 
     /// Denies a try-lock without a log entry if `Held` is its only possible outcome (M23).
@@ -166,8 +186,8 @@ impl CallHandler {
             .transpose()?;
         let poll_deadline = time.started_at() + poll_timeout;
         let (operation, pending) = validated.into_command();
-        let HoldContext { namespace, names, queue_ttl_ms, counted } = &pending;
-        match (self.node.submit_as(client.principal, operation, time.deadline()).await, waiting) {
+        let HoldContext { namespace, names, queue_ttl_ms, counted, .. } = &pending;
+        match (self.submit_hold(operation, &pending, time, &client).await, waiting) {
             (Ok(SubmitOutcome::Certain(Outcome::Granted(granted))), None) => {
                 let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
                 // The subscription reports a loss from now on. Check the state for one that has already happened.
@@ -283,9 +303,8 @@ impl CallHandler {
     }
 
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
-        self.check_health()?;
         let request = validate::hold_id(&message.id)?;
-        self.admit_cancel(client, request)?;
+        self.admit_end(request, client)?;
         Ok(Operation::EndHold(EndHold { request }))
     }
 }

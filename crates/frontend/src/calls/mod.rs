@@ -3,6 +3,7 @@
 //!
 //! Each kind of call has its own module, such as `acquire` or `release`. The other modules support them:
 //!
+//! - `admission` classifies requests, and applies the policies that may reject or delay them.
 //! - `waits` tracks queued acquires, and describes what happens to them when the leader fails.
 //! - `cancel` cleans up after an acquire whose call was aborted.
 //! - `renewal_batcher` batches many renewals into one command.
@@ -12,6 +13,7 @@
 
 mod access;
 mod acquire;
+mod admission;
 mod authorization;
 mod by_owner;
 mod call_metrics;
@@ -61,13 +63,14 @@ use foldhash::fast::FixedState;
 use leasehold_consensus::Node;
 use leasehold_consensus::clock::Clock;
 use leasehold_platform::random;
-use leasehold_state_machine::{Attempt, Limits, RequestId, RequestView};
+use leasehold_state_machine::Limits;
 use parking_lot::Mutex;
 use rand::Rng;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};
-pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome};
+pub use self::admission::Policy;
+pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome, holder_summaries};
 pub(crate) use self::call_metrics::CallTimer;
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::{CancelQueue, Timeouts};
@@ -78,6 +81,7 @@ pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, Subscriptio
 use self::memory::MemoryLimit;
 pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
 use self::quotas::Quotas;
+pub(crate) use self::read::state_lag_ms;
 pub(crate) use self::redis_rejections::RedisRejection;
 use self::redis_rejections::RejectionTable;
 pub(crate) use self::release::PendingRelease;
@@ -189,14 +193,8 @@ impl CallHandler {
         self.health.check()
     }
 
-    /// Rejects new acquires while memory is low, or while configured peers belong to another cluster that may be the
-    /// authoritative one. A retry of a request that is already granted is allowed.
-    fn check_can_grant(&self, request: RequestId, attempt: Attempt) -> CallResult<()> {
-        match self.health.check_can_grant() {
-            Err(_) if matches!(self.node.state().request_status(request), RequestView::Granted { .. }) => {}
-            result => result?,
-        }
-        // A retry may only be fetching the result of an earlier attempt, so it skips the memory check.
-        if attempt <= 1 { self.memory_limit.check() } else { Ok(()) }
+    /// Streams report this with every message, so that clients can move to the leader.
+    pub(crate) fn is_leader(&self) -> bool {
+        *self.node.watch_leader().borrow() == Some(self.node.id())
     }
 }

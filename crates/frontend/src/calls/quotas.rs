@@ -3,12 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_state_machine::{Acquire, LeaseRequest, Principal, RequestView, StateMachine};
+use leasehold_state_machine::Principal;
 
-use super::counting::lock_names;
-use super::{CallHandler, CountedCall};
+use super::CallHandler;
 use crate::auth::QuotaClass;
-use crate::error::CallResult;
 use crate::options::FrontendOptions;
 use crate::quota::{FairShares, PrincipalRates, RateLimiter, Reservation};
 use crate::watch::WatchThrottles;
@@ -28,7 +26,7 @@ pub(crate) struct Quotas {
     pub(crate) wait_shares: FairShares,
     pub(super) watch_shares: FairShares,
     pub(super) watch_throttles: WatchThrottles,
-    pub(crate) principal_rates: PrincipalRates,
+    pub(super) principal_rates: PrincipalRates,
     unauthenticated_limiter: Arc<RateLimiter>,
 }
 
@@ -51,25 +49,6 @@ impl CallHandler {
     /// for authorization.
     pub(crate) fn quota_class(&self, principal: Option<Principal>) -> QuotaClass {
         QuotaClass::from_principal(principal, &self.node.state())
-    }
-
-    /// Applies the principal's rate limit. Conversions are exempt, and so are repeats of a request that is queued, is
-    /// granted or has ended.
-    pub(super) fn check_rate_limit(
-        &self,
-        state: &StateMachine,
-        call: &CountedCall,
-        acquire: &Acquire,
-    ) -> CallResult<()> {
-        if let Some(source) = call
-            && let Some(per_second) = state.rate_limit(&source.principal)
-            && !matches!(acquire.lease, LeaseRequest::Convert { .. })
-            && state.request_status(acquire.request) == RequestView::Unknown
-        {
-            let charged = self.quotas.principal_rates.try_charge(&source.principal, per_second);
-            return charged.inspect_err(|_| self.count_rate_limited(call, lock_names(acquire)));
-        }
-        Ok(())
     }
 
     /// Reserves capacity for `requests` requests in the rate limiter for unauthenticated clients.

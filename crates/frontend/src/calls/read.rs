@@ -132,7 +132,7 @@ impl CallHandler {
 
 /// Returns how many milliseconds the leader's clock is ahead of the last applied entry. Views subtract this from
 /// remaining TTLs, so that clients never rely on time that has already passed.
-pub(super) fn state_lag_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
+pub(crate) fn state_lag_ms(state: &StateMachine, clock: Option<LogTime>) -> u64 {
     clock.map_or(0, |clock| state.now().ms_until(clock))
 }
 

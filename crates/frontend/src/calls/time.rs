@@ -53,6 +53,11 @@ impl CallTiming {
         deadline_after(Duration::ZERO).duration_since(self.started_at)
     }
 
+    /// Restarts the default timeout, which excludes time spent waiting.
+    pub(super) fn after_wait(self) -> Self {
+        Self { default_deadline: self.max_deadline.min(self.default_deadline + self.elapsed()), ..self }
+    }
+
     /// Returns the deadline for commands and reads.
     pub(crate) fn deadline(&self) -> Instant {
         self.client_deadline.unwrap_or(self.default_deadline)

@@ -29,6 +29,7 @@ use super::{DaprLocks, body};
 use crate::accept::connections::Peer;
 use crate::auth::{self, TOKEN_HEADER, bearer_token};
 use crate::calls::{CallTiming, NodeHealth};
+use crate::error::status;
 use crate::metrics::Api;
 
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -247,7 +248,8 @@ fn extract_store_and_body(
 fn fail_call(tracked: TrackedCall, error: &DaprError) -> Response {
     tracked.fail(error);
     let error_body = ErrorBody { code: error.error_code(), message: error.to_string() };
-    (error.http_status(), Json(error_body)).into_response()
+    let retry_after = error.call_error().and_then(status::retry_after_header).map(|header| [header]);
+    (error.http_status(), retry_after, Json(error_body)).into_response()
 }
 
 /// Builds a response that calls `on_sent` when the connection reads the body. If the body is never read, `on_sent` is

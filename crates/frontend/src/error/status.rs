@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER};
 use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
 use leasehold_proto::v1;
 use leasehold_state_machine::{DenialReason, Rejection, Revision};
@@ -167,6 +168,13 @@ pub(crate) fn code(error: &CallError) -> Code {
 /// Returns the reason used in `google.rpc.ErrorInfo`.
 pub(crate) fn reason(error: &CallError) -> &'static str {
     status_parts(error).1
+}
+
+/// Returns the `Retry-After` header for a rate limit. Other errors get none: the header counts whole seconds, and
+/// another node can usually respond much sooner.
+pub(crate) fn retry_after_header(error: &CallError) -> Option<(HeaderName, HeaderValue)> {
+    let CallError::RateLimited { retry_after, .. } = error else { return None };
+    Some((RETRY_AFTER, HeaderValue::from(retry_after.as_secs_f64().ceil() as u64)))
 }
 
 /// Converts an error to the status of a unary call.

@@ -39,7 +39,7 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The API on which a call arrived. Reported in the `api` label and its legacy alias `door`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Api {
+pub enum Api {
     /// A native gRPC call other than `Connect`.
     Grpc,
     /// An operation on a `Connect` stream.
@@ -80,7 +80,7 @@ impl Api {
 }
 
 /// All APIs, in discriminant order.
-const ALL_APIS: [Api; 7] =
+pub const ALL_APIS: [Api; 7] =
     [Api::Grpc, Api::Connect, Api::DaprGrpc, Api::DaprHttp, Api::Redis, Api::Http, Api::WebSocket];
 
 /// Call counters, one per API. Every anonymous call increments one, so they must be very cheap.

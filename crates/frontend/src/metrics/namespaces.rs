@@ -24,7 +24,7 @@ pub(crate) fn render_calls(totals: &CallTotals, with_principals: bool) -> String
     output.labeled("leasehold_namespace_contended_total", "counter", help, namespaces(|counts| counts.contended));
     let help = "Calls that this node has served, by principal; needs the setting metrics-principals";
     output.labeled("leasehold_principal_calls_total", "counter", help, principals(|counts| counts.calls));
-    let help = "Calls rejected by a rate limit, by principal; needs the setting metrics-principals";
+    let help = "Calls delayed or rejected by a rate limit, by principal; needs the setting metrics-principals";
     output.labeled("leasehold_principal_rate_limited_total", "counter", help, principals(|counts| counts.rate_limited));
     output.0
 }

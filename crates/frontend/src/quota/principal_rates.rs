@@ -1,7 +1,8 @@
 //! Enforces a rate for each principal (the generic cell rate algorithm).
 //!
-//! Unlike `rate_limiter`, this rejects work. A delayed acquire would also delay the renewals that follow it on a Redis
-//! connection, and would use up the operations that a stream may have in flight.
+//! Unlike `rate_limiter`, this rejects work. Only a call that may wait for a lock also waits for the rate. Delaying
+//! any other would delay the renewals that follow it on a Redis connection, or use up the operations that a stream may
+//! have in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,12 +4,12 @@
 use std::net::SocketAddr;
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{Acquire, Attempt, FencingToken, Hold, LeaseRequest, Limits, RequestId, Wait};
+use leasehold_state_machine::{Acquire, Attempt, FencingToken, Hold, LeaseRequest, RequestId, Wait};
 use sha2::{Digest, Sha256};
 
 use super::acquire::lock_requests;
 use super::id_ranges;
-use super::{rules, ttl_or_default};
+use super::{WIDEST_LIMITS, rules, ttl_or_default};
 use crate::error::{CallError, CallResult};
 
 const HOLD_ID_DIGITS: usize = 32;
@@ -36,12 +36,12 @@ pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
     Ok(RequestId { client: id_ranges::hold_client_id(u64_at(0) as u16), counter: u64_at(8).max(1) })
 }
 
-/// Validates a hold. The client's `address` is the default owner.
+/// Builds a hold, whose limits are checked by admission. The client's `address` is the default owner.
 pub(crate) fn hold_request(
     message: v1::HoldRequest,
-    namespace: &str,
+    namespace: String,
     address: Option<SocketAddr>,
-    limits: &Limits,
+    wait_ms_max: u64,
 ) -> CallResult<Hold> {
     let request = hold_id(&message.id)?;
     let ttl_ms = ttl_or_default(message.ttl_ms);
@@ -57,24 +57,23 @@ pub(crate) fn hold_request(
         (client, actor) => Some(format!("{client}/{actor}")),
     };
     if let Some(actor) = &actor {
-        rules::check_text("client and actor", actor, limits.actor_bytes_max as usize)?;
+        rules::check_text("client and actor", actor, WIDEST_LIMITS.actor_bytes_max as usize)?;
     }
     let acquire = Acquire {
         request,
         attempt: message.send,
         lowest_unanswered: 0,
-        namespace: namespace.to_owned(),
+        namespace,
         locks: lock_requests(message.locks)?,
         owner,
         metadata: message.metadata,
         lease: LeaseRequest::Hold { ttl_ms },
-        wait: message.wait_ms.map_or(Wait::Try, |_| Wait::For { wait_ms: ttl_ms.min(limits.wait_ms_max) }),
+        wait: message.wait_ms.map_or(Wait::Try, |_| Wait::For { wait_ms: ttl_ms.min(wait_ms_max) }),
         actor,
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
         min_hold_ms: message.min_hold_ms,
     };
-    rules::check_acquire(&acquire, limits)?;
     Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)) })
 }
 

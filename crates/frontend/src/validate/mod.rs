@@ -12,10 +12,11 @@ mod settings;
 mod tests;
 
 use std::fmt::Display;
+use std::sync::LazyLock;
 
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    Attempt, FencingToken, HeldLock, LeaseId, Limit, RELEASES_MAX, RequestId, Revision, TTL_MS_DEFAULT,
+    Attempt, FencingToken, HeldLock, LeaseId, Limit, Limits, RELEASES_MAX, RequestId, Revision, TTL_MS_DEFAULT,
     validate as rules,
 };
 
@@ -23,7 +24,7 @@ pub(crate) use self::acquire::acquire_request;
 pub(crate) use self::hold::{hold_id, hold_request};
 pub(crate) use self::lease::{open_session_request, renewals};
 pub(crate) use self::limits::limit_changes;
-pub(crate) use self::rules::{check_reason as reason, check_value};
+pub(crate) use self::rules::{check_acquire, check_reason as reason, check_value};
 pub(crate) use self::settings::setting_change;
 use crate::error::{CallError, CallResult};
 use crate::watch::{WatchFilter, WatchTarget};
@@ -32,6 +33,15 @@ const DEFAULT_NAMESPACE: &str = "default";
 /// Number of items per page if the request does not specify one.
 pub(crate) const PAGE_SIZE_DEFAULT: usize = 100;
 pub(crate) const PAGE_SIZE_MAX: usize = 1_000;
+
+/// The most permissive limits that an operator can set. Every request that was ever accepted is within them.
+pub(crate) static WIDEST_LIMITS: LazyLock<Limits> = LazyLock::new(|| {
+    let mut limits = Limits::default();
+    for limit in Limit::ALL {
+        limit.set(&mut limits, if limit == Limit::TtlMsMin { limit.range().min } else { limit.range().max });
+    }
+    limits
+});
 
 /// Returns the default TTL if `ttl_ms` is 0.
 fn ttl_or_default(ttl_ms: u64) -> u64 {

@@ -16,7 +16,9 @@ fn valid_request() -> v1::AcquireRequest {
 
 fn validate_acquire(message: v1::AcquireRequest) -> Result<Acquire, CallError> {
     let lowest_unanswered = message.lowest_unanswered;
-    acquire_request(message, "default".into(), REQUEST_ID, lowest_unanswered, &Limits::default())
+    let acquire = acquire_request(message, "default".into(), REQUEST_ID, lowest_unanswered)?;
+    check_acquire(&acquire, &Limits::default())?;
+    Ok(acquire)
 }
 
 /// Applies `change` to a valid request, and returns the name of the rejected field.

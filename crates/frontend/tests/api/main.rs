@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod access;
+mod admission;
 mod bad_input;
 mod connect;
 mod conversions;
@@ -24,6 +25,9 @@ mod monitoring;
 mod no_leader;
 mod operators;
 mod permissions;
+#[path = "../redis/resp.rs"]
+#[allow(dead_code, reason = "another suite uses the rest")]
+mod resp;
 mod server;
 mod sessions;
 mod shared_connection;

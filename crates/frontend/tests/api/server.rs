@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::{Clock, deadline_after};
 use leasehold_consensus::storage::Storage;
-use leasehold_consensus::{Node, NodeOptions, Readiness, Tuning, runtime};
+use leasehold_consensus::{Node, NodeOptions, Readiness, RestoreOptions, Tuning, runtime};
 use leasehold_frontend::{
     DaprAddresses, DaprListeners, Frontend, FrontendError, FrontendOptions, Listeners, RedisListeners,
 };
 use leasehold_platform::net::Dialer;
 use leasehold_proto::v1;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
-use leasehold_state_machine::{ChangeAccess, LEVEL_MAX, Operation, Outcome, Principal, Role, TokenHash};
+use leasehold_state_machine::{
+    ChangeAccess, ChangeSetting, LEVEL_MAX, Operation, Outcome, Principal, Role, Setting, TokenHash,
+};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -50,6 +52,7 @@ pub(crate) struct ServerConfig {
     pub(crate) tuning: Tuning,
     pub(crate) level_max: u32,
     pub(crate) storage: Storage,
+    pub(crate) restore: Option<RestoreOptions>,
     /// Cluster members other than node 1.
     pub(crate) other_peers: &'static [(u64, &'static str)],
     /// Contains the data directory, named `node`.
@@ -63,6 +66,7 @@ impl Default for ServerConfig {
             tuning: Tuning::default(),
             level_max: LEVEL_MAX,
             storage: Storage::on_disk(),
+            restore: None,
             other_peers: &[],
             temp_dir: Arc::new(tempfile::tempdir().unwrap()),
         }
@@ -77,7 +81,7 @@ impl ServerConfig {
         server
     }
 
-    async fn launch(self) -> Server {
+    pub(crate) async fn launch(self) -> Server {
         let peer_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut peers: BTreeMap<u64, String> =
             self.other_peers.iter().map(|(id, address)| (*id, (*address).to_owned())).collect();
@@ -109,7 +113,7 @@ impl ServerConfig {
             bootstrap: true,
             leader_priority: 0,
             join: false,
-            restore: None,
+            restore: self.restore,
             level_max: self.level_max,
             tuning: self.tuning,
             clock: Clock::system(),
@@ -219,12 +223,19 @@ impl Server {
         assert!(self.lock_client().release(release_request(name, token)).await.unwrap().into_inner().released);
     }
 
-    /// Applies an access change with the authority of the cluster secret.
-    pub(crate) async fn change_access(&self, change: ChangeAccess) {
-        let (secret, change) = (Some(Principal::ClusterSecret), Operation::ChangeAccess(change));
-        let changed = self.node.submit_as(secret, change, deadline_after(TIMEOUT)).await.unwrap();
-        assert_eq!(changed.into_certain(), Ok(Outcome::AccessChanged));
+    /// Submits an operation with the authority of the cluster secret, and returns once this node has applied it.
+    pub(crate) async fn administer(&self, operation: Operation) -> Outcome {
+        let submitted = self.node.submit_as(Some(Principal::ClusterSecret), operation, deadline_after(TIMEOUT)).await;
         self.node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();
+        submitted.unwrap().into_certain().unwrap()
+    }
+
+    pub(crate) async fn change_access(&self, change: ChangeAccess) {
+        assert_eq!(self.administer(Operation::ChangeAccess(change)).await, Outcome::AccessChanged);
+    }
+
+    pub(crate) async fn set(&self, setting: Setting) {
+        assert_eq!(self.administer(Operation::ChangeSetting(ChangeSetting::Set(setting))).await, Outcome::Done);
     }
 
     pub(crate) async fn grant_access(&self, name: &str, token: &str, role: Role, namespaces: &[&str]) {

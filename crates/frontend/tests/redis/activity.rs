@@ -1,14 +1,11 @@
 //! `Top`, `Trends`, failed tries and rate limits, with Redis and native clients on the same locks.
 
-use std::time::Duration;
-
-use leasehold_consensus::clock::deadline_after;
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::hold_response::State;
 use leasehold_proto::v1::hold_service_client::HoldServiceClient;
-use leasehold_state_machine::{ChangeSetting, Operation, Outcome, Principal, Role, Setting, TrackedPattern};
+use leasehold_state_machine::{Role, Setting, TrackedPattern};
 use tonic::{Code, Request, Status};
 
 use crate::hold_counts::LOCK;
@@ -20,15 +17,6 @@ use crate::server::{
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
-
-/// Returns once `server` has applied the setting.
-async fn set(server: &Server, setting: Setting) {
-    let change = Operation::ChangeSetting(ChangeSetting::Set(setting));
-    let deadline = deadline_after(Duration::from_secs(30));
-    let changed = server.node.submit_as(Some(Principal::ClusterSecret), change, deadline).await.unwrap();
-    assert_eq!(changed.into_certain(), Ok(Outcome::Done));
-    server.node.read_barrier(deadline).await.unwrap();
-}
 
 fn sent_by<T>(principal: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
@@ -59,7 +47,7 @@ async fn each_call_is_counted_once_across_apis_and_nodes() {
     let (leader, follower) = (&cluster.leader.server, &cluster.follower.server);
     leader.grant_access("app", "lht_app", Role::Use, &["*"]).await;
     let pattern = TrackedPattern { namespace: "default".into(), pattern: "k".into(), ..Default::default() };
-    set(follower, Setting::Tracked(pattern)).await;
+    follower.set(Setting::Tracked(pattern)).await;
     let mut redis = RespClient::connect_to(follower).await;
     assert_eq!(redis.call("SET k me NX PX 60000").await, ok());
     // Neither a read nor a failed release is contended.
@@ -139,7 +127,7 @@ async fn rate_limit_rejects_only_new_acquires() {
     let granted = expect_granted(locks.acquire(sent_by("app", acquire(1))).await.unwrap().into_inner());
     hold(&server, 1, "held", None).await.unwrap();
     hold(&server, 2, "held", Some(0)).await.unwrap();
-    set(&server, Setting::RateLimit { principal: "app".into(), per_second: 1 }).await;
+    server.set(Setting::RateLimit { principal: "app".into(), per_second: 1 }).await;
 
     with_timeout(async { while hold(&server, 3, "held", None).await.is_ok() {} }).await;
     let rejected = with_timeout(async {
@@ -165,7 +153,7 @@ async fn rate_limit_rejects_redis_polling_but_not_reentry_on_a_lagging_node() {
     let cluster = ThreeNodeCluster::start(FrontendOptions::default()).await;
     let (leader, follower) = (&cluster.leader.server, &cluster.follower.server);
     leader.grant_access("app", "lht_app", Role::Use, &["default"]).await;
-    set(follower, Setting::RateLimit { principal: "app".into(), per_second: 1 }).await;
+    follower.set(Setting::RateLimit { principal: "app".into(), per_second: 1 }).await;
     let (mut first, mut redis) = (RespClient::connect_to(leader).await, RespClient::connect_to(follower).await);
     for client in [&mut first, &mut redis] {
         assert_eq!(client.call("AUTH lht_app").await, ok());

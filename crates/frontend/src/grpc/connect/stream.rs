@@ -350,9 +350,7 @@ impl StreamTask {
         {
             bytes += self.append_update(update, &mut answers);
         }
-        let node = self.calls.node();
-        let leader = *node.watch_leader().borrow() == Some(node.id());
-        v1::ConnectResponse { answers, leader: Some(leader) }
+        v1::ConnectResponse { answers, leader: Some(self.calls.is_leader()) }
     }
 
     /// Appends a watch update to a message and returns its encoded length.

@@ -1,9 +1,12 @@
 //! Error responses of the HTTP API.
 
+use std::num::NonZeroU64;
+
 use axum::http::header::{ALLOW, HeaderValue, UPGRADE, WWW_AUTHENTICATE};
 use axum::http::{HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use leasehold_json::RevisionText;
+use leasehold_proto::v1;
 use serde::Serialize;
 use tonic::Code;
 
@@ -53,6 +56,8 @@ pub(super) struct ErrorJson {
     /// The revision from which a watch can resume.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_ms: Option<NonZeroU64>,
 }
 
 fn endpoint_list() -> String {
@@ -86,7 +91,7 @@ impl HttpError {
         let (status, reason) = self.status_and_reason();
         match self {
             Self::Call(error) => (status, ErrorJson::from_error(error)),
-            other => (status, ErrorJson { reason, message: other.to_string(), revision: None }),
+            other => (status, ErrorJson { reason, message: other.to_string(), revision: None, retry_after_ms: None }),
         }
     }
 
@@ -135,8 +140,9 @@ impl StreamEndJson {
 
 impl ErrorJson {
     fn from_error(error: &CallError) -> Self {
-        let revision = status::to_stream_error(error).revision.map(|revision| RevisionText(revision).to_string());
-        Self { reason: status::reason(error), message: status::message(error), revision }
+        let v1::Error { message, revision, retry_after_ms, .. } = status::to_stream_error(error);
+        let revision = revision.map(|revision| RevisionText(revision).to_string());
+        Self { reason: status::reason(error), message, revision, retry_after_ms: NonZeroU64::new(retry_after_ms) }
     }
 }
 
@@ -151,6 +157,9 @@ impl IntoResponse for HttpError {
         };
         let mut response = json_response(status, &body);
         response.headers_mut().extend(header);
+        if let Self::Call(error) = &self {
+            response.headers_mut().extend(status::retry_after_header(error));
+        }
         response
     }
 }
@@ -160,7 +169,7 @@ impl IntoResponse for HttpError {
 pub(crate) fn forbidden_response(path: &str, reason: &'static str, message: &str) -> Response {
     let status = StatusCode::FORBIDDEN;
     if path.starts_with("/v1/") {
-        json_response(status, &ErrorJson { reason, message: message.to_owned(), revision: None })
+        json_response(status, &ErrorJson { reason, message: message.to_owned(), revision: None, retry_after_ms: None })
     } else {
         (status, format!("{message}\n")).into_response()
     }

@@ -11,13 +11,12 @@ pub(super) struct ProgramCounter<'a> {
     context: &'a CommandContext<'a>,
     names: &'a [String],
     call: CountedCall,
-    /// The principal's rate limit, until the program has been charged to it.
-    rate_limit: Option<u32>,
+    is_charged: bool,
 }
 
 impl<'a> ProgramCounter<'a> {
     pub(super) fn new(context: &'a CommandContext<'a>, names: &'a [String]) -> Self {
-        Self { context, names, call: None, rate_limit: None }
+        Self { context, names, call: None, is_charged: false }
     }
 
     fn locks(&self) -> impl Iterator<Item = &str> {
@@ -28,18 +27,20 @@ impl<'a> ProgramCounter<'a> {
         if self.call.is_none() {
             let CommandContext { server, identity, account, .. } = self.context;
             self.call = server.calls.count_call(state, identity, role, &account.namespace, self.locks());
-            self.rate_limit = self.call.as_ref().and_then(|source| state.rate_limit(&source.principal));
         }
     }
 
     /// Returns false if the try-lock exceeds the rate limit but the read may have been stale. The caller must then read
     /// again, because a re-entry looks like a new acquire on a lagging node.
     pub(super) fn admit_try_lock(&mut self, is_fresh: bool) -> CallResult<bool> {
-        let (Some(source), Some(per_second)) = (&self.call, self.rate_limit) else { return Ok(true) };
+        if self.is_charged || self.call.is_none() {
+            return Ok(true);
+        }
         let calls = &self.context.server.calls;
-        match calls.quotas.principal_rates.try_charge(&source.principal, per_second) {
+        let charged = calls.charge_rate(&calls.node().state(), &self.context.identity);
+        match charged {
             Ok(()) => {
-                self.rate_limit = None;
+                self.is_charged = true;
                 Ok(true)
             }
             Err(_) if !is_fresh => Ok(false),

@@ -147,7 +147,13 @@ impl Execution<'_> {
             metadata: self.grant_metadata(limits.metadata_bytes_max as usize),
             ..Default::default()
         };
-        let (response, guard) = calls.acquire(request, self.context.timing, self.context.identity).await?.into_parts();
+        let &CommandContext { identity, timing, .. } = self.context;
+        let validated = calls.validate_acquire(request, &identity)?;
+        if !validated.is_admitted && !is_fresh {
+            // On a lagging node, a re-entry looks like a new acquire.
+            return Ok(EffectOutcome::Conflict);
+        }
+        let (response, guard) = calls.submit_acquire(validated, timing, identity).await?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(granted)) => {
                 if let Some(waived) = waived {

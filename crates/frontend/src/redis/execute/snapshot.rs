@@ -3,6 +3,7 @@
 use leasehold_redis::{CompanionKey, Entry, HeldKey};
 use leasehold_state_machine::{ExclusiveHolder, FencingToken, HolderSummary, LogTime, StateMachine};
 
+use crate::calls::{holder_summaries, state_lag_ms};
 use crate::redis::errors::{CommandError, Result};
 use crate::redis::names;
 
@@ -35,9 +36,7 @@ impl LockSnapshot {
         clock: Option<LogTime>,
         reserved: Option<&str>,
     ) -> Self {
-        let lag_ms = clock.map_or(0, |clock| state.now().ms_until(clock));
-        let holders: Vec<_> =
-            names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(lag_ms)).collect();
+        let (lag_ms, holders) = (state_lag_ms(state, clock), holder_summaries(state, namespace, names, clock));
         let entry = |(name, summary): (&String, &HolderSummary)| match summary {
             // To the client, the key exists but has no owner.
             HolderSummary::Free if reserved == Some(name) => Entry::InLockDelay { remaining_ms: 1 },

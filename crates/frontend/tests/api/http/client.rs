@@ -10,28 +10,28 @@ use tokio::net::TcpStream;
 use super::schema::find_violation;
 use crate::server::{Server, with_timeout};
 
-pub(super) static OPENAPI_SPEC: LazyLock<Value> =
+pub(crate) static OPENAPI_SPEC: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("../../../src/http/v1/openapi.json")).unwrap());
 
 #[derive(Debug)]
-pub(super) struct JsonResponse {
-    pub(super) status: u16,
-    pub(super) head: String,
-    pub(super) json: Value,
+pub(crate) struct JsonResponse {
+    pub(crate) status: u16,
+    pub(crate) head: String,
+    pub(crate) json: Value,
 }
 
 impl JsonResponse {
-    pub(super) fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         self.json["reason"].as_str().unwrap_or_else(|| panic!("no reason: {self:?}"))
     }
 
-    pub(super) fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         self.json["message"].as_str().unwrap_or_else(|| panic!("no message: {self:?}"))
     }
 }
 
 /// Builds a raw request with `Connection: close`.
-pub(super) fn raw_request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
+pub(crate) fn raw_request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     let length = body.len();
     let head =
         format!("{line} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
@@ -48,12 +48,12 @@ async fn send_raw(address: SocketAddr, request: &[u8]) -> String {
 }
 
 /// Sends a raw request and returns the status line and headers in lowercase.
-pub(super) async fn response_head(address: SocketAddr, request: &[u8]) -> String {
+pub(crate) async fn response_head(address: SocketAddr, request: &[u8]) -> String {
     send_raw(address, request).await.split("\r\n\r\n").next().unwrap().to_lowercase()
 }
 
 /// Sends a raw request and parses the JSON response.
-pub(super) async fn round_trip(address: SocketAddr, request: &[u8]) -> JsonResponse {
+pub(crate) async fn round_trip(address: SocketAddr, request: &[u8]) -> JsonResponse {
     let text = send_raw(address, request).await;
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
@@ -62,7 +62,7 @@ pub(super) async fn round_trip(address: SocketAddr, request: &[u8]) -> JsonRespo
 }
 
 /// Calls an endpoint with `token`, or anonymously if it is empty, and validates the response against the spec.
-pub(super) async fn call_with_token(server: &Server, token: &str, name: &str, body: &Value) -> JsonResponse {
+pub(crate) async fn call_with_token(server: &Server, token: &str, name: &str, body: &Value) -> JsonResponse {
     let header = if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
     let sent = raw_request(&format!("POST /v1/{name}"), &header, body.to_string().as_bytes());
     let response = round_trip(server.http_addr, &sent).await;
@@ -73,30 +73,30 @@ pub(super) async fn call_with_token(server: &Server, token: &str, name: &str, bo
     response
 }
 
-pub(super) fn resolve_ref(value: &'static Value) -> &'static Value {
+pub(crate) fn resolve_ref(value: &'static Value) -> &'static Value {
     match value["$ref"].as_str() {
         Some(pointer) => OPENAPI_SPEC.pointer(pointer.trim_start_matches('#')).unwrap(),
         None => value,
     }
 }
 
-pub(super) async fn call(server: &Server, name: &str, body: Value) -> JsonResponse {
+pub(crate) async fn call(server: &Server, name: &str, body: Value) -> JsonResponse {
     call_with_token(server, "", name, &body).await
 }
 
 /// Calls an endpoint, asserts success and returns the body.
-pub(super) async fn call_ok(server: &Server, name: &str, body: Value) -> Value {
+pub(crate) async fn call_ok(server: &Server, name: &str, body: Value) -> Value {
     let response = call(server, name, body).await;
     assert_eq!(response.status, 200, "{response:?}");
     response.json
 }
 
 /// Returns a distinct hold id for each number.
-pub(super) fn hold_id(number: u64) -> String {
+pub(crate) fn hold_id(number: u64) -> String {
     format!("{:016x}{number:016x}", 0xB0B_u64)
 }
 
 /// Builds a hold request with a TTL of one minute.
-pub(super) fn hold_body(number: u64, lock: &str) -> Value {
+pub(crate) fn hold_body(number: u64, lock: &str) -> Value {
     json!({"id": hold_id(number), "lock": lock, "ttl_ms": 60_000})
 }

@@ -1,8 +1,9 @@
 //! Holds over HTTP, following the client loop in docs/http.md.
 
+use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::{Value, json};
 
-use super::client::{call, call_ok, hold_body, hold_id};
+use super::client::{call, call_ok, call_with_token, hold_body, hold_id};
 use crate::server::{Server, with_timeout};
 
 /// Builds a hold request that queues for the lock.
@@ -66,4 +67,26 @@ async fn invalid_hold_reports_field() {
         assert_eq!((rejected.status, rejected.reason()), (400, "INVALID_FIELD"), "{body}");
         assert!(rejected.message().starts_with(field) && !rejected.message().contains("sesame"), "{rejected:?}");
     }
+}
+
+#[tokio::test]
+async fn without_a_required_token_only_an_anonymous_hold_can_be_used() {
+    let server = Server::start().await;
+    server.grant_access("app", "lht_app", Role::Admin, &["default"]).await;
+    let token = call_ok(&server, "hold", hold_body(1, "anonymous")).await["locks"][0]["token"].clone();
+    assert_eq!(call_with_token(&server, "lht_app", "hold", &hold_body(2, "owned")).await.status, 200);
+    server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
+    for (name, body) in [
+        ("hold", hold_body(1, "another name")),
+        ("hold", hold_body(2, "owned")),
+        ("hold", json!({"id": hold_id(3), "lock": "anonymous", "token": token})),
+        ("release", json!({"id": hold_id(2)})),
+        ("release", json!({"id": hold_id(3)})),
+    ] {
+        assert_eq!(call_with_token(&server, "", name, &body).await.status, 401, "{name} {body}");
+    }
+    let force = json!({"name": "anonymous", "token": token, "reason": "stuck"});
+    assert_eq!(call_with_token(&server, "lht_app", "force-release", &force).await.status, 200);
+    let renewal = json!({"id": hold_id(1), "lock": "anonymous", "token": token});
+    assert_eq!(call_ok(&server, "hold", renewal).await["reason"], "forced");
 }

@@ -1,7 +1,7 @@
 //! Leasehold's native HTTP API.
 
 mod bad_input;
-mod client;
+pub(crate) mod client;
 mod events;
 mod holds;
 mod openapi;
@@ -9,4 +9,4 @@ mod operators;
 mod random_input;
 mod reads;
 mod schema;
-mod websocket;
+pub(crate) mod websocket;

@@ -16,7 +16,7 @@ use tokio_tungstenite::tungstenite::protocol::Role as Side;
 use super::client::{call_ok, hold_body, hold_id, raw_request, round_trip};
 use crate::server::{Server, eventually, with_timeout};
 
-struct WebSocketClient(WebSocketStream<TcpStream>);
+pub(crate) struct WebSocketClient(WebSocketStream<TcpStream>);
 
 impl WebSocketClient {
     /// Opens a WebSocket with extra headers. Returns the HTTP status if the upgrade is rejected.
@@ -42,7 +42,7 @@ impl WebSocketClient {
         Ok(socket)
     }
 
-    async fn open(server: &Server) -> Self {
+    pub(crate) async fn open(server: &Server) -> Self {
         Self::open_with_headers(server, "").await.unwrap()
     }
 
@@ -66,7 +66,7 @@ impl WebSocketClient {
         responses
     }
 
-    async fn call(&mut self, call: &str, body: Value) -> Value {
+    pub(crate) async fn call(&mut self, call: &str, body: Value) -> Value {
         self.send([(0, call, body)]).await;
         self.read_responses(1).await[&0]["body"].clone()
     }

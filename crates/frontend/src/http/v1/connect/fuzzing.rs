@@ -53,7 +53,11 @@ pub(crate) fn fuzz_messages(data: &[u8]) -> bool {
 
 fn validate_operation(operation: Operation) -> Result<(), HttpError> {
     match operation {
-        Operation::Hold(hold) => Ok(validate::hold_request(hold, "default", None, &Limits::default()).map(drop)?),
+        Operation::Hold(hold) => {
+            let limits = Limits::default();
+            let hold = validate::hold_request(hold, "default".into(), None, limits.wait_ms_max)?;
+            validate::check_acquire(&hold.acquire, &limits).map_err(|invalid| HttpError::Call(invalid.into()))
+        }
         Operation::Release(release) => Ok(validate::hold_id(&release.id).map(drop)?),
     }
 }

@@ -84,7 +84,7 @@ fn upgrade(calls: &Arc<CallHandler>, client: ClientContext, request: &mut Reques
     else {
         return Err(HttpError::NotWebSocket);
     };
-    client.check_authenticated(&calls.node().state())?;
+    task::check_client(calls, &client)?;
     let share = calls.quotas.stream_shares.try_acquire(calls.quota_class(client.principal))?;
     let calls = Arc::clone(calls);
     runtime::spawn(async move {

@@ -17,7 +17,6 @@ use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
 use rand::Rng;
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -32,7 +31,7 @@ use crate::error::CallError;
 use crate::http::v1::body::BODY_BYTES_MAX;
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
-use crate::quota::SharePermit;
+use crate::quota::{Reservation, SharePermit};
 
 /// Size of the read buffer. tungstenite zeroes it before every read, so a large one is slow.
 const READ_BUFFER_BYTES: usize = 2 * 1024;
@@ -70,7 +69,6 @@ struct FinishedHold {
 struct WebSocketTask {
     calls: Arc<CallHandler>,
     client: ClientContext,
-    leader: watch::Receiver<Option<u64>>,
     /// Requests that have been read but not started.
     queued_requests: std::vec::IntoIter<Request>,
     submissions: SubmitPipeline<SingleCommandRequest>,
@@ -84,7 +82,6 @@ struct WebSocketTask {
 pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: ClientContext, stop: &CancellationToken) {
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(websocket_config())).await;
     let mut task = WebSocketTask {
-        leader: calls.node().watch_leader(),
         queued_requests: Vec::new().into_iter(),
         submissions: calls.node().new_pipeline(),
         hold_futures: FuturesUnordered::new(),
@@ -102,6 +99,16 @@ pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: Cl
     };
     // The socket is closed whether or not the client confirms.
     let _confirmed = timeout(CLOSE_TIMEOUT, closing).await;
+}
+
+/// Rejects a client that may not use a WebSocket, and returns whether it is authenticated. An anonymous client is
+/// accepted for as long as it may have a lock to renew (M92). Each of its requests is still authorized.
+pub(super) fn check_client(calls: &CallHandler, client: &ClientContext) -> Result<bool, CallError> {
+    let state = calls.node().state();
+    match client.check_authenticated(&state) {
+        Err(_) if client.principal.is_none() && state.anonymous_lease_count() > 0 => Ok(false),
+        checked => checked.map(|()| true),
+    }
 }
 
 pub(super) fn websocket_config() -> WebSocketConfig {
@@ -134,8 +141,10 @@ impl WebSocketTask {
                 Some(finished) = self.hold_futures.next(), if !self.hold_futures.is_empty() => self.finish_hold(finished),
                 () = &mut stopped, if !is_stopping => is_stopping = true,
                 message = socket.next(), if !is_stopping && self.has_capacity() => {
-                    if let Err(frame) = self.handle_message(message?) {
-                        return frame;
+                    match self.handle_message(message?) {
+                        Ok(None) => {}
+                        Ok(Some(throttle)) => throttle.wait().await,
+                        Err(frame) => return frame,
                     }
                 }
             }
@@ -151,7 +160,7 @@ impl WebSocketTask {
     /// Sends the oldest batch of responses. Returns `None` if the connection is broken or the client is not reading.
     async fn send_next_message(&mut self, socket: &mut WebSocketStream<Transport>) -> Option<()> {
         let bytes = self.responses.size_bytes();
-        let is_leader = *self.leader.borrow() == Some(self.calls.node().id());
+        let is_leader = self.calls.is_leader();
         let mut sending = socket.send(Message::text(self.responses.next_message(is_leader)));
         if let Some(sent) = (&mut sending).now_or_never() {
             return sent.ok();
@@ -169,12 +178,13 @@ impl WebSocketTask {
             < self.calls.options().stream_operations_max
     }
 
-    /// Queues the requests of a message. An error ends the connection, and contains the close frame to send, if any.
-    fn handle_message(&mut self, message: Result<Message, Error>) -> Result<(), Option<CloseFrame>> {
+    /// Queues the requests of a message, and returns their delay if the client is unauthenticated. An error ends the
+    /// connection, and contains the close frame to send, if any.
+    fn handle_message(&mut self, message: Result<Message, Error>) -> Result<Option<Reservation>, Option<CloseFrame>> {
         let data = match message {
             Ok(message @ (Message::Text(_) | Message::Binary(_))) => message.into_data(),
             // tungstenite responds to ping and close frames itself.
-            Ok(_) => return Ok(()),
+            Ok(_) => return Ok(None),
             Err(Error::Capacity(_)) => {
                 return Err(Some(close_frame(CloseCode::Size, &format!("a message exceeds {BODY_BYTES_MAX} bytes"))));
             }
@@ -182,10 +192,10 @@ impl WebSocketTask {
             Err(Error::Utf8(_)) => return Err(Some(close_frame(CloseCode::Invalid, "a message is not UTF-8"))),
             Err(_) => return Err(None),
         };
-        if self.client.check_authenticated(&self.calls.node().state()).is_err() {
+        let Ok(is_authenticated) = check_client(&self.calls, &self.client) else {
             let reason = "the token is missing or revoked: reconnect with a valid one";
             return Err(Some(close_frame(CloseCode::Policy, reason)));
-        }
+        };
         let requests = message::parse_requests(&data).map_err(|error| {
             let expected = r#"expected [{"n": 1, "call": "hold", "body": {}}]"#;
             // Report only the position, because the error text could quote a hold's id, which is secret.
@@ -198,7 +208,7 @@ impl WebSocketTask {
             "a message is read only after all earlier requests have started"
         );
         self.queued_requests = requests.into_iter();
-        Ok(())
+        Ok((!is_authenticated).then(|| self.calls.reserve_unauthenticated(self.queued_requests.len().max(1))))
     }
 
     fn start_queued(&mut self) {
@@ -276,6 +286,14 @@ impl WebSocketTask {
     fn finish_command(&mut self, (request, submitted): Completion<SingleCommandRequest>) {
         let SingleCommandRequest { id, timer, hold } = request;
         if let Some(hold) = hold {
+            if HoldContext::lacks_access_token(&submitted) {
+                let (calls, client) = (Arc::clone(&self.calls), self.client);
+                return self.hold_futures.push(Box::pin(async move {
+                    let time = CallTiming::start(None, calls.options());
+                    let renewed = calls.renew_anonymous_hold(&hold, submitted, time).await;
+                    FinishedHold { id, timer, state: calls.hold_state(&hold, renewed, &client), was_long_poll: false }
+                }));
+            }
             let state = self.calls.hold_state(&hold, submitted, &self.client);
             return self.finish_hold(FinishedHold { id, timer, state, was_long_poll: false });
         }

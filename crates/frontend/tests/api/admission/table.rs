@@ -1,0 +1,129 @@
+//! Each client acquires a lock, a policy takes effect, and the client then sends one request of each class.
+
+use std::time::Duration;
+
+use leasehold_consensus::RestoreOptions;
+use leasehold_frontend::Policy;
+use leasehold_state_machine::{
+    ChangeAccess, ChangeLimits, LEVEL_MAX, LEVEL_MIN_HOLD, LEVEL_SETTINGS, Limit, LimitChange, Operation, Outcome,
+};
+
+use super::clients::{Class, Client, Request};
+use super::{acquire_until_not_granted, all_clients, limit_rate, new_request, options};
+use crate::server::{Server, ServerConfig, acquire_request, http_get, with_timeout};
+
+/// Returns what the error must contain, or `None` if the request must succeed.
+fn expected_error(policy: Policy, class: Class, client: Client) -> Option<&'static str> {
+    use Class::{New, Release, Renewal, Repeated};
+    match (policy, class) {
+        // The holders of the lost cluster are unknown.
+        (Policy::GracePeriod, New | Repeated | Renewal | Release) => Some("was restored"),
+        (Policy::Limits, New) => Some("is not between 100 and 30000"),
+        (Policy::Access, New) => Some("token"),
+        // Unlike a repeated hold or a re-entry, a repeated `Acquire` is no renewal (M92).
+        (Policy::Access, Repeated) => matches!(client, Client::GrpcAcquire | Client::Stream).then_some("token"),
+        (Policy::FormatLevel, New) => (client.is_native() || client == Client::RedisHash).then_some("level 5"),
+        (Policy::Memory, New) => Some("memory-mib"),
+        (Policy::Rate, New) => Some("rate limit"),
+        (Policy::Limits | Policy::FormatLevel | Policy::Memory | Policy::Rate, Repeated | Renewal | Release)
+        | (Policy::Access, Renewal | Release) => None,
+    }
+}
+
+async fn start_server(policy: Policy, level_max: u32) -> Server {
+    let mut config = ServerConfig { options: options(), level_max, ..ServerConfig::default() };
+    match policy {
+        Policy::GracePeriod => {
+            config.restore = Some(RestoreOptions { backup: None, grace_period: Some(Duration::from_secs(3_600)) });
+            return config.launch().await;
+        }
+        Policy::FormatLevel => config.level_max = LEVEL_MIN_HOLD - 1,
+        Policy::Memory => config.options.memory_max = Some(1 << 20),
+        Policy::Limits | Policy::Access | Policy::Rate => {}
+    }
+    config.start().await
+}
+
+async fn bring_into_effect(policy: Policy, server: &Server) {
+    match policy {
+        Policy::GracePeriod => while !http_get(server.http_addr, "/readyz").await.contains("was restored") {},
+        Policy::Limits => {
+            // Below level 6, `apply` checks the hold count of a hash lock against the limit on values.
+            let level = server.node.state().level();
+            let limits = Limit::ALL.into_iter().filter(|limit| level > 5 || *limit != Limit::ValueBytesMax);
+            let changes = limits.map(|limit| LimitChange { limit, value: Some(limit.range().min) }).collect();
+            let outcome = server.administer(Operation::ChangeLimits(ChangeLimits { namespace: None, changes })).await;
+            assert!(matches!(outcome, Outcome::LimitsChanged(_)), "{outcome:?}");
+        }
+        Policy::Access => server.change_access(ChangeAccess::RequireToken { enabled: true }).await,
+        Policy::FormatLevel => {}
+        Policy::Memory => {
+            let mut client = server.lock_client();
+            for batch in 0..u32::MAX {
+                let mut request = acquire_request("", None);
+                request.locks = (0..64).flat_map(|n| acquire_request(&format!("{batch}/{n}"), None).locks).collect();
+                if client.acquire(request).await.is_err() {
+                    break;
+                }
+            }
+        }
+        Policy::Rate => limit_rate(server, 1).await,
+    }
+}
+
+async fn check_cell(server: &Server, policy: Policy, class: Class, client: Client, request: Request) {
+    let cell = format!("{policy:?}, {class:?}, {client:?}, level {}, {request:?}", server.node.state().level());
+    let before = request.holder(server);
+    let reply = if (policy, class) == (Policy::Rate, Class::New) {
+        acquire_until_not_granted(server, client, request).await.1
+    } else {
+        client.send(server, class, request).await
+    };
+    let after = request.holder(server);
+    let is_right = match (expected_error(policy, class, client), &reply, before.as_ref().zip(after.as_ref())) {
+        (Some(text), Err(error), _) => error.contains(text) && before.is_some() == after.is_some(),
+        (None, Ok(_), None) => class == if after.is_some() { Class::New } else { Class::Release },
+        (None, Ok(response), Some((before, after))) => {
+            let is_renewed = after.renewal_count > before.renewal_count;
+            let is_reported = match client {
+                Client::RedisString | Client::RedisHash => response == "Integer(1)",
+                _ => response.contains(&before.token.0.to_string()) || response.contains("alive: true"),
+            };
+            is_reported && (class == Class::Repeated || class == Class::Renewal && is_renewed)
+        }
+        _ => false,
+    };
+    assert!(is_right, "{cell}: {reply:?}, holder before: {before:?}, after: {after:?}");
+}
+
+async fn check_policy(policy: Policy, level: u32) {
+    let server = start_server(policy, level).await;
+    let can_hold = |client: &Client| (policy, *client) != (Policy::FormatLevel, Client::RedisHash);
+    let holders: Vec<_> = all_clients().map(|client| (client, new_request())).collect();
+    for (client, request) in holders.iter().filter(|(client, _)| policy != Policy::GracePeriod && can_hold(client)) {
+        client.send(&server, Class::New, *request).await.unwrap();
+    }
+    with_timeout(bring_into_effect(policy, &server)).await;
+    for (client, held) in holders {
+        // A client also raises its attempt number after a rejection.
+        for attempt in [1, 2] {
+            let request = Request { attempt, min_hold_ms: (policy == Policy::FormatLevel).into(), ..new_request() };
+            check_cell(&server, policy, Class::New, client, request).await;
+        }
+        for class in [Class::Repeated, Class::Renewal, Class::Release] {
+            if can_hold(&client) && client.can_send(class) {
+                check_cell(&server, policy, class, client, held).await;
+            }
+        }
+    }
+    server.shut_down().await;
+}
+
+#[tokio::test]
+async fn each_policy_treats_each_class_alike_on_every_api() {
+    for level in LEVEL_SETTINGS..=LEVEL_MAX {
+        for policy in Policy::ALL {
+            Box::pin(check_policy(policy, level)).await;
+        }
+    }
+}
