@@ -151,7 +151,7 @@ pub const EARLY_RELEASE_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// retained only for [`REQUEST_RETENTION_MS`], so that they cannot fill the table.
 pub const EARLY_RELEASE_CAPACITY_DIVISOR: usize = 8;
 /// The highest format level that this build can apply.
-pub const LEVEL_MAX: u32 = 5;
+pub const LEVEL_MAX: u32 = 6;
 /// The lowest format level. A new cluster starts at the highest level that all its initial members support.
 ///
 /// - Level 1: exclusive locks with their own leases
@@ -161,6 +161,8 @@ pub const LEVEL_MAX: u32 = 5;
 /// - Level 4: [`LEVEL_RAISE_COUNTERS`], [`LEVEL_SHORTEN_GRACE_PERIOD`], [`LEVEL_HOLD_SEND_ORDER`],
 ///   [`LEVEL_GRANT_PRINCIPALS`] and [`LEVEL_SHARED_DETAILS`]
 /// - Level 5: [`LEVEL_MIN_HOLD`], [`LEVEL_PERMIT_SLOTS`], [`LEVEL_GRANT_UPDATES`] and [`LEVEL_SETTINGS`]
+/// - Level 6: [`LEVEL_EXPIRY_BUDGET`], [`LEVEL_UNMAP_LOCK_DELAYS`], [`LEVEL_CONFIDENTIAL_NAMES`],
+///   [`LEVEL_RESERVATION_RECORDS`] and [`LEVEL_CONFIRMED_MIN_HOLD`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -200,6 +202,17 @@ pub const LEVEL_PERMIT_SLOTS: u32 = 5;
 pub const LEVEL_GRANT_UPDATES: u32 = 5;
 /// From this level on, the cluster stores [`crate::Setting`]s.
 pub const LEVEL_SETTINGS: u32 = 5;
+/// From this level on, an entry's expiry budget counts each lock of a hold, and ignores `SetWallClock`.
+pub const LEVEL_EXPIRY_BUDGET: u32 = 6;
+/// From this level on, a lock delay prevents unmapping the Redis database of its namespace.
+pub const LEVEL_UNMAP_LOCK_DELAYS: u32 = 6;
+/// From this level on, a lock that was tracked without metrics stays out of them when the patterns change.
+pub const LEVEL_CONFIDENTIAL_NAMES: u32 = 6;
+/// From this level on, the history of a tracked lock records reservations, and a repeated force-release of a
+/// reservation reports that it was force-released.
+pub const LEVEL_RESERVATION_RECORDS: u32 = 6;
+/// From this level on, a hold that is released before its client received the grant leaves no reservation.
+pub const LEVEL_CONFIRMED_MIN_HOLD: u32 = 6;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

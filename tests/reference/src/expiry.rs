@@ -1,7 +1,7 @@
 //! Expiry in log time. Overdue items expire in deadline order, or earlier if a command accesses them.
 
 use leasehold_state_machine::{
-    Bounds, Command, LARGE_ENTRY_EXPIRIES_MAX, LeaseId, LossReason, Mode, Operation, RequestId,
+    Bounds, Command, LARGE_ENTRY_EXPIRIES_MAX, LEVEL_EXPIRY_BUDGET, LeaseId, LossReason, Mode, Operation, RequestId,
 };
 
 use crate::Model;
@@ -13,9 +13,13 @@ impl Model {
     pub(crate) fn expire_overdue(&mut self, commands: &[Command]) {
         let Bounds { expiries_per_entry_max, command_entry_expiries_max, expiries_per_command, .. } = self.bounds;
         let mut budget = expiries_per_entry_max;
+        let is_legacy = self.level < LEVEL_EXPIRY_BUDGET;
+        let is_counted = |command: &&Command| is_legacy || !matches!(command.operation, Operation::SetWallClock { .. });
+        let commands: Vec<_> = commands.iter().filter(is_counted).collect();
         if !commands.is_empty() {
             let locks = |command: &Command| match &command.operation {
                 Operation::Acquire(acquire) => acquire.locks.len(),
+                Operation::Hold(hold) if !is_legacy => hold.acquire.locks.len(),
                 _ => 1,
             };
             let lock_count: usize = commands.iter().map(|command| locks(command).max(1)).sum();

@@ -3,9 +3,9 @@
 use crate::{
     ACCESS_ENTRIES_MAX, COMMAND_ENTRY_EXPIRIES_MAX, Command, END_RECORDS_MAX, EXPIRIES_PER_COMMAND,
     EXPIRIES_PER_ENTRY_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LARGE_ENTRY_EXPIRIES_MAX, LATCHES_MAX,
-    LEASES_MAX, LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX, LOCK_DELAYS_MAX,
-    Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, RESERVATIONS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX,
-    TRACKED_LOCKS_MAX, TRACKED_PER_PREFIX_MAX,
+    LEASES_MAX, LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_EXPIRY_BUDGET, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX,
+    LOCK_DELAYS_MAX, Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, RESERVATIONS_MAX,
+    SIDE_EFFECTS_PER_ENTRY_MAX, TRACKED_LOCKS_MAX, TRACKED_PER_PREFIX_MAX,
 };
 
 /// Table capacities and work bounds. These are fixed at build time; only tests override them.
@@ -80,6 +80,9 @@ impl Bounds {
         let lower = self.expiries_per_entry_max.min(self.command_entry_expiries_max);
         let counts = commands.iter().map(|command| match &command.operation {
             Operation::Acquire(acquire) => acquire.locks.len().max(1),
+            Operation::Hold(hold) if level >= LEVEL_EXPIRY_BUDGET => hold.acquire.locks.len().max(1),
+            // The leader also appends this to otherwise empty entries, for which no client waits.
+            Operation::SetWallClock { .. } if level >= LEVEL_EXPIRY_BUDGET => 0,
             _ => 1,
         });
         match counts.sum() {

@@ -301,3 +301,19 @@ fn overdue_waiter_does_not_block_try_lock() {
     log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
     log.expect_granted(1_001, with_mode(try_lock(req_id(3, 1), "a", 60_000), SHARED));
 }
+
+#[test]
+fn expiry_budget_ignores_the_wall_clock_and_counts_each_lock_of_a_hold() {
+    let names: Vec<_> = (0..64).map(|n| format!("hold-{n}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let hold = crate::holds::hold_request(req_id(2, 1), &names, 1, 1_000, Wait::Try);
+    for (operation, budget) in [(Operation::SetWallClock { unix_ms: 1 }, 512), (hold, 256)] {
+        for (level, expected) in [(LEVEL_EXPIRY_BUDGET - 1, 32), (LEVEL_EXPIRY_BUDGET, budget)] {
+            let mut log = TestLog::bootstrapped_at_level(level);
+            log.apply_entry(0, (1..=600).map(|n| try_lock(req_id(1, n), &n.to_string(), 1_000)).collect());
+            log.apply(1_001, operation.clone());
+            let expired = log.last_events.iter().filter(|event| matches!(event.kind, EventKind::GrantEnded { .. }));
+            assert_eq!(expired.count(), expected, "level {level}");
+        }
+    }
+}

@@ -9,7 +9,13 @@ const HOLD_ID: RequestId = RequestId { client: 2, counter: 1 };
 const HOLD_WAIT_MS_MAX: u64 = 30_000;
 const DAY_MS: u64 = 86_400_000;
 
-fn hold_request(request: RequestId, names: &[&str], send_number: Attempt, ttl_ms: u64, wait: Wait) -> Operation {
+pub(crate) fn hold_request(
+    request: RequestId,
+    names: &[&str],
+    send_number: Attempt,
+    ttl_ms: u64,
+    wait: Wait,
+) -> Operation {
     let acquire = new_acquire(request, names, ttl_ms, wait);
     Operation::Hold(Hold {
         acquire: Acquire { attempt: send_number, lease: LeaseRequest::Hold { ttl_ms }, ..acquire },

@@ -21,6 +21,7 @@ mod longest_lease;
 mod min_hold;
 mod namespaces;
 mod queue_order;
+mod released_levels;
 mod releases;
 mod renewals;
 mod request_ids;

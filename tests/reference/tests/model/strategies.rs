@@ -39,7 +39,7 @@ fn log_strategy_with(
     grace_period_ms: impl Strategy<Value = Option<u64>>,
     step: impl Strategy<Value = (Sender, Step)>,
 ) -> impl Strategy<Value = LogSpec> {
-    let level = prop_oneof![21 => Just(5u32), 3 => Just(4u32), 4 => Just(3u32), 4 => Just(2u32), 2 => Just(1u32)];
+    let level = prop_oneof![16 => Just(6u32), 5 => Just(5), 3 => Just(4), 4 => Just(3), 4 => Just(2), 2 => Just(1)];
     (
         tight_bounds,
         time_divisor,

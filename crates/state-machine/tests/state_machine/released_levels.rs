@@ -1,0 +1,122 @@
+//! At a released format level, `apply` must never change, because nodes of different builds compare their state (M64).
+
+use bytes::Bytes;
+use leasehold_state_machine::*;
+
+use crate::log::*;
+
+/// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5. If the generator changes, compute them again
+/// with that release.
+const RELEASED_CHECKSUMS: [u32; 5] = [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578];
+const LOG_COUNT: u64 = 100;
+const ENTRIES_PER_LOG: u64 = 200;
+const NAMES: [&str; 3] = ["a", "ab", "c"];
+
+/// Generates operations. It does not use `rand`, whose sequences can change between versions.
+struct Generator {
+    seed: u64,
+    requests: Vec<Acquire>,
+    grants: Vec<(GrantedLock, LeaseId)>,
+}
+
+impl Generator {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (self.seed >> 33) % bound
+    }
+
+    fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len() as u64) as usize].clone()
+    }
+
+    fn acquire(&mut self, session: LeaseId) -> Acquire {
+        let (names, ttl_ms) = (self.pick(&[&NAMES[..1], &NAMES[1..2], &NAMES[1..]]), self.pick(&[200, 2_000]));
+        let request = req_id(self.below(3) + 1, self.requests.len() as u64 + 1);
+        let leases =
+            [LeaseRequest::Dedicated { ttl_ms }, LeaseRequest::Hold { ttl_ms }, LeaseRequest::Session { session }];
+        let mut acquire = Acquire {
+            lease: self.pick(&leases),
+            min_hold_ms: self.pick(&[0, 900]),
+            lock_delay_ms: self.pick(&[0, 0, 700]),
+            ..new_acquire(request, names, ttl_ms, self.pick(&[Wait::Try, Wait::For { wait_ms: 1_500 }]))
+        };
+        acquire.locks[0].mode = self.pick(&[Mode::Exclusive, Mode::Shared, Mode::Permits { permits: 1, limit: 2 }]);
+        self.requests.push(acquire.clone());
+        acquire
+    }
+
+    fn setting(&mut self) -> Setting {
+        if self.below(3) == 0 {
+            return Setting::RedisDatabase { database: 1, namespace: NAMESPACE.into() };
+        }
+        Setting::Tracked(TrackedPattern {
+            namespace: NAMESPACE.into(),
+            pattern: self.pick(&["*", "a*", "a"]).into(),
+            without_metrics: self.pick(&[false, true]),
+            ..TrackedPattern::default()
+        })
+    }
+
+    fn update(&mut self, GrantedLock { name, token, .. }: GrantedLock) -> UpdateGrant {
+        let ttl_ms = self.pick(&[None, Some(1), Some(500)]);
+        let change =
+            self.pick(&[GrantChange::Release, GrantChange::Keep { update_id: 1, value: Bytes::new(), ttl_ms }]);
+        UpdateGrant { namespace: NAMESPACE.into(), name, token, version: self.below(2), change, latch: None }
+    }
+
+    fn operation(&mut self) -> Operation {
+        let (age, session) = (self.below(3) as usize, LeaseId(u128::from(self.below(2) + 1) << 64));
+        let (request, grant) = (self.requests.iter().nth_back(age).cloned(), self.grants.iter().nth_back(age).cloned());
+        let to_operation = |acquire: Acquire| match acquire.lease {
+            LeaseRequest::Hold { .. } => Operation::Hold(Hold { acquire, token: None }),
+            _ => Operation::Acquire(acquire),
+        };
+        match (self.below(17), request, grant) {
+            (0, Some(acquire), _) => to_operation(Acquire { attempt: self.pick(&[1, 2]), ..acquire }),
+            (1, Some(acquire), _) => cancel(acquire.request, 1),
+            (2, Some(acquire), _) => Operation::EndHold(EndHold { request: acquire.request }),
+            (3, _, Some((lock, _))) => release(&lock.name, lock.token),
+            (4, _, Some((lock, _))) => force_release(&lock.name, lock.token),
+            (5, _, Some((lock, _))) => Operation::UpdateGrant(Box::new(self.update(lock))),
+            (6, _, Some((_, lease))) => renew(lease, self.pick(&[None, Some(1), Some(500)])),
+            (7, _, Some((_, lease))) => Operation::CloseLease(CloseLease { lease }),
+            (8, ..) => open_session(session, 1_000),
+            (9, ..) => Operation::ChangeSetting(ChangeSetting::Set(self.setting())),
+            (10, ..) => Operation::ChangeSetting(ChangeSetting::Remove(self.setting())),
+            (11, ..) => Operation::SetWallClock { unix_ms: self.below(1 << 30) },
+            (12, ..) => {
+                let changes = vec![LimitChange { limit: Limit::TtlMsMax, value: Some(self.pick(&[1_000, 9_000])) }];
+                Operation::ChangeLimits(ChangeLimits { namespace: None, changes })
+            }
+            _ => to_operation(self.acquire(session)),
+        }
+    }
+}
+
+/// Returns a checksum of the outcomes, the number of events and the state after each entry.
+fn checksum_at(level: u32) -> u32 {
+    let mut checksum = crc32fast::Hasher::new();
+    for seed in 0..LOG_COUNT {
+        let mut generator = Generator { seed, requests: Vec::new(), grants: Vec::new() };
+        let mut log = TestLog::bootstrapped_at_level(level);
+        // The expiry budget matters only if it runs out.
+        log.restore_from_rows(Bounds { command_entry_expiries_max: 1, expiries_per_command: 1, ..Bounds::default() });
+        for _ in 0..ENTRIES_PER_LOG {
+            let at = log.now() + generator.pick(&[0, 10, 100, 1_000]);
+            let operations = (0..generator.below(4)).map(|_| generator.operation()).collect();
+            for outcome in log.apply_entry(at, operations) {
+                checksum.update(&codec::encode_outcome(&outcome));
+            }
+            checksum.update(&codec::encode(&(log.last_events.len(), log.machine.state_hash())));
+            for (_, granted) in log.last_grants() {
+                generator.grants.push((granted.grants[0].clone(), granted.lease));
+            }
+        }
+    }
+    checksum.finalize()
+}
+
+#[test]
+fn released_levels_apply_entries_as_released() {
+    assert_eq!([1, 2, 3, 4, 5].map(checksum_at), RELEASED_CHECKSUMS, "a change to `apply` needs a new format level");
+}
