@@ -39,6 +39,6 @@ pub use outcome::*;
 pub use setting::*;
 pub use stats::*;
 pub use tables::*;
-pub use text::has_control_chars;
+pub use text::{has_control_chars, truncated};
 pub use tracked::*;
 pub use view::*;

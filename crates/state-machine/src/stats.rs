@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::LossReason;
 
-/// Upper bounds of the buckets in [`ApplyStats::wait_histogram`], in ms of log time.
+/// Upper bounds of the buckets in [`ApplyStats::waits`], in ms of log time.
 pub const WAIT_BUCKETS_MS: [u64; 10] = [10, 50, 100, 500, 1_000, 5_000, 10_000, 30_000, 60_000, 300_000];
 
 /// Upper bounds of the buckets in [`NamespaceStats::holds`], in ms of log time.
@@ -46,10 +46,8 @@ pub struct ApplyStats {
     leases_cancelled: u64,
     leases_force_released: u64,
     leases_closed: u64,
-    /// The number of requests granted from the queue, bucketed by wait time. The last bucket is unbounded.
-    pub wait_histogram: [u64; WAIT_BUCKETS_MS.len() + 1],
-    /// The total wait time of those requests, in ms of log time.
-    pub wait_sum_ms: u64,
+    /// Requests granted from the queue, with [`WAIT_BUCKETS_MS`].
+    pub waits: DurationHistogram,
     pub namespaces: BTreeMap<Arc<str>, NamespaceStats>,
     /// All namespaces beyond [`STATS_NAMESPACES_MAX`].
     pub other_namespaces: NamespaceStats,
@@ -83,8 +81,7 @@ impl ApplyStats {
 
     pub(crate) fn record_wait(&mut self, namespace: &Arc<str>, ms: u64) {
         if self.enabled {
-            self.wait_histogram[WAIT_BUCKETS_MS.partition_point(|bound| *bound < ms)] += 1;
-            self.wait_sum_ms += ms;
+            self.waits.record(&WAIT_BUCKETS_MS, ms);
         }
         self.update_namespace(namespace, |stats| stats.waits.record(&WAIT_BUCKETS_MS, ms));
     }

@@ -1,4 +1,4 @@
-//! Deserialization and validation of the strings in commands.
+//! Deserialization, validation and truncation of the strings in commands.
 
 use std::fmt;
 
@@ -8,6 +8,13 @@ use serde::de::{Deserializer, Error, Visitor};
 pub fn has_control_chars(text: &str) -> bool {
     // Unlike `all`, a fold has no early exit, so the compiler vectorizes it.
     !text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~')) && text.chars().any(char::is_control)
+}
+
+/// Returns at most `bytes_max` bytes of `text`, without splitting a character.
+#[must_use]
+pub fn truncated(text: &str, bytes_max: usize) -> &str {
+    // `str::floor_char_boundary` needs Rust 1.91.
+    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 struct StringVisitor;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use leasehold_consensus::PeerQueryError;
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
-use leasehold_state_machine::Role;
+use leasehold_state_machine::{Role, truncated};
 
 pub(super) use self::table::RejectionTable;
 use self::table::entry_key;
@@ -36,8 +36,9 @@ impl CallHandler {
     /// Counts a rejection, and logs its first occurrence.
     pub(crate) fn record_redis_rejection(&self, rejection: RedisRejection<'_>) {
         let RedisRejection { namespace, client_name, library, peer, kind, command, message } = rejection;
-        let [client_name, library, command] = [client_name, library, command].map(|name| prefix(name, NAME_BYTES_MAX));
-        let message = prefix(message.strip_prefix("ERR ").unwrap_or(message), MESSAGE_BYTES_MAX);
+        let [client_name, library, command] =
+            [client_name, library, command].map(|name| truncated(name, NAME_BYTES_MAX));
+        let message = truncated(message.strip_prefix("ERR ").unwrap_or(message), MESSAGE_BYTES_MAX);
         let rejection = RedisRejection { client_name, library, command, message, ..rejection };
         let should_log = self.redis_rejections.lock().record(rejection, Clock::system().monotonic());
         if should_log {
@@ -88,9 +89,4 @@ fn merge_entries(entries: &mut Vec<v1::RedisRejection>) {
         }
         is_duplicate
     });
-}
-
-/// Returns at most `bytes_max` bytes of `text`, without splitting a character.
-fn prefix(text: &str, bytes_max: usize) -> &str {
-    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_consensus::{Node, NodeMetrics, build_id};
 use leasehold_platform::memory;
 use leasehold_platform::net::TlsPolicy;
-use leasehold_state_machine::{DurationHistogram, WAIT_BUCKETS_MS};
+use leasehold_state_machine::WAIT_BUCKETS_MS;
 
 use super::text::{MetricsText, duration_histogram};
 use super::{ANONYMOUS_CALLS, DENIED_CALLS, namespaces};
@@ -136,8 +136,7 @@ impl MetricsText {
         }
         let help = "Time that requests waited for locks, measured from log timestamps on the leader; excludes \
              immediate grants";
-        let waits = DurationHistogram { counts: node.apply_stats.wait_histogram, sum_ms: node.apply_stats.wait_sum_ms };
-        let waits = duration_histogram(&WAIT_BUCKETS_MS, &waits);
+        let waits = duration_histogram(&WAIT_BUCKETS_MS, &node.apply_stats.waits);
         self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), waits)]);
         namespaces::write_apply_stats(self, &node.apply_stats);
     }

@@ -10,7 +10,7 @@ use crate::tables::owners::{PrincipalId, SECRET_PRINCIPAL_ID};
 use crate::tables::rows::{HOLD_ACTOR_SCOPE, RequestState};
 use crate::{
     ChangeLimits, Command, DenialReason, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal,
-    RELEASES_MAX, Rejection, Release, RequestId, Role, SetLimits,
+    RELEASES_MAX, Rejection, RequestId, Role, SetLimits,
 };
 
 /// The result of an authorization check.
@@ -109,18 +109,15 @@ impl StateMachine {
                 }
             }
             Operation::OpenSession(open) => self.check_role(identity, Role::Use, &open.namespace),
-            Operation::Release(release) => self.check_release(identity, release),
+            Operation::Release(release) => {
+                self.check_release(identity, &release.namespace, release.locks.iter().map(|held| held.token))
+            }
             Operation::CloseLease(close) => self.check_lease_owner(identity, close.lease, OwnerAction::RenewOrRelease),
             Operation::SetValue(set) => {
                 self.check_role(identity, Role::Use, &set.namespace)?;
                 self.check_grant_owner(identity, set.token, OwnerAction::Modify)
             }
-            Operation::UpdateGrant(update) => {
-                if identity != ClientIdentity::Unauthenticated {
-                    self.check_role(identity, Role::Use, &update.namespace)?;
-                }
-                self.check_grant_owner(identity, update.token, OwnerAction::RenewOrRelease)
-            }
+            Operation::UpdateGrant(update) => self.check_release(identity, &update.namespace, [update.token]),
             Operation::DeleteLatch(latch) => self.check_role(identity, Role::Use, &latch.namespace),
             Operation::ChangeSetting(_) => self.check_role(identity, Role::Admin, "*"),
             Operation::CancelAcquire(cancel) => self.check_cancel(identity, cancel.request),
@@ -202,13 +199,18 @@ impl StateMachine {
             || self.check_lease_owner(self.identity, lease, OwnerAction::RenewOrRelease).is_ok()
     }
 
-    fn check_release(&self, identity: ClientIdentity, release: &Release) -> Decision {
+    fn check_release(
+        &self,
+        identity: ClientIdentity,
+        namespace: &str,
+        tokens: impl IntoIterator<Item = FencingToken>,
+    ) -> Decision {
         if identity != ClientIdentity::Unauthenticated {
-            self.check_role(identity, Role::Use, &release.namespace)?;
+            self.check_role(identity, Role::Use, namespace)?;
         }
         // A command with more than `RELEASES_MAX` locks fails validation anyway.
-        let mut locks = release.locks.iter().take(RELEASES_MAX);
-        locks.try_for_each(|held| self.check_grant_owner(identity, held.token, OwnerAction::RenewOrRelease))
+        let mut tokens = tokens.into_iter().take(RELEASES_MAX);
+        tokens.try_for_each(|token| self.check_grant_owner(identity, token, OwnerAction::RenewOrRelease))
     }
 
     /// Authorizes a cancel. A cancel without a principal comes from a node that is cleaning up after an aborted call.

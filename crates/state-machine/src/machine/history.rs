@@ -5,6 +5,7 @@ use crate::tables::keys::LockKey;
 use crate::tables::rows::{Grant, Waiter};
 use crate::{
     FencingToken, GrantOutcome, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX, HistoryRecord, LossReason, RecordEnd,
+    truncated,
 };
 
 impl StateMachine {
@@ -61,8 +62,8 @@ impl StateMachine {
             LossReason::Cancelled | LossReason::Forced | LossReason::Converted => {}
         }
         if let Some(record) = history.grants.current_mut(token) {
-            let note = (0..=note.len().min(HISTORY_NOTE_BYTES_MAX)).rev().find_map(|end| note.get(..end));
-            record.end = Some(RecordEnd { unix_ms, held_ms, reason, note: note.unwrap_or_default().to_owned() });
+            let note = truncated(note, HISTORY_NOTE_BYTES_MAX).to_owned();
+            record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
         }
     }
 

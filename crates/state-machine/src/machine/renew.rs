@@ -6,6 +6,7 @@
 //! fetches its session when the count increases, or when a delayed response has a lower count than it has already seen.
 
 use super::state::StateMachine;
+use crate::tables::rows::Lease;
 use crate::validate::{self, invalid_field};
 use crate::{ConditionalRenew, FencingToken, LeaseId, LossReason, Outcome, Rejection, Renew, RenewLease, RenewOutcome};
 
@@ -103,14 +104,20 @@ impl StateMachine {
             return Err(RenewOutcome::Skipped);
         }
         let ttl_ms = renewal.ttl_ms.unwrap_or(lease.ttl_ms);
-        // The lease's existing TTL remains valid even if the limits have been lowered.
-        if ttl_ms != lease.ttl_ms {
-            let limits = self.tables.limits(self.tables.namespace_of(lease));
-            if !(limits.ttl_ms_min..=limits.ttl_ms_max).contains(&ttl_ms) {
-                return Err(RenewOutcome::TtlOutOfRange { min_ms: limits.ttl_ms_min, max_ms: limits.ttl_ms_max });
-            }
-        }
+        self.check_renewal_ttl(lease, ttl_ms)
+            .map_err(|(min_ms, max_ms)| RenewOutcome::TtlOutOfRange { min_ms, max_ms })?;
         Ok(ValidatedRenewal { lease: id, ttl_ms, may_shorten: renewal.exact_for_token.is_some() })
+    }
+
+    /// Fails with the shortest and longest permitted TTL. The lease's existing TTL remains valid even if the limits
+    /// have been lowered.
+    #[inline]
+    pub(super) fn check_renewal_ttl(&self, lease: &Lease, ttl_ms: u64) -> Result<(), (u64, u64)> {
+        if ttl_ms == lease.ttl_ms {
+            return Ok(());
+        }
+        let limits = self.tables.limits(self.tables.namespace_of(lease));
+        validate::check_ttl(ttl_ms, &limits).map_err(|_| (limits.ttl_ms_min, limits.ttl_ms_max))
     }
 
     fn is_attached_to(&self, token: FencingToken, lease: LeaseId) -> bool {

@@ -56,9 +56,8 @@ impl StateMachine {
     fn set_remaining_ttl(&mut self, token: FencingToken, ttl_ms: Option<u64>) -> Result<(), Rejection> {
         let grant = self.tables.grants().get(&token).expect("a held token has a grant");
         let Row { key: id, value: lease } = self.tables.lease_of(grant);
-        // The lease's existing TTL remains valid even if the limits have been lowered.
-        if let Some(ttl_ms) = ttl_ms.filter(|ttl_ms| *ttl_ms != lease.ttl_ms) {
-            validate::check_ttl(ttl_ms, &self.tables.limits(self.tables.namespace_of(lease)))?;
+        if let Some(ttl_ms) = ttl_ms {
+            self.check_renewal_ttl(lease, ttl_ms).map_err(|(min, max)| validate::ttl_out_of_range(ttl_ms, min, max))?;
         }
         let deadline = ttl_ms.map_or(lease.deadline, |ttl_ms| self.now().plus_ms(ttl_ms));
         self.tables.renew_lease(*id, ttl_ms.unwrap_or(lease.ttl_ms), deadline);

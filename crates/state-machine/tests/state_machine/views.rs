@@ -166,12 +166,9 @@ fn stats_are_recorded_only_while_enabled() {
         log.machine.stats().clone()
     };
     let idle = run_contended_grant(false, 1, 0);
-    assert_eq!((idle.wait_histogram.iter().sum::<u64>(), idle.wait_sum_ms), (0, 0));
+    assert_eq!((idle.waits.counts.iter().sum::<u64>(), idle.waits.sum_ms), (0, 0));
     let stats = run_contended_grant(true, 3, 1_000);
     assert_eq!(stats.leases_ended(), [("released", 1), ("expired", 0), ("cancelled", 0), ("forced", 1), ("closed", 0)]);
     let bucket = WAIT_BUCKETS_MS.iter().position(|bound| *bound == 1_000).unwrap();
-    assert_eq!(
-        (stats.wait_histogram[bucket], stats.wait_histogram.iter().sum::<u64>(), stats.wait_sum_ms),
-        (1, 1, 700)
-    );
+    assert_eq!((stats.waits.counts[bucket], stats.waits.counts.iter().sum::<u64>(), stats.waits.sum_ms), (1, 1, 700));
 }

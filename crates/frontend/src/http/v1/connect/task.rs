@@ -16,6 +16,7 @@ use leasehold_consensus::{Completion, SubmitPipeline};
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
+use leasehold_state_machine::truncated;
 use rand::Rng;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -324,7 +325,5 @@ impl WebSocketTask {
 }
 
 fn close_frame(code: CloseCode, reason: &str) -> CloseFrame {
-    let fits =
-        reason.char_indices().take_while(|(offset, character)| offset + character.len_utf8() <= CLOSE_REASON_BYTES_MAX);
-    CloseFrame { code, reason: fits.map(|(_, character)| character).collect::<String>().into() }
+    CloseFrame { code, reason: truncated(reason, CLOSE_REASON_BYTES_MAX).into() }
 }
