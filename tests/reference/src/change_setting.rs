@@ -1,6 +1,8 @@
 //! `ChangeSetting`: Redis databases, tracked patterns and rate limits (M112).
 
-use leasehold_state_machine::{ACCESS_NAME_BYTES_MAX, ChangeSetting, NAMESPACE_BYTES_MAX, Outcome, Setting};
+use leasehold_state_machine::{
+    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_UNMAP_LOCK_DELAYS, NAMESPACE_BYTES_MAX, Outcome, Setting,
+};
 
 use crate::validate::{InvalidFields, is_invalid_text};
 use crate::{Model, invalid_field, limit_reached};
@@ -44,7 +46,10 @@ impl Model {
             }
             ChangeSetting::Remove(Setting::RedisDatabase { database, namespace }) => {
                 if self.redis_namespace(*database) == Some(namespace) {
-                    if self.tables.lease_count_in(namespace) > 0 {
+                    let is_delayed = self.tables.lock_delays.keys().any(|lock| lock.0 == *namespace);
+                    if self.tables.lease_count_in(namespace) > 0
+                        || (is_delayed && self.level >= LEVEL_UNMAP_LOCK_DELAYS)
+                    {
                         return invalid_field("database");
                     }
                     self.redis_databases.remove(database);

@@ -1,7 +1,9 @@
 //! Lists and changes the replicated settings.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{ChangeSetting, Operation, Outcome, Role, Setting, TrackedPattern};
+use leasehold_state_machine::{
+    ChangeSetting, LEVEL_UNMAP_LOCK_DELAYS, Operation, Outcome, Role, Setting, TrackedPattern,
+};
 
 use super::authorization::ALL_NAMESPACES;
 use super::{CallHandler, CallTiming};
@@ -49,8 +51,14 @@ impl CallHandler {
             if client.principal.is_none() {
                 self.check_secret_if_set(&client)?;
             }
-            if let ChangeSetting::Set(Setting::RateLimit { principal, .. }) = &change {
-                self.check_principal_name(&client, principal)?;
+            match &change {
+                ChangeSetting::Set(Setting::RateLimit { principal, .. }) => {
+                    self.check_principal_name(&client, principal)?
+                }
+                ChangeSetting::Remove(Setting::RedisDatabase { database, namespace }) => {
+                    self.check_unmap(&client, *database, namespace)?
+                }
+                _ => {}
             }
             let operation = Operation::ChangeSetting(change);
             match self.node.submit_as(client.principal, operation, time.deadline()).await?.into_certain()? {
@@ -77,6 +85,16 @@ impl CallHandler {
             _ => {}
         }
         previous
+    }
+
+    /// Checks for lock delays at the format levels at which `apply` does not.
+    fn check_unmap(&self, client: &ClientContext, database: u32, namespace: &str) -> CallResult<()> {
+        let state = self.node.state();
+        if state.level() < LEVEL_UNMAP_LOCK_DELAYS && state.redis_namespace(database) == Some(namespace) {
+            client.check_role(&state, Role::Admin, ALL_NAMESPACES)?;
+            state.check_no_lock_delay(database, namespace)?;
+        }
+        Ok(())
     }
 
     /// Rejects an unknown name. Checks the client's role first, so that only admins can find out which names exist.

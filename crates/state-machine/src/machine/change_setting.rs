@@ -1,12 +1,14 @@
 //! Changes and reads replicated settings (RULES.md, M112).
 
 use std::mem::discriminant;
+use std::ops::Bound;
 
 use super::state::StateMachine;
+use crate::tables::keys::LockKey;
 use crate::validate::{self, invalid_field};
 use crate::{
-    ACCESS_NAME_BYTES_MAX, ChangeSetting, Outcome, RATE_LIMITS_MAX, REDIS_DATABASE_MAX, Rejection, Setting,
-    TRACKED_PATTERNS_MAX,
+    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_UNMAP_LOCK_DELAYS, Outcome, RATE_LIMITS_MAX, REDIS_DATABASE_MAX,
+    Rejection, Setting, TRACKED_PATTERNS_MAX,
 };
 
 impl StateMachine {
@@ -79,10 +81,25 @@ impl StateMachine {
                     format!("{database} is mapped to {namespace:?}, which has leases: stop its clients first");
                 return Err(invalid_field("database", problem));
             }
+            if self.level() >= LEVEL_UNMAP_LOCK_DELAYS {
+                self.check_no_lock_delay(*database, namespace)?;
+            }
         }
         self.tables.header_mut().settings.retain(|other| !other.has_same_subject(setting));
         if let Setting::Tracked(pattern) = setting {
             self.stop_tracking(pattern);
+        }
+        Ok(())
+    }
+
+    /// Rejects unmapping a database whose namespace has no leases, but still has a lock delay.
+    pub fn check_no_lock_delay(&self, database: u32, namespace: &str) -> Result<(), Rejection> {
+        // Without leases, only a lock delay keeps a lock in use. This avoids a scan of all lock delays.
+        let prefix = LockKey::new(namespace, "");
+        let is_in_use = self.tables.locks().range(Bound::Included(&prefix), &prefix).next().is_some();
+        if is_in_use && self.tables.lease_count_in(namespace) == 0 {
+            let problem = format!("{database} is mapped to {namespace:?}, which has a lock delay: retry after it ends");
+            return Err(invalid_field("database", problem));
         }
         Ok(())
     }
