@@ -6,7 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::GrantRecords;
-use crate::{FencingToken, LockView, LossReason, Mode, TrackedPattern};
+use crate::codec::tail::tail;
+use crate::{FencingToken, LEVEL_CONFIDENTIAL_NAMES, LockView, LossReason, Mode, TrackedPattern};
 
 /// The grants in the history of a tracked lock.
 pub const HISTORY_GRANTS_MAX: usize = 50;
@@ -28,6 +29,20 @@ pub struct LockHistory<Grants = VecDeque<HistoryRecord>> {
     pub grants: Grants,
     /// In the order in which they ended.
     pub waits: VecDeque<HistoryRecord>,
+    /// Keeps the name out of `/metrics`, whichever prefix matches it (M116).
+    #[serde(skip)]
+    pub is_confidential: bool,
+}
+
+tail!(LockHistory<GrantRecords> {
+    1 => is_confidential since LEVEL_CONFIDENTIAL_NAMES,
+});
+
+impl LockHistory<GrantRecords> {
+    /// Returns whether the history was deleted, and the row only records that the name is confidential.
+    pub(crate) fn is_tombstone(&self) -> bool {
+        self.is_confidential && self.grant_count == 0
+    }
 }
 
 /// A grant, or a wait that ended without one.
@@ -63,4 +78,12 @@ pub struct TrackedLockView<'a> {
     pub history: &'a LockHistory<GrantRecords>,
     /// Lists only the oldest holder and the first waiter.
     pub lock: Option<LockView>,
+}
+
+impl TrackedLockView<'_> {
+    /// Returns whether the lock's name may appear in `/metrics`, which needs no token.
+    #[must_use]
+    pub fn has_metrics(&self) -> bool {
+        !self.pattern.without_metrics && !self.history.is_confidential
+    }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use leasehold_state_machine::{
-    FencingToken, HistoryRecord, LockHistory, LossReason, NAMESPACE_BYTES_MAX, Outcome, RecordEnd, RequestId,
-    TrackedPattern,
+    FencingToken, HistoryRecord, LEVEL_CONFIDENTIAL_NAMES, LockHistory, LossReason, NAMESPACE_BYTES_MAX, Outcome,
+    RecordEnd, RequestId, TrackedPattern,
 };
 
 use crate::rows::{Claim, Grant, LockKey};
@@ -81,7 +81,19 @@ impl Model {
             self.set_wall_clock(pattern.since_unix_ms);
         }
         let since_unix_ms = self.tracking.patterns.get(&key).unwrap_or(pattern).since_unix_ms;
+        let hidden = self.locks_hidden_by_pattern();
         self.tracking.patterns.insert(key.clone(), TrackedPattern { since_unix_ms, ..pattern.clone() });
+        for lock in hidden {
+            if self.has_public_pattern(&lock) && !self.tracking.patterns.contains_key(&lock) {
+                self.tracking.histories.entry(lock).or_default().is_confidential = true;
+            }
+        }
+        if let Some(named) = self.tracking.histories.get_mut(&key).filter(|history| history.is_confidential) {
+            named.is_confidential = false;
+            if named.grant_count == 0 {
+                self.tracking.histories.remove(&key);
+            }
+        }
         let in_use = self.locks(&key.0).into_iter().map(|lock| (lock.namespace, lock.name));
         let matching = in_use.filter(|lock| is_match(&key, lock)).take(self.bounds.tracked_per_prefix_max);
         let untracked: Vec<_> = matching.filter(|lock| !self.tracking.histories.contains_key(lock)).collect();
@@ -97,13 +109,31 @@ impl Model {
 
     pub(crate) fn untrack(&mut self, pattern: &TrackedPattern) {
         let key = (pattern.namespace.clone(), pattern.pattern.clone());
+        let mut hidden = self.locks_hidden_by_pattern();
         let Tracking { patterns, histories, .. } = &mut self.tracking;
         patterns.remove(&key);
         if is_prefix(&key) {
             histories.retain(|lock, _| patterns.keys().any(|other| is_match(other, lock)));
-        } else {
-            histories.remove(&key);
+        } else if histories.remove(&key).is_some_and(|history| history.is_confidential) {
+            hidden.push(key);
         }
+        hidden.retain(|lock| self.has_public_pattern(lock));
+        let tombstone = LockHistory { since_unix_ms: self.unix_ms(), is_confidential: true, ..LockHistory::default() };
+        self.tracking.histories.extend(hidden.into_iter().map(|lock| (lock, tombstone.clone())));
+    }
+
+    /// Returns whether a pattern matches the lock, and the most specific one has metrics.
+    fn has_public_pattern(&self, lock: &LockKey) -> bool {
+        let matching = self.tracking.patterns.iter().filter(|(key, _)| is_match(key, lock));
+        matching
+            .max_by_key(|(key, _)| (!is_prefix(key), key.1.len()))
+            .is_some_and(|(_, pattern)| !pattern.without_metrics)
+    }
+
+    /// Returns the locks that a change of patterns must not expose (M116).
+    fn locks_hidden_by_pattern(&self) -> Vec<LockKey> {
+        let is_hidden = |lock: &&LockKey| self.level >= LEVEL_CONFIDENTIAL_NAMES && !self.has_public_pattern(lock);
+        self.tracking.histories.keys().filter(is_hidden).cloned().collect()
     }
 
     fn start_history(&mut self, lock: LockKey) {

@@ -1,8 +1,9 @@
 //! Lists and changes the replicated settings.
 
+use futures_util::future::try_join_all;
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    ChangeSetting, LEVEL_UNMAP_LOCK_DELAYS, Operation, Outcome, Role, Setting, TrackedPattern,
+    ChangeSetting, LEVEL_CONFIDENTIAL_NAMES, LEVEL_UNMAP_LOCK_DELAYS, Operation, Outcome, Role, Setting, TrackedPattern,
 };
 
 use super::authorization::ALL_NAMESPACES;
@@ -11,6 +12,9 @@ use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
+
+/// Each removal scans all tracked locks when it is applied, so one entry must not contain too many.
+const CONCURRENT_REMOVALS_MAX: usize = 16;
 
 impl CallHandler {
     /// Returns the settings of the namespaces that the client may read. Rate limits are listed only to admins.
@@ -58,21 +62,60 @@ impl CallHandler {
                 ChangeSetting::Remove(Setting::RedisDatabase { database, namespace }) => {
                     self.check_unmap(&client, *database, namespace)?
                 }
+                ChangeSetting::Remove(Setting::Tracked(pattern)) => {
+                    self.delete_histories(&pattern.namespace, self.unprotected_names(&change), time, &client).await?
+                }
                 _ => {}
             }
-            let operation = Operation::ChangeSetting(change);
-            match self.node.submit_as(client.principal, operation, time.deadline()).await?.into_certain()? {
-                Outcome::Done => Ok(response),
-                other => Err(CallError::from_outcome(other, "ChangeSetting")),
-            }
+            self.submit_setting_change(change, time, &client).await.map(|()| response)
         };
         audit.finish(changed.await, |_| "done")
+    }
+
+    async fn submit_setting_change(
+        &self,
+        change: ChangeSetting,
+        time: CallTiming,
+        client: &ClientContext,
+    ) -> CallResult<()> {
+        let operation = Operation::ChangeSetting(change);
+        match self.node.submit_as(client.principal, operation, time.deadline()).await?.into_certain()? {
+            Outcome::Done => Ok(()),
+            other => Err(CallError::from_outcome(other, "ChangeSetting")),
+        }
+    }
+
+    /// Returns the confidential names that a change would publish because the format level cannot mark them (M116).
+    fn unprotected_names(&self, change: &ChangeSetting) -> Vec<String> {
+        let state = self.node.state();
+        if state.level() < LEVEL_CONFIDENTIAL_NAMES { state.names_exposed_by(change) } else { Vec::new() }
+    }
+
+    async fn delete_histories(
+        &self,
+        namespace: &str,
+        mut names: Vec<String>,
+        time: CallTiming,
+        client: &ClientContext,
+    ) -> CallResult<()> {
+        // Such a name would be read as a prefix, and could remove another pattern.
+        names.retain(|name| !name.ends_with('*'));
+        for chunk in names.chunks(CONCURRENT_REMOVALS_MAX) {
+            let removals = chunk.iter().map(|name| {
+                let pattern =
+                    TrackedPattern { namespace: namespace.into(), pattern: name.clone(), ..Default::default() };
+                self.submit_setting_change(ChangeSetting::Remove(Setting::Tracked(pattern)), time, client)
+            });
+            try_join_all(removals).await?;
+        }
+        Ok(())
     }
 
     /// Fills in the fields that the node supplies. Returns the setting that the change replaces or removes.
     fn complete_setting_change(&self, change: &mut ChangeSetting) -> Option<Setting> {
         let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &*change;
         let previous = self.node.state().settings().iter().find(|other| other.has_same_subject(setting)).cloned();
+        let exposes_names = !self.unprotected_names(change).is_empty();
         match (change, &previous) {
             (
                 ChangeSetting::Remove(Setting::RedisDatabase { namespace, .. }),
@@ -81,6 +124,7 @@ impl CallHandler {
             // Always the current time: the state machine may set its wall clock from it (M115).
             (ChangeSetting::Set(Setting::Tracked(pattern)), _) => {
                 pattern.since_unix_ms = self.node.unix_ms();
+                pattern.without_metrics |= exposes_names;
             }
             _ => {}
         }

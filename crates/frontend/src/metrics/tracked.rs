@@ -61,7 +61,7 @@ pub(crate) fn render(node: &Node, failed: &BTreeMap<(String, String), FailedTrie
     if super::is_up_to_date(node) {
         // Only copy while the state is locked. The number of tracked locks is bounded.
         let state = node.state();
-        locks.extend(state.tracked_locks().filter(|view| !view.pattern.without_metrics).map(|view| {
+        locks.extend(state.tracked_locks().filter(TrackedLockView::has_metrics).map(|view| {
             ((view.namespace.to_owned(), view.name.to_owned()), LOCK_METRICS.map(|(_, _, value)| value(&view)))
         }));
         prefixes.extend(state.tracked_patterns().map(|(pattern, _, is_full)| (pattern.clone(), is_full)));

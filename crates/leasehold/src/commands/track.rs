@@ -87,12 +87,17 @@ pub(super) async fn track(args: TrackArgs) -> Result<Exit, Failure> {
         if previous != tracked {
             print_notice("leasehold: the pattern was already tracked: replaced all its options, and kept the history");
         }
+        if previous.without_metrics && !tracked.without_metrics && tracked.pattern.ends_with('*') {
+            print_notice("leasehold: locks that are already tracked stay out of /metrics until you track them by name");
+        }
     }
     print_result(args.target.output.output, &TrackedPatternJson::from(&tracked), || {
         output::print_table(PATTERN_HEADER, [pattern_row(&tracked)]);
     })?;
-    if !args.no_metrics {
+    if !tracked.without_metrics {
         print_notice("leasehold: tracked lock names appear in /metrics, which requires no token (see --no-metrics)");
+    } else if !args.no_metrics {
+        print_notice("leasehold: added --no-metrics, because the prefix matches locks that are tracked with it");
     }
     if tracked.pattern.ends_with('*') && args.expect_every.is_some() {
         print_notice(
@@ -105,7 +110,8 @@ pub(super) async fn track(args: TrackArgs) -> Result<Exit, Failure> {
 
 pub(super) async fn untrack(args: PatternArgs) -> Result<Exit, Failure> {
     let (options, change) = (args.client.options(), SettingChange::Remove(to_setting(args.to_pattern()?)));
-    let removed = diagnose(&options, change_setting(&options, change).await).await?.previous.is_some();
+    let previous = from_setting(diagnose(&options, change_setting(&options, change).await).await?.previous);
+    let removed = previous.is_some();
     let (namespace, pattern) = (&args.client.namespace, &args.pattern);
     print_result(args.output.output, &json!({"namespace": namespace, "pattern": pattern, "removed": removed}), || {
         if removed {
@@ -117,6 +123,9 @@ pub(super) async fn untrack(args: PatternArgs) -> Result<Exit, Failure> {
             ));
         }
     })?;
+    if previous.is_some_and(|previous| previous.without_metrics) {
+        print_notice("leasehold: if a wider prefix is tracked with metrics, later grants can add names to /metrics");
+    }
     Ok(Exit::Ok)
 }
 

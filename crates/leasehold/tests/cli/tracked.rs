@@ -3,6 +3,7 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::serve::http_get;
 use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually, run};
 
 fn tracked(cluster: &Cluster) -> Value {
@@ -102,4 +103,28 @@ fn grant_after_idle_period_is_dated_by_wall_clock() {
     let latest = after["now_unix_ms"].as_u64().unwrap() + CLOCK_TOLERANCE_MS;
     let granted = after["locks"][0]["last_granted_unix_ms"].as_u64().unwrap();
     assert!((earliest..=latest).contains(&granted), "{earliest}: {after}");
+}
+
+#[test]
+fn changing_patterns_does_not_publish_confidential_names() {
+    for level in ["5", "6"] {
+        let cluster = Cluster::start_with_flags(&["--level-max", level]);
+        cluster.run(["track", "jobs/*"]).expect_success();
+        cluster.acquire("jobs/public");
+        for (hidden, change) in [
+            ("jobs/a/*", ["untrack", "jobs/a/*"]),
+            ("jobs/b/*", ["track", "jobs/b/*"]),
+            ("jobs/c/*", ["track", "jobs/c/a*"]),
+        ] {
+            cluster.run(["track", hidden, "--no-metrics"]).expect_success();
+            cluster.acquire(&hidden.replace('*', "acme"));
+            cluster.run(change).expect_success();
+        }
+        cluster.acquire("jobs/last");
+        eventually("metrics that include all changes", || {
+            let metrics = http_get(cluster.listen_addresses()[2], "/metrics");
+            assert!(!metrics.contains("acme"), "level {level}: {metrics}");
+            metrics.contains("jobs/public") && metrics.contains("jobs/last")
+        });
+    }
 }

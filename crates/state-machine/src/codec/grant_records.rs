@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use serde::Deserialize;
 
+use super::tail::Tail as _;
 use super::value::{decode_prefix, encode_into, encode_with_capacity};
 use crate::{FencingToken, HISTORY_GRANTS_MAX, HistoryRecord, LockHistory};
 
@@ -68,11 +69,18 @@ impl GrantRecords {
 impl LockHistory<GrantRecords> {
     #[must_use]
     pub fn decoded(&self) -> LockHistory {
-        super::decode(&self.encode()).expect("both forms have the same encoding")
+        let fixed_fields = super::decode(&self.encode_fixed_fields()).expect("both forms have the same encoding");
+        LockHistory { is_confidential: self.is_confidential, ..fixed_fields }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut out = self.encode_fixed_fields();
+        self.write_tail(&mut out);
+        out
     }
 
     /// Returns the same bytes as serializing [`Self::decoded`].
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    fn encode_fixed_fields(&self) -> Vec<u8> {
         let Self {
             since_unix_ms,
             last_granted_unix_ms,
@@ -81,6 +89,7 @@ impl LockHistory<GrantRecords> {
             expired_count,
             grants,
             waits,
+            ..
         } = self;
         let head =
             (since_unix_ms, last_granted_unix_ms, last_released_unix_ms, grant_count, expired_count, grants.len());

@@ -7,16 +7,18 @@ use super::state::StateMachine;
 use crate::tables::keys::LockKey;
 use crate::validate::{self, invalid_field};
 use crate::{
-    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_UNMAP_LOCK_DELAYS, Outcome, RATE_LIMITS_MAX, REDIS_DATABASE_MAX,
-    Rejection, Setting, TRACKED_PATTERNS_MAX,
+    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_CONFIDENTIAL_NAMES, LEVEL_UNMAP_LOCK_DELAYS, Outcome, RATE_LIMITS_MAX,
+    REDIS_DATABASE_MAX, Rejection, Setting, TRACKED_PATTERNS_MAX,
 };
 
 impl StateMachine {
     pub(super) fn change_setting(&mut self, change: &ChangeSetting) -> Result<Outcome, Rejection> {
+        let exposed = if self.level() >= LEVEL_CONFIDENTIAL_NAMES { self.names_exposed_by(change) } else { Vec::new() };
         match change {
             ChangeSetting::Set(setting) => self.add_setting(setting)?,
             ChangeSetting::Remove(setting) => self.remove_setting(setting)?,
         }
+        self.keep_confidential(change, &exposed);
         Ok(Outcome::Done)
     }
 

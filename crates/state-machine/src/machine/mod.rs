@@ -12,6 +12,7 @@ mod cancel;
 mod change_setting;
 mod claim;
 mod close_lease;
+mod confidential_names;
 mod contention;
 mod convert;
 mod deadlock;

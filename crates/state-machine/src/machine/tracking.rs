@@ -32,8 +32,11 @@ impl StateMachine {
 
     /// Tracks the lock that a pattern names, or the locks under its prefix that are in use. The pattern must be stored.
     pub(super) fn start_tracking(&mut self, pattern: &TrackedPattern) {
-        self.tables.index_tracked_prefixes();
         let key = LockKey::new(&pattern.namespace, pattern.prefix().unwrap_or(&pattern.pattern));
+        if pattern.prefix().is_none() {
+            self.unmark_confidential(&key);
+        }
+        self.tables.index_tracked_prefixes();
         let mut locks: Vec<LockKey> = if pattern.prefix().is_some() {
             let in_use = self.tables.locks().range(Bound::Included(&key), &key);
             in_use.take(self.bounds.tracked_per_prefix_max).map(|(lock, _)| lock.clone()).collect()
@@ -63,10 +66,8 @@ impl StateMachine {
         self.tables.index_tracked_prefixes();
     }
 
-    fn pattern_of(&self, lock: &LockKey) -> Option<&TrackedPattern> {
-        let (namespace, name) = (lock.namespace(), lock.name());
-        let matching = self.tables.tracked_patterns().filter(|pattern| pattern.matches(namespace, name));
-        matching.max_by_key(|pattern| pattern.prefix().map_or(usize::MAX, str::len))
+    pub(super) fn pattern_of(&self, lock: &LockKey) -> Option<&TrackedPattern> {
+        most_specific(self.tables.tracked_patterns(), lock)
     }
 
     pub(super) fn set_wall_clock(&mut self, unix_ms: u64) -> Outcome {
@@ -88,7 +89,7 @@ impl StateMachine {
 
     /// Iterates over the tracked locks, by namespace and name.
     pub fn tracked_locks(&self) -> impl Iterator<Item = TrackedLockView<'_>> {
-        self.tables.tracked().rows.iter().filter_map(|(key, row)| {
+        self.tables.tracked().rows.iter().filter(|(_, row)| !row.history.is_tombstone()).filter_map(|(key, row)| {
             let (namespace, name, pattern) = (key.namespace(), key.name(), self.pattern_of(key)?);
             Some(TrackedLockView {
                 namespace,
@@ -110,4 +111,14 @@ impl StateMachine {
             None => (pattern, 1, false),
         })
     }
+}
+
+/// Returns the pattern that names the lock, or else its longest prefix.
+pub(super) fn most_specific<'a>(
+    patterns: impl Iterator<Item = &'a TrackedPattern>,
+    lock: &LockKey,
+) -> Option<&'a TrackedPattern> {
+    let (namespace, name) = (lock.namespace(), lock.name());
+    let matching = patterns.filter(|pattern| pattern.matches(namespace, name));
+    matching.max_by_key(|pattern| pattern.prefix().map_or(usize::MAX, str::len))
 }

@@ -18,7 +18,7 @@ pub(crate) struct TrackedLock {
     pub(super) dirty_state: DirtyState,
 }
 
-tail!(TrackedLock {});
+tail!(TrackedLock { ..history, });
 
 #[derive(Debug, Default)]
 pub(crate) struct TrackedLocks {
@@ -61,11 +61,15 @@ impl Tables {
         self.tracked.prefixes = self.tracked_patterns().filter_map(with_count).collect();
     }
 
+    pub(crate) fn empty_history(&self) -> LockHistory<GrantRecords> {
+        LockHistory { since_unix_ms: self.unix_ms(), ..LockHistory::default() }
+    }
+
     pub(crate) fn insert_tracked_lock(&mut self, lock: &LockKey) -> SlotId {
         for (prefix, count) in &mut self.tracked.prefixes {
             *count += usize::from(lock.starts_with(prefix));
         }
-        let history = LockHistory { since_unix_ms: self.unix_ms(), ..LockHistory::default() };
+        let history = self.empty_history();
         let dirty_state = self.tracker.record_insert(RowKey::TrackedLock(lock.clone()));
         self.tracked.rows.insert_new(lock.clone(), TrackedLock { history, dirty_state })
     }

@@ -136,6 +136,29 @@ fn largest_row_is_below_33_kib() {
         expired_count: max,
         grants: vec![record(Some((FencingToken(max), max)), max, HISTORY_NOTE_BYTES_MAX); HISTORY_GRANTS_MAX].into(),
         waits: vec![record(None, 0, 0); HISTORY_WAITS_MAX].into(),
+        ..LockHistory::default()
     };
     assert_eq!(codec::encode(&history).len(), 33_070);
+}
+
+#[test]
+fn confidential_name_has_no_metrics_until_it_is_tracked_by_name() {
+    let has_metrics = |log: &TestLog| log.machine.tracked_locks().map(|lock| lock.has_metrics()).collect::<Vec<_>>();
+    for (hidden, change, keeps_history) in
+        [("a*", untrack("a*"), false), ("a", untrack("a"), false), ("a*", track("a*"), true), ("*", track("a*"), true)]
+    {
+        let (namespace, pattern) = (NAMESPACE.into(), hidden.into());
+        let hidden =
+            Setting::Tracked(TrackedPattern { namespace, pattern, without_metrics: true, ..Default::default() });
+        let mut log = TestLog::bootstrapped();
+        log.apply_entry(0, vec![track("*"), Operation::ChangeSetting(ChangeSetting::Set(hidden))]);
+        log.apply_entry(0, vec![try_lock(req_id(1, 1), "a", 100), change.clone(), change.clone()]);
+        assert_eq!(has_metrics(&log), vec![false; keeps_history.into()], "{change:?}");
+        assert!(log.machine.to_rows().last().unwrap().1.ends_with(&[1, 1]), "the mark is in the tail");
+        log.restore_from_rows(Bounds::default());
+        log.expect_granted(200, try_lock(req_id(1, 2), "a", 100));
+        assert_eq!((has_metrics(&log), history(&log).grant_count), (vec![false], 1 + u64::from(keeps_history)));
+        log.apply(200, track("a"));
+        assert_eq!(has_metrics(&log), [true]);
+    }
 }

@@ -28,7 +28,15 @@ pub fn tracking_step() -> impl Strategy<Value = Step> {
 
 pub fn tracked((namespace, pattern, since_unix_ms, held_max_ms): (&str, &str, u64, u64)) -> Setting {
     let (namespace, pattern) = (namespace.into(), pattern.into());
-    Setting::Tracked(TrackedPattern { namespace, pattern, since_unix_ms, held_max_ms, ..TrackedPattern::default() })
+    let without_metrics = held_max_ms % 2 == 1;
+    Setting::Tracked(TrackedPattern {
+        namespace,
+        pattern,
+        since_unix_ms,
+        held_max_ms,
+        without_metrics,
+        ..TrackedPattern::default()
+    })
 }
 
 pub fn compare_tracking(machine: &StateMachine, model: &Model) -> CheckResult {
@@ -39,6 +47,7 @@ pub fn compare_tracking(machine: &StateMachine, model: &Model) -> CheckResult {
         machine.tracked_locks().map(|lock| (lock.namespace, lock.name, lock.history.decoded())).collect();
     let expected =
         model.lock_histories().iter().map(|(lock, history)| (lock.0.as_str(), lock.1.as_str(), history.clone()));
+    let expected = expected.filter(|(.., history)| !history.is_confidential || history.grant_count > 0);
     ensure_equal("histories", &actual, &expected.collect())?;
     ensure_equal("patterns", &machine.tracked_patterns().collect::<Vec<_>>(), &model.tracked_patterns().collect())
 }
