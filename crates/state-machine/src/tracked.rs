@@ -39,6 +39,15 @@ tail!(LockHistory<GrantRecords> {
 });
 
 impl LockHistory<GrantRecords> {
+    /// Returns the time of the last grant that was not cancelled. The client of a cancelled grant never used the lock.
+    #[must_use]
+    pub fn last_run_unix_ms(&self) -> Option<u64> {
+        let is_run = |record: &HistoryRecord| record.end.as_ref().is_none_or(|end| end.reason != LossReason::Cancelled);
+        let last_run = self.grants.iter().rfind(is_run).and_then(|record| record.granted);
+        // If cancelled grants have displaced all others, the last release is the closest known time.
+        last_run.map(|(_, unix_ms)| unix_ms).or(self.last_released_unix_ms.filter(|_| self.grant_count > 0))
+    }
+
     /// Returns whether the history was deleted, and the row only records that the name is confidential.
     pub(crate) fn is_tombstone(&self) -> bool {
         self.is_confidential && self.grant_count == 0

@@ -62,7 +62,8 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
         lock.unwrap_or_else(|| convert::free_lock_view(namespace.to_owned(), name.to_owned())).advanced_by(lag_ms);
     let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms);
     let longest_wait_ms = lock.waiters.first().map_or(0, |waiter| waiter.waited_ms);
-    let idle_ms = now_unix_ms.saturating_sub(history.last_granted_unix_ms.unwrap_or(history.since_unix_ms));
+    let last_granted_unix_ms = history.last_run_unix_ms();
+    let idle_ms = now_unix_ms.saturating_sub(last_granted_unix_ms.unwrap_or(history.since_unix_ms));
     let exceeds = |ms: u64, threshold_ms: u64| threshold_ms > 0 && ms > threshold_ms;
     v1::TrackedLock {
         owner: lock.holders.first().map(|holder| holder.owner.clone()).unwrap_or_default(),
@@ -74,7 +75,7 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
         held_ms,
         longest_wait_ms,
         since_unix_ms: history.since_unix_ms,
-        last_granted_unix_ms: history.last_granted_unix_ms,
+        last_granted_unix_ms,
         last_released_unix_ms: history.last_released_unix_ms,
         grants: history.grant_count,
         expired: history.expired_count,

@@ -25,7 +25,7 @@ const LOCK_METRICS: [LockMetric; 12] = [
         Some(view.lock.as_ref().and_then(|lock| lock.waiters.first()).map_or(0.0, |waiter| seconds(waiter.waited_ms)))
     }),
     ("leasehold_tracked_last_grant_timestamp_seconds", "Unix time of a tracked lock's last grant, if any", |view| {
-        view.history.last_granted_unix_ms.map(seconds)
+        view.history.last_run_unix_ms().map(seconds)
     }),
     (
         "leasehold_tracked_last_release_timestamp_seconds",

@@ -162,3 +162,18 @@ fn confidential_name_has_no_metrics_until_it_is_tracked_by_name() {
         assert_eq!(has_metrics(&log), [true]);
     }
 }
+
+#[test]
+fn cancelled_grant_is_not_a_run() {
+    let last_run = |log: &TestLog| log.machine.lock_history(NAMESPACE, "a").unwrap().last_run_unix_ms();
+    let mut log = TestLog::bootstrapped_at_level(LEVEL_SETTINGS);
+    log.apply_entry(0, vec![track("a"), try_lock(req_id(1, 1), "a", 1_000), cancel(req_id(1, 1), 1)]);
+    assert_eq!(last_run(&log), None);
+    let token = log.expect_granted(1, try_lock(req_id(1, 2), "a", 1_000)).grants[0].token;
+    log.release(2, "a", token);
+    for n in 1..=50 {
+        assert_eq!(last_run(&log), Some(101));
+        log.apply_entry(10, vec![try_lock(req_id(2, n), "a", 1_000), cancel(req_id(2, n), 1)]);
+    }
+    assert_eq!(last_run(&log), Some(102), "the release stands in for the displaced grant");
+}
