@@ -67,6 +67,7 @@ export interface HistoryEntry extends Partial<Mode> {
   principal?: string | null;
   waited_ms: number | null;
   acquired_unix_ms: number | null;
+  reserved_ms?: number;
   held_ms: number | null;
   ended_unix_ms: number | null;
   reason: string | null;

@@ -49,6 +49,7 @@ function Entry({ entry, history, start, end }: { entry: HistoryEntry; history: H
     `${from} – ${entry.ended_unix_ms === null ? "now" : time(ended)}`,
     waited_ms && `waited ${formatPreciseDuration(waited_ms)}`,
     held_ms !== null && `held ${formatPreciseDuration(held_ms)}`,
+    entry.reserved_ms && `reserved for ${formatPreciseDuration(entry.reserved_ms)}`,
     entry.principal && `principal ${escapeInvisible(entry.principal)}`,
   ];
   const [tone, text] = outcome(entry);

@@ -1,5 +1,7 @@
 //! JSON for watch events.
 
+use std::num::NonZeroU64;
+
 use leasehold_proto::v1::{EventType, Mode, Revision, WatchEvent};
 use serde::Serialize;
 
@@ -22,6 +24,8 @@ pub struct EventJson<'a> {
     owner: Option<&'a str>,
     reason: Option<String>,
     note: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserved_ms: Option<NonZeroU64>,
     #[serde(flatten)]
     value: Option<ValueJson>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,6 +50,7 @@ impl<'a> From<&'a WatchEvent> for EventJson<'a> {
             owner: non_empty(&event.owner),
             reason: reason_name(event.reason()),
             note: non_empty(&event.note),
+            reserved_ms: NonZeroU64::new(event.reserved_ms),
             value: sets_value.then(|| event.value.as_slice().into()),
             version: sets_value.then_some(event.version),
         }

@@ -1,5 +1,7 @@
 //! JSON for the history of a lock.
 
+use std::num::NonZeroU64;
+
 use leasehold_proto::v1::{HistoryEntry, HistoryResponse, Mode};
 use serde::Serialize;
 
@@ -43,6 +45,8 @@ pub(crate) struct HistoryEntryJson<'a> {
     ended_unix_ms: Option<u64>,
     reason: Option<String>,
     note: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reserved_ms: Option<NonZeroU64>,
     principal: Option<&'a str>,
 }
 
@@ -58,6 +62,7 @@ impl<'a> From<&'a HistoryEntry> for HistoryEntryJson<'a> {
             ended_unix_ms: entry.ended_unix_ms,
             reason: reason_name(entry.reason()),
             note: non_empty(&entry.note),
+            reserved_ms: NonZeroU64::new(entry.reserved_ms),
             principal: non_empty(&entry.principal),
         }
     }

@@ -71,6 +71,13 @@ pub enum EventKind {
         reason: LossReason,
         /// The reason given for a force-release; empty otherwise.
         note: String,
+        /// The length of the reservation that the grant leaves (M105), or 0.
+        #[serde(
+            default,
+            skip_serializing_if = "crate::codec::tail::is_default",
+            with = "crate::codec::tail::text_only"
+        )]
+        reserved_ms: u64,
     },
     /// A grant was converted, and `token` supersedes `old_token`.
     Converted {

@@ -1,13 +1,15 @@
 //! The replicated history of tracked locks (M113 to M115). Wall-clock times are only reported: no lock rule reads them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::codec::GrantRecords;
 use crate::codec::tail::tail;
-use crate::{FencingToken, LEVEL_CONFIDENTIAL_NAMES, LockView, LossReason, Mode, TrackedPattern};
+use crate::{
+    FencingToken, LEVEL_CONFIDENTIAL_NAMES, LEVEL_RESERVATION_RECORDS, LockView, LossReason, Mode, TrackedPattern,
+};
 
 /// The grants in the history of a tracked lock.
 pub const HISTORY_GRANTS_MAX: usize = 50;
@@ -32,10 +34,14 @@ pub struct LockHistory<Grants = VecDeque<HistoryRecord>> {
     /// Keeps the name out of `/metrics`, whichever prefix matches it (M116).
     #[serde(skip)]
     pub is_confidential: bool,
+    /// The lengths of the reservations that the newest grants left. [`RecordEnd`] cannot have a tail.
+    #[serde(skip)]
+    pub reserved_ms: BTreeMap<FencingToken, u64>,
 }
 
 tail!(LockHistory<GrantRecords> {
     1 => is_confidential since LEVEL_CONFIDENTIAL_NAMES,
+    2 => reserved_ms since LEVEL_RESERVATION_RECORDS,
 });
 
 impl LockHistory<GrantRecords> {

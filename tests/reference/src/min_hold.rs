@@ -6,12 +6,16 @@ use crate::Model;
 use crate::rows::{Grant, LockKey};
 
 impl Model {
-    /// Keeps a grant that has just ended as a reservation, if its minimum hold still applies.
-    pub(crate) fn reserve_if_ended_early(&mut self, token: u64, grant: &Grant, reason: LossReason) {
+    /// Keeps a grant that has just ended as a reservation, if its minimum hold still applies. Returns its length.
+    pub(crate) fn reserve_if_ended_early(&mut self, token: u64, grant: &Grant, reason: LossReason) -> u64 {
         let is_early = grant.min_hold_ms > 0 && self.now <= grant.min_hold_end();
         if is_early && matches!(reason, LossReason::Released | LossReason::Expired | LossReason::LeaseClosed) {
             self.tables.add_reservation(token, grant.clone());
+            let reserved_ms = grant.min_hold_end() - self.now + 1;
+            self.record_reservation(&grant.lock, token, reserved_ms);
+            return reserved_ms;
         }
+        0
     }
 
     pub(crate) fn expire_overdue_reservations(&mut self, key: &LockKey) {

@@ -16,6 +16,8 @@ pub(crate) struct Tables {
     pub(crate) grants: BTreeMap<u64, Grant>,
     /// Grants that ended before their minimum hold, by token.
     pub(crate) reservations: BTreeMap<u64, Grant>,
+    /// The retention period in which each reservation was force-released, by token.
+    pub(crate) forced_reservations: BTreeMap<u64, u64>,
     pub(crate) locks: BTreeMap<LockKey, Lock>,
     /// Keyed by waiter ID, which follows log order.
     pub(crate) waiters: BTreeMap<u64, Waiter>,

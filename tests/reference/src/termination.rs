@@ -47,18 +47,26 @@ impl Model {
     pub(crate) fn end_grant(&mut self, token: u64, reason: LossReason, note: &str) {
         let Some(grant) = self.tables.remove_grant(token) else { return };
         self.record_grant_end(token, &grant, reason, note);
+        let reserved_ms = self.reserve_if_ended_early(token, &grant, reason);
         let (namespace, name) = grant.lock.clone();
         let Grant { mode, lease, .. } = grant;
         let owner = grant.owner.as_str().into();
-        let kind =
-            EventKind::GrantEnded { name, token: FencingToken(token), mode, lease, owner, reason, note: note.into() };
+        let kind = EventKind::GrantEnded {
+            name,
+            token: FencingToken(token),
+            mode,
+            lease,
+            owner,
+            reason,
+            note: note.into(),
+            reserved_ms,
+        };
         self.emit(&namespace, kind);
         let loss = LostGrant { token, reason, note: note.to_owned(), lost_at: self.now };
         self.tables.lost_grants.record(&grant.lock, loss, self.bounds.end_records_max);
         if grant.lock_delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
             self.tables.start_or_extend_delay(&grant.lock, self.now + grant.lock_delay_ms);
         }
-        self.reserve_if_ended_early(token, &grant, reason);
         if reason == LossReason::Forced {
             self.tables.leases.get_mut(&grant.lease).expect("the grant's lease exists").forced_releases += 1;
         }

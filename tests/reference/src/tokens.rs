@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use leasehold_state_machine::{
-    EventKind, FencingToken, ForceRelease, LEVEL_RELEASED_TOKENS, LossReason, NAMESPACE_BYTES_MAX, Outcome,
-    RELEASES_MAX, REQUEST_RETENTION_MS, Rejection, Release, ReleaseOutcome, SetValue, SetValueOutcome,
+    EventKind, FencingToken, ForceRelease, LEVEL_RELEASED_TOKENS, LEVEL_RESERVATION_RECORDS, LossReason,
+    NAMESPACE_BYTES_MAX, Outcome, RELEASES_MAX, REQUEST_RETENTION_MS, Rejection, Release, ReleaseOutcome, SetValue,
+    SetValueOutcome,
 };
 
 use crate::Model;
@@ -132,8 +133,15 @@ impl Model {
             Ok(outcome) => outcome,
             Err(rejection) => return rejection,
         };
+        let period = self.now / REQUEST_RETENTION_MS;
+        if self.tables.forced_reservations.get(&force.token.0).is_some_and(|forced_in| period <= forced_in + 1) {
+            return Outcome::ForceReleased(ReleaseOutcome { reason: Some(LossReason::Forced), ..outcome });
+        }
         if self.tables.reservations_of(&key).any(|(token, _)| token == force.token.0) {
             self.tables.remove_reservation(force.token.0);
+            if self.level >= LEVEL_RESERVATION_RECORDS {
+                self.tables.forced_reservations.insert(force.token.0, period);
+            }
             return Outcome::ForceReleased(ReleaseOutcome { released: true, reason: None, still_held: false });
         }
         self.end_grant(force.token.0, LossReason::Forced, &force.reason);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use leasehold_state_machine::{
-    FencingToken, HistoryRecord, LEVEL_CONFIDENTIAL_NAMES, LockHistory, LossReason, NAMESPACE_BYTES_MAX, Outcome,
-    RecordEnd, RequestId, TrackedPattern,
+    FencingToken, HistoryRecord, LEVEL_CONFIDENTIAL_NAMES, LEVEL_RESERVATION_RECORDS, LockHistory, LossReason,
+    NAMESPACE_BYTES_MAX, Outcome, RecordEnd, RequestId, TrackedPattern,
 };
 
 use crate::rows::{Claim, Grant, LockKey};
@@ -170,6 +170,15 @@ impl Model {
         if let Some(record) = records.find(|record| record.granted.is_some_and(|(found, _)| found.0 == token)) {
             let note = note.char_indices().take_while(|(at, c)| at + c.len_utf8() <= 128).map(|(_, c)| c).collect();
             record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
+        }
+    }
+
+    pub(crate) fn record_reservation(&mut self, lock: &LockKey, token: u64, reserved_ms: u64) {
+        if let Some(history) = self.tracking.histories.get_mut(lock)
+            && self.level >= LEVEL_RESERVATION_RECORDS
+        {
+            history.reserved_ms.insert(FencingToken(token), reserved_ms);
+            history.reserved_ms = history.reserved_ms.clone().into_iter().rev().take(50).collect();
         }
     }
 

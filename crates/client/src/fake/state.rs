@@ -151,14 +151,17 @@ impl State {
         };
         let ended: Vec<_> = self.grants.extract_if(.., |grant| is_match(grant)).collect();
         for grant in &ended {
-            self.publish(kind, WatchEvent { reason: reason.into(), note: note.to_owned(), ..grant.to_event() });
+            let is_early = grant.holder.min_hold_ms > 0 && grant.min_hold_end_ms() >= self.now_ms;
+            let is_reserved = is_early && !matches!(reason, LossReason::Forced | LossReason::Cancelled);
+            let reserved_ms = if is_reserved { grant.min_hold_end_ms() - self.now_ms + 1 } else { 0 };
+            let event = WatchEvent { reason: reason.into(), note: note.to_owned(), reserved_ms, ..grant.to_event() };
+            self.publish(kind, event);
             self.end_waits(|request| request.first().replaces == grant.holder.token, reason);
             if grant.lock_delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
                 let end_ms = self.delays.entry(grant.name.clone()).or_default();
                 *end_ms = self.now_ms.saturating_add(grant.lock_delay_ms).max(*end_ms);
             }
-            let is_early = grant.holder.min_hold_ms > 0 && grant.min_hold_end_ms() >= self.now_ms;
-            if is_early && !matches!(reason, LossReason::Forced | LossReason::Cancelled) {
+            if is_reserved {
                 self.reservations.push(grant.clone());
             }
         }

@@ -49,13 +49,14 @@ fn merge_recorded(response: &mut v1::HistoryResponse, recorded: &LockHistory, li
     // Waits have no id. Both sources end with the same wait, so the newest ones are the duplicates.
     let mut duplicates = 0..recorded.waits.len();
     entries.retain(|entry| entry.token != 0 || duplicates.next().is_none());
-    entries.extend(recorded.waits.iter().rev().map(convert::recorded_entry));
-    for grant in recorded.grants.iter().map(convert::recorded_entry) {
+    entries.extend(recorded.waits.iter().rev().map(|record| convert::recorded_entry(recorded, record)));
+    for grant in recorded.grants.iter().map(|record| convert::recorded_entry(recorded, record)) {
         match entries.iter_mut().find(|entry| entry.token == grant.token) {
             Some(entry) => {
                 *entry = v1::HistoryEntry {
                     held_ms: grant.held_ms.or(entry.held_ms),
                     note: std::mem::take(&mut entry.note),
+                    reserved_ms: grant.reserved_ms.max(entry.reserved_ms),
                     ..grant
                 }
             }

@@ -83,6 +83,6 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
         overdue: exceeds(idle_ms, pattern.expect_every_ms),
         held_too_long: exceeds(held_ms, pattern.held_max_ms),
         waiting_too_long: exceeds(longest_wait_ms, pattern.wait_max_ms),
-        runs: history.grants.iter().rev().take(runs).map(|record| convert::recorded_entry(&record)).collect(),
+        runs: history.grants.iter().rev().take(runs).map(|record| convert::recorded_entry(history, &record)).collect(),
     }
 }

@@ -36,9 +36,15 @@ pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> boo
                 out.push(WatchEvent { reason: wire_reason(reason), ..base(EventType::WaitEnded, name, owner) });
             }
         }
-        EventKind::GrantEnded { name, token, mode, owner, reason, note, .. } if name_filter(name) => {
+        EventKind::GrantEnded { name, token, mode, owner, reason, note, reserved_ms, .. } if name_filter(name) => {
             let base = with_mode(base(loss_event_type(*reason), name, owner), *mode);
-            out.push(WatchEvent { token: token.0, reason: wire_reason(reason), note: note.clone(), ..base });
+            out.push(WatchEvent {
+                token: token.0,
+                reason: wire_reason(reason),
+                note: note.clone(),
+                reserved_ms: *reserved_ms,
+                ..base
+            });
         }
         EventKind::Converted { name, old_token, token, mode, owner, .. } if name_filter(name) => {
             let base = with_mode(base(EventType::Converted, name, owner), *mode);

@@ -1,7 +1,7 @@
 //! Builds the entries of a lock's history.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{FencingToken, HistoryRecord, Mode};
+use leasehold_state_machine::{FencingToken, HistoryRecord, LockHistory, Mode};
 
 use super::{WireMode, wire_mode};
 
@@ -12,7 +12,7 @@ pub(crate) fn history_entry(token: Option<FencingToken>, owner: &str, mode: Opti
     v1::HistoryEntry { token, owner: owner.to_owned(), mode, permits, limit, ..Default::default() }
 }
 
-pub(crate) fn recorded_entry(record: &HistoryRecord) -> v1::HistoryEntry {
+pub(crate) fn recorded_entry<Grants>(history: &LockHistory<Grants>, record: &HistoryRecord) -> v1::HistoryEntry {
     let ((token, acquired_unix_ms), end) = (record.granted.unzip(), record.end.as_ref());
     v1::HistoryEntry {
         principal: record.principal.clone(),
@@ -22,6 +22,7 @@ pub(crate) fn recorded_entry(record: &HistoryRecord) -> v1::HistoryEntry {
         ended_unix_ms: end.map(|end| end.unix_ms),
         reason: super::loss_reason(end.map(|end| end.reason)).into(),
         note: end.map(|end| end.note.clone()).unwrap_or_default(),
+        reserved_ms: token.and_then(|token| history.reserved_ms.get(&token)).copied().unwrap_or(0),
         ..history_entry(token, &record.owner, Some(record.mode))
     }
 }

@@ -230,7 +230,7 @@ impl CommandQueue {
                 self.transaction.add_reply(Reply::ok())
             }
             Ok(_) => return Ok(Reply::Error("ERR Command not allowed inside a transaction".into())),
-            Err(error) => return Ok(error),
+            Err(error) => return Ok(error.into()),
         }
         Ok(Reply::Status("QUEUED".into()))
     }

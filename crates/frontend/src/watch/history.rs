@@ -90,10 +90,11 @@ impl<'a> Timeline<'a> {
                 let waited_ms = since.map(|since| since.ms_until(now));
                 self.end_entry(v1::HistoryEntry { waited_ms, ..history_entry(None, owner, mode) }, *reason, unix_ms);
             }
-            EventKind::GrantEnded { token, mode, owner, reason, note, .. } => {
+            EventKind::GrantEnded { token, mode, owner, reason, note, reserved_ms, .. } => {
                 let entry = self.take_grant(*token, now);
                 let entry = entry.unwrap_or_else(|| history_entry(Some(*token), owner, Some(*mode)));
-                self.end_entry(v1::HistoryEntry { note: note.clone(), ..entry }, *reason, unix_ms);
+                let entry = v1::HistoryEntry { note: note.clone(), reserved_ms: *reserved_ms, ..entry };
+                self.end_entry(entry, *reason, unix_ms);
             }
             EventKind::Converted { old_token, owner, .. } => {
                 let entry = self.take_grant(*old_token, now);
@@ -149,7 +150,16 @@ mod tests {
         let grant = GrantOutcome { lease, grants, left_ms: 0, confirm: true, forced: 0, min_hold_ms: 0 };
         let grant = EventKind::Granted { request, attempt: 2, grant, owner: "bob".into() };
         let (reason, note) = (LossReason::Expired, String::new());
-        let lost = EventKind::GrantEnded { name: name.clone(), token, mode, lease, owner: "bob".into(), reason, note };
+        let lost = EventKind::GrantEnded {
+            name: name.clone(),
+            token,
+            mode,
+            lease,
+            owner: "bob".into(),
+            reason,
+            note,
+            reserved_ms: 0,
+        };
 
         let lock = crate::convert::free_lock_view("default".into(), name);
         let mut timeline = Timeline::new(&lock, 10);

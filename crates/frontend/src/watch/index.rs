@@ -183,6 +183,7 @@ mod tests {
             owner: "me".into(),
             reason: LossReason::Expired,
             note: String::new(),
+            reserved_ms: 0,
         };
         let ended =
             |lease| EventKind::SessionEnded { lease: LeaseId(lease), owner: "me".into(), reason: LossReason::Expired };

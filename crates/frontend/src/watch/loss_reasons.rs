@@ -115,6 +115,7 @@ mod tests {
                     owner: "o".into(),
                     reason: reason.unwrap(),
                     note: String::new(),
+                    reserved_ms: 0,
                 },
             };
             let events = (0..).zip(tokens).map(lost).collect();

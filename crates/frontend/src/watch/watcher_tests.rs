@@ -39,6 +39,7 @@ impl FakeNode {
                 owner: "me".into(),
                 reason: LossReason::Released,
                 note: String::new(),
+                reserved_ms: 0,
             },
         };
         let events = (0..).zip(names).map(event).collect();

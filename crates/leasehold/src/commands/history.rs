@@ -90,6 +90,7 @@ pub(super) fn outcome_text(entry: &HistoryEntry) -> String {
     };
     match entry.note.as_str() {
         _ if entry.token == 0 => format!("not acquired: {outcome}"),
+        "" if entry.reserved_ms > 0 => format!("{outcome}, reserved for {}", format_duration_ms(entry.reserved_ms)),
         "" => outcome.to_owned(),
         note => format!("{outcome}: {note}"),
     }

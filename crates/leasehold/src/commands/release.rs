@@ -4,7 +4,7 @@ use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format, print_notice, sanitize};
-use leasehold_client::{ReleasedLock, Token};
+use leasehold_client::{Client, ReleasedLock, Token};
 use leasehold_json::reason_name;
 use serde::Serialize;
 
@@ -70,6 +70,7 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
             false => format!("leasehold: {name} is not held with token {token}{}", reason_suffix(lock.reason)),
         });
     }
+    explain_reservations(&client, &results).await;
     match (args.output.output, results.as_slice()) {
         (Format::Json, [lock]) => {
             let reason = lock.reason.and_then(reason_name);
@@ -87,6 +88,20 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
         }
     }
     Ok(Exit::Ok)
+}
+
+/// Points to `force-release` for each token that belongs to a reservation. A failed read only omits the hints.
+async fn explain_reservations(client: &Client, results: &[ReleasedLock]) {
+    for ReleasedLock { name, token, .. } in results.iter().filter(|lock| !lock.released && !lock.still_held) {
+        let Ok(lock) = client.get(name).await else { return };
+        if lock.reservations.iter().any(|reservation| reservation.token == token.0) {
+            print_notice(&format!(
+                "leasehold: {} is reserved until its minimum hold ends: to end the reservation now, use `leasehold \
+                 force-release` with token {token}",
+                sanitize(name)
+            ));
+        }
+    }
 }
 
 /// Parses the arguments as `NAME TOKEN` pairs.

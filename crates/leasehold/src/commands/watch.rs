@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_value, print_notice, sanitize};
+use leasehold_cli::output::{self, Format, format_duration_ms, format_value, print_notice, sanitize};
 use leasehold_client::{SessionId, WatchEvent, WatchItem, WatchTarget};
 use leasehold_json::{EventJson, RevisionText, WatchControlJson, event_name, reason_name};
 
@@ -138,6 +138,9 @@ fn event_line(event: &WatchEvent) -> String {
     }
     if let Some(reason) = reason_name(event.reason()) {
         words.push(reason.replace('_', " "));
+    }
+    if event.reserved_ms > 0 {
+        words.push(format!("reserved for {}", format_duration_ms(event.reserved_ms)));
     }
     if !event.note.is_empty() {
         words.push(format!("({})", sanitize(&event.note)));

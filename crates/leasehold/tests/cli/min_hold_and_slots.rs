@@ -27,8 +27,10 @@ fn min_hold_outlasts_terminated_command_until_force_release() {
         assert!(table.contains(label) && table.contains(&token), "{table}");
     }
     assert_eq!(cluster.get_lock("a")["reservations"][0]["token"], token);
+    assert!(cluster.run(["release", "a", &token]).expect_success().stderr.contains("leasehold force-release"));
     assert_eq!(cluster.run(["force-release", "a", &token, "--reason", "rerun", "-o", "json"]).json()["released"], true);
     assert_eq!(cluster.run(["lock", "a", "--try", "--", "true"]).code, 0);
+    assert!(!cluster.run(["release", "a", &token]).stderr.contains("leasehold force-release"));
 }
 
 #[test]
@@ -53,4 +55,21 @@ fn command_does_not_run_if_cluster_cannot_keep_min_hold() {
     assert!(rejected.stdout.is_empty() && rejected.stderr.contains("leasehold cluster raise-level"), "{rejected:?}");
     let no_slot = old.run(["lock", "a", "--permits=1", "--limit=2", "--", "sh", "-c", "echo ${LEASEHOLD_SLOT-unset}"]);
     assert_eq!(no_slot.stdout, "unset\n");
+}
+
+#[test]
+fn history_and_watches_show_reservations() {
+    for level in ["5", "6"] {
+        let cluster = Cluster::start_with_flags(&["--level-max", level]);
+        cluster.run(["track", "a"]).expect_success();
+        cluster.run(["lock", "a", "--min-hold", "1h", "--", "true"]).expect_success();
+        for (format, expected) in [("table", "reserved for"), ("json", "reserved_ms")] {
+            let watch = cluster.run(["watch", "a", "--after", "1.0", "--events", "2", "-o", format]);
+            for output in [watch, cluster.run(["history", "a", "-o", format])] {
+                assert_eq!(output.stdout.matches(expected).count(), 1, "{output:?}");
+            }
+        }
+        let is_replicated = cluster.run(["tracked"]).stdout.contains("reserved for");
+        assert_eq!(is_replicated, level == "6");
+    }
 }

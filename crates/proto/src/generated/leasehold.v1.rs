@@ -466,6 +466,8 @@ pub struct WatchEvent {
     pub permits: u32,
     #[prost(uint32, tag = "16")]
     pub limit: u32,
+    #[prost(uint64, tag = "17")]
+    pub reserved_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRequest {
@@ -533,6 +535,8 @@ pub struct HistoryEntry {
     pub note: ::prost::alloc::string::String,
     #[prost(string, tag = "12")]
     pub principal: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "13")]
+    pub reserved_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {

@@ -1,7 +1,7 @@
 use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
 use crate::validate;
-use crate::{ForceRelease, LossReason, Outcome, Rejection, ReleaseOutcome};
+use crate::{ForceRelease, LEVEL_RESERVATION_RECORDS, LossReason, Outcome, Rejection, ReleaseOutcome};
 
 impl StateMachine {
     /// Ends the grant with this token and starts its lock delay, or ends its reservation. A later grant of the lock is
@@ -14,7 +14,14 @@ impl StateMachine {
         let released = match status {
             _ if reservation.is_some_and(|reservation| reservation.lock.matches(&force.namespace, &force.name)) => {
                 self.end_reservation(force.token);
+                // A loss record would replace the reason that a retry of the holder's release must find (M60).
+                if self.level() >= LEVEL_RESERVATION_RECORDS {
+                    self.tables.record_forced_reservation(force.token);
+                }
                 ReleaseOutcome { released: true, reason: None, still_held: false }
+            }
+            GrantStatus::Ended(_) if self.tables.was_reservation_forced(force.token) => {
+                ReleaseOutcome { released: false, reason: Some(LossReason::Forced), still_held: false }
             }
             GrantStatus::Ended(reason) => ReleaseOutcome { released: false, reason, still_held: false },
             GrantStatus::Held => {

@@ -4,8 +4,8 @@ use super::state::StateMachine;
 use crate::tables::keys::LockKey;
 use crate::tables::rows::{Grant, Waiter};
 use crate::{
-    FencingToken, GrantOutcome, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX, HistoryRecord, LossReason, RecordEnd,
-    truncated,
+    FencingToken, GrantOutcome, HISTORY_GRANTS_MAX, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX, HistoryRecord,
+    LEVEL_RESERVATION_RECORDS, LossReason, RecordEnd, truncated,
 };
 
 impl StateMachine {
@@ -64,6 +64,18 @@ impl StateMachine {
         if let Some(record) = history.grants.current_mut(token) {
             let note = truncated(note, HISTORY_NOTE_BYTES_MAX).to_owned();
             record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
+        }
+    }
+
+    pub(super) fn add_reservation_to_history(&mut self, lock: &LockKey, token: FencingToken, reserved_ms: u64) {
+        if let Some(row) = self.tables.tracked().find(lock)
+            && self.level() >= LEVEL_RESERVATION_RECORDS
+        {
+            let reservations = &mut self.tables.history_mut(row).reserved_ms;
+            reservations.insert(token, reserved_ms);
+            if reservations.len() > HISTORY_GRANTS_MAX {
+                reservations.pop_first();
+            }
         }
     }
 

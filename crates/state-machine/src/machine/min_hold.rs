@@ -9,13 +9,24 @@ use crate::tables::rows::Grant;
 use crate::{FencingToken, LossReason, ReservationView};
 
 impl StateMachine {
-    /// Reserves the lock of a grant that has just ended, for the rest of its minimum hold. A cancelled grant was never
-    /// used, and its reservation would block the next attempt of the same request.
-    pub(super) fn reserve_lock(&mut self, lock: &LockKey, token: FencingToken, grant: &Grant, reason: LossReason) {
+    /// Returns the length of the reservation that a grant leaves if it ends now, or 0. A cancelled grant was never used,
+    /// and its reservation would block the next attempt of the same request.
+    #[inline]
+    pub(super) fn reservation_ms(&self, grant: &Grant, reason: LossReason) -> u64 {
+        if grant.details.min_hold_ms == 0 {
+            return 0;
+        }
         let until = grant.granted_at.plus_ms(grant.details.min_hold_ms);
         if self.tables.is_due(until) || matches!(reason, LossReason::Forced | LossReason::Cancelled) {
-            return;
+            return 0;
         }
+        // The deadline is inclusive.
+        self.now().ms_until(until).saturating_add(1)
+    }
+
+    /// Reserves the lock of a grant that has just ended, for the rest of its minimum hold.
+    pub(super) fn reserve_lock(&mut self, lock: &LockKey, token: FencingToken, grant: &Grant) {
+        let until = grant.granted_at.plus_ms(grant.details.min_hold_ms);
         let reservation = Reservation {
             lock: lock.clone(),
             mode: grant.mode,

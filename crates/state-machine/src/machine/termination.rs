@@ -67,7 +67,9 @@ impl StateMachine {
         let name = lock.name().to_owned();
         let lease = self.tables.lease_of(grant).key;
         let owner = grant.owner.clone();
-        let kind = EventKind::GrantEnded { name, token, mode: grant.mode, lease, owner, reason, note: note.to_owned() };
+        let (mode, reserved_ms) = (grant.mode, self.reservation_ms(grant, reason));
+        let kind =
+            EventKind::GrantEnded { name, token, mode, lease, owner, reason, note: note.to_owned(), reserved_ms };
         let upgrade = if has_waiters { self.tables.pending_upgrade_of(token) } else { None };
         self.emit_event(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)).clone(), kind);
         if let Some(upgrade) = upgrade {
@@ -85,8 +87,9 @@ impl StateMachine {
         if delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
             self.tables.start_or_extend_delay(lock.clone(), self.now().plus_ms(delay_ms));
         }
-        if grant.details.min_hold_ms > 0 {
-            self.reserve_lock(&lock, token, &grant, reason);
+        if reserved_ms > 0 {
+            self.reserve_lock(&lock, token, &grant);
+            self.add_reservation_to_history(&lock, token, reserved_ms);
         }
         let held_ms = grant.granted_at.ms_until(self.now());
         if self.stats.enabled {

@@ -11,7 +11,8 @@
 //! was issued, and a million other locks within the next minute. Log time is therefore divided into buckets of
 //! `REQUEST_RETENTION_MS`, and each bucket has its own set of rows.
 
-use super::bitmap::BITS_PER_ROW;
+use super::bitmap::{BITS_PER_ROW, Bitmap};
+use super::change_tracker::ChangeTracker;
 use super::keys::{LockKey, ReleasedTokensKey, RowKey, SequenceNumber};
 use super::rows::{LeaseEnd, LossRecord};
 use super::schema::Tables;
@@ -99,17 +100,42 @@ impl Tables {
         self.now().0 / REQUEST_RETENTION_MS
     }
 
-    /// Records that a grant was released, and prunes a few expired rows.
     pub(crate) fn record_released_token(&mut self, token: FencingToken) {
-        let key = ReleasedTokensKey { bucket: self.current_time_bucket(), row: token.0 / BITS_PER_ROW };
-        let is_expired = |old: ReleasedTokensKey| old.bucket + 1 < key.bucket;
-        self.released_tokens.prune(PRUNED_ROWS_PER_RELEASE, is_expired, RowKey::ReleasedTokens, &mut self.tracker);
-        self.released_tokens.insert(key, token.0, RowKey::ReleasedTokens, &mut self.tracker);
+        let bucket = self.current_time_bucket();
+        self.released_tokens.insert_token(bucket, token, RowKey::ReleasedTokens, &mut self.tracker);
     }
 
     pub(crate) fn was_released(&self, token: FencingToken) -> bool {
-        let (current, row) = (self.current_time_bucket(), token.0 / BITS_PER_ROW);
-        let in_bucket = |bucket| self.released_tokens.contains(ReleasedTokensKey { bucket, row }, token.0);
-        in_bucket(current) || current.checked_sub(1).is_some_and(in_bucket)
+        self.released_tokens.contains_token(self.current_time_bucket(), token)
+    }
+
+    pub(crate) fn record_forced_reservation(&mut self, token: FencingToken) {
+        let bucket = self.current_time_bucket();
+        self.forced_reservations.insert_token(bucket, token, RowKey::ForcedReservations, &mut self.tracker);
+    }
+
+    pub(crate) fn was_reservation_forced(&self, token: FencingToken) -> bool {
+        self.forced_reservations.contains_token(self.current_time_bucket(), token)
+    }
+}
+
+impl Bitmap<ReleasedTokensKey> {
+    /// Adds a token to the current time bucket, and prunes a few expired rows.
+    #[inline]
+    fn insert_token(
+        &mut self,
+        bucket: u64,
+        token: FencingToken,
+        row_key: fn(ReleasedTokensKey) -> RowKey,
+        tracker: &mut ChangeTracker,
+    ) {
+        let is_expired = |old: ReleasedTokensKey| old.bucket + 1 < bucket;
+        self.prune(PRUNED_ROWS_PER_RELEASE, is_expired, row_key, tracker);
+        self.insert(ReleasedTokensKey { bucket, row: token.0 / BITS_PER_ROW }, token.0, row_key, tracker);
+    }
+
+    fn contains_token(&self, current_bucket: u64, token: FencingToken) -> bool {
+        let in_bucket = |bucket| self.contains(ReleasedTokensKey { bucket, row: token.0 / BITS_PER_ROW }, token.0);
+        in_bucket(current_bucket) || current_bucket.checked_sub(1).is_some_and(in_bucket)
     }
 }

@@ -134,6 +134,7 @@ pub(crate) enum RowKey {
     Reservation(FencingToken),
     Latch(u64),
     TrackedLock(LockKey),
+    ForcedReservations(ReleasedTokensKey),
 }
 
 /// Key of the header row, which sorts before all other keys.
@@ -190,6 +191,7 @@ impl RowKey {
             Self::Reservation(token) => tagged_key(18, &token.0.to_be_bytes()),
             Self::Latch(number) => tagged_key(19, &number.to_be_bytes()),
             Self::TrackedLock(lock) => tagged_key(20, lock.as_str().as_bytes()),
+            Self::ForcedReservations(key) => tagged_pair_key(21, key.bucket, key.row),
         }
     }
 
@@ -217,6 +219,7 @@ impl RowKey {
             18 => Self::Reservation(FencingToken(parse_u64(key)?)),
             19 => Self::Latch(parse_u64(key)?),
             20 => Self::TrackedLock(LockKey::parse(key)?),
+            21 => Self::ForcedReservations(parse_pair(key).map(|(bucket, row)| ReleasedTokensKey { bucket, row })?),
             _ => return None,
         })
     }

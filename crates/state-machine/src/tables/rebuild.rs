@@ -223,7 +223,7 @@ impl Tables {
             let ended = lease.0 < u128::from(self.header.next_lease) && !self.leases.contains_key(&lease);
             ensure_consistent(ended, || format!("lease {lease} is marked released, but has not ended"))?;
         }
-        let released = self.released_tokens.0.iter();
+        let released = self.released_tokens.0.iter().chain(self.forced_reservations.0.iter());
         for (row_key, token) in released.flat_map(|(key, row)| row.iter_ones(key.row).map(|n| (*key, FencingToken(n))))
         {
             let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);

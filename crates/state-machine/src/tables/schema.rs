@@ -62,6 +62,8 @@ pub(crate) struct Tables {
     pub(super) lease_ends: LeaseEndTable,
     pub(super) released_leases: Bitmap<u64>,
     pub(super) released_tokens: Bitmap<ReleasedTokensKey>,
+    /// The tokens of recently force-released reservations.
+    pub(super) forced_reservations: Bitmap<ReleasedTokensKey>,
     pub(super) delays: Table<LockKey, LockDelay>,
     pub(super) reservations: Table<FencingToken, Reservation>,
     pub(super) latches: Latches,

@@ -32,6 +32,7 @@ impl Tables {
             RowKey::LockDelay(lock) => self.delays.get(lock).map(tail::encode),
             RowKey::ReleasedLeases(row) => self.released_leases.0.get(row).map(|row| codec::encode(&row.bits)),
             RowKey::ReleasedTokens(row) => self.released_tokens.0.get(row).map(|row| codec::encode(&row.bits)),
+            RowKey::ForcedReservations(row) => self.forced_reservations.0.get(row).map(|row| codec::encode(&row.bits)),
             RowKey::RestoreRecord => self.restore_record.as_ref().map(tail::encode),
             RowKey::Principal(principal_id) => self.access.get(*principal_id).map(codec::encode),
             RowKey::AccessSettings => self.access.settings.as_ref().map(codec::encode),
@@ -59,6 +60,7 @@ impl Tables {
             RowKey::LockDelay(lock) => &mut self.delays.get_mut(lock)?.dirty_state,
             RowKey::ReleasedLeases(row) => &mut self.released_leases.0.get_mut(row)?.dirty_state,
             RowKey::ReleasedTokens(row) => &mut self.released_tokens.0.get_mut(row)?.dirty_state,
+            RowKey::ForcedReservations(row) => &mut self.forced_reservations.0.get_mut(row)?.dirty_state,
             RowKey::RestoreRecord => &mut self.restore_record.as_mut()?.dirty_state,
             RowKey::Principal(principal_id) => &mut self.access.entries.get_mut(principal_id)?.dirty_state,
             RowKey::AccessSettings => &mut self.access.settings.as_mut()?.dirty_state,
@@ -137,5 +139,6 @@ impl Tables {
             .chain(self.reservations.keys().copied().map(RowKey::Reservation))
             .chain(self.latches.by_number.keys().copied().map(RowKey::Latch))
             .chain(self.tracked.rows.keys().cloned().map(RowKey::TrackedLock))
+            .chain(self.forced_reservations.0.keys().copied().map(RowKey::ForcedReservations))
     }
 }

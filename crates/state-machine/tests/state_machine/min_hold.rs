@@ -98,3 +98,17 @@ fn level_4_rejects_a_minimum_and_sends_outcomes_without_slots() {
     let blocked = Acquire { min_hold_ms: 1, ..new_acquire(req_id(3, 1), &["a"], 1_000, Wait::Try) };
     assert_eq!(log.machine.precheck_try_lock(&blocked, LogTime(0)), None, "a denial would hide the rejection");
 }
+
+#[test]
+fn repeated_force_release_of_a_reservation_reports_it_despite_later_holders() {
+    let (mut log, token) = log_with_grant(Bounds::default());
+    log.release(10, "a", token);
+    assert_eq!(log.apply(10, force_release("a", token)), Outcome::ForceReleased(released_outcome()));
+    let next = first_token(&log.expect_granted(20, try_lock(req_id(2, 1), "a", 1_000)));
+    log.release(20, "a", next);
+    log.restore_from_rows(Bounds::default());
+    let at = 10 + REQUEST_RETENTION_MS;
+    let repeated = log.apply(at, force_release("a", token));
+    assert_eq!(repeated, Outcome::ForceReleased(not_released_outcome(Some(LossReason::Forced))));
+    assert_eq!(log.release(at, "a", token), not_released_outcome(Some(LossReason::Released)));
+}

@@ -118,7 +118,7 @@ fn history_keeps_the_newest_records_and_truncates_notes() {
 
 /// A checkpoint rewrites the whole row of each tracked lock that changed.
 #[test]
-fn largest_row_is_below_33_kib() {
+fn largest_row_is_below_34_kib() {
     let max = u64::MAX;
     let record = |granted, held_ms, note_bytes| HistoryRecord {
         granted,
@@ -136,9 +136,11 @@ fn largest_row_is_below_33_kib() {
         expired_count: max,
         grants: vec![record(Some((FencingToken(max), max)), max, HISTORY_NOTE_BYTES_MAX); HISTORY_GRANTS_MAX].into(),
         waits: vec![record(None, 0, 0); HISTORY_WAITS_MAX].into(),
-        ..LockHistory::default()
+        is_confidential: true,
+        reserved_ms: (0..HISTORY_GRANTS_MAX as u64).map(|n| (FencingToken(max - n), max)).collect(),
     };
-    assert_eq!(codec::encode(&history).len(), 33_070);
+    let tail = (1_u8, history.is_confidential, 2_u8, &history.reserved_ms);
+    assert_eq!(codec::encode(&(&history, tail)).len(), 33_974);
 }
 
 #[test]
@@ -176,4 +178,17 @@ fn cancelled_grant_is_not_a_run() {
         log.apply_entry(10, vec![try_lock(req_id(2, n), "a", 1_000), cancel(req_id(2, n), 1)]);
     }
     assert_eq!(last_run(&log), Some(102), "the release stands in for the displaced grant");
+}
+
+#[test]
+fn history_keeps_the_reservations_of_its_grants() {
+    let mut log = TestLog::bootstrapped();
+    log.apply(0, track("a"));
+    for n in 0..60 {
+        let acquire = modify_acquire(try_lock(req_id(1, n + 1), "a", 1_000), |acquire| acquire.min_hold_ms = n + 1);
+        let token = log.expect_granted(100 * n, acquire).grants[0].token;
+        log.release(100 * n + 1, "a", token);
+    }
+    log.restore_from_rows(Bounds::default());
+    assert_eq!(history(&log).reserved_ms, (10..60).map(|n| (FencingToken(COUNTER_START + n), n + 1)).collect());
 }
