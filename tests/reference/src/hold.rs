@@ -125,7 +125,9 @@ impl Model {
             Some(RequestState::Waiting(waiter_id)) => self.end_wait(*waiter_id, LossReason::Released, false),
             Some(RequestState::Granted { first_token }) => {
                 for token in self.tokens_of(id) {
-                    self.end_grant(token, LossReason::Released, "");
+                    let grant = self.tables.grants.get(&token);
+                    let is_unused = grant.is_some_and(|grant| self.tables.leases[&grant.lease].needs_confirmation);
+                    self.end_grant(token, if is_unused { LossReason::Cancelled } else { LossReason::Released }, "");
                 }
                 ended.token = Some(FencingToken(*first_token));
             }

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LEVEL_PERMIT_SLOTS, LeaseId, LossReason,
-    Mode, RequestId,
+    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_CONFIRMED_MIN_HOLD, LEVEL_HOLD_SEND_ORDER,
+    LEVEL_PERMIT_SLOTS, LeaseId, LossReason, Mode, RequestId,
 };
 
 use crate::Model;
@@ -132,7 +132,10 @@ impl Model {
                 self.create_dedicated_lease(Lease { needs_confirmation: wait_deadline.is_some(), ..new_lease(ttl_ms) })
             }
             LeaseTarget::Hold { ttl_ms } => {
-                let lease = self.create_dedicated_lease(Lease { is_hold: true, ..new_lease(ttl_ms) });
+                let needs_confirmation =
+                    wait_deadline.is_some() && claim.min_hold_ms > 0 && self.level >= LEVEL_CONFIRMED_MIN_HOLD;
+                let lease =
+                    self.create_dedicated_lease(Lease { is_hold: true, needs_confirmation, ..new_lease(ttl_ms) });
                 if let Some(until) = wait_deadline.filter(|_| self.level >= LEVEL_HOLD_SEND_ORDER) {
                     self.tables.set_lease_deadline(lease, until.min(self.now + ttl_ms));
                 }
@@ -230,7 +233,7 @@ impl Model {
             slot: grant.slot,
             token: FencingToken(token),
         });
-        let confirm = row.needs_confirmation;
+        let confirm = row.needs_confirmation && !row.is_hold;
         let left_ms = if confirm { 0 } else { row.deadline.saturating_sub(self.now) };
         GrantOutcome { lease, grants: locks.collect(), left_ms, confirm, forced: row.forced_releases, min_hold_ms }
     }

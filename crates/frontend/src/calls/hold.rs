@@ -206,6 +206,13 @@ impl CallHandler {
             (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
                 self.count_queued(counted, &names[0]);
                 Ok(match timeout_at(poll_deadline, subscription.wait_for_update()).await {
+                    // Until it is renewed, `apply` assumes that the client has not received this grant (M117).
+                    Ok(HoldUpdate::Granted(granted, _)) if granted.min_hold_ms > 0 => {
+                        match self.extend_to_full_ttl(hold, &granted, &client).await {
+                            Some(renewed) => held_state(&renewed, names, ttl_ms.min(renewed.left_ms)),
+                            None => State::Waiting(v1::HoldWaiting::default()),
+                        }
+                    }
                     // No extension is needed. This request extended the queue deadline by at least the full TTL, and
                     // the granted lease lasts until that deadline.
                     Ok(HoldUpdate::Granted(granted, at))
@@ -214,7 +221,7 @@ impl CallHandler {
                         held_state(&granted, names, ttl_ms)
                     }
                     Ok(HoldUpdate::Granted(granted, _)) => {
-                        let granted = self.extend_to_full_ttl(hold, granted, &client).await;
+                        let granted = self.extend_to_full_ttl(hold, &granted, &client).await.unwrap_or(granted);
                         held_state(&granted, names, ttl_ms.min(granted.left_ms))
                     }
                     Ok(HoldUpdate::WaitEnded(reason @ LossReason::Released)) => lost_state(Some(reason), String::new()),
@@ -261,15 +268,19 @@ impl CallHandler {
     }
 
     /// Extends the lease of a waiter that was just granted to the full TTL. This is safe because the client is still
-    /// waiting for the response. If the extension fails, the client gets the shorter TTL, and its next request extends
-    /// it.
-    async fn extend_to_full_ttl(&self, hold: Hold, granted: GrantOutcome, client: &ClientContext) -> GrantOutcome {
+    /// waiting for the response. Returns `None` if that fails; the client's next request then extends it.
+    async fn extend_to_full_ttl(
+        &self,
+        hold: Hold,
+        granted: &GrantOutcome,
+        client: &ClientContext,
+    ) -> Option<GrantOutcome> {
         // Use a new deadline, because the wait may have used up the call's own.
         let time = CallTiming::start(None, self.options());
         let renewal = Operation::Hold(Hold { token: granted.grants.first().map(|grant| grant.token), ..hold });
         match self.node.submit_as(client.principal, renewal, time.deadline()).await {
-            Ok(SubmitOutcome::Certain(Outcome::Granted(extended))) => extended,
-            _ => granted,
+            Ok(SubmitOutcome::Certain(Outcome::Granted(extended))) => Some(extended),
+            _ => None,
         }
     }
 

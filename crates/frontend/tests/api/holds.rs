@@ -351,3 +351,16 @@ async fn renewal_succeeds_at_wait_limit() {
     let renewal = v1::HoldRequest { token: held, ..waiting_hold(1, &["a"], 10_000) };
     assert_eq!(expect_held_token(&send_hold(&server, renewal).await.unwrap()), held);
 }
+
+/// The state machine would cancel the grant, and the job could run twice, if the node had not renewed it (M117).
+#[tokio::test]
+async fn grant_returned_by_a_long_poll_keeps_its_minimum_hold() {
+    let server = Server::start().await;
+    let (blocker, _) = server.hold_lock("job").await;
+    let poll = spawn_hold(&server, v1::HoldRequest { min_hold_ms: 3_600_000, ..waiting_hold(1, &["job"], 10_000) });
+    eventually("the hold is queued", || server.queue_length("job") == 1).await;
+    server.release("job", blocker.token).await;
+    expect_held_token(&poll.await.unwrap().unwrap());
+    assert!(end_hold(&server, 1).await.released);
+    assert_eq!(server.get_lock("job").await.reservations.len(), 1);
+}

@@ -10,8 +10,8 @@ use crate::tables::permit_slots::PermitSlot;
 use crate::tables::queue::Lock;
 use crate::tables::rows::{Claim, Grant, GrantSlots, Lease, RenewalState, Request, RequestState, RequestedLock};
 use crate::{
-    Attempt, EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_HOLD_SEND_ORDER, LEVEL_PERMIT_SLOTS, LeaseId,
-    LeaseRequest, LogTime, LossReason, Mode, RequestId,
+    Attempt, EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_CONFIRMED_MIN_HOLD, LEVEL_HOLD_SEND_ORDER,
+    LEVEL_PERMIT_SLOTS, LeaseId, LeaseRequest, LogTime, LossReason, Mode, RequestId,
 };
 
 impl StateMachine {
@@ -43,7 +43,11 @@ impl StateMachine {
                 // The client may be gone, so cap the lease at the wait's deadline. If the client is alive, its next
                 // request extends the lease to the full TTL.
                 let deadline_max = queued_until.filter(|_| self.level() >= LEVEL_HOLD_SEND_ORDER);
-                self.create_lease(&claim, ttl_ms, deadline_max, RenewalState::HOLD_BIT)
+                let is_unconfirmed =
+                    waited && claim.details.min_hold_ms > 0 && self.level() >= LEVEL_CONFIRMED_MIN_HOLD;
+                let renewal_state =
+                    if is_unconfirmed { RenewalState::UNCONFIRMED_HOLD } else { RenewalState::HOLD_BIT };
+                self.create_lease(&claim, ttl_ms, deadline_max, renewal_state)
             }
             LeaseRequest::Session { session } => {
                 self.tables.leases().find(&session).expect("a claim's session is open")

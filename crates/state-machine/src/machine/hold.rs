@@ -128,9 +128,10 @@ impl StateMachine {
                 (LossReason::Released, None)
             }
             Some(RequestState::Granted { first_token, .. }) => {
-                let tokens: Vec<FencingToken> = self.live_grants(id).map(|(token, _)| token).collect();
-                for token in tokens {
-                    self.end_grant(token, LossReason::Released, "");
+                let grants: Vec<_> =
+                    self.live_grants(id).map(|(token, grant)| (token, self.hold_end_reason(grant))).collect();
+                for (token, reason) in grants {
+                    self.end_grant(token, reason, "");
                 }
                 (LossReason::Released, Some(first_token))
             }

@@ -5,12 +5,12 @@ use crate::tables::change_tracker::DirtyState;
 use crate::tables::keys::LockKey;
 use crate::tables::permit_slots::PermitSlot;
 use crate::tables::reservations::Reservation;
-use crate::tables::rows::Grant;
+use crate::tables::rows::{Grant, RenewalState};
 use crate::{FencingToken, LossReason, ReservationView};
 
 impl StateMachine {
-    /// Returns the length of the reservation that a grant leaves if it ends now, or 0. A cancelled grant was never used,
-    /// and its reservation would block the next attempt of the same request.
+    /// Returns the length of the reservation that a grant leaves if it ends now, or 0. A cancelled grant was never
+    /// used, and its reservation would block the next attempt of the same request.
     #[inline]
     pub(super) fn reservation_ms(&self, grant: &Grant, reason: LossReason) -> u64 {
         if grant.details.min_hold_ms == 0 {
@@ -36,6 +36,12 @@ impl StateMachine {
             dirty_state: DirtyState::default(),
         };
         self.tables.insert_reservation(token, reservation);
+    }
+
+    /// Returns the reason with which the release of a hold ends one of its grants (M117).
+    pub(super) fn hold_end_reason(&self, grant: &Grant) -> LossReason {
+        let is_unused = self.tables.lease_of(grant).value.renewal_state == RenewalState::UNCONFIRMED_HOLD;
+        if is_unused { LossReason::Cancelled } else { LossReason::Released }
     }
 
     pub(super) fn end_reservation(&mut self, token: FencingToken) {

@@ -125,6 +125,9 @@ impl RenewalState {
     /// Flag for a lease created by `LeaseRequest::Hold`. It stays set for the life of the lease. Like
     /// [`Self::CONFIRMED`], such a lease needs no confirmation, because every request from its client renews it.
     pub(crate) const HOLD_BIT: Self = Self(1 << 31);
+    /// A hold with a minimum that was granted after a wait and not renewed since. Its client has not received the grant
+    /// (M117).
+    pub(crate) const UNCONFIRMED_HOLD: Self = Self(Self::HOLD_BIT.0 | Self::UNCONFIRMED.0);
 
     /// Returns whether this is the lease of a hold, which ends as soon as any of its grants ends.
     pub(crate) fn is_hold(self) -> bool {

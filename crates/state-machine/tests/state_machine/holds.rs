@@ -192,3 +192,21 @@ fn level_upgrade_allows_any_lock_order_and_keeps_existing_holds() {
     assert_eq!(log.expect_granted(0, hold_for(2, &["c", "d"])).grants, after);
     assert_eq!(log.expect_rejected(0, hold_for(2, &["c", "e"])), Rejection::BodyMismatch);
 }
+
+#[test]
+fn hold_released_before_its_client_received_the_grant_leaves_no_reservation() {
+    let level = LEVEL_CONFIRMED_MIN_HOLD;
+    for (level, is_renewed, is_reserved) in [(level, false, false), (level, true, true), (level - 1, false, true)] {
+        let (mut log, token) = log_with_held_lock(level);
+        let Operation::Hold(mut hold) = waiting_hold(1, 1_000) else { unreachable!() };
+        hold.acquire.min_hold_ms = 5_000;
+        log.expect_queued(0, Operation::Hold(hold.clone()));
+        log.release(10, "a", token);
+        if is_renewed {
+            log.expect_granted(10, Operation::Hold(hold));
+        }
+        log.restore_from_rows(Bounds::default());
+        assert_eq!([end_hold(&mut log, 20), end_hold(&mut log, 20)], [released_outcome(); 2]);
+        assert_eq!(log.machine.holder_summary(NAMESPACE, "a") != HolderSummary::Free, is_reserved);
+    }
+}
