@@ -2,6 +2,7 @@
 
 mod connection;
 mod parse;
+mod request_error;
 mod sentinel;
 mod table;
 
@@ -10,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 pub use parse::parse;
+pub use request_error::RequestError;
 pub use sentinel::SentinelCommand;
 pub(crate) use table::CommandSpec;
 

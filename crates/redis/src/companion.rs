@@ -40,5 +40,5 @@ pub fn check_script_keys(keys: &[Bytes]) -> Result<(), CommandRejection> {
         return Ok(());
     }
     let message = format!("ERR only Redisson's RLock, RFencedLock and RSpinLock are supported. {JAVA_CLIENT_HINT}");
-    Err(CommandRejection { kind: "unsupported_type", message })
+    Err(CommandRejection::new("unsupported_type", message))
 }

@@ -1,5 +1,7 @@
 use bytes::Bytes;
 
+use std::ops::Range;
+
 use crate::Reply;
 
 /// The state change that a command requests. Keys are indices into the command's keys.
@@ -126,6 +128,33 @@ pub struct CommandRejection {
     pub kind: &'static str,
     /// The error reply, starting with its code ("ERR …").
     pub message: String,
+    /// The bytes of `message` that quote a key or a script literal. `u16` keeps the interpreter's results small.
+    quoted: Range<u16>,
+}
+
+impl CommandRejection {
+    /// Creates a rejection from its kind and its error reply.
+    #[must_use]
+    pub fn new(kind: &'static str, message: String) -> Self {
+        Self { kind, message, quoted: 0..0 }
+    }
+
+    /// Marks the first occurrence of `text` in the message as the client's data.
+    pub(crate) fn quoting(self, text: &str) -> Self {
+        let offset = |offset| u16::try_from(offset).expect("`to_printable` bounds the length of a message");
+        let quoted = self.message.find(text).map_or(0..0, |start| offset(start)..offset(start + text.len()));
+        Self { quoted, ..self }
+    }
+
+    /// Returns the message without the lock name or script literal that it is about.
+    #[must_use]
+    pub fn redacted_message(&self) -> String {
+        let mut message = self.message.clone();
+        if !self.quoted.is_empty() {
+            message.replace_range(usize::from(self.quoted.start)..usize::from(self.quoted.end), "(redacted)");
+        }
+        message
+    }
 }
 
 pub(crate) type CommandResult<T> = Result<T, CommandRejection>;

@@ -179,7 +179,8 @@ impl KeySlot<'_> {
 
     /// Returns a rejection whose message names this key.
     fn rejection(&self, kind: &'static str, text: &str) -> CommandRejection {
-        CommandRejection { kind, message: format!("ERR the lock '{}' {text}", to_printable(self.key)) }
+        let key = format!("'{}'", to_printable(self.key));
+        CommandRejection::new(kind, format!("ERR the lock {key} {text}")).quoting(&key)
     }
 }
 

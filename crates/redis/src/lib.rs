@@ -25,7 +25,9 @@ mod script;
 mod text;
 mod transaction;
 
-pub use command::{ClientCommand, Command, Hello, KeyCommand, ScriptCommand, SentinelCommand, Subscription, parse};
+pub use command::{
+    ClientCommand, Command, Hello, KeyCommand, RequestError, ScriptCommand, SentinelCommand, Subscription, parse,
+};
 pub use companion::{CompanionKey, check_script_keys};
 pub use effect::{CommandRejection, CountChange, Effect, Evaluation, NewLatch};
 pub use entry::{Entry, HeldKey};

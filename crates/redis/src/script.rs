@@ -75,10 +75,11 @@ impl Script {
         let sha1 = sha1(body);
         if body.len() > Self::BYTES_MAX {
             let message = format!("ERR script {sha1} exceeds the size limit of {} bytes", Self::BYTES_MAX);
-            return Err(CommandRejection { kind: "script_length", message });
+            return Err(CommandRejection::new("script_length", message));
         }
-        let main =
-            parser::parse(body).map_err(|ParseError { line, message }| unsupported_error(sha1, line, message))?;
+        let main = parser::parse(body).map_err(|ParseError { line, message, literal }| {
+            unsupported_error(sha1, line, message).quoting(&literal)
+        })?;
         Ok(Self { sha1, main: Arc::new(main) })
     }
 
@@ -125,7 +126,7 @@ impl Script {
 
 fn unsupported_error(sha1: Sha1, line: u32, message: impl fmt::Display) -> CommandRejection {
     let message = format!("ERR script {sha1} is not supported: line {line}: {message}");
-    CommandRejection { kind: "not_understood", message }
+    CommandRejection::new("not_understood", message)
 }
 
 #[cfg(test)]

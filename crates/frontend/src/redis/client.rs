@@ -114,11 +114,11 @@ impl RedisClient {
         }
         let command = match parse(request) {
             Ok(command) => command,
-            Err(reply) => {
+            Err(error) => {
                 CallTimer::start(metrics::Api::Redis, "unknown").finish_with_label("not_understood");
                 self.transactions.record_rejection();
-                self.report_parse_error(server, &request.argv, &reply);
-                return reply.into();
+                self.report_parse_error(server, &request.argv, &error);
+                return Reply::from(error).into();
             }
         };
         if let Some(rejection) = self.reject_in_subscriber_mode(&command) {

@@ -39,7 +39,7 @@ impl From<CommandRejection> for CommandError {
 
 impl CommandError {
     pub(super) fn rejected(kind: &'static str, message: impl std::fmt::Display) -> Self {
-        Self::Rejected(CommandRejection { kind, message: format!("ERR {message}") })
+        Self::Rejected(CommandRejection::new(kind, format!("ERR {message}")))
     }
 
     /// Builds the error reply. For `EXEC`, the code is `EXECABORT` if the transaction definitely had no effect.

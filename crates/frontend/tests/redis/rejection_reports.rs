@@ -56,3 +56,16 @@ async fn probes_contention_and_unauthenticated_clients_are_not_reported() {
     server.change_access(ChangeAccess::RequireToken { enabled: false }).await;
     assert_eq!(reported(&server).await, []);
 }
+
+#[tokio::test]
+async fn arguments_do_not_affect_classification_or_redaction() {
+    let (server, mut client) = start_and_connect().await;
+    client.send(b"EXPIRE k 1 \"secret not supported\"\r\n").await;
+    client.read_reply().await.expect_error();
+    assert_eq!(reported(&server).await, []);
+    for (script, literal) in [("7secret", "secret"), ("1234.5", "1234.5"), ("return(1'secret')", "secret")] {
+        assert!(client.call(&format!("EVAL {script} 0")).await.expect_error().contains(literal));
+        let message = reported(&server).await.remove(0).message;
+        assert!(message.contains("(redacted)") && !message.contains(literal), "{message}");
+    }
+}

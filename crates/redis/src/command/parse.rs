@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    Command, KeyCommand, ScriptCommand, Subscription, connection,
+    Command, KeyCommand, RequestError, ScriptCommand, Subscription, connection,
     sentinel::parse_sentinel,
     table::{CommandSpec, command_table_reply},
 };
@@ -18,31 +18,31 @@ use crate::{
 /// The maximum number of argument bytes echoed in an "unknown command" error.
 const ECHOED_ARGS_BYTES_MAX: usize = 128;
 
-/// Parses a request. On failure, returns the error reply that Redis would send.
-pub fn parse(request: &Request) -> Result<Command, Reply> {
-    let Some((name, args)) = request.argv.split_first() else { return Err(Reply::err("empty request")) };
+/// Parses a request. An error converts into the reply that Redis would send.
+pub fn parse(request: &Request) -> Result<Command, RequestError> {
+    let Some((name, args)) = request.argv.split_first() else { return Err(Reply::err("empty request").into()) };
     let spec = CommandSpec::find(name).ok_or_else(|| unknown_command(name, args))?;
     if !spec.accepts_argc(request.argv.len()) {
-        return Err(arity_error(spec.name));
+        return Err(arity_error(spec.name).into());
     }
     match spec.name {
-        "hello" => connection::parse_hello(args).map(Command::Hello),
-        "auth" => connection::parse_auth(args),
-        "select" => connection::parse_select(args),
+        "hello" => Ok(Command::Hello(connection::parse_hello(args)?)),
+        "auth" => Ok(connection::parse_auth(args)?),
+        "select" => Ok(connection::parse_select(args)?),
         "ping" => match args {
             [] => Ok(Command::Ping(None)),
             [text] => Ok(Command::Ping(Some(text.clone()))),
-            _ => Err(arity_error("ping")),
+            _ => Err(arity_error("ping").into()),
         },
         "echo" => Ok(Command::Echo(args[0].clone())),
-        "client" => connection::parse_client(args).map(Command::Client),
+        "client" => Ok(Command::Client(connection::parse_client(args)?)),
         "info" => Ok(Command::Info(args.iter().map(|section| to_printable_lowercase(section)).collect())),
-        "command" => command_table_reply(args).map(Command::CommandTable),
+        "command" => Ok(Command::CommandTable(command_table_reply(args)?)),
         "quit" => Ok(Command::Quit),
         "reset" => Ok(Command::Reset),
         "role" => Ok(Command::Role),
-        "script" => parse_script(args).map(Command::Script),
-        "sentinel" => parse_sentinel(args).map(Command::Sentinel),
+        "script" => Ok(Command::Script(parse_script(args)?)),
+        "sentinel" => Ok(Command::Sentinel(parse_sentinel(args)?)),
         "eval" => {
             let (keys, args) = split_keys_and_args(&args[1..])?;
             Ok(Command::Eval { body: request.argv[1].clone(), keys, args })
@@ -69,7 +69,7 @@ pub fn parse(request: &Request) -> Result<Command, Reply> {
             Ok(call) => Ok(Command::Keyspace(KeyCommand::new(known, call))),
             // Respond like Redis before 8.4, which has no `DELEX`, so that libraries fall back to their scripts.
             Err(ArgumentError::Unsupported(_)) if known == "delex" => Err(unknown_command(name, args)),
-            Err(error) => Err(Reply::Error(error.into_message())),
+            Err(error) => Err(error.into()),
         },
     }
 }
@@ -84,7 +84,7 @@ pub(super) fn unknown_subcommand(command: &str, name: &[u8]) -> Reply {
     Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", to_printable(name)))
 }
 
-fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {
+fn unknown_command(name: &[u8], args: &[Bytes]) -> RequestError {
     let mut echoed = String::new();
     for arg in args {
         if echoed.len() >= ECHOED_ARGS_BYTES_MAX {
@@ -93,18 +93,22 @@ fn unknown_command(name: &[u8], args: &[Bytes]) -> Reply {
         let left = ECHOED_ARGS_BYTES_MAX - echoed.len();
         echoed.push_str(&format!("'{}' ", to_printable(&arg[..arg.len().min(left)])));
     }
-    Reply::err(format_args!("unknown command '{}', with args beginning with: {echoed}", to_printable(name)))
+    let reply =
+        Reply::err(format_args!("unknown command '{}', with args beginning with: {echoed}", to_printable(name)));
+    RequestError::UnknownCommand(reply)
 }
 
-fn parse_blocking_pop(args: &[Bytes]) -> Result<Command, Reply> {
-    let [list, timeout] = args else { return Err(Reply::err("BLPOP is not supported for several lists")) };
+fn parse_blocking_pop(args: &[Bytes]) -> Result<Command, RequestError> {
+    let [list, timeout] = args else {
+        return Err(RequestError::UnsupportedOption("BLPOP is not supported for several lists".into()));
+    };
     let seconds = std::str::from_utf8(timeout).ok().and_then(|text| text.parse::<f64>().ok());
     if seconds.is_some_and(|seconds| seconds < 0.0) {
-        return Err(Reply::err("timeout is negative"));
+        return Err(Reply::err("timeout is negative").into());
     }
     let timeout = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let timeout = timeout.ok_or_else(|| Reply::err("timeout is not a float or out of range"))?;
-    let lock = signalled_lock(list).map_err(|error| Reply::Error(error.into_message()))?;
+    let lock = signalled_lock(list)?;
     Ok(Command::BlockingPop { list: list.clone(), lock, timeout: (!timeout.is_zero()).then_some(timeout) })
 }
 

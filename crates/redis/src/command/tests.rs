@@ -5,7 +5,7 @@ use crate::{Protocol, Reply, Request, sha1};
 
 fn parse_line(line: &str) -> Result<Command, Reply> {
     let argv = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-    parse(&Request { argv })
+    parse(&Request { argv }).map_err(Reply::from)
 }
 
 fn parse_ok(line: &str) -> Command {
@@ -64,7 +64,7 @@ fn unknown_command_and_arity_errors_match_redis() {
     assert_eq!(parse_error("GET"), "ERR wrong number of arguments for 'get' command");
     assert_eq!(parse_error("MSET a 1 b"), "ERR wrong number of arguments for 'mset' command");
     assert_eq!(parse_error("SCRIPT LOAD"), "ERR wrong number of arguments for 'script|load' command");
-    assert!(matches!(parse(&Request { argv: vec![] }), Err(Reply::Error(_))));
+    assert!(matches!(parse(&Request { argv: vec![] }).map_err(Reply::from), Err(Reply::Error(_))));
 }
 
 #[test]

@@ -36,7 +36,7 @@ impl Keyspace<'_> {
             return Ok(());
         }
         let message = "ERR a counter is not stored, so it cannot be used after INCR: return the result of INCR".into();
-        Err(CommandRejection { kind: "token_use", message })
+        Err(CommandRejection::new("token_use", message))
     }
 
     /// Makes each placeholder in the reply refer to a lock that will have a token.
@@ -64,7 +64,7 @@ impl Keyspace<'_> {
         let message = "ERR INCR returns a fencing token, so it works only in a script or transaction that acquires or \
                        re-enters exactly one lock, and fails if that lock is busy. Use LEASEHOLD.TOKEN key value, which \
                        returns nil instead, and keep other counters on Redis";
-        Err(CommandRejection { kind: "incr", message: message.into() })
+        Err(CommandRejection::new("incr", message.into()))
     }
 }
 

@@ -217,7 +217,7 @@ impl Interpreter<'_> {
 
     fn rejection(&self, kind: &'static str, reason: impl std::fmt::Display) -> Abort {
         let message = format!("ERR script {} was not executed: {reason}", self.sha1);
-        Abort::Rejected(CommandRejection { kind, message })
+        Abort::Rejected(CommandRejection::new(kind, message))
     }
 
     /// Returns a rejection for a construct on `line` that is outside the supported subset.

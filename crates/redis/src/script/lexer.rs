@@ -20,6 +20,8 @@ pub(super) enum Token {
 pub(super) struct ParseError {
     pub(super) line: u32,
     pub(super) message: String,
+    /// The description of the string or number at the error, which `message` may contain. Empty for other tokens.
+    pub(super) literal: String,
 }
 
 const KEYWORDS: [&str; 21] = [
@@ -56,7 +58,7 @@ struct Lexer<'a> {
 
 impl<'a> Lexer<'a> {
     fn error<T>(&self, message: impl Into<String>) -> Result<T, ParseError> {
-        Err(ParseError { line: self.line, message: message.into() })
+        Err(ParseError { line: self.line, message: message.into(), literal: String::new() })
     }
 
     /// Consumes this many bytes and updates the line number.
@@ -123,7 +125,10 @@ impl<'a> Lexer<'a> {
         let text = &from[..from.len() - self.rest.len()];
         match number::parse(text) {
             Some(number) => Ok(Token::Number(number)),
-            None => self.error(format!("the number '{}'", crate::text::to_printable(text))),
+            None => {
+                let literal = format!("the number '{}'", crate::text::to_printable(text));
+                Err(ParseError { line: self.line, message: literal.clone(), literal })
+            }
         }
     }
 

@@ -62,7 +62,9 @@ impl Parser {
     }
 
     fn error<T>(&self, message: impl Into<String>) -> Result<T, ParseError> {
-        Err(ParseError { line: self.current_line(), message: message.into() })
+        let is_literal = matches!(self.peek(), Token::String(_) | Token::Number(_));
+        let literal = if is_literal { self.describe_token() } else { String::new() };
+        Err(ParseError { line: self.current_line(), message: message.into(), literal })
     }
 
     /// Describes the next token for an error message.

@@ -24,7 +24,7 @@ pub fn run(data: &[u8]) -> bool {
     let is_parsed = !unsplit.0.is_empty();
     for request in unsplit.0 {
         match parse(&request) {
-            Err(reply) => check_reply_encoding(&reply),
+            Err(error) => check_reply_encoding(&error.into()),
             Ok(Command::Keyspace(command)) => {
                 let held = HeldKey { owner: Bytes::from_static(b"v"), remaining_ms: 1000, hold_count: None };
                 for entry in

@@ -3,7 +3,7 @@
 //! Reports are logged and shown to other clients, so they never contain a command's arguments.
 
 use bytes::Bytes;
-use leasehold_redis::{CommandRejection, Reply};
+use leasehold_redis::{CommandRejection, RequestError};
 
 use super::super::errors::{CommandError, Result};
 use super::super::listeners::PortKind;
@@ -15,7 +15,7 @@ use crate::calls::RedisRejection;
 /// Unsupported commands that libraries send to detect features, and whose failure they tolerate.
 const PROBES: [&str; 10] =
     ["cluster", "config", "delex", "delifeq", "module", "pubsub", "spublish", "ssubscribe", "wait", "waitaof"];
-/// Kinds of rejection that a retry does not resolve, and whose message quotes no more than a leading lock name.
+/// Kinds of rejection that a retry does not resolve, and whose redacted message quotes no keys or values.
 const PERSISTENT_KINDS: &[&str] = &[
     "another_database",
     "clock_skew",
@@ -27,6 +27,7 @@ const PERSISTENT_KINDS: &[&str] = &[
     "incr",
     "memory",
     "mixed_effects",
+    "not_understood",
     "removes_ttl",
     "script_length",
     "set_without_ttl",
@@ -37,8 +38,6 @@ const PERSISTENT_KINDS: &[&str] = &[
 ];
 /// No Redis command has a longer name.
 const COMMAND_BYTES_MAX: usize = 20;
-/// In the error for an unsupported script, these precede a literal from its source.
-const SCRIPT_LITERAL_PREFIXES: [&str; 2] = ["the string", "the number"];
 
 impl RedisClient {
     /// Reports the result of a command, if it is a rejection that needs the operator's attention.
@@ -51,9 +50,9 @@ impl RedisClient {
     }
 
     /// Reports a request that could not be parsed, if its command or one of its options is not supported.
-    pub(super) fn report_parse_error(&self, server: &RedisServer, argv: &[Bytes], reply: &Reply) {
+    pub(super) fn report_parse_error(&self, server: &RedisServer, argv: &[Bytes], error: &RequestError) {
         // A single word is a probe such as `READONLY`, or it could be a password that was pasted into a terminal.
-        let ([name, _, ..], Reply::Error(message)) = (argv, reply) else { return };
+        let [name, _, ..] = argv else { return };
         if name.len() > COMMAND_BYTES_MAX || !name.iter().all(|byte| byte.is_ascii_alphabetic() || b"._".contains(byte))
         {
             return;
@@ -62,11 +61,13 @@ impl RedisClient {
         if PROBES.contains(&command.as_str()) {
             return;
         }
-        if message.starts_with("ERR unknown command") {
-            let message = "the command is not supported: Leasehold stores only locks, so keep other data in Redis";
-            self.report(server, "unknown_command", &command, message);
-        } else if message.split('\'').next().is_some_and(|unquoted| unquoted.contains(" not supported")) {
-            self.report(server, "unsupported_option", &command, message);
+        match error {
+            RequestError::UnknownCommand(_) => {
+                let message = "the command is not supported: Leasehold stores only locks, so keep other data in Redis";
+                self.report(server, "unknown_command", &command, message);
+            }
+            RequestError::UnsupportedOption(message) => self.report(server, "unsupported_option", &command, message),
+            RequestError::Invalid(_) => {}
         }
     }
 
@@ -91,18 +92,11 @@ impl RedisClient {
 }
 
 /// Returns the text to report, or `None` for a rejection that depends on timing or on other clients.
-fn operator_message(CommandRejection { kind, message }: &CommandRejection) -> Option<String> {
-    let message = match *kind {
+fn operator_message(rejection: &CommandRejection) -> Option<String> {
+    let message = match rejection.kind {
         "undeclared_key" => "a script uses a key that is not in KEYS: pass all keys in KEYS",
         "partial_extend" => "locks that were acquired together must be extended in one script or transaction",
-        "not_understood" => SCRIPT_LITERAL_PREFIXES
-            .iter()
-            .fold(message.as_str(), |text, prefix| text.split_inclusive(prefix).next().unwrap_or(text)),
-        kind if PERSISTENT_KINDS.contains(&kind) => message,
-        _ => return None,
+        kind => return PERSISTENT_KINDS.contains(&kind).then(|| rejection.redacted_message()),
     };
-    Some(match message.strip_prefix("ERR the lock '").and_then(|rest| rest.rsplit_once("' ")) {
-        Some((_key, problem)) => format!("a lock {problem}"),
-        None => message.to_owned(),
-    })
+    Some(message.to_owned())
 }

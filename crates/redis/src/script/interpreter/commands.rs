@@ -109,7 +109,7 @@ impl Interpreter<'_> {
         if name.eq_ignore_ascii_case("hset") || name.starts_with(['z', 'Z']) {
             message = format!("{message}. {JAVA_CLIENT_HINT}");
         }
-        Abort::Rejected(CommandRejection { kind: "not_understood", message })
+        Abort::Rejected(CommandRejection::new("not_understood", message))
     }
 
     /// Returns the keyspace indices of `keys`. Rejects keys that are not in `KEYS`, because their state has not been

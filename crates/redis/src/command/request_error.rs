@@ -1,0 +1,38 @@
+//! Why a request is not a command.
+
+use crate::{Reply, operation::ArgumentError};
+
+/// The error of [`crate::parse`]. It converts into the reply for the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RequestError {
+    /// Leasehold does not have the command. The reply quotes its arguments.
+    UnknownCommand(Reply),
+    /// Redis would accept these arguments, but Leasehold does not. The text quotes none of them.
+    UnsupportedOption(String),
+    /// Any other error.
+    Invalid(Reply),
+}
+
+impl From<ArgumentError> for RequestError {
+    fn from(error: ArgumentError) -> Self {
+        match error {
+            ArgumentError::Invalid(text) => Self::Invalid(Reply::err(text)),
+            ArgumentError::Unsupported(text) => Self::UnsupportedOption(text),
+        }
+    }
+}
+
+impl From<Reply> for RequestError {
+    fn from(reply: Reply) -> Self {
+        Self::Invalid(reply)
+    }
+}
+
+impl From<RequestError> for Reply {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::UnknownCommand(reply) | RequestError::Invalid(reply) => reply,
+            RequestError::UnsupportedOption(text) => Self::err(text),
+        }
+    }
+}
