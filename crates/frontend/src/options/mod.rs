@@ -119,7 +119,7 @@ impl Default for FrontendOptions {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {problem}")]
 pub struct FrontendOptionsError {
-    /// Name of the option.
+    /// The key in the config file, or the Rust field if the option has no key.
     pub field: &'static str,
     /// A description of the problem, including any limit that was exceeded.
     pub problem: String,
@@ -131,27 +131,33 @@ impl FrontendOptions {
         let reject = |field, problem: String| Err(FrontendOptionsError { field, problem });
         let call_max = Duration::from_millis(CALL_MS_MAX);
         if self.call_max.is_zero() || self.call_max > call_max {
-            return reject("call-max", format!("{:?} is not between 1 ms and {call_max:?}", self.call_max));
+            return reject(
+                "FrontendOptions::call_max",
+                format!("{:?} is not between 1 ms and {call_max:?}", self.call_max),
+            );
         }
         if self.default_timeout.is_zero() || self.default_timeout > self.call_max {
-            return reject("call-default", format!("{:?} is not between 1 ms and call-max", self.default_timeout));
+            return reject(
+                "FrontendOptions::default_timeout",
+                format!("{:?} is not between 1 ms and call_max", self.default_timeout),
+            );
         }
         if self.progress_interval < PROGRESS_INTERVAL_MIN {
             let problem = format!("{:?} is below the minimum of {PROGRESS_INTERVAL_MIN:?}", self.progress_interval);
-            return reject("watch-progress", problem);
+            return reject("FrontendOptions::progress_interval", problem);
         }
         for (field, value) in [
-            ("stream-operations-max", self.stream_operations_max),
-            ("stream-unread-bytes-max", self.stream_unread_bytes_max),
-            ("unread-bytes-max", self.unread_bytes_max),
-            ("stream-waits-max", self.stream_waits_max),
-            ("waits-max", self.waits_max),
-            ("stream-watches-max", self.stream_watches_max),
-            ("watches-max", self.watches_max),
-            ("watch-events-max", self.watch_events_max),
-            ("watch-bytes-max", self.watch_bytes_max),
-            ("watch-events-per-second", self.watch_events_per_second),
-            ("connections-max", self.connections_max),
+            ("FrontendOptions::stream_operations_max", self.stream_operations_max),
+            ("FrontendOptions::stream_unread_bytes_max", self.stream_unread_bytes_max),
+            ("FrontendOptions::unread_bytes_max", self.unread_bytes_max),
+            ("FrontendOptions::stream_waits_max", self.stream_waits_max),
+            ("FrontendOptions::waits_max", self.waits_max),
+            ("FrontendOptions::stream_watches_max", self.stream_watches_max),
+            ("FrontendOptions::watches_max", self.watches_max),
+            ("FrontendOptions::watch_events_max", self.watch_events_max),
+            ("FrontendOptions::watch_bytes_max", self.watch_bytes_max),
+            ("FrontendOptions::watch_events_per_second", self.watch_events_per_second),
+            ("FrontendOptions::connections_max", self.connections_max),
         ] {
             if value == 0 {
                 return reject(field, "must be at least 1".into());

@@ -127,14 +127,17 @@ impl RedisOptions {
         let permits_max = u32::MAX as usize >> 3;
         for (field, value, max) in [
             ("redis.connections-max", self.connections_max, permits_max),
-            ("redis.scripts-max", self.scripts_max, usize::MAX),
-            ("redis.scripts-bytes-max", self.scripts_bytes_max, usize::MAX),
+            ("RedisOptions::scripts_max", self.scripts_max, usize::MAX),
+            ("RedisOptions::scripts_bytes_max", self.scripts_bytes_max, usize::MAX),
         ] {
             if !(1..=max).contains(&value) {
                 return invalid_option(field, format!("{value} is not between 1 and {max}"));
             }
         }
-        for (field, value) in [("redis.request-max", self.request_timeout), ("redis.unread-max", self.write_timeout)] {
+        for (field, value) in [
+            ("RedisOptions::request_timeout", self.request_timeout),
+            ("RedisOptions::write_timeout", self.write_timeout),
+        ] {
             if value.is_zero() {
                 return invalid_option(field, "must be greater than zero".into());
             }
@@ -203,8 +206,8 @@ mod tests {
         assert_eq!(validation_error(|o| o.namespace.clear()).field, "redis.namespace");
         assert_eq!(validation_error(|o| o.connections_max = 0).field, "redis.connections-max");
         assert_eq!(validation_error(|o| o.connections_max = usize::MAX).field, "redis.connections-max");
-        assert_eq!(validation_error(|o| o.scripts_max = 0).field, "redis.scripts-max");
-        assert_eq!(validation_error(|o| o.request_timeout = Duration::ZERO).field, "redis.request-max");
+        assert_eq!(validation_error(|o| o.scripts_max = 0).field, "RedisOptions::scripts_max");
+        assert_eq!(validation_error(|o| o.request_timeout = Duration::ZERO).field, "RedisOptions::request_timeout");
         let cap = validation_error(|o| o.set_without_ttl = SetWithoutTtl::Cap(Duration::ZERO));
         assert_eq!(cap.field, "redis.set-without-ttl-cap");
         assert_eq!(validation_error(|o| o.passwords.push(password(""))).field, "redis.passwords.password");
