@@ -164,7 +164,7 @@ fn anonymous_client_shows_in_dry_run_and_keeps_locks_after_require_on() {
     let required = fixture.cluster.run(["access", "require", "ON"]);
     assert_eq!(required.code, 0, "{required:?}");
     let rejected = fixture.run(None, &["acquire", "other", "--try"]);
-    assert!(rejected.code == 65 && rejected.stderr.contains("use --token-file"), "{rejected:?}");
+    assert!(rejected.code == 65 && rejected.stderr.contains("(for this command, use --token-file)"), "{rejected:?}");
     assert_eq!(fixture.run(None, &["renew", lease]).code, 0);
     assert_eq!(fixture.run(None, &["release", "kept", token]).code, 0);
     assert_eq!(fixture.cluster.run(["acquire", "other", "--try"]).code, 0, "the secret replaces a token");
