@@ -1,4 +1,9 @@
-"""Actors: the threads, greenlets and tasks that acquire locks. The cluster uses their names to detect deadlocks."""
+"""Actors: the threads, greenlets and tasks that acquire locks. The cluster uses their names to detect deadlocks.
+
+A thread alone does not identify a holder. A web framework may enter a `with` block on a pool thread, and give that thread to another
+request before the block ends. Each request has its own `contextvars` context, so a hold belongs to a thread and a context together.
+A context that is copied during a hold inherits it.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +12,10 @@ import itertools
 import sys
 import threading
 import weakref
-from typing import List, MutableMapping, Set
+from contextvars import ContextVar
+from typing import FrozenSet, Iterable, List, Mapping, MutableMapping, Optional, Set, Tuple
 
 from ._hold import Hold
-from ._reentry import Reentry
 from ._state_machine import HELD, WAITING
 
 # How long an acquire waits for each of its actor's pending releases before the actor switches to a new name.
@@ -28,7 +33,6 @@ class Actor:
     def __init__(self, kind: str) -> None:
         self._kind = kind
         self.number = next(_actor_numbers)
-        self.reentries: List[Reentry] = []
         self._name = f"{kind}-{self.number}"
         self._holds: Set[Hold] = set()
 
@@ -58,23 +62,43 @@ class Actor:
 
     def add_hold(self, hold: Hold) -> None:
         self._holds.add(hold)
+        if self._kind == "thread":
+            active = {thread: entry for thread, entry in _context_holds.get({}).items() if _any_active(entry[1])}
+            _context_holds.set({**active, current_thread_actor(): (self, frozenset(self._holds))})
+
+    def has_active_holds_besides(self, holds: FrozenSet[Hold]) -> bool:
+        return _any_active(self._holds - holds)
+
+
+def _any_active(holds: Iterable[Hold]) -> bool:
+    return any(not hold.is_inherited and hold.state() in (WAITING, HELD) for hold in holds)
 
 
 _actors: "MutableMapping[object, Actor]" = weakref.WeakKeyDictionary()
+# For each thread: the actor of this context's latest `with` block on that thread, and the holds that the actor had then.
+_context_holds: ContextVar[Mapping[Actor, Tuple[Actor, FrozenSet[Hold]]]] = ContextVar("leasehold_holds")
 
 
 def actor_of(owner: object, kind: str) -> Actor:
     return _actors.get(owner) or _actors.setdefault(owner, Actor(kind))
 
 
-def current_acquirer() -> Actor:
+def current_task_actor() -> Optional[Actor]:
     """Returns the actor for the current task, if any, even for the blocking API: tasks that share a thread must not share a lock."""
     loop = asyncio._get_running_loop()  # Unlike `get_running_loop`, it does not raise, which would slow down every blocking acquire.
     task = asyncio.current_task(loop) if loop else None
-    return actor_of(task, "task") if task else current_actor()
+    return actor_of(task, "task") if task else None
 
 
-def current_actor() -> Actor:
+def current_thread_actor() -> Actor:
     """Returns the actor for the current greenlet or thread. Greenlets, as in gevent, share a thread but block independently."""
     greenlet = sys.modules.get("greenlet")
     return actor_of(greenlet.getcurrent() if greenlet else threading.current_thread(), "thread")
+
+
+def current_actor() -> Actor:
+    """Returns the actor for a blocking acquire: a new one if the thread's active holds belong to another context."""
+    thread = current_thread_actor()
+    actor, holds = _context_holds.get({}).get(thread, (thread, frozenset()))
+    # A task cannot move to another thread, so blocking its event loop does block every holder on that loop.
+    return Actor("thread") if actor.has_active_holds_besides(holds) and not current_task_actor() else actor

@@ -7,13 +7,13 @@ import math
 from contextlib import suppress
 from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
-from ._actor import Actor, current_acquirer, current_actor
+from ._actor import Actor, current_actor, current_task_actor, current_thread_actor
 from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
 from ._client import BaseLocks
 from ._hold import Hold
 from ._messages import UPGRADE_HINT
 from ._notices import log
-from ._reentry import Reentry
+from ._reentry import Reentry, context_reentries
 from ._report import Reporter
 from ._state_machine import HELD, LOST, WAITING
 from .errors import LeaseholdError, NotAcquired
@@ -135,9 +135,9 @@ class BaseLock:
 
     def _reenter(self, is_with_block: bool) -> bool:
         """Joins a reentrant hold of this thread or task, and returns whether there was one. Raises LockLost if that hold is lost."""
-        acquirer, keys = current_acquirer(), self._reentry_keys(self._names)
-        acquirer.reentries = [reentry for reentry in acquirer.reentries if reentry.is_active]
-        reentry = next((reentry for reentry in acquirer.reentries if reentry.covers(keys)), None)
+        keys = self._reentry_keys(self._names)
+        context_reentries.set(tuple(reentry for reentry in context_reentries.get() if reentry.is_active))
+        reentry = next((reentry for reentry in context_reentries.get() if reentry.covers(keys)), None)
         previous = self._reentry
         if previous and not previous.has_entered(self._handle):
             with suppress(ValueError):  # Other objects may still use that hold, but this one is free again.
@@ -156,8 +156,9 @@ class BaseLock:
         return reentry.enter(self._handle)
 
     def _reentry_keys(self, locks: List[Named]) -> FrozenSet[Hashable]:
-        """The keys include the thread or greenlet, because all greenlets of a thread see the same current task."""
-        return frozenset((self._client, current_actor().number, lock_key(lock)) for lock in locks)
+        """The keys include the task and the thread or greenlet, because others may have a copy of the context."""
+        task = current_task_actor()
+        return frozenset((self._client, task and task.number, current_thread_actor().number, lock_key(lock)) for lock in locks)
 
     def _leave_nested(self) -> bool:
         """Undoes one acquire of a reentrant lock, and returns whether others remain. If so, raises LockLost after a loss."""
@@ -223,7 +224,7 @@ class BaseLock:
         timeout = None if self._timeout is None or self._timeout > TIMEOUT_S_MAX else self._timeout * 1000
         names = list(map(lock_name, self._names))
         hold = Hold(current_engine, cluster, body, names, self._ttl * 1000, timeout)
-        hold.acquirer = current_acquirer().number
+        hold.acquirer = (current_task_actor() or actor or current_actor()).number
         if self._client._on_lock is not None:
             hold.reporter = Reporter(current_engine, self._client._on_lock, names, hold.created_at)
         if actor:
@@ -244,7 +245,7 @@ class BaseLock:
                 self._holds.remove(other)
         if self._is_reentrant and reentry is None:
             reentry = Reentry(hold, self._reentry_keys(covered_locks(self._names)), self._handle, self._min_hold)
-            current_acquirer().reentries.append(reentry)
+            context_reentries.set((*context_reentries.get(), reentry))
         self._reentry, self._hold, self._is_with_block = reentry, hold, is_with_block
 
 

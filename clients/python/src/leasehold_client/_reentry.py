@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import FrozenSet, Hashable, List
+from contextvars import ContextVar
+from typing import FrozenSet, Hashable, List, Tuple
 
 from ._hold import Hold
 from ._state_machine import HELD
+
+# The reentrant holds that this context has acquired or inherited. The value is immutable, because copies of a context share it.
+context_reentries: ContextVar[Tuple[Reentry, ...]] = ContextVar("leasehold_reentries", default=())
 
 
 class Reentry:
