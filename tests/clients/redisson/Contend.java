@@ -18,28 +18,25 @@ final class Contend {
     private static final long TTL_MS = 5_000;
     private static final long WAIT_MS = 200;
     private static final int PAUSE_MS_MAX = 200;
-    /**
-     * The shortest delay after which Redisson resends a command. Each copy of an acquire raises the hold count, on Redis too, so the
-     * count may be higher after a slower acquire. A resent unlock has a latch, and must never lower the count twice.
-     */
-    private static final long RESEND_NS_MIN = MILLISECONDS.toNanos(500);
     private static final long WHOLE_RUN_TTL_MS = 3_600_000;
 
+    private final SentAcquires sent = new SentAcquires();
     private final RedissonClient client;
     private final String[] locks = System.getenv("LEASEHOLD_LOCKS").split(",");
     private volatile boolean stopping;
 
     Contend(Server server) {
-        client = server.connect(new Config());
+        client = server.connect(new Config().setNettyHook(sent));
     }
 
     void run() throws Exception {
         // The workers' locks may expire during a failover. This one must keep its hold count and token through all of them.
         RFencedLock longHeld = client.getFencedLock("long-held:" + client.getId());
+        sent.start(Server.owner(client));
         long token = longHeld.lockAndGetToken(WHOLE_RUN_TTL_MS, MILLISECONDS);
         longHeld.lock(WHOLE_RUN_TTL_MS, MILLISECONDS);
+        checkHoldCount(longHeld, 2, sent.finish(Server.owner(client)) - 2, Long.MAX_VALUE);
         int count = longHeld.getHoldCount();
-        Check.that(count >= 2, "the hold count after a re-entry is " + count);
 
         List<Thread> workers = IntStream.range(0, Integer.parseInt(System.getenv("LEASEHOLD_WORKERS")))
             .mapToObj(number -> start(() -> work(number))).toList();
@@ -62,6 +59,8 @@ final class Contend {
                     holdOnce("redisson-" + number);
                 } catch (RedisException error) {
                     System.err.printf("redisson-%d: %.300s%n", number, error);
+                } finally {
+                    sent.finish(Server.owner(client));
                 }
             }).join();
         }
@@ -74,8 +73,9 @@ final class Contend {
             case 1 -> client.getSpinLock(name);
             default -> client.getFencedLock(name);
         };
-        long started = Native.now();
-        long until = started + MILLISECONDS.toNanos(TTL_MS);
+        String owner = Server.owner(client);
+        sent.start(owner);
+        long until = Native.now() + MILLISECONDS.toNanos(TTL_MS);
         Long token = null;
         if (lock instanceof RFencedLock fenced) {
             token = fenced.tryLockAndGetToken(WAIT_MS, TTL_MS, MILLISECONDS);
@@ -91,27 +91,29 @@ final class Contend {
         if (token != null && holder != null && seen < until) {
             Check.that(holder.contains("\"token\":\"" + token + "\""), "token " + token + " is not that of " + holder);
         }
-        boolean maybeResent = entered - started >= RESEND_NS_MIN;
+        int resends = sent.finish(owner) - 1;
         try {
-            checkHoldCount(lock, 1, maybeResent, until);
-            long reentryStarted = Native.now();
+            checkHoldCount(lock, 1, resends, until);
+            sent.start(owner);
             lock.tryLock(0, TTL_MS, MILLISECONDS);
-            maybeResent |= Native.now() - reentryStarted >= RESEND_NS_MIN;
-            checkHoldCount(lock, 2, maybeResent, until);
+            resends += sent.finish(owner) - 1;
+            checkHoldCount(lock, 2, resends, until);
             unlock(lock, until);
-            checkHoldCount(lock, 1, maybeResent, until);
+            checkHoldCount(lock, 1, resends, until);
         } finally {
-            new HoldReport(worker, 0, name, Server.owner(client), entered, holder, seen, until).print();
+            new HoldReport(worker, 0, name, owner, entered, holder, seen, until).print();
         }
         unlock(lock, until);
-        checkHoldCount(lock, 0, maybeResent, until);
+        checkHoldCount(lock, 0, resends, until);
     }
 
-    private static void checkHoldCount(RLock lock, int expected, boolean maybeResent, long until) {
+    /**
+     * Each resent acquire may raise the hold count by one, on Redis too. A resent unlock has a latch, and must never lower the count twice.
+     */
+    private static void checkHoldCount(RLock lock, int expected, int resends, long until) {
         int count = lock.getHoldCount();
-        if (Native.now() < until && !(maybeResent && count > expected)) {
-            Check.equal(expected, count, "the hold count of " + lock.getName());
-        }
+        Check.that(Native.now() >= until || expected <= count && count <= expected + resends,
+            "the hold count of %s is %d instead of %d, after %d resends".formatted(lock.getName(), count, expected, resends));
     }
 
     private static void unlock(RLock lock, long until) {
