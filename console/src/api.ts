@@ -249,6 +249,14 @@ export const readCredential = new Credential("leasehold.read");
 export const adminCredential = new Credential("leasehold.admin");
 /** The reason why the user must sign in, or an empty string. */
 export const signInReason = new Store("");
+/** Whether the node rejects calls from this page's origin. */
+export const isOriginRejected = new Store(false);
+
+/** Replaces the node's messages, which tell API clients what header to send. */
+const CREDENTIAL_MESSAGES = new Map([
+  ["TOKEN_NEEDED", "Ask an operator for an access token. Operators create one with “leasehold access grant”."],
+  ["TOKEN_UNKNOWN", "The token or password is unknown or was revoked."],
+]);
 
 /** Must exceed the 5 s for which a node without a leader waits for an election. */
 const REQUEST_TIMEOUT_MS = 15_000;
@@ -259,7 +267,10 @@ export async function send(path: string, body: object, credential: string, signa
   const bytes = String.fromCharCode(...new TextEncoder().encode(credential));
   if (bytes) headers["authorization"] = `Bearer ${bytes}`;
   const response = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
-  if (response.ok) return response;
+  if (response.ok) {
+    if (isOriginRejected.value) isOriginRejected.value = false;
+    return response;
+  }
   const text = await response.text();
   let error = { reason: "", message: text.trim() || `the node returned HTTP status ${response.status}` };
   try {
@@ -267,7 +278,8 @@ export async function send(path: string, body: object, credential: string, signa
   } catch {
     // The body is not JSON, for example because it comes from a proxy. Use its text as the message.
   }
-  throw new ApiError(response.status, error.reason, error.message);
+  if (error.reason === "FOREIGN_PAGE") isOriginRejected.value = true;
+  throw new ApiError(response.status, error.reason, CREDENTIAL_MESSAGES.get(error.reason) ?? error.message);
 }
 
 export async function call<T>(path: string, body: object, credential = readCredential.value, signal?: AbortSignal): Promise<T> {

@@ -1,4 +1,4 @@
-import { adminCredential, call, signInReason, readCredential, type Cluster, type Locks, type Tracked } from "./api.js";
+import { adminCredential, call, isOriginRejected, signInReason, readCredential, type Cluster, type Locks, type Tracked } from "./api.js";
 import { ClusterView, Health } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
@@ -35,6 +35,19 @@ function SignInForm({ reason }: { reason: string }) {
       </label>
       <button>Sign in</button>
     </form>
+  );
+}
+
+function OriginNotice() {
+  return (
+    <main>
+      <section class="gate" role="alert">
+        <h2>This address is not allowed</h2>
+        <p class="dim">The node accepts calls only from pages under its own names. Add this setting and restart the node:</p>
+        <code>http-origins = "{location.origin}"</code>
+        <p class="dim">Or open the node by its IP address. A proxy must pass on the Host header.</p>
+      </section>
+    </main>
   );
 }
 
@@ -143,6 +156,7 @@ function App() {
   useEffect(() => {
     document.title = lock ? `${escapeInvisible(lock)} – Leasehold` : "Leasehold";
   }, [lock]);
+  if (isOriginRejected.use()) return <OriginNotice />;
   return (
     <div class={lock ? "app open" : "app"}>
       <header class="head">

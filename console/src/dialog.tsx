@@ -2,6 +2,8 @@ import { adminCredential, readCredential, ApiError } from "./api.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h, type ComponentChildren } from "./preact.js";
 
+const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
+
 interface DialogProps {
   title: ComponentChildren;
   /** A description of the consequences. */
@@ -44,7 +46,8 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
     } catch (error) {
       const isApiError = error instanceof ApiError;
       if (isApiError && [401, 403].includes(error.status)) setNeedsSecret(true);
-      setError(isApiError ? error.message : "No response: the request may have taken effect. Retrying is safe.");
+      if (!isApiError) setError("No response: the request may have taken effect. Retrying is safe.");
+      else setError(error.reason === "TOKEN_NEEDED" ? ADMIN_REQUIRED_MESSAGE : error.message);
     }
     setBusy(false);
   };

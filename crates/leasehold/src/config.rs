@@ -209,6 +209,8 @@ impl Settings {
             dialer: security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers),
         };
         node.validate()?;
+        let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
+        let host_names = [encryption.host_names(own_addresses), vec![node_id::hostname()]].concat();
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
         let redis = file.redis.resolve(&mut warnings)?;
         let http_origins = parse_origins(&args.http_origins.or(file.http_origins).unwrap_or_default())?;
@@ -223,6 +225,7 @@ impl Settings {
             redis,
             memory_max,
             http_origins,
+            host_names,
             metrics_principals: args.metrics_principals.or(file.metrics_principals).unwrap_or_default(),
             console_password,
             security,

@@ -5,7 +5,7 @@
 //
 // LEASEHOLD_HTTP is the node (HOST:PORT, or a URL), and LEASEHOLD_CONSOLE_PASSWORD is what lets take a lock away. The browser is that of
 // browser.js. In the namespace "default" of the node nobody may wait for a lock. The lock "cron/backup" in the namespace "ops" must be
-// tracked, with a maximum hold of 1 s.
+// tracked, with a maximum hold of 1 s. The node must listen on 127.0.0.1, and have the name node.test.
 
 const { randomUUID } = require("node:crypto");
 const { Browser } = require("./browser.js");
@@ -161,6 +161,14 @@ async function loseTheNode(page) {
   saw("how old everything is when the node does not answer");
 }
 
+async function openByName(browser) {
+  const originOf = (hostname) => Object.assign(new URL(NODE), { hostname }).origin;
+  await (await browser.open(originOf("node.test"))).until(".health", "Healthy");
+  saw("the console under the node's own name");
+  await (await browser.open(originOf("other.test"))).until(".gate", `http-origins = "${originOf("other.test")}"`);
+  saw("the setting to add under another name");
+}
+
 async function main() {
   const keeping = setInterval(() => Promise.all(inLine.map(again)).catch(console.error), KEEP_MS);
   const alice = await fill();
@@ -172,6 +180,7 @@ async function main() {
     await takeItAway(page, alice);
     await readHostileTexts(page);
     await loseTheNode(page);
+    await openByName(browser);
   } catch (error) {
     error.message += `\n${browser.complaints}`;
     throw error;

@@ -16,7 +16,7 @@ const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 async fn console_finds_and_force_releases_most_contended_lock() -> Result<()> {
     let Some(browser) = tools::find_browser()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
-    let extra_args = vec!["--console-password".to_owned(), PASSWORD.to_owned()];
+    let extra_args = vec!["--console-password".to_owned(), PASSWORD.to_owned(), "--tls-names=node.test".to_owned()];
     let cluster = Cluster::start(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
     let tracked = Command::new(leasehold_binary()?)
         .args(["track", "cron/backup", "--namespace", "ops", "--held-max", "1s"])

@@ -68,6 +68,8 @@ pub struct FrontendOptions {
     /// Origins that may access the HTTP ports from a browser, for example `https://locks.example.org`. Other
     /// cross-origin requests are rejected.
     pub http_origins: Vec<String>,
+    /// This node's own and advertised host names. Its console works under these without an entry in `http_origins`.
+    pub host_names: Vec<String>,
     /// Whether `/metrics`, which needs no token, contains the names of principals.
     pub metrics_principals: bool,
     /// A password that authorizes force-releases over HTTP while the cluster does not require tokens.
@@ -105,6 +107,7 @@ impl Default for FrontendOptions {
             idle_timeout: Duration::from_secs(60),
             shutdown_timeout: Duration::from_secs(3),
             http_origins: Vec::new(),
+            host_names: Vec::new(),
             metrics_principals: false,
             console_password: None,
             security: None,

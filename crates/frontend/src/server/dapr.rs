@@ -41,7 +41,7 @@ pub(super) fn serve(
         if let Some(http) = http {
             let router = routes(Arc::clone(locks), health.clone(), app_id);
             let options = locks.calls.options();
-            let router = with_origin_check(with_tls_check(options.security.as_ref(), router), &options.http_origins);
+            let router = with_origin_check(with_tls_check(options.security.as_ref(), router), options);
             let connections = connections(Api::DaprHttp, http.into());
             servers
                 .push(super::http::serve(connections, router, Arc::clone(&locks.calls), stop.clone()).map(Ok).boxed());

@@ -212,9 +212,11 @@ impl Frontend {
         #[cfg(feature = "failpoints")]
         let http_router = http_router.merge(crate::http::failpoints::routes());
         let dapr_routes = crate::dapr::routes(Arc::clone(&dapr_locks), health.clone(), None);
-        let lock_routes = v1::routes(Arc::clone(&calls)).merge(dapr_routes).merge(console::router());
+        let lock_routes = v1::routes(Arc::clone(&calls)).merge(dapr_routes);
         let http_router = http_router.merge(plaintext::with_tls_check(options.security.as_ref(), lock_routes));
-        let http_router = origin::with_origin_check(http_router, &options.http_origins);
+        // The console's files are public. They load under any host name, so that the page can explain a rejection.
+        let http_router = plaintext::with_tls_check(options.security.as_ref(), console::router())
+            .merge(origin::with_origin_check(http_router, &options));
         runtime::spawn(monitor.run(node, stop.clone()));
 
         let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&calls), abort.clone());

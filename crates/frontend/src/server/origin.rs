@@ -18,19 +18,26 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 
 use crate::http::v1::forbidden_response;
+use crate::options::FrontendOptions;
 
-/// Adds middleware that rejects requests whose origin is neither this port itself nor in `allowed`.
-pub(super) fn with_origin_check(router: Router, allowed: &[String]) -> Router {
-    router.layer(from_fn_with_state(Arc::<[String]>::from(allowed), check_origin))
+struct OriginPolicy {
+    allowed: Vec<String>,
+    host_names: Vec<String>,
 }
 
-async fn check_origin(State(allowed): State<Arc<[String]>>, request: Request, next: Next) -> Response {
+/// Adds middleware that rejects requests whose origin is neither this port itself nor in `http_origins`.
+pub(super) fn with_origin_check(router: Router, options: &FrontendOptions) -> Router {
+    let policy = OriginPolicy { allowed: options.http_origins.clone(), host_names: options.host_names.clone() };
+    router.layer(from_fn_with_state(Arc::new(policy), check_origin))
+}
+
+async fn check_origin(State(policy): State<Arc<OriginPolicy>>, request: Request, next: Next) -> Response {
     let Some(origin_header) = request.headers().get(ORIGIN).cloned() else { return next.run(request).await };
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| request.uri().authority().map(Authority::as_str));
     match origin_header.to_str() {
-        Ok(origin) if is_allowed_origin(origin, &allowed) => serve_with_cors(origin_header, request, next).await,
-        Ok(origin) if is_same_origin(origin, host.unwrap_or_default()) => next.run(request).await,
+        Ok(origin) if is_allowed_origin(origin, &policy.allowed) => serve_with_cors(origin_header, request, next).await,
+        Ok(origin) if is_same_origin(origin, host.unwrap_or_default(), &policy.host_names) => next.run(request).await,
         _ => {
             let message = "refused: cross-origin request from a web page. To allow it, add the page's origin to \
                  http-origins";
@@ -63,13 +70,15 @@ fn is_allowed_origin(origin: &str, allowed: &[String]) -> bool {
     allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin))
 }
 
-/// Returns whether `origin` matches the request's host. Only IP addresses and localhost qualify, because a site can
-/// point its own name at this node (DNS rebinding).
-fn is_same_origin(origin: &str, host: &str) -> bool {
+/// Returns whether `origin` matches the request's host. Only IP addresses, localhost and `host_names` qualify, because
+/// a site can point its own name at this node (DNS rebinding).
+fn is_same_origin(origin: &str, host: &str, host_names: &[String]) -> bool {
     let Some((_, origin_host)) = origin.split_once("://") else { return false };
     let Ok(authority) = origin_host.parse::<Authority>() else { return false };
     let name = authority.host().trim_matches(['[', ']']);
-    origin_host.eq_ignore_ascii_case(host) && (name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok())
+    let mut own_names = host_names.iter().map(String::as_str).chain(["localhost"]);
+    origin_host.eq_ignore_ascii_case(host)
+        && (own_names.any(|own| own.eq_ignore_ascii_case(name)) || name.parse::<IpAddr>().is_ok())
 }
 
 #[cfg(test)]
@@ -91,7 +100,7 @@ mod tests {
             ("", "", false),
             ("http://", "", false),
         ] {
-            assert_eq!(is_same_origin(origin, host), expected, "{origin} to {host}");
+            assert_eq!(is_same_origin(origin, host, &[]), expected, "{origin} to {host}");
         }
         let allowed = ["https://locks.example.org".to_owned()];
         assert!(is_allowed_origin("https://locks.example.org", &allowed));

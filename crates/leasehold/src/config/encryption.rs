@@ -69,6 +69,15 @@ impl EncryptionArgs {
         }
     }
 
+    /// Returns the entries of `tls-names`, followed by the hosts of `addresses`.
+    pub(super) fn host_names<'a>(&'a self, addresses: impl Iterator<Item = &'a String>) -> Vec<String> {
+        let names = self.tls_names.as_deref().unwrap_or_default();
+        let names =
+            names.split([',', ';', ' ']).map(settings::trim_quotes_and_whitespace).filter(|name| !name.is_empty());
+        let hosts = addresses.filter_map(|address| address.rsplit_once(':'));
+        names.chain(hosts.map(|(host, _)| host.trim_matches(['[', ']']))).map(str::to_owned).collect()
+    }
+
     /// Loads the cluster secret or the certificates. Returns `None` if TLS is not configured. `listen` contains the
     /// node's listen addresses, and the hosts of `advertised` are added to the names in the certificate.
     pub(super) fn resolve(
@@ -78,11 +87,6 @@ impl EncryptionArgs {
         advertised: &[&String],
         warnings: &mut Vec<String>,
     ) -> Result<Option<TlsPolicy>, ConfigError> {
-        let names = self.tls_names.as_deref().unwrap_or_default();
-        let names =
-            names.split([',', ';', ' ']).map(settings::trim_quotes_and_whitespace).filter(|name| !name.is_empty());
-        let advertised = advertised.iter().filter_map(|address| address.rsplit_once(':'));
-        let names = names.chain(advertised.map(|(host, _)| host.trim_matches(['[', ']'])));
         let certificate_files =
             [("tls-cert", self.tls_cert.clone()), ("tls-key", self.tls_key.clone()), ("tls-ca", self.tls_ca.clone())];
         let tls = match (&self.secret_file, certificate_files) {
@@ -90,7 +94,7 @@ impl EncryptionArgs {
             (Some(path), [(_, None), (_, None), _]) => {
                 let invalid = |reason| ConfigError::new("secret-file", format!("{} {reason}", display_path(path)));
                 read_secrets(path).map_err(invalid)?;
-                let names = names.map(str::to_owned).collect();
+                let names = self.host_names(advertised.iter().copied());
                 NodeTls::from_secret_file(path, names).map_err(|reason| ConfigError::new("tls-names", reason))?
             }
             (None, [(_, Some(certificate)), (_, Some(key)), (_, Some(authority))]) => {

@@ -30,6 +30,7 @@ http {{
         location / {{
             proxy_pass https://leasehold;
             proxy_http_version 1.1;
+            proxy_set_header Host $http_host;
             proxy_set_header Upgrade $http_upgrade;
             proxy_set_header Connection $http_connection;
             proxy_ssl_verify on;

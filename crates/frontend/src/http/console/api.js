@@ -22,6 +22,11 @@ export class Credential extends Store {
 export const readCredential = new Credential("leasehold.read");
 export const adminCredential = new Credential("leasehold.admin");
 export const signInReason = new Store("");
+export const isOriginRejected = new Store(false);
+const CREDENTIAL_MESSAGES = new Map([
+ ["TOKEN_NEEDED", "Ask an operator for an access token. Operators create one with “leasehold access grant”."],
+ ["TOKEN_UNKNOWN", "The token or password is unknown or was revoked."],
+]);
 const REQUEST_TIMEOUT_MS = 15_000;
 export async function send(path, body, credential, signal) {
  const headers = { "content-type": "application/json" };
@@ -29,8 +34,11 @@ export async function send(path, body, credential, signal) {
  if (bytes)
   headers["authorization"] = `Bearer ${bytes}`;
  const response = await fetch(`v1/${path}`, { method: "POST", headers, body: JSON.stringify(body), signal: signal ?? null });
- if (response.ok)
+ if (response.ok) {
+  if (isOriginRejected.value)
+   isOriginRejected.value = false;
   return response;
+ }
  const text = await response.text();
  let error = { reason: "", message: text.trim() || `the node returned HTTP status ${response.status}` };
  try {
@@ -38,7 +46,9 @@ export async function send(path, body, credential, signal) {
  }
  catch {
  }
- throw new ApiError(response.status, error.reason, error.message);
+ if (error.reason === "FOREIGN_PAGE")
+  isOriginRejected.value = true;
+ throw new ApiError(response.status, error.reason, CREDENTIAL_MESSAGES.get(error.reason) ?? error.message);
 }
 export async function call(path, body, credential = readCredential.value, signal) {
  const controller = new AbortController();

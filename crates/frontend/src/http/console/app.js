@@ -1,4 +1,4 @@
-import { adminCredential, call, signInReason, readCredential } from "./api.js";
+import { adminCredential, call, isOriginRejected, signInReason, readCredential } from "./api.js";
 import { ClusterView, Health } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
@@ -29,6 +29,17 @@ function SignInForm({ reason }) {
    h("span", null, "Access token (kept until you close this tab)"),
    h("input", { type: "password", required: true, autofocus: true, autocomplete: "off", value: token, onInput: (e) => setToken(e.currentTarget.value) })),
   h("button", null, "Sign in")));
+}
+function OriginNotice() {
+ return (h("main", null,
+  h("section", { class: "gate", role: "alert" },
+   h("h2", null, "This address is not allowed"),
+   h("p", { class: "dim" }, "The node accepts calls only from pages under its own names. Add this setting and restart the node:"),
+   h("code", null,
+    "http-origins = \"",
+    location.origin,
+    "\""),
+   h("p", { class: "dim" }, "Or open the node by its IP address. A proxy must pass on the Host header."))));
 }
 async function findNamespace(name) {
  const { namespace } = route.value;
@@ -88,6 +99,8 @@ function App() {
  useEffect(() => {
   document.title = lock ? `${escapeInvisible(lock)} – Leasehold` : "Leasehold";
  }, [lock]);
+ if (isOriginRejected.use())
+  return h(OriginNotice, null);
  return (h("div", { class: lock ? "app open" : "app" },
   h("header", { class: "head" },
    h("h1", null, "Leasehold"),

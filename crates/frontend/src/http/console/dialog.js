@@ -1,6 +1,7 @@
 import { adminCredential, readCredential, ApiError } from "./api.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
+const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
 export function Dialog({ title, children, command, label, reasonRecipient, run, onClose }) {
  const dialog = useRef(null);
  const [reason, setReason] = useState("");
@@ -32,7 +33,10 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
    const isApiError = error instanceof ApiError;
    if (isApiError && [401, 403].includes(error.status))
     setNeedsSecret(true);
-   setError(isApiError ? error.message : "No response: the request may have taken effect. Retrying is safe.");
+   if (!isApiError)
+    setError("No response: the request may have taken effect. Retrying is safe.");
+   else
+    setError(error.reason === "TOKEN_NEEDED" ? ADMIN_REQUIRED_MESSAGE : error.message);
   }
   setBusy(false);
  };

@@ -6,6 +6,26 @@ use super::app::{STORE_NAME, default_options, post_request, round_trip};
 use crate::server::Server;
 
 #[tokio::test]
+async fn console_loads_under_any_name_but_calls_need_an_own_name() {
+    let server = Server::start_with(FrontendOptions { host_names: vec!["Node-1".into()], ..default_options() }).await;
+    for (origin, host, call_status) in [
+        ("node-1:7402", "node-1:7402", 200),
+        ("node-1:3000", "node-1:7402", 403),
+        ("other.example", "node-1:7402", 403),
+        ("other.example:7402", "other.example:7402", 403),
+        ("node-1.other.example", "node-1.other.example", 403),
+    ] {
+        for (line, status) in
+            [("GET /console/app.js", 200), ("POST /v1/locks", call_status), ("GET /version", call_status)]
+        {
+            let headers = format!("host: {host}\r\norigin: http://{origin}\r\nconnection: close\r\ncontent-length: 2");
+            let request = format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n{{}}");
+            assert_eq!(round_trip(server.http_addr, request.as_bytes()).await.status, status, "{line} from {origin}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn request_from_unlisted_origin_is_rejected() {
     let origins = vec!["https://locks.example.org".to_owned()];
     let server = Server::start_with(FrontendOptions { http_origins: origins, ..default_options() }).await;
