@@ -110,6 +110,24 @@ impl FromStr for LeaseId {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
+impl ClusterId {
+    /// Returns the id for a restored cluster. Its low 32 bits are zero, which gives it a [`Self::revision_offset`].
+    #[must_use]
+    pub fn for_restore(random: u128) -> Self {
+        Self((random >> 32).max(1) << 32)
+    }
+
+    /// Returns the number that the APIs add to a log index to form a revision (M63). It is random for a restored
+    /// cluster, and otherwise 0. It is below 2^52, so JavaScript represents revisions exactly.
+    ///
+    /// The id is the only input, so the offset needs no format level, and an upgrade does not change the revisions of a
+    /// cluster that an earlier build restored.
+    #[must_use]
+    pub fn revision_offset(self) -> u64 {
+        if self.0.trailing_zeros() >= 32 { (1 << 51) | (self.0 >> (128 - 51)) as u64 } else { 0 }
+    }
+}
+
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)

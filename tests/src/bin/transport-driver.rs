@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Result, bail};
-use leasehold_client::{Client, ClientOptions, Error, Guard, Wait};
+use anyhow::{Context, Result, bail};
+use leasehold_client::{Client, ClientOptions, Error, Guard, Wait, WatchItem, WatchTarget};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::OnceCell;
 
@@ -27,6 +27,25 @@ async fn main() -> Result<()> {
         Arc::clone(&driver).execute(&line)?;
     }
     Ok(())
+}
+
+async fn watch(client: Client, lock: String) {
+    let mut events = client.watch(WatchTarget::Lock(lock.clone()));
+    while let Some(Ok(item)) = events.next().await {
+        match item {
+            WatchItem::Started { .. } => {
+                let mut leaders = client.election(lock.clone()).observe();
+                tokio::spawn(async move {
+                    while let Some(Ok(leader)) = leaders.next().await {
+                        println!("leaders leader {}", leader.token);
+                    }
+                });
+            }
+            WatchItem::Gap { .. } => println!("events gap"),
+            WatchItem::Event(_) => println!("events change"),
+            WatchItem::Progress(_) => {}
+        }
+    }
 }
 
 impl Driver {
@@ -61,6 +80,9 @@ impl Driver {
                     guard.release_in_background();
                 }
                 println!("{handle} returned");
+            }
+            ["watch", lock] => {
+                tokio::spawn(watch(self.client.get().context("no client")?.clone(), lock.to_owned()));
             }
             ["close"] => {
                 tokio::spawn(async move {

@@ -144,9 +144,9 @@ impl IdentityFile {
         *self.pending_cluster.lock()
     }
 
-    /// Records that this node will bootstrap a cluster on its own as soon as it can.
+    /// Records that this node will restore a cluster on its own as soon as it can.
     pub(crate) fn begin_bootstrap(&self) {
-        let cluster = self.get().cluster.unwrap_or_else(new_cluster_id);
+        let cluster = self.get().cluster.unwrap_or_else(|| ClusterId::for_restore(random::rng().random()));
         *self.pending_cluster.lock() = Some(cluster);
     }
 

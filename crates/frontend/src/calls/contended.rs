@@ -5,7 +5,8 @@ use leasehold_state_machine::{ContendedLock, LISTED_MAX};
 
 use super::list_scope::ListScope;
 use super::pages::{self, Page};
-use super::read::{LOCKS_PER_CHUNK, applied_index, state_lag_ms};
+use super::read::{LOCKS_PER_CHUNK, state_lag_ms};
+use super::revisions::current_revision;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::CallResult;
@@ -36,7 +37,7 @@ impl CallHandler {
                 let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
                 let views =
                     readable.filter_map(|lock| state.get_lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
-                (views.collect::<Vec<_>>(), state_lag_ms(&state, clock), applied_index(&state))
+                (views.collect::<Vec<_>>(), state_lag_ms(&state, clock), current_revision(&state))
             };
             // The last waiter may have left since the scan.
             let contended = views.into_iter().filter(|view| view.waiter_count > 0);

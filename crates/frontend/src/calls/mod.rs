@@ -43,6 +43,7 @@ mod redis_rejections;
 mod registry;
 mod release;
 mod renewal_batcher;
+mod revisions;
 mod session;
 mod settings;
 mod submit;

@@ -6,6 +6,7 @@ use parking_lot::RwLockReadGuard;
 
 use super::list_scope::{ListCursor, ListScope};
 use super::pages::Page;
+use super::revisions::current_revision;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -33,7 +34,7 @@ impl CallHandler {
                 self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
             }
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
-            (view, state_lag_ms(&state, clock), applied_index(&state))
+            (view, state_lag_ms(&state, clock), current_revision(&state))
         };
         let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
         let mut lock = [convert::lock_info(view.advanced_by(elapsed), revision)];
@@ -64,7 +65,11 @@ impl CallHandler {
             let ((views, more), elapsed, revision) = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
-                (cursor.advance(&state, scope, &prefix, chunk_size), state_lag_ms(&state, clock), applied_index(&state))
+                (
+                    cursor.advance(&state, scope, &prefix, chunk_size),
+                    state_lag_ms(&state, clock),
+                    current_revision(&state),
+                )
             };
             page.fill(views.into_iter().map(|view| convert::lock_info(view.advanced_by(elapsed), revision)), more);
             tokio::task::consume_budget().await;
@@ -94,7 +99,7 @@ impl CallHandler {
         let state = self.authorized_state(&client, &namespace)?;
         self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
         let view = state.check_token(&namespace, &message.name, token).advanced_by(state_lag_ms(&state, clock));
-        Ok(convert::check_token_response(view, applied_index(&state)))
+        Ok(convert::check_token_response(view, current_revision(&state)))
     }
 
     /// Makes subsequent reads linearizable unless `stale` is set. Returns the leader's clock if the leader reported it.

@@ -5,7 +5,8 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{LeaseId, OpenSession, Operation, Outcome, Rejection, Role};
 
 use super::pages::{self, Page};
-use super::read::{applied_index, state_lag_ms};
+use super::read::state_lag_ms;
+use super::revisions::current_revision;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -57,7 +58,7 @@ impl CallHandler {
                 Some(view) => client.check_role(&state, Role::Read, &view.namespace)?,
                 None => client.check_authenticated(&state)?,
             }
-            (view, state.lease_end_reason(id), applied_index(&state))
+            (view, state.lease_end_reason(id), current_revision(&state))
         };
         let reason = convert::loss_reason(end_reason.filter(|_| view.is_none())).into();
         Ok(v1::GetSessionResponse { session: view.map(convert::session_info), reason, revision })

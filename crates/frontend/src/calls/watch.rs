@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use leasehold_consensus::Node;
 use leasehold_proto::v1;
-use leasehold_state_machine::{Revision, Role, StateMachine};
+use leasehold_state_machine::{Rejection, Revision, Role, StateMachine};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
 use super::hold::POLL_TIMEOUT_MAX;
 use super::read::applied_index;
 use super::redaction::redact_lease_ids;
+use super::revisions::{RevisionOffset, current_revision};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
@@ -22,6 +23,7 @@ use crate::watch::{EventBus, WatchFilter, WatchTarget, WatchThrottle, Watcher};
 /// A watch whose client is reauthorized whenever permissions change.
 pub(crate) struct AuthorizedWatch {
     watcher: Watcher,
+    revision_offset: RevisionOffset,
     node: Node,
     client: ClientContext,
     scope: WatchScope,
@@ -69,16 +71,8 @@ impl CallHandler {
         // missed in between.
         let access_version = self.event_bus.access_version();
         let mut watcher = Watcher::register(&self.event_bus, filter.clone(), self.options.progress_interval)?;
-        let after = match after {
-            Some(after) => {
-                self.wait_until_applied(after, time).await?;
-                after
-            }
-            None => {
-                self.read_barrier(time).await?;
-                Revision { index: applied_index(&self.node.state()), ordinal: u32::MAX }
-            }
-        };
+        let after = self.start_position(after, time).await?;
+        let revision_offset = RevisionOffset::of(&self.node.state());
         let mut scope = WatchScope::from_filter(&filter, &self.node.state());
         if scope.authorize(&client, &self.node.state()).is_err() {
             // This node may not have applied the client's access grant yet.
@@ -90,10 +84,11 @@ impl CallHandler {
         let quota_class = self.quota_class(client.principal);
         let (_permit, throttle) =
             (self.quotas.watch_shares.try_acquire(quota_class)?, self.quotas.watch_throttles.throttle_for(quota_class));
-        watcher.resume_after(after).await?;
+        watcher.resume_after(after).await.map_err(|error| revision_offset.add_to_error(error))?;
         let (node, event_bus) = (self.node.clone(), Arc::clone(&self.event_bus));
         Ok(AuthorizedWatch {
             watcher,
+            revision_offset,
             node,
             client,
             scope,
@@ -127,19 +122,30 @@ impl CallHandler {
         Ok((response.events, revision))
     }
 
-    /// Waits until this node has applied a revision that the client may have received from another node. Rejects a
-    /// revision beyond the end of the log: it comes from a different log, and would refer to a different entry in this
-    /// one.
-    async fn wait_until_applied(&self, after: Revision, time: CallTiming) -> CallResult<()> {
-        if *self.node.watch_applied().borrow() < after.index {
-            self.read_barrier(time).await?;
+    /// Returns the log position after which a watch starts. Waits until this node has applied a revision that the
+    /// client may have received from another node, and rejects a revision that this cluster has not issued.
+    async fn start_position(&self, after: Option<Revision>, time: CallTiming) -> CallResult<Revision> {
+        if let Some(position) = after.and_then(|after| self.applied_position(after)) {
+            return Ok(position);
         }
+        self.read_barrier(time).await?;
+        // The revision offset is unknown until the cluster has an id.
+        if self.node.state().cluster().is_none() {
+            return Err(Rejection::NotBootstrapped.into());
+        }
+        let Some(revision) = after else {
+            return Ok(Revision { index: applied_index(&self.node.state()), ordinal: u32::MAX });
+        };
+        self.applied_position(revision)
+            .ok_or_else(|| CallError::FutureRevision { revision, latest: current_revision(&self.node.state()) })
+    }
+
+    /// Returns the log position of a client's revision, if this node has applied it.
+    fn applied_position(&self, revision: Revision) -> Option<Revision> {
         let applied_index = *self.node.watch_applied().borrow();
-        if applied_index < after.index {
-            Err(CallError::FutureRevision { revision: after, applied_index })
-        } else {
-            Ok(())
-        }
+        let state = self.node.state();
+        let position = RevisionOffset::of(&state).subtract_from(revision)?;
+        (state.cluster().is_some() && position.index <= applied_index).then_some(position)
     }
 }
 
@@ -164,7 +170,9 @@ impl AuthorizedWatch {
             tokio::select! {
                 biased;
                 Ok(()) = self.access_version.changed() => self.reauthorize()?,
-                message = self.watcher.next() => break message?,
+                message = self.watcher.next() => {
+                    break message.map_err(|error| self.revision_offset.add_to_error(error))?;
+                }
             }
         };
         // A permission change is published before the events that follow it. If the message contains such events, this
@@ -174,6 +182,7 @@ impl AuthorizedWatch {
             self.reauthorize()?;
         }
         redact_lease_ids(&self.node.state(), &self.client, message.events.iter_mut().map(|event| &mut event.lease));
+        self.revision_offset.add_to_response(&mut message);
         self.paused_until = self.throttle.charge(message.events.len());
         Ok(message)
     }

@@ -95,16 +95,16 @@ pub enum CallError {
         /// The oldest revision from which a watch can resume on this node.
         oldest: Revision,
     },
-    /// The revision is beyond the end of the log.
+    /// The revision is beyond the end of the log, or from before a restore.
     #[error(
-        "the log ends at index {applied_index}, before revision {}: is the revision from another cluster, or from before a \
-         restore? Read the current state and watch from there", format_revision(.revision)
+        "this cluster has not issued revision {}; its latest is {latest}: is the revision from another cluster, or \
+         from before a restore? Read the current state and watch from there", format_revision(.revision)
     )]
     FutureRevision {
         /// The requested revision.
         revision: Revision,
-        /// Index of the last entry that this node has applied.
-        applied_index: u64,
+        /// The revision of the last entry that this node has applied.
+        latest: u64,
     },
     /// The client of a watch did not read fast enough.
     #[error(

@@ -99,7 +99,8 @@ fn print_line(item: &WatchItem, show_progress: bool) -> bool {
             RevisionText(*after)
         )),
         WatchItem::Gap { after, from } => print_notice(&format!(
-            "leasehold: skipping events between revisions {} and {}: they are no longer retained",
+            "leasehold: skipping events between revisions {} and {}: they are no longer retained, or the cluster was \
+             restored",
             RevisionText(*after),
             RevisionText(*from)
         )),

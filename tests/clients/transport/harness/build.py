@@ -38,6 +38,8 @@ def _need(*programs: str) -> None:
 async def _go(client: Path, out: Path) -> list[str]:
     _need("go")
     shutil.copy(DRIVERS / "go/main.go", out)
+    if (client / "watch.go").exists():
+        shutil.copy(DRIVERS / "go/watch.go", out)
     (out / "go.mod").write_text(f'module driver\ngo 1.21\nrequire leasehold v0.0.0\nreplace leasehold => "{client}"\n')
     await output("go", "build", "-buildvcs=false", "-o", "driver", ".", cwd=out, GOTOOLCHAIN="local")
     return [str(out / "driver")]
@@ -69,5 +71,7 @@ async def _java(client: Path, out: Path) -> list[str]:
     # A driver exits before the optimizing compiler pays off.
     quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]
     sources = [DRIVERS / "java/Driver.java", *client.rglob("*.java")]
+    if any(source.name == "Watch.java" for source in sources):
+        sources.append(DRIVERS / "java/Watches.java")
     await output("javac", *(f"-J{flag}" for flag in quick), "-proc:none", "-encoding", "UTF-8", "-d", out, *sources)
     return ["java", *quick, "-cp", str(out), "Driver"]

@@ -42,7 +42,7 @@ class Cluster:
         self._secret = ["--secret-file", str(directory / "secret")] if secure else []
         self._token = ""
 
-    async def start(self, size: int, cleanup: contextlib.AsyncExitStack) -> None:
+    async def start(self, size: int, cleanup: contextlib.AsyncExitStack, *extra_flags: Word) -> None:
         self.directory.mkdir()
         if self.secure:
             secret = Path(self._secret[1])
@@ -59,7 +59,7 @@ class Cluster:
             flags += ["--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0", "--peer-listen", peer, "--log-format", "json"]
             flags += ["--peers", ",".join(f"{number}={peer}" for number, peer in peers.items())]
             log = self.directory / f"{number}.log"
-            process = await start_logged(log, self.binary, "serve", *flags, *self._secret)
+            process = await start_logged(log, self.binary, "serve", *flags, *extra_flags, *self._secret)
             cleanup.push_async_callback(kill, process)
             self.nodes.append(await _started(process, log, tls))
         for node in self.nodes:

@@ -53,7 +53,7 @@ def whole_message(payload: bytes) -> list[Frame]:
 
 class Proxy:
     def __init__(self, node: Node, is_grpc: bool) -> None:
-        self._node, self._is_grpc = node, is_grpc
+        self.node, self._is_grpc = node, is_grpc
         self.ip, self.port = "", 0
 
         # Faults, which may change at any time.
@@ -185,7 +185,7 @@ class Proxy:
         if call == "connect" and self.upgrade == "drop":
             return False
 
-        node_reader, node_writer = await self._node.connect_http()
+        node_reader, node_writer = await self.node.connect_http()
         with contextlib.closing(node_writer):
             node_writer.write(head.raw.replace(path.encode(), f"/v1/{call}".encode(), 1) + body)
             reply, reply_body = await wire.read_http(node_reader)
@@ -241,7 +241,7 @@ class Proxy:
             unsent = b""
 
     async def _relay_bytes(self, connection: Connection, reader: asyncio.StreamReader, start: bytes) -> None:
-        node_reader, node_writer = await asyncio.open_connection(*(self._node.grpc if self._is_grpc else self._node.http))
+        node_reader, node_writer = await asyncio.open_connection(*(self.node.grpc if self._is_grpc else self.node.http))
 
         async def to_node() -> None:
             data = start

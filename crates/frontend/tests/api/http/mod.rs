@@ -8,5 +8,6 @@ mod openapi;
 mod operators;
 mod random_input;
 mod reads;
+mod restore;
 mod schema;
 pub(crate) mod websocket;

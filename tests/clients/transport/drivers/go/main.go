@@ -18,6 +18,9 @@ import (
 // handles maps each handle to its *leasehold.Lock.
 var handles sync.Map
 
+// watch is set by watch.go, which is left out for released clients that have no watches.
+var watch func(locks *leasehold.Locks, name string)
+
 func main() {
 	config := leasehold.FromEnv()
 	var locks *leasehold.Locks
@@ -45,6 +48,8 @@ func main() {
 			// The driver must also compile with released clients, which lack this method.
 			any(lockOf(rest)).(interface{ ReleaseInBackground() }).ReleaseInBackground()
 			report(rest, "returned", "")
+		case "watch":
+			go watch(locks, rest)
 		case "close":
 			go func(locks *leasehold.Locks) { report("driver", "closed", locks.Close()) }(locks)
 		default:

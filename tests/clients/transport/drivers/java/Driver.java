@@ -22,13 +22,13 @@ import leasehold.client.RequestRejectedException;
 final class Driver {
     private final PrintStream out = new PrintStream(System.out, true, UTF_8);
     private final Map<String, HeldLock> handles = new ConcurrentHashMap<>();
-    private final ExecutorService tasks = Executors.newCachedThreadPool(task -> {
+    final ExecutorService tasks = Executors.newCachedThreadPool(task -> {
         var thread = new Thread(task);
         thread.setDaemon(true);
         return thread;
     });
     private String nodes;
-    private Locks locks;
+    Locks locks;
 
     public static void main(String[] arguments) throws IOException, ReflectiveOperationException {
         var driver = new Driver();
@@ -56,6 +56,10 @@ final class Driver {
                 // The driver must also compile with released clients, which lack this method.
                 HeldLock.class.getMethod("releaseInBackground").invoke(handles.get(rest));
                 report(rest, "returned", "");
+            }
+            case "watch" -> {
+                var start = Class.forName("Watches").getDeclaredMethod("start", Driver.class, String.class);
+                start.invoke(null, this, rest);
             }
             case "close" -> close(locks::close, "driver", "closed");
             default -> throw new IllegalArgumentException("unknown command " + command);
@@ -128,7 +132,7 @@ final class Driver {
         }
     }
 
-    private void report(String handle, String event, Object text) {
+    void report(String handle, String event, Object text) {
         out.println((handle + " " + event + " " + text).replace('\n', ' '));
     }
 }

@@ -17,7 +17,7 @@
         <configuration>
           <java>
             <includes>
-              <include>Driver.java</include>
+              <include>*.java</include>
             </includes>
           </java>
         </configuration>

@@ -30,6 +30,20 @@ async def release(handle: str) -> None:
     report(handle, "released")
 
 
+async def watch(locks: AsyncLocks, name: str) -> None:
+    async with locks.watch(name) as events:
+        leaders = asyncio.create_task(watch_leader(locks, name))
+        async for event in events:
+            report("events", "gap" if event.type == "gap" else "change")
+    await leaders
+
+
+async def watch_leader(locks: AsyncLocks, name: str) -> None:
+    async for leader in locks.watch_leader(name):
+        if leader:
+            report("leaders", "leader", leader.token)
+
+
 async def close(locks: AsyncLocks) -> None:
     await locks.close()
     report("driver", "closed")
@@ -60,6 +74,8 @@ async def main() -> None:
         elif command == "background":
             handles[rest].release_in_background()
             report(rest, "returned")
+        elif command == "watch" and locks:
+            tasks.append(asyncio.create_task(watch(locks, rest)))
         elif command == "close" and locks:
             tasks.append(asyncio.create_task(close(locks)))
         else:

@@ -30,6 +30,18 @@ def release(handle: str) -> None:
     report(handle, "released")
 
 
+def watch(locks: Locks, name: str) -> None:
+    events = locks.watch(name)
+    threading.Thread(target=watch_leader, args=(locks, name), daemon=True).start()
+    for event in events:
+        report("events", "gap" if event.type == "gap" else "change")
+
+
+def watch_leader(locks: Locks, name: str) -> None:
+    for leader in filter(None, locks.watch_leader(name)):
+        report("leaders", "leader", leader.token)
+
+
 def close(locks: Locks) -> None:
     locks.close()
     report("driver", "closed")
@@ -56,6 +68,8 @@ def main() -> None:
         elif command == "background":
             handles[rest].release_in_background()
             report(rest, "returned")
+        elif command == "watch":
+            threading.Thread(target=watch, args=(locks, rest), daemon=True).start()
         elif command == "close":
             threading.Thread(target=close, args=(locks,), daemon=True).start()
         else:

@@ -58,6 +58,15 @@ function check(handle) {
   }
 }
 
+/** @type {(client: Locks, name: string) => Promise<void>} */
+async function watch(client, name) {
+  const events = await client.watch(name);
+  void client.watchLeader(name).then(async (leaders) => {
+    for await (const leader of leaders) if (leader) report("leaders", "leader", leader.token);
+  });
+  for await (const { type } of events) report("events", type === "gap" ? "gap" : "change");
+}
+
 report("driver", "ready");
 for await (const line of createInterface({ input: process.stdin })) {
   const [command, ...words] = line.split(" ");
@@ -82,6 +91,9 @@ for await (const line of createInterface({ input: process.stdin })) {
       released.add(rest);
       lockOf(rest).releaseInBackground();
       report(rest, "returned");
+      break;
+    case "watch":
+      if (locks) void watch(locks, rest);
       break;
     case "close":
       void locks?.close().then(() => report("driver", "closed"));
