@@ -22,6 +22,7 @@ mod testing;
 mod transport;
 mod types;
 
+pub use apply::deferral::DeferralStats;
 pub use apply::observer::ApplyObserver;
 pub use cluster::restore_check::check_restore;
 pub use integrity::divergence::{DivergenceStats, PeerAgreement};
@@ -31,7 +32,7 @@ pub use node::raise_level::{LevelChange, RaiseLevelError};
 pub use node::status::{ClusterStatus, NodeState, Readiness};
 pub use node::transfer_leader::{LeaderChange, TransferLeaderError};
 pub use node::{Completion, Node, PeerQueryError, RedisNodeState, RemoveError, SubmitOutcome, SubmitPipeline};
-pub use options::{NodeOptions, RestoreOptions, Tuning};
+pub use options::{DeferralThresholds, NodeOptions, RestoreOptions, Tuning};
 pub use storage::backup::{Backup, BackupError};
 pub use storage::debug;
 pub use storage::identity::{belongs_to_cluster, is_data_dir};

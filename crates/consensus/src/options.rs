@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_platform::net::Dialer;
-use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN, LEVEL_RESTORE};
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN, LEVEL_RESTORE, REQUEST_RETENTION_MS};
 
 use crate::storage::Storage;
 use crate::storage::backup::Backup;
@@ -81,6 +81,8 @@ pub struct Tuning {
     /// Interval between checkpoints. If a checkpoint takes more than a twentieth of the interval, the interval grows,
     /// up to 5 seconds.
     pub checkpoint_interval: Duration,
+    /// When checkpoints are deferred.
+    pub deferral: DeferralThresholds,
     /// Bound on the drift between a client's clock and a leader's, in parts per million.
     pub drift_max_ppm: u32,
     /// How long a follower, or a node without a leader, keeps a request waiting before it returns UNAVAILABLE. Almost
@@ -104,8 +106,34 @@ impl Default for Tuning {
             replay_bytes: 32 << 20,
             log_bytes_max: 1 << 30,
             checkpoint_interval: Duration::from_millis(300),
+            deferral: DeferralThresholds::default(),
             drift_max_ppm: 1_000,
             leader_wait_max: Duration::from_secs(5),
+        }
+    }
+}
+
+/// Determines when changes go to the checkpoint's in-memory backlog instead of to disk. These are not user settings:
+/// tests lower them to reach deferral with a light load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeferralThresholds {
+    /// Changes are deferred when at least this many requests per second have random (non-consecutive) ids. With 0, all
+    /// changes are deferred.
+    pub random_ids_per_second_min: u32,
+    /// How long the rate must stay below that threshold before the backlog is written to disk.
+    pub flush_delay: Duration,
+    /// Maximum number of snapshot rows that are written directly to the checkpoint.
+    pub direct_install_rows_max: u64,
+}
+
+impl Default for DeferralThresholds {
+    fn default() -> Self {
+        Self {
+            random_ids_per_second_min: 1_000,
+            // By then the ended requests in the backlog have expired, so they need not be written.
+            flush_delay: Duration::from_millis(REQUEST_RETENTION_MS + 10_000),
+            // Writing this many rows takes about a second.
+            direct_install_rows_max: 100_000,
         }
     }
 }

@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::apply::recovery::recover;
+use crate::options::DeferralThresholds;
 use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
 use crate::testing::NoopObserver;
@@ -41,12 +42,17 @@ impl LeaderFixture {
     async fn start() -> Self {
         let temp_dir = TempDir::new().unwrap();
         let dir = DataDir::lock(temp_dir.path()).unwrap();
-        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX, DeferralThresholds::default()).await.unwrap();
         let time = Arc::new(ManualMillisClock(AtomicU64::new(START_MS)));
         let published =
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshot_dir(), recovered.snapshot, &published);
-        let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
+        let checkpointer = Checkpointer::new(
+            Arc::clone(&published),
+            recovered.checkpoint,
+            Arc::clone(&snapshots),
+            DeferralThresholds::default(),
+        );
         let applier = Applier::new(RaftId(LEADER.node), published, checkpointer, snapshots);
         let mut fixture = Self { applier, time, next_index: 1, _temp_dir: temp_dir };
         fixture.apply(&EntryPayload::Blank);

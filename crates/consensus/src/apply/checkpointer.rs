@@ -13,7 +13,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
@@ -24,10 +24,11 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::deferral::{self, DeferralPolicy};
+use crate::apply::deferral::{self, DeferralPolicy, DeferralStats};
 use crate::apply::published::PublishedState;
 use crate::apply::snapshots::SnapshotStore;
 use crate::apply::throttle::{CheckpointRate, UNTHROTTLED_ROWS_MAX};
+use crate::options::DeferralThresholds;
 use crate::storage::descriptors::{retry_while_exhausted, to_io_error};
 use crate::types::runtime::{spawn, spawn_blocking};
 
@@ -61,6 +62,8 @@ pub(crate) struct Checkpointer {
     /// The measured write rate, which throttles the applier so that it does not outpace checkpointing.
     pub(crate) write_rate: CheckpointRate,
     deferral_policy: Arc<DeferralPolicy>,
+    deferred_checkpoints: AtomicU64,
+    backlog_flushes: AtomicU64,
     /// Whether [`Self::run`] has been called.
     is_running: AtomicBool,
 }
@@ -70,10 +73,21 @@ impl Checkpointer {
         published: Arc<PublishedState>,
         checkpoint: Checkpoint,
         snapshots: Arc<SnapshotStore>,
+        thresholds: DeferralThresholds,
     ) -> Arc<Self> {
-        let deferral_policy = Arc::new(DeferralPolicy::new(published.clock.monotonic()));
-        let (poisoned, write_rate, is_running) = Default::default();
-        Arc::new(Self { published, checkpoint, snapshots, poisoned, write_rate, deferral_policy, is_running })
+        let deferral_policy = Arc::new(DeferralPolicy::new(thresholds, published.clock.monotonic()));
+        let (poisoned, write_rate, deferred_checkpoints, backlog_flushes, is_running) = Default::default();
+        Arc::new(Self {
+            published,
+            checkpoint,
+            snapshots,
+            poisoned,
+            write_rate,
+            deferral_policy,
+            deferred_checkpoints,
+            backlog_flushes,
+            is_running,
+        })
     }
 
     /// Writes a checkpoint every `interval` (less often under load) until `stop` is cancelled.
@@ -152,6 +166,7 @@ impl Checkpointer {
             Ok(rows)
         };
         let rows = spawn_blocking(write).await.map_err(io::Error::other)??;
+        self.deferred_checkpoints.fetch_add(self.checkpoint.has_backlog().into(), Ordering::Relaxed);
         self.write_rate.record(rows, self.published.clock.monotonic().saturating_sub(started_at));
         *poisoned = false;
         Ok(())
@@ -176,6 +191,7 @@ impl Checkpointer {
             }
             Err(error) => return Err(io::Error::other(error)),
         };
+        self.backlog_flushes.fetch_add(caught_up.into(), Ordering::Relaxed);
         *poisoned = false;
         Ok(caught_up)
     }
@@ -204,12 +220,12 @@ impl Checkpointer {
     pub(crate) async fn install_snapshot(&self, file: SnapshotFile, swap: impl FnOnce(StateMachine)) -> io::Result<()> {
         let mut poisoned = self.poisoned.lock().await;
         *poisoned = true;
-        let checkpoint = self.checkpoint.clone();
+        let (checkpoint, thresholds) = (self.checkpoint.clone(), self.deferral_policy.thresholds);
         let work = move || -> io::Result<StateMachine> {
             failpoint!("install::load::before")?;
             let state = retry_while_exhausted(|| file.load().map_err(to_io_error))?;
             failpoint!("install::load::after")?;
-            retry_while_exhausted(|| deferral::install_snapshot(&checkpoint, &file).map_err(to_io_error))?;
+            retry_while_exhausted(|| deferral::install_snapshot(&checkpoint, &file, thresholds).map_err(to_io_error))?;
             failpoint!("install::checkpoint::after")?;
             Ok(state)
         };
@@ -224,6 +240,14 @@ impl Checkpointer {
         self.checkpoint_now().await?;
         let checkpoint = self.checkpoint.clone();
         spawn_blocking(move || checkpoint.flush()).await.map_err(io::Error::other)?.map_err(io::Error::other)
+    }
+
+    pub(crate) fn deferral_stats(&self) -> DeferralStats {
+        DeferralStats {
+            is_deferring: self.checkpoint.has_backlog(),
+            deferred_checkpoints: self.deferred_checkpoints.load(Ordering::Relaxed),
+            backlog_flushes: self.backlog_flushes.load(Ordering::Relaxed),
+        }
     }
 
     pub(crate) fn checkpoint(&self) -> &Checkpoint {

@@ -7,27 +7,36 @@
 
 use std::time::Duration;
 
-use leasehold_state_machine::REQUEST_RETENTION_MS;
 use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
 use parking_lot::Mutex;
 
-/// Changes are deferred when at least this many requests per second have random (non-consecutive) ids.
-const RANDOM_IDS_PER_SECOND_MIN: u32 = 1_000;
+use crate::options::DeferralThresholds;
+
 /// Bounds on the window over which the request rate is measured, which is the time since the previous checkpoint. The
 /// upper bound ensures that a burst on an idle node is detected.
 const RATE_WINDOW_MIN: Duration = Duration::from_millis(300);
 const RATE_WINDOW_MAX: Duration = Duration::from_secs(2);
-/// How long after the last deferral the backlog is written to disk. By then the ended requests in it have expired, so
-/// they need not be written.
-const BACKLOG_FLUSH_DELAY: Duration = Duration::from_millis(REQUEST_RETENTION_MS + 10_000);
-/// Maximum number of snapshot rows that are written directly to the checkpoint. This many take about a second.
-const DIRECT_INSTALL_ROWS_MAX: u64 = 100_000;
+
+/// Whether a node is deferring checkpoints, and how often it has done so since it started.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DeferralStats {
+    /// Whether the checkpoint on disk is out of date because there is a backlog.
+    pub is_deferring: bool,
+    /// The number of checkpoints that went to the backlog.
+    pub deferred_checkpoints: u64,
+    /// The number of times that the backlog was written to disk.
+    pub backlog_flushes: u64,
+}
 
 /// Resets the checkpoint to a snapshot. A large snapshot is not copied into the checkpoint yet, and a backlog is
 /// started on top of it instead. Copying would take so long that the node would fall further behind than before the
 /// snapshot.
-pub(crate) fn install_snapshot(checkpoint: &Checkpoint, snapshot: &SnapshotFile) -> Result<(), SnapshotError> {
-    if snapshot.header.row_count > DIRECT_INSTALL_ROWS_MAX {
+pub(crate) fn install_snapshot(
+    checkpoint: &Checkpoint,
+    snapshot: &SnapshotFile,
+    thresholds: DeferralThresholds,
+) -> Result<(), SnapshotError> {
+    if snapshot.header.row_count > thresholds.direct_install_rows_max {
         checkpoint.defer_install(snapshot)
     } else {
         checkpoint.install(snapshot)
@@ -38,20 +47,22 @@ pub(crate) fn install_snapshot(checkpoint: &Checkpoint, snapshot: &SnapshotFile)
 /// monotonic clock.
 #[derive(Debug)]
 pub(super) struct DeferralPolicy {
+    pub(super) thresholds: DeferralThresholds,
     last_checkpoint_at: Mutex<Duration>,
     flush_at: Mutex<Duration>,
 }
 
 impl DeferralPolicy {
-    pub(super) fn new(now: Duration) -> Self {
-        Self { last_checkpoint_at: Mutex::new(now), flush_at: Mutex::new(now + BACKLOG_FLUSH_DELAY) }
+    pub(super) fn new(thresholds: DeferralThresholds, now: Duration) -> Self {
+        Self { thresholds, last_checkpoint_at: Mutex::new(now), flush_at: Mutex::new(now + thresholds.flush_delay) }
     }
 
     /// Records a checkpoint, and returns whether its changes should be deferred.
     pub(super) fn should_defer(&self, scattered_requests: usize, now: Duration) -> bool {
         let previous = std::mem::replace(&mut *self.last_checkpoint_at.lock(), now);
         let window = now.saturating_sub(previous).clamp(RATE_WINDOW_MIN, RATE_WINDOW_MAX);
-        let is_busy = scattered_requests as u64 >= (window * RANDOM_IDS_PER_SECOND_MIN).as_secs();
+        let is_busy =
+            Duration::from_secs(scattered_requests as u64) >= window * self.thresholds.random_ids_per_second_min;
         if is_busy {
             self.postpone_flush(now);
         }
@@ -59,7 +70,7 @@ impl DeferralPolicy {
     }
 
     pub(super) fn postpone_flush(&self, now: Duration) {
-        *self.flush_at.lock() = now + BACKLOG_FLUSH_DELAY;
+        *self.flush_at.lock() = now + self.thresholds.flush_delay;
     }
 
     pub(super) fn is_flush_due(&self, now: Duration) -> bool {

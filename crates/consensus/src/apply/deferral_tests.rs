@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_state_machine::{
     Batch, BootstrapCluster, ClusterId, Command, EndHold, EntryId, LEVEL_MAX, LeaderStamp, Limits, LogTime, Operation,
-    RequestId,
+    REQUEST_RETENTION_MS, RequestId,
 };
 use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
@@ -51,12 +51,17 @@ struct DeferralFixture {
 impl DeferralFixture {
     async fn open(path: &Path) -> Self {
         let dir = DataDir::lock(path).unwrap();
-        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX, DeferralThresholds::default()).await.unwrap();
         let time = Arc::new(ManualSecondsClock::default());
         let published =
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshot_dir(), recovered.snapshot, &published);
-        let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
+        let checkpointer = Checkpointer::new(
+            Arc::clone(&published),
+            recovered.checkpoint,
+            Arc::clone(&snapshots),
+            DeferralThresholds::default(),
+        );
         let applier = Applier::new(RaftId(LEADER.node), Arc::clone(&published), Arc::clone(&checkpointer), snapshots);
         Self { published, checkpointer, applier, time }
     }
@@ -104,14 +109,14 @@ impl DeferralFixture {
 #[test]
 fn high_request_rate_defers_changes_until_retention_ends() {
     let seconds = Duration::from_secs;
-    let deferral = DeferralPolicy::new(seconds(0));
+    let deferral = DeferralPolicy::new(DeferralThresholds::default(), seconds(0));
     assert!(!deferral.should_defer(299, seconds(0)));
     assert!(!deferral.should_defer(999, seconds(1)));
     assert!(deferral.should_defer(1_000, seconds(2)));
     assert!(deferral.should_defer(2_000, seconds(1_000)));
     assert!(!deferral.should_defer(10, seconds(1_001)));
     assert!(!deferral.is_flush_due(seconds(1_000) + Duration::from_millis(REQUEST_RETENTION_MS)));
-    assert!(deferral.is_flush_due(seconds(1_000) + BACKLOG_FLUSH_DELAY));
+    assert!(deferral.is_flush_due(seconds(1_000) + DeferralThresholds::default().flush_delay));
 }
 
 #[tokio::test]
@@ -128,8 +133,10 @@ async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     node.end_holds(3, 1, 1);
     node.checkpointer.checkpoint_now().await.unwrap();
     assert_eq!(node.hash_on_disk(), before);
+    let stats = DeferralStats { is_deferring: true, deferred_checkpoints: 2, backlog_flushes: 0 };
+    assert_eq!(node.checkpointer.deferral_stats(), stats);
 
-    node.time.0.store(BACKLOG_FLUSH_DELAY.as_secs(), Ordering::Relaxed);
+    node.time.0.store(DeferralThresholds::default().flush_delay.as_secs(), Ordering::Relaxed);
     let stop = CancellationToken::new();
     let task = node.checkpointer.run(Duration::from_millis(5), stop.clone(), |error| panic!("{error}"));
     let caught_up = async {
@@ -140,6 +147,7 @@ async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     tokio::time::timeout(TEST_TIMEOUT, caught_up).await.unwrap();
     stop.cancel();
     task.await.unwrap();
+    assert_eq!(node.checkpointer.deferral_stats(), DeferralStats { is_deferring: false, backlog_flushes: 1, ..stats });
     assert_eq!(node.checkpointer.checkpoint().load().unwrap().unwrap().state_hash(), node.state_hash());
 }
 
@@ -148,7 +156,7 @@ async fn restart_from_large_snapshot_does_not_rewrite_checkpoint() {
     let dir = TempDir::new().unwrap();
     let mut node = DeferralFixture::bootstrap(dir.path()).await;
     let before = node.state_hash();
-    node.end_holds(1, DIRECT_INSTALL_ROWS_MAX, 1 << 20);
+    node.end_holds(1, DeferralThresholds::default().direct_install_rows_max, 1 << 20);
     node.applier.build_snapshot().await.unwrap();
     let expected = node.state_hash();
     drop(node);

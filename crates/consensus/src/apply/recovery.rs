@@ -12,6 +12,7 @@ use openraft::storage::RaftLogStorage as _;
 
 use crate::apply::deferral;
 use crate::apply::state_ahead::StateAheadOfLog;
+use crate::options::DeferralThresholds;
 use crate::storage::data_dir::DataDir;
 use crate::storage::format_level::{LevelGuard, UnsupportedLevel};
 use crate::storage::log::LogStore;
@@ -35,9 +36,14 @@ pub(crate) struct RecoveredStorage {
 
 /// Opens the log, the checkpoint and the newest snapshot, and reconciles them. Fails, leaving the stored state
 /// unchanged, if its format level is higher than this node supports.
-pub(crate) async fn recover(dir: &DataDir, storage: Storage, level_max: u32) -> Result<RecoveredStorage, StartError> {
+pub(crate) async fn recover(
+    dir: &DataDir,
+    storage: Storage,
+    level_max: u32,
+    thresholds: DeferralThresholds,
+) -> Result<RecoveredStorage, StartError> {
     let (log_dir, checkpoint_dir, snapshot_dir) = (dir.log_dir(), dir.checkpoint_dir(), dir.snapshot_dir());
-    let work = move || open_storage(&storage, &log_dir, &checkpoint_dir, &snapshot_dir, level_max);
+    let work = move || open_storage(&storage, &log_dir, &checkpoint_dir, &snapshot_dir, level_max, thresholds);
     let mut recovered = spawn_blocking(work).await.map_err(data_error)??;
     if let Some(applied) = recovered.state.last_applied()
         && !log_covers(&recovered.log, log_id(applied))?
@@ -153,6 +159,7 @@ fn open_storage(
     checkpoint_dir: &Path,
     snapshot_dir: &Path,
     level_max: u32,
+    thresholds: DeferralThresholds,
 ) -> Result<RecoveredStorage, StartError> {
     let log = LogStore::open(log_dir, storage).map_err(data_error)?;
     failpoint!("recovery::log::after").map_err(data_error)?;
@@ -191,7 +198,7 @@ fn open_storage(
             // The checkpoint may need the disk space used by older snapshots.
             file.remove_older(snapshot_dir).map_err(data_error)?;
             failpoint!("recovery::install::before").map_err(data_error)?;
-            deferral::install_snapshot(&checkpoint, file).map_err(data_error)?;
+            deferral::install_snapshot(&checkpoint, file, thresholds).map_err(data_error)?;
             failpoint!("recovery::install::after").map_err(data_error)?;
             let log_index = applied_index(&state);
             tracing::info!(log_index, "rebuilt the state from snapshot {}", file.path.display());

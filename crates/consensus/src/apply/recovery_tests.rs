@@ -42,10 +42,14 @@ async fn prepare_data_dir(from: u64, to: u64, checkpoint: u64) -> (TempDir, Data
     (temp_dir, dir)
 }
 
+async fn recover_from_disk(dir: &DataDir) -> Result<RecoveredStorage, StartError> {
+    recover(dir, Storage::on_disk(), LEVEL_MAX, DeferralThresholds::default()).await
+}
+
 #[tokio::test]
 async fn recovery_uses_checkpoint_within_log() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!((applied_index(&recovered.state), recovered.log.last_log_id()), (Some(5), Some(log_id_at(9))));
 }
 
@@ -53,10 +57,10 @@ async fn recovery_uses_checkpoint_within_log() {
 #[tokio::test]
 async fn checkpoint_before_purge_point_is_not_used() {
     let (_temp_dir, dir) = prepare_data_dir(8, 9, 5).await;
-    let error = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
+    let error = recover_from_disk(&dir).await.err().expect("recovery should fail").to_string();
     assert!(error.contains("begins after entry 7"), "{error}");
     SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state_at(8)).unwrap();
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!(applied_index(&recovered.state), Some(8));
 }
 
@@ -65,7 +69,7 @@ async fn checkpoint_before_purge_point_is_not_used() {
 #[tokio::test]
 async fn log_shorter_than_checkpoint_is_purged_to_checkpoint() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 20).await;
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!(applied_index(&recovered.state), Some(20));
     assert_eq!(
         (recovered.log.last_purged_id(), recovered.log.last_log_id()),
@@ -84,7 +88,7 @@ async fn log_conflicting_with_snapshot_resumes_from_snapshot() {
     state.apply_blank(EntryId { leader, index: 7 });
     SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state).unwrap();
     for start in 0..2 {
-        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        let recovered = recover_from_disk(&dir).await.unwrap();
         assert_eq!(
             (applied_index(&recovered.state), recovered.log.last_purged_id(), recovered.log.last_log_id()),
             (Some(7), Some(last), Some(last)),
@@ -102,7 +106,7 @@ async fn corrupt_snapshot_is_rebuilt_from_checkpoint() {
     let mut bytes = std::fs::read(&corrupt).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(&corrupt, bytes).unwrap();
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!(
         (applied_index(&recovered.state), recovered.snapshot.unwrap().header.last_entry.unwrap().index),
         (Some(5), 5)
@@ -116,7 +120,7 @@ async fn snapshot_before_purge_point_is_rebuilt() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
     std::fs::create_dir_all(dir.snapshot_dir()).unwrap();
     SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state_at(1)).unwrap();
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!(recovered.snapshot.unwrap().header.last_entry.unwrap().index, 5);
 }
 
@@ -141,7 +145,7 @@ async fn state_ahead_of_log_needs_no_new_snapshot_with_multiple_voters() {
     for (snapshot, log_purged) in [(5, 2), (12, 12)] {
         let (_temp_dir, dir) = prepare_data_dir(3, 9, 2).await;
         write_state_ahead_of_log(&dir, snapshot);
-        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        let recovered = recover_from_disk(&dir).await.unwrap();
         assert_eq!(
             (applied_index(&recovered.state), recovered.log.last_purged_id()),
             (Some(20), Some(log_id_at(log_purged)))
@@ -164,7 +168,7 @@ async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
     std::fs::create_dir_all(dir.snapshot_dir()).unwrap();
     let installed = SnapshotFile::write_from_state(&dir.snapshot_dir(), &mut state_at(20)).unwrap().path;
     let before = std::fs::metadata(&installed).unwrap().ino();
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!((applied_index(&recovered.state), recovered.log.last_purged_id()), (Some(20), Some(log_id_at(20))));
     assert_eq!(
         (recovered.snapshot.unwrap().path, std::fs::metadata(&installed).unwrap().ino()),
@@ -178,14 +182,14 @@ async fn installed_snapshot_ahead_of_log_is_not_rewritten() {
 async fn irreplaceable_checkpoint_is_retried_and_never_discarded() {
     let (_temp_dir, dir) = prepare_data_dir(3, 9, 5).await;
     std::fs::write(dir.checkpoint_dir().with_extension("opening"), []).unwrap();
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!(applied_index(&recovered.state), Some(5));
     drop(recovered);
     // Recovery wrote a snapshot. Remove it and repeat with a corrupt checkpoint.
     std::fs::remove_dir_all(dir.snapshot_dir()).unwrap();
     let rows = dir.checkpoint_dir().join("db");
     std::fs::write(&rows, b"this is no database, this is garbage of a length that looks like something").unwrap();
-    let error = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.err().expect("recovery should fail").to_string();
+    let error = recover_from_disk(&dir).await.err().expect("recovery should fail").to_string();
     assert!(error.contains(dir.checkpoint_dir().to_str().unwrap()) && error.contains("left unchanged"), "{error}");
     assert!(std::fs::read(&rows).unwrap().starts_with(b"this is no database"));
 }
@@ -200,7 +204,7 @@ async fn interrupted_checkpoint_replacement_is_rebuilt_from_log() {
     assert!(store.is_replacing());
     store.flush().unwrap();
     drop(store);
-    let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+    let recovered = recover_from_disk(&dir).await.unwrap();
     assert_eq!((applied_index(&recovered.state), recovered.log.last_log_id()), (None, Some(log_id_at(9))));
     // The checkpoint is writable again.
     recovered.checkpoint.write(state_at(7).take_changes()).unwrap();

@@ -12,6 +12,7 @@ use crate::apply::checkpointer::Checkpointer;
 use crate::apply::published::PublishedState;
 use crate::apply::recovery::recover;
 use crate::apply::snapshots::SnapshotStore;
+use crate::options::DeferralThresholds;
 use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
 use crate::storage::log::LogStore;
@@ -25,10 +26,15 @@ impl StoreBuilder<TypeConfig, LogStore, Applier, (TempDir, DataDir)> for SuiteSt
     async fn build(&self) -> Result<((TempDir, DataDir), LogStore, Applier), StorageError<TypeConfig>> {
         let temp_dir = TempDir::new().unwrap();
         let dir = DataDir::lock(temp_dir.path()).unwrap();
-        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX).await.unwrap();
+        let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX, DeferralThresholds::default()).await.unwrap();
         let published = PublishedState::new(Clock::system(), recovered.state, 1_000, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshot_dir(), recovered.snapshot, &published);
-        let checkpointer = Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots));
+        let checkpointer = Checkpointer::new(
+            Arc::clone(&published),
+            recovered.checkpoint,
+            Arc::clone(&snapshots),
+            DeferralThresholds::default(),
+        );
         Ok(((temp_dir, dir), recovered.log, Applier::new(RaftId(1), published, checkpointer, snapshots)))
     }
 }

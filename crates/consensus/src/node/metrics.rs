@@ -8,6 +8,7 @@ use openraft::async_runtime::WatchReceiver as _;
 
 pub use super::disk::DiskUsage;
 use super::{Node, RaftInstance};
+use crate::apply::deferral::DeferralStats;
 use crate::integrity::divergence::DivergenceStats;
 use crate::raft::membership;
 use crate::transport::links::LinkStats;
@@ -43,6 +44,7 @@ pub struct NodeMetrics {
     pub log_time_dropped: Duration,
     /// The results of comparing state hashes with the other members.
     pub divergence_stats: DivergenceStats,
+    pub deferral_stats: DeferralStats,
     pub log_sync_latency: HistogramSnapshot,
     /// The time from proposing an entry until this node, as the leader, has applied it.
     pub commit_latency: HistogramSnapshot,
@@ -68,6 +70,12 @@ impl Node {
         (instance.options.clock.unix_time(), instance.transport.links.stats().clock_skew_ms)
     }
 
+    /// Returns whether and how often this node defers checkpoints.
+    #[must_use]
+    pub fn deferral_stats(&self) -> DeferralStats {
+        self.instance().checkpointer.deferral_stats()
+    }
+
     /// Collects all metrics. Waits only briefly for the disk sample.
     pub async fn metrics(&self) -> NodeMetrics {
         let instance = self.instance();
@@ -91,6 +99,7 @@ impl Node {
             apply_stats,
             log_time_dropped: self.log_time_dropped(),
             divergence_stats: self.divergence_stats(),
+            deferral_stats: self.deferral_stats(),
             log_sync_latency: instance.log.sync_durations(),
             commit_latency: instance.leadership.commit_latency.snapshot(),
             heartbeat_latency: instance.network.peer_stats.latency_by_node(),

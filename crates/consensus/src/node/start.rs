@@ -80,7 +80,7 @@ impl Node {
         move_aside::move_if_conflicting(&options.data_dir, &options.storage)?;
         stop_marker::check(&options.data_dir)?;
         let identity = Arc::new(IdentityFile::open(&options.data_dir, options.node_id)?);
-        let recovered = recover(&data_dir, options.storage.clone(), options.level_max).await?;
+        let recovered = recover(&data_dir, options.storage.clone(), options.level_max, options.tuning.deferral).await?;
         if let Some(restore) = &options.restore {
             restore::check_data_dir(restore, &options.data_dir, &identity, &recovered.state)?;
             if !identity.get().node_id.is_joined() {
@@ -104,7 +104,12 @@ impl Node {
         let urgent_commit = published.urgent_commit.clone();
         let membership_state = MembershipState::Bootstrapping("this node has not contacted its peers yet".to_owned());
         let instance = RaftInstance::start(NodeContext {
-            checkpointer: Checkpointer::new(Arc::clone(&published), recovered.checkpoint, Arc::clone(&snapshots)),
+            checkpointer: Checkpointer::new(
+                Arc::clone(&published),
+                recovered.checkpoint,
+                Arc::clone(&snapshots),
+                tuning.deferral,
+            ),
             network: Network::new(Arc::clone(&transport), Arc::clone(&snapshots), urgent_commit, tuning.heartbeat),
             leader_log_time: Arc::default(),
             snapshots,

@@ -78,6 +78,7 @@ impl FileTuning {
                 self.checkpoint_interval,
                 default.checkpoint_interval,
             )?,
+            deferral: default.deferral,
             drift_max_ppm: self.drift_max_ppm.unwrap_or(default.drift_max_ppm),
             leader_wait_max: duration("leader-wait-max", self.leader_wait_max, default.leader_wait_max)?,
         })
