@@ -1,5 +1,7 @@
 //! Test helpers that run a real single-node cluster.
 
+pub(crate) mod follower;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -30,8 +30,8 @@ use crate::leader::{forward, read_index};
 use crate::node::peer_queries::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::compat::commit_bound::CommitBound;
-use crate::raft::compat::heartbeat_sync;
 use crate::raft::compat::stale_quorum::QuorumChecker;
+use crate::raft::compat::{heartbeat_sync, snapshot_install};
 use crate::raft::network::Network;
 use crate::storage::identity::{Identity, IdentityFile};
 use crate::storage::log::LogStore;
@@ -183,7 +183,7 @@ impl PeerService {
         })?;
         self.integrity.check_entries(vote.leader_id, file.header.last_entry)?;
         let snapshot = applier::to_raft_snapshot(file).map_err(|error| Status::internal(error.to_string()))?;
-        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal_status)?;
+        let response = snapshot_install::install(&self.raft, vote, snapshot).await.map_err(fatal_status)?;
         failpoint!("peer_snapshot::answer::before", pass);
         Ok(InstallSnapshotResponse { vote: Some(convert::vote_to_pb(response.vote)) })
     }

@@ -5,6 +5,7 @@ pub(crate) mod commit_bound;
 pub(crate) mod heartbeat_sync;
 pub(crate) mod late_ack;
 pub(crate) mod open_backoff;
+pub(crate) mod snapshot_install;
 pub(crate) mod stale_quorum;
 pub(crate) mod stream_end;
 #[cfg(test)]
