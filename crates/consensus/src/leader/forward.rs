@@ -97,8 +97,7 @@ async fn run_stream(
         Ok(response) => response.into_inner(),
         Err(status) => {
             tracing::debug!(leader = leader.number(), %status, "cannot open a forwarding stream to the leader");
-            // After a stale DNS lookup, this connection may point to a different node.
-            transport.drop_member_connection(leader, &member, ConnectionPurpose::Forward);
+            transport.handle_rpc_error(leader, &member, ConnectionPurpose::Forward);
             // No command has been sent yet, so all of them can be retried safely.
             commands.close();
             while let Ok(forwarded) = commands.try_recv() {

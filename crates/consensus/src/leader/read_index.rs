@@ -109,7 +109,10 @@ async fn request_read_point(leadership: &Leadership, quorum: &QuorumChecker) -> 
     let transport = &leadership.network.transport;
     let mut client = transport.member_client(leader, &member, ConnectionPurpose::Control).ok()?;
     let request = transport.request_to(leader, &member, pb::ReadIndexRequest {});
-    let result = client.read_index(request).await.inspect_err(|_| transport.address_book.mark_suspect(leader));
+    let result = client
+        .read_index(request)
+        .await
+        .inspect_err(|_| transport.handle_rpc_error(leader, &member, ConnectionPurpose::Control));
     let response = result.ok()?.into_inner();
     Some(ReadPoint { index: response.index?, log_time: response.clock_ms.map(LogTime) })
 }

@@ -73,7 +73,11 @@ async fn query_peer(transport: &Transport, id: RaftId, member: &Member, request:
     match tokio::time::timeout(transport.timing.call_timeout(QUERY_TIMEOUT), call).await {
         Ok(Ok(response)) => Ok(response.into_inner().payload.into()),
         Ok(Err(status)) if status.code() == Code::Unimplemented => Err(PeerQueryError::Unsupported),
+        Ok(Err(_)) => {
+            transport.handle_rpc_error(id, member, ConnectionPurpose::Query);
+            Err(PeerQueryError::Unreachable)
+        }
         // The connection is kept: its handshake may only be slow, and keep-alives close it if it is dead.
-        Ok(Err(_)) | Err(_) => Err(PeerQueryError::Unreachable),
+        Err(_) => Err(PeerQueryError::Unreachable),
     }
 }

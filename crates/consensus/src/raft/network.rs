@@ -173,13 +173,7 @@ impl PeerLink {
     }
 
     fn handle_rpc_error(&self, status: &Status) -> RPCError<TypeConfig> {
-        if self.purpose == ConnectionPurpose::Append {
-            // After a stale DNS lookup, this connection may lead to a different node, so reconnect. Address discovery
-            // would not detect the mistake, because it checks only the control connection.
-            self.drop_connection();
-        } else {
-            self.network.transport.address_book.mark_suspect(self.target);
-        }
+        self.network.transport.handle_rpc_error(self.target, &self.member, self.purpose);
         unreachable_error(status)
     }
 
@@ -356,7 +350,7 @@ impl NetTransferLeader<TypeConfig> for PeerLink {
         let node = self.target.number();
         match tokio::time::timeout(self.vote_timeout(&option), client.transfer_leader(message)).await {
             Ok(Ok(_)) => Ok(Ok(())),
-            Ok(Err(status)) => Err(unreachable_error(&status)),
+            Ok(Err(status)) => Err(self.handle_rpc_error(&status)),
             Err(_) => Err(network_error(format!("leadership transfer request to node {node} timed out"))),
         }
     }
@@ -386,7 +380,7 @@ impl NetSnapshot<TypeConfig> for PeerLink {
             if rpc_result.as_ref().is_err_and(|status| status.code() == Code::DataLoss) {
                 self.rebuild_snapshot_if_corrupt(path).await;
             }
-            let response = rpc_result.map_err(|status| unreachable_error(&status))?.into_inner();
+            let response = rpc_result.map_err(|status| self.handle_rpc_error(&status))?.into_inner();
             sent?;
             failpoint!("peer_snapshot::answer::after", pass);
             let vote = convert::vote_from_pb(response.vote).map_err(network_error)?;
@@ -430,5 +424,43 @@ async fn send_chunks(file: SnapshotFile, header: pb::SnapshotHead, sender: Chunk
         failpoint!("peer_snapshot::chunk::before", pass);
         let sending = sender.send(part(pb::snapshot_chunk::Part::Data(Bytes::from(chunk))));
         tokio::time::timeout(CHUNK_TIMEOUT, sending).await.map_err(network_error)?.map_err(closed)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tempfile::TempDir;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::testing::follower::{Follower, log_id, vote};
+    use crate::testing::{self, TEST_TIMEOUT};
+    use crate::types::runtime::spawn;
+
+    #[tokio::test]
+    async fn snapshot_rejected_by_wrong_node_is_retried_on_new_connection() {
+        let dir = TempDir::new().unwrap();
+        let (wrong_node, wrong_member) = testing::start_node(dir.path()).await;
+        let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let member = Member { peer_address: proxy.local_addr().unwrap().to_string(), ..Member::default() };
+        let (accepted, connections) = mpsc::unbounded_channel();
+        spawn(async move {
+            while let Ok((mut from, _)) = proxy.accept().await {
+                accepted.send(()).unwrap();
+                let mut to = TcpStream::connect(&wrong_member.peer_address).await.unwrap();
+                spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+            }
+        });
+        let sender = Follower::start().await;
+        let mut link = sender.network.new_link(RaftId(2), &member, ConnectionPurpose::Snapshot);
+        for attempt in 1..=2 {
+            let snapshot = sender.snapshot_at(log_id(1, 10));
+            let result = link.full_snapshot(vote(1), snapshot, pending(), RPCOption::new(TEST_TIMEOUT)).await;
+            assert!(result.unwrap_err().to_string().contains("the message is for node 2"));
+            assert_eq!(connections.len(), attempt);
+        }
+        wrong_node.shutdown().await;
     }
 }

@@ -146,6 +146,16 @@ impl Transport {
         self.address_book.mark_suspect(id);
     }
 
+    /// Handles an RPC that failed or was rejected. After a stale DNS lookup, its connection may lead to a different
+    /// node. Address discovery checks only the control connection, so any other is dropped.
+    pub(crate) fn handle_rpc_error(&self, id: RaftId, member: &Member, purpose: ConnectionPurpose) {
+        if purpose == ConnectionPurpose::Control {
+            self.address_book.mark_suspect(id);
+        } else {
+            self.drop_member_connection(id, member, purpose);
+        }
+    }
+
     /// Drops all connections to an address at which an unexpected node responds. They would otherwise stay connected to
     /// that node even after the host name resolves to the right one.
     pub(crate) fn drop_connections_to(&self, address: &str) {
