@@ -1,5 +1,6 @@
 //! Tracks the current leader, and whether this node is in contact with it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::apply::published::PublishedState;
 use crate::leader::lag::CommitHistory;
 use crate::raft::Raft;
 use crate::raft::network::Network;
+use crate::raft::peer_stats::PeerStats;
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
 use crate::types::{LeaderId, LogId, Member, NodeNumber, RaftId, Role};
@@ -139,7 +141,7 @@ impl Leadership {
     /// Returns whether this node has had recent contact with a quorum if it is the leader, or with the leader
     /// otherwise.
     fn has_recent_contact(&self, unconfirmed: &mut Option<UnconfirmedLeadership>) -> bool {
-        let contact_timeout = self.network.transport.timing.scale_timeout(self.contact_timeout);
+        let contact_timeout = self.scaled_contact_timeout();
         if let Ok(leader) = self.raft.as_leader() {
             // A sole voter receives no responses, so its last quorum acknowledgement would age while it is idle.
             if has_single_voter(&self.raft) {
@@ -157,6 +159,17 @@ impl Leadership {
         self.network.has_lost_quorum.store(false, Ordering::Relaxed);
         self.network.snapshots.transfers.clear();
         self.leader_contact_age().is_some_and(|age| age <= contact_timeout)
+    }
+
+    fn scaled_contact_timeout(&self) -> Duration {
+        self.network.transport.timing.scale_timeout(self.contact_timeout)
+    }
+
+    /// Returns the peers that have recently responded to this node's heartbeats.
+    pub(crate) fn responsive_peers(&self) -> BTreeMap<RaftId, Arc<PeerStats>> {
+        let (mut peers, timeout) = (self.network.peer_stats.peers(), self.scaled_contact_timeout());
+        peers.retain(|_, peer| peer.has_responded_within(timeout));
+        peers
     }
 
     pub(crate) fn record_commit(&self, leader: LeaderId, commit: Option<LogId>) {

@@ -24,14 +24,12 @@ impl RaftInstance {
     /// Returns a voter that is out of memory, from the leader's view. Unresponsive voters are ignored, so that they
     /// cannot block new locks.
     fn find_out_of_memory_voter(&self) -> Option<NodeNumber> {
-        let peers = self.network.peer_stats.peers();
-        let contact_timeout = self.options.tuning.election_max * 2;
+        let peers = self.leadership.responsive_peers();
         let is_out_of_memory = |id: &RaftId| {
-            let responsive_peer = || peers.get(id).filter(|peer| peer.has_responded_within(contact_timeout));
             if *id == *self.raft.node_id() {
                 self.network.memory_status.is_full()
             } else {
-                responsive_peer().is_some_and(|peer| peer.is_out_of_memory())
+                peers.get(id).is_some_and(|peer| peer.is_out_of_memory())
             }
         };
         self.voter_sets().into_iter().flatten().find(is_out_of_memory).map(RaftId::number)

@@ -122,13 +122,11 @@ impl RaftInstance {
             return None;
         }
         let match_log_ids = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
-        let peers = self.network.peer_stats.peers();
-        let contact_timeout = self.transport.timing.scale_timeout(self.options.tuning.election_max * 2);
+        let peers = self.leadership.responsive_peers();
         let required_index = self.leadership.catch_up_index();
         let is_healthy = |id: &RaftId| {
             let is_caught_up = || match_log_ids.get(id).copied().flatten().map(|last| last.index) >= required_index;
-            *id == *self.raft.node_id()
-                || peers.get(id).is_some_and(|peer| peer.has_responded_within(contact_timeout)) && is_caught_up()
+            *id == *self.raft.node_id() || peers.contains_key(id) && is_caught_up()
         };
         let tolerated =
             |voters: &BTreeSet<RaftId>| spare_voters(voters.len(), voters.iter().filter(|id| is_healthy(id)).count());

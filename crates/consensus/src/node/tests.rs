@@ -1,0 +1,109 @@
+//! Tests that need access to the internals of a running node.
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::options::Tuning;
+use crate::storage::Storage;
+use crate::testing::{self, TEST_TIMEOUT};
+use crate::types::histogram;
+use crate::types::timing::ROUND_TRIP_MAX;
+
+/// Resets the node's published applied index to 0 and returns the old value. In an idle cluster, nothing else
+/// updates it.
+async fn simulate_lag(node: &Node) -> u64 {
+    node.read_barrier(deadline_after(TEST_TIMEOUT)).await.unwrap();
+    node.instance.published.applied_index.send_replace(0)
+}
+
+async fn wait_for_readiness(node: &Node, expected: impl Fn(&Readiness) -> bool) {
+    let wait = async {
+        while !expected(&node.readiness()) {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(TEST_TIMEOUT, wait).await.unwrap_or_else(|_| panic!("{:?}", node.readiness()));
+}
+
+/// A single entry can take as long to apply as thousands of others.
+#[tokio::test]
+async fn lagging_node_is_not_ready() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = testing::start_node(dir.path()).await;
+    wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
+    let applied = simulate_lag(&node).await;
+    let message = format!("catching up: applied log entry 0 of {applied}");
+    wait_for_readiness(&node, |readiness| *readiness == Readiness::NotReady(message.clone())).await;
+    node.instance.published.applied_index.send_replace(applied);
+    wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn read_on_lagging_node_waits_until_its_deadline() {
+    let dir = TempDir::new().unwrap();
+    let leader_wait_max = Duration::from_millis(100);
+    let tuning = Tuning { leader_wait_max, ..Tuning::default() };
+    let (node, _) = testing::start_node_with(dir.path(), tuning, Storage::on_disk()).await;
+    let applied = simulate_lag(&node).await;
+    let error = node.read_barrier(deadline_after(2 * leader_wait_max)).await.unwrap_err();
+    assert!(matches!(&error, ReadError::NotReady { reason } if reason.contains("catching up")), "{error}");
+    let mut read = std::pin::pin!(node.read_barrier(deadline_after(TEST_TIMEOUT)));
+    let result = tokio::time::timeout(3 * leader_wait_max, read.as_mut()).await;
+    assert!(result.is_err(), "should still wait: {result:?}");
+    node.instance.published.applied_index.send_replace(applied);
+    read.await.unwrap();
+    node.shutdown().await;
+}
+
+fn assert_send<T: Send>(_: T) {}
+
+/// Servers move these futures between threads.
+#[expect(dead_code, reason = "only needs to compile")]
+fn node_futures_are_send(node: &Node, operation: Operation, at: Instant) {
+    assert_send(node.submit(operation, at));
+    assert_send(node.read_barrier(at));
+    assert_send(node.status());
+    assert_send(node.raise_level(None, at));
+    assert_send(node.transfer_leader(None, at));
+    assert_send(node.wait_for_stop());
+    assert_send(node.shutdown());
+}
+
+/// A new leader resumes log time from its last contact with the previous one.
+#[tokio::test]
+async fn leader_contact_advances_unlogged_time() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = testing::start_node(dir.path()).await;
+    let instance = node.instance();
+    // Every applied entry resets the unlogged time, so one contact may not be enough.
+    let advanced = async {
+        loop {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            let before = instance.published.log_clock.unlogged_time.elapsed();
+            instance.leadership.record_leader_contact();
+            if instance.published.log_clock.unlogged_time.elapsed() > before {
+                break;
+            }
+        }
+    };
+    tokio::time::timeout(TEST_TIMEOUT, advanced).await.expect("the contact is recorded");
+    assert!(instance.leadership.leader_contact_age().is_some());
+    node.shutdown().await;
+}
+
+/// Otherwise a distant voter that is out of memory would be ignored between two heartbeats.
+#[tokio::test]
+async fn distant_peer_counts_as_responsive_for_longer() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = testing::start_node(dir.path()).await;
+    let (instance, tuning) = (node.instance(), Tuning::default());
+    tokio::time::pause();
+    instance.network.peer_stats.for_peer(RaftId(2)).record_response(histogram::now());
+    tokio::time::advance(3 * tuning.election_max).await;
+    assert!(instance.leadership.responsive_peers().is_empty());
+    instance.transport.timing.update(ROUND_TRIP_MAX, false, tuning.election_min, tuning.election_max);
+    assert!(instance.leadership.responsive_peers().contains_key(&RaftId(2)));
+    tokio::time::resume();
+    node.shutdown().await;
+}
