@@ -63,6 +63,7 @@ impl Mismatch {
                 Verdict::OwnDiffers { .. } | Verdict::NoMajority => {
                     return MismatchAction::Stop(stop_message(own, index, &hashes, &verdict));
                 }
+                Verdict::Agreed if self.is_resolved_by(&hashes, voters, reported) => return MismatchAction::Continue,
                 Verdict::Agreed | Verdict::Undecided => {}
             }
         }
@@ -70,6 +71,20 @@ impl Mismatch {
             return MismatchAction::Wait;
         }
         MismatchAction::Stop(stop_message(own, self.index, &self.first_hashes, &Verdict::Undecided))
+    }
+
+    /// Returns whether the nodes in `agreeing`, which have the same hash at a later index, resolve the mismatch. They
+    /// must be a majority of the voters, and must not still differ at [`Self::index`]: states that become equal again,
+    /// as when the affected lock expires, do not show which node is faulty.
+    fn is_resolved_by(
+        &self,
+        agreeing: &BTreeMap<RaftId, u128>,
+        voters: &BTreeSet<RaftId>,
+        reported: &BTreeMap<RaftId, Hashes>,
+    ) -> bool {
+        let first_hashes: BTreeSet<_> =
+            agreeing.keys().filter_map(|node| reported.get(node)?.get(&self.index)).collect();
+        first_hashes.len() <= 1 && 2 * voters.iter().filter(|voter| agreeing.contains_key(voter)).count() > voters.len()
     }
 }
 
@@ -157,6 +172,19 @@ mod tests {
             panic!("{reports:?}")
         };
         assert!(message.contains("entry 128") && message.contains("on node 3"), "{message}");
+    }
+
+    #[test]
+    fn majority_at_later_index_resolves_mismatch_with_stopped_node() {
+        let decide = |peer: u64, peer_hashes: &[(u64, u128)]| {
+            let reports =
+                [(RaftId(1), [(64, 5), (128, 50)].into()), (RaftId(peer), peer_hashes.iter().copied().collect())];
+            Mismatch::new(64, hashes(&[(1, 5), (2, 6)])).decide(RaftId(1), &voters(), &reports.into())
+        };
+        assert_eq!(decide(3, &[(128, 50)]), MismatchAction::Continue);
+        assert_eq!(decide(3, &[]), MismatchAction::Wait, "a node cannot confirm itself");
+        assert_eq!(decide(4, &[(128, 50)]), MismatchAction::Wait, "a learner does not count");
+        assert_eq!(decide(2, &[(64, 6), (128, 50)]), MismatchAction::Wait, "either node may be faulty");
     }
 
     #[test]
