@@ -32,9 +32,7 @@ pub(crate) async fn start(nodes: &mut LocalCluster, dialer: &Dialer) -> Result<(
         loop {
             nodes.ensure_running()?;
             if let Ok(status) = fetch_status(nodes, dialer).await
-                && status.leader.is_some()
-                && status.nodes.len() == nodes.node_ids().len()
-                && status.nodes.iter().all(|node| node.up)
+                && is_formed(&status)
             {
                 return Ok(());
             }
@@ -43,6 +41,14 @@ pub(crate) async fn start(nodes: &mut LocalCluster, dialer: &Dialer) -> Result<(
     };
     let result = tokio::time::timeout(BOOTSTRAP_TIMEOUT, formed).await;
     result.map_err(|_| Failure::unavailable(format!("the cluster did not form within {BOOTSTRAP_TIMEOUT:?}")))?
+}
+
+/// Returns whether all nodes have applied the bootstrap entry, which the first leader writes after its election.
+fn is_formed(status: &StatusResponse) -> bool {
+    status.leader.is_some()
+        && !status.cluster_id.is_empty()
+        && status.nodes.len() as u64 == NODE_COUNT
+        && status.nodes.iter().all(|node| node.up && node.applied == status.nodes[0].applied)
 }
 
 async fn fetch_status(nodes: &LocalCluster, dialer: &Dialer) -> Result<StatusResponse, Failure> {
@@ -54,4 +60,24 @@ pub(crate) async fn leader_pid(nodes: &LocalCluster, dialer: &Dialer) -> Result<
     let status = fetch_status(nodes, dialer).await?;
     let leader = status.nodes.iter().find(|node| node.role() == Role::Leader);
     Ok(leader.and_then(|leader| nodes.pid(leader.id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_proto::v1::NodeStatus;
+
+    use super::*;
+
+    #[test]
+    fn cluster_is_formed_once_all_nodes_have_applied_bootstrap_entry() {
+        let status = |cluster_id: &str, applied: [u64; 3]| StatusResponse {
+            cluster_id: cluster_id.to_owned(),
+            leader: Some(1),
+            nodes: applied.map(|applied| NodeStatus { up: true, applied, ..Default::default() }).into(),
+            ..Default::default()
+        };
+        assert!(!is_formed(&status("", [1, 1, 1])));
+        assert!(!is_formed(&status("7", [2, 2, 1])));
+        assert!(is_formed(&status("7", [2, 2, 2])));
+    }
 }
