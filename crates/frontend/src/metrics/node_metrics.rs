@@ -151,6 +151,10 @@ impl MetricsText {
         self.write_metric("leasehold_disk_bytes", "gauge", help, disk.total_and_free_bytes.map(|(size, _)| size));
         let help = "Space available to this node on the file system that contains the data directory";
         self.write_metric("leasehold_disk_free_bytes", "gauge", help, disk.total_and_free_bytes.map(|(_, free)| free));
+        let help = "1 if this node keeps changes in memory until the next snapshot instead of checkpointing them";
+        self.gauge("leasehold_checkpoint_deferring", help, u8::from(node.deferral_stats.is_deferring));
+        let help = "Checkpoints that were deferred because of frequent holds or a large snapshot";
+        self.counter("leasehold_checkpoints_deferred_total", help, node.deferral_stats.deferred_checkpoints);
         let help = "Age of this node's latest snapshot";
         self.write_metric("leasehold_snapshot_age_seconds", "gauge", help, disk.snapshot_age.map(|age| age.as_secs()));
     }

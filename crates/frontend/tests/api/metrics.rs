@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::server::{
-    Server, acquire_request, expect_granted, http_get, open_session_request, spawn_waiter, with_timeout,
+    Server, ServerConfig, acquire_request, expect_granted, http_get, open_session_request, spawn_waiter, with_timeout,
 };
 
 /// Returns the value of the sample with this name and these labels.
@@ -40,6 +40,16 @@ async fn metrics_count_calls_by_api_and_result() {
 }
 
 #[tokio::test]
+async fn metrics_report_checkpoint_deferral() {
+    let mut config = ServerConfig::default();
+    config.tuning.deferral.random_ids_per_second_min = 0;
+    let server = config.start().await;
+    let sample = async |series| sample_value(&http_get(server.http_addr, "/metrics").await, series).unwrap();
+    with_timeout(async { while sample("leasehold_checkpoints_deferred_total").await < 1.0 {} }).await;
+    assert!(sample("leasehold_checkpoint_deferring").await > 0.0);
+}
+
+#[tokio::test]
 async fn metrics_report_cluster_and_lock_state() {
     let server = Server::start().await;
     server.open_session(1).await;
@@ -60,6 +70,8 @@ async fn metrics_report_cluster_and_lock_state() {
         ("leasehold_sessions", 1.0),
         ("leasehold_waiters", 1.0),
         ("leasehold_states_differ_total", 0.0),
+        ("leasehold_checkpoint_deferring", 0.0),
+        ("leasehold_checkpoints_deferred_total", 0.0),
         (r#"leasehold_leases_ended_total{reason="released"}"#, 0.0),
         ("leasehold_lock_wait_seconds_count", 0.0),
     ] {
