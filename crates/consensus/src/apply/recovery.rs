@@ -46,7 +46,7 @@ pub(crate) async fn recover(
     let work = move || open_storage(&storage, &log_dir, &checkpoint_dir, &snapshot_dir, level_max, thresholds);
     let mut recovered = spawn_blocking(work).await.map_err(data_error)??;
     if let Some(applied) = recovered.state.last_applied()
-        && !log_covers(&recovered.log, log_id(applied))?
+        && !recovered.log.covers(log_id(applied)).map_err(log_error)?
     {
         // A follower applies entries before they are on its own disk, and installs a snapshot before updating its log,
         // so the state can be ahead of the log after a crash. The log may also end in uncommitted entries from a former
@@ -74,12 +74,6 @@ fn data_error(error: impl Display) -> StartError {
 
 fn log_error(error: io::Error) -> StartError {
     StartError::Data(format!("the log cannot be used: {error}"))
-}
-
-/// Returns whether the log contains this committed entry or has purged it.
-fn log_covers(log: &LogStore, id: LogId) -> Result<bool, StartError> {
-    let is_long_enough = log.last_log_id().is_some_and(|last| last.index >= id.index);
-    Ok(is_long_enough && !log.conflicts_with(id).map_err(log_error)?)
 }
 
 impl RecoveredStorage {
@@ -143,7 +137,7 @@ fn last_membership(log: &LogStore) -> io::Result<Option<StoredMembership>> {
 /// Makes the log continue after `id`. If the log does not cover `id`, the caller must ensure that a snapshot includes
 /// it. openraft requires this, and the checkpoint alone may not survive a power failure.
 async fn resume_log_after(log: &mut LogStore, id: LogId) -> Result<(), StartError> {
-    if log_covers(log, id)? {
+    if log.covers(id).map_err(log_error)? {
         return Ok(());
     }
     if log.conflicts_with(id).map_err(log_error)? {

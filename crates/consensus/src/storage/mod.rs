@@ -15,4 +15,4 @@ pub(crate) mod remedy;
 pub(crate) mod stop_marker;
 
 pub use backend::{Backend, Storage};
-pub use log::{MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState};
+pub use log::{LogArchive, MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState};

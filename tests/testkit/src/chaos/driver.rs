@@ -16,6 +16,8 @@ use crate::clock::Moment;
 use crate::cluster::last_lines;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(5);
+/// Must be shorter than the time that a node takes to fill a log segment.
+const ARCHIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a step waits for an available victim before it is skipped.
 const VICTIM_WAIT_MAX: Duration = Duration::from_millis(2_500);
 /// How long a step waits for a lock to enter its phase before the fault is injected anyway.
@@ -77,7 +79,7 @@ impl<'a> Driver<'a> {
         let mut next = steps.next();
         let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut last_report, mut last_tick) = (Moment::now(), Moment::now());
+        let [mut last_report, mut last_tick, mut last_archive] = [Moment::now(); 3];
         loop {
             self.detect_stall(last_tick);
             last_tick = Moment::now();
@@ -95,6 +97,10 @@ impl<'a> Driver<'a> {
             }
             self.inject_if_due(phase_event).await?;
             self.tick_active_faults().await?;
+            if last_archive.elapsed() > ARCHIVE_INTERVAL {
+                last_archive = Moment::now();
+                self.testbed.archive_logs();
+            }
             let is_finished = next.is_none() && self.pending_step.is_none() && self.active_faults.is_empty();
             if elapsed_ms >= plan.duration_ms && is_finished {
                 return Ok(self.outcome);

@@ -40,6 +40,10 @@ pub struct NodeSpec {
 }
 
 impl NodeSpec {
+    pub(super) fn log_dir(&self) -> PathBuf {
+        self.data_dir.join("log")
+    }
+
     /// Returns the `address:port` that clients connect to.
     #[must_use]
     pub fn client_address(&self) -> String {
@@ -63,7 +67,7 @@ pub enum LogRetention {
     /// The target's default.
     #[default]
     Default,
-    /// Retains the log until the node compacts it by size, so that a short run can be checked from the first entry.
+    /// Retains the log until the node compacts it by size.
     Full,
     /// Takes frequent snapshots and retains very few entries.
     Short,

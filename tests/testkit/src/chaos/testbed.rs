@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use leasehold_client::{ClientOptions, Setting, SettingChange, SettingKind, TrackedPattern, change_setting};
+use leasehold_consensus::storage::LogArchive;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
 
@@ -53,6 +54,8 @@ pub struct Testbed {
     pub(super) principals: Option<ClientPrincipals>,
     /// Nodes that were wiped and are not yet known to have rejoined.
     pub rejoining_nodes: BTreeSet<u64>,
+    /// Keeps the entries that the nodes compact, because several checks replay the log from its start.
+    pub(super) log_archive: LogArchive,
     pub network: ChaosNetwork,
     pub target: Arc<dyn Target>,
     pub capabilities: Capabilities,
@@ -116,6 +119,7 @@ impl Testbed {
             leader_monitor,
             principals: None,
             rejoining_nodes: BTreeSet::new(),
+            log_archive: LogArchive::default(),
             network,
             target,
             capabilities,
@@ -171,6 +175,15 @@ impl Testbed {
         self.nodes.iter().map(|node| node.spec.clone()).collect()
     }
 
+    /// Archives the nodes' finished log segments. This is not a background task, because an open file would keep a
+    /// disk from being unmounted after a power cut.
+    pub(super) fn archive_logs(&mut self) {
+        for node in &self.nodes {
+            // A disk without power is read again on the next call. Verification reports any entry that is missing.
+            let _ = self.log_archive.add_finished_segments(&node.spec.log_dir());
+        }
+    }
+
     /// Sets a node's clock drift and wall clock offset.
     pub fn set_clock(&mut self, id: u64, rate_ppm: i64, wall_offset_s: i64) -> Result<()> {
         let node = self.node(id);
@@ -206,6 +219,7 @@ impl Testbed {
     pub async fn wait_for_new_grants(&mut self, grants_min: u64, deadline: &AdaptiveDeadline) -> u64 {
         let before: Vec<u64> = self.clients.iter().map(ClientProcess::grant_count).collect();
         loop {
+            self.archive_logs();
             let new_grants = self.clients.iter().zip(&before).map(|(client, before)| client.grant_count() - before);
             let fewest_grants = new_grants.min().unwrap_or(0);
             if fewest_grants >= grants_min || deadline.has_expired() {

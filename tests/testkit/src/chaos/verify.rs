@@ -14,10 +14,12 @@ use super::cpu_contention::AdaptiveDeadline;
 use super::driver::{CompletedFault, LOG_TAIL_LINES, PlanOutcome};
 use super::injection::Victim;
 use super::mutual_exclusion::ExclusionVerdict;
+use super::node::clear_dir;
 use super::panics::find_unhandled_panics;
 use super::phase::{Phase, PhaseTimeline};
 use super::run::RunOptions;
-use super::testbed::Testbed;
+use super::target::NodeSpec;
+use super::testbed::{NODE_COUNT, Testbed};
 use super::{resource, to_millis};
 use crate::checker::{
     CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_fencing, check_progress,
@@ -37,6 +39,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 const RECOVERY_MARGIN_MS: u64 = 2_500;
 /// How long after its deadline a lease may expire, allowing for a slow machine. Scaled up under CPU contention.
 const EXPIRY_SLACK: Duration = Duration::from_secs(4);
+/// The node id under which the archived log is checked.
+const ARCHIVE_ID: u64 = 0;
 
 /// The final state of each node, by id.
 type FinalStates = BTreeMap<u64, FinalNodeState>;
@@ -83,7 +87,12 @@ pub(super) async fn verify_run(
         violations.push(format!("node {id} did not end within {timeout:?} of SIGTERM:\n{output}"));
     }
     violations.extend(find_unhandled_panics(&options.dir)?);
-    let nodes = testbed.target.read_logs(&testbed.node_specs()).unwrap_or_else(|error| {
+    let mut specs = testbed.node_specs();
+    match write_archive(testbed, &options.dir).await {
+        Ok(archive) => specs.push(archive),
+        Err(error) => violations.push(format!("the complete log cannot be reassembled: {error:#}")),
+    }
+    let nodes = testbed.target.read_logs(&specs).unwrap_or_else(|error| {
         violations.push(format!("the logs cannot be read: {error:#}"));
         Vec::new()
     });
@@ -119,12 +128,24 @@ pub(super) async fn verify_run(
     })
 }
 
+/// Writes the complete log to the data directory of an additional node, so that the binary under test can replay it.
+/// All nodes must be stopped.
+async fn write_archive(testbed: &mut Testbed, dir: &Path) -> Result<NodeSpec> {
+    let mut archive = std::mem::take(&mut testbed.log_archive);
+    testbed.nodes.iter().try_for_each(|node| archive.add_all_segments(&node.spec.log_dir()))?;
+    let spec = NodeSpec { id: ARCHIVE_ID, data_dir: dir.join("archive"), ..testbed.node(1).spec.clone() };
+    fs::create_dir_all(&spec.data_dir)?;
+    clear_dir(&spec.data_dir)?;
+    archive.write_log(&spec.log_dir()).await?;
+    Ok(spec)
+}
+
 /// Reruns the checker on the histories and logs of an earlier run, for example after the checker has changed. Fault
 /// timing and progress are not checked.
 pub fn recheck_run(dir: &Path) -> Result<Report> {
     let mut node_logs: Vec<NodeLog> = Vec::new();
-    for id in 1.. {
-        let Ok(dump) = fs::File::open(dir.join(format!("node-{id}.dump"))) else { break };
+    for id in ARCHIVE_ID..=NODE_COUNT {
+        let Ok(dump) = fs::File::open(dir.join(format!("node-{id}.dump"))) else { continue };
         node_logs.push(NodeLog::read_deduplicated(id, BufReader::new(dump), &node_logs)?);
     }
     // The actual faults are unknown, so assume one that never ended. This disables the bound on late expiry.
@@ -212,7 +233,8 @@ fn outage_for_fault(fault: &CompletedFault) -> history::FaultRecord {
 /// Sets each node's final state from its log. Uses the last index that all nodes have reached, because the leader may
 /// append another entry while the nodes are shutting down.
 fn update_final_states_from_logs(final_states: &mut FinalStates, nodes: &[NodeLog]) {
-    let common = nodes.iter().map(|log| log.last_committed_entry().map(|end| end.index)).min().flatten();
+    let nodes = nodes.iter().filter(|log| log.node != ARCHIVE_ID);
+    let common = nodes.clone().map(|log| log.last_committed_entry().map(|end| end.index)).min().flatten();
     for log in nodes {
         let entry = common.and_then(|index| log.entry_at(index)).map(|entry| &**entry);
         let last = entry.or_else(|| log.last_committed_entry());

@@ -3,6 +3,7 @@
 //! Appended entries are readable immediately, and are acknowledged once they are on disk. A failed fsync is never
 //! retried: openraft stops the node.
 
+mod archive;
 #[cfg(test)]
 mod crash_tests;
 mod durability_marker;
@@ -27,6 +28,7 @@ use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use archive::LogArchive;
 #[cfg(test)]
 pub(crate) use crash_tests::SmallSegmentBackend;
 use durability_marker::MarkerFile;
@@ -51,6 +53,7 @@ use crate::types::runtime::spawn_blocking;
 use crate::types::{Entry, LeaderId, LogId, TypeConfig, Vote};
 
 const FORMAT_FILE: &str = "format";
+const WAL_DIR: &str = "wal";
 const MARKER_FILE: &str = "mark";
 const FORMAT_MAGIC: [u8; 8] = *b"LHRAFTLG";
 const FORMAT_VERSION: u8 = 2;
@@ -85,7 +88,7 @@ impl LogStore {
     /// Opens the log in `dir`, or creates an empty one. Blocks.
     pub(crate) fn open(dir: &Path, storage: &Storage) -> Result<Self, LogError> {
         let io = |source| LogError::Open { path: dir.to_path_buf(), source };
-        let log_dir = dir.join("wal");
+        let log_dir = dir.join(WAL_DIR);
         let format_path = dir.join(FORMAT_FILE);
         if files::read_record(&format_path, FORMAT_MAGIC, FORMAT_VERSION)?.is_none() {
             // An empty directory is allowed, because a crash while creating the log leaves one behind.
@@ -177,6 +180,11 @@ impl LogStore {
     pub(crate) fn conflicts_with(&self, id: LogId) -> io::Result<bool> {
         let found = self.wal.lock().read(id.index, id.index.saturating_add(1), 1)?;
         Ok(found.first().is_some_and(|(found, _)| LogId::from(*found) != id))
+    }
+
+    /// Returns whether the log contains this committed entry or has purged it.
+    pub(crate) fn covers(&self, id: LogId) -> io::Result<bool> {
+        Ok(self.last_log_id().is_some_and(|last| last.index >= id.index) && !self.conflicts_with(id)?)
     }
 
     /// Waits until everything written so far is durable.

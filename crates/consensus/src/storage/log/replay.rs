@@ -83,7 +83,7 @@ fn read_records(content: &mut LogContents, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Returns the numbers of the segment files, in ascending order.
-fn list_segment_numbers(dir: &Path) -> io::Result<Vec<u64>> {
+pub(super) fn list_segment_numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();

@@ -21,9 +21,10 @@ pub(super) struct WipedNode {
 impl WipedNode {
     pub(super) fn wipe_and_restart(testbed: &mut Testbed, node: u64) -> Result<Self> {
         testbed.node(node).kill()?;
-        let data = testbed.node(node).spec.data_dir.clone();
-        clear_dir(&data)?;
-        sync_file_system(&data)?;
+        let spec = testbed.node(node).spec.clone();
+        testbed.log_archive.add_all_segments(&spec.log_dir())?;
+        clear_dir(&spec.data_dir)?;
+        sync_file_system(&spec.data_dir)?;
         testbed.rejoining_nodes.insert(node);
         testbed.start_node(node)?;
         Ok(Self { node, has_joined: false })
