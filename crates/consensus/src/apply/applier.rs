@@ -138,6 +138,7 @@ impl Applier {
 
     fn apply_entry(&self, id: LogId, payload: &EntryPayload<BatchBytes, RaftId, Member>) -> io::Result<Outcomes> {
         let entry = entry_id(id);
+        self.published.raise_state_index_bound(entry.index);
         let outcomes = match payload {
             EntryPayload::Blank => {
                 self.published.state.write().apply_blank(entry);
@@ -239,6 +240,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         {
             return Ok(());
         }
+        self.published.raise_state_index_bound(index);
         let swap = move |state| {
             failpoint!("install::tables::before", pass);
             let mut current = published.state.write();

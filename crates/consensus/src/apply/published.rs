@@ -22,6 +22,8 @@ pub(crate) struct PublishedState {
     pub(crate) log_clock: LogClock,
     /// The index of the last applied entry. Linearizable reads wait for it.
     pub(crate) applied_index: watch::Sender<u64>,
+    /// See [`Self::state_index_bound`].
+    state_index_bound: AtomicU64,
     pub(super) observer: Arc<dyn ApplyObserver>,
     /// State hashes that the applier records for comparison between nodes.
     pub(crate) state_hashes: Mutex<StateHashes>,
@@ -47,11 +49,12 @@ impl PublishedState {
         level_max: u32,
         observer: Arc<dyn ApplyObserver>,
     ) -> Arc<Self> {
-        let applied_index = watch::Sender::new(state.last_applied().map_or(0, |entry| entry.index));
+        let applied_index = state.last_applied().map_or(0, |entry| entry.index);
         let published = Self {
             clock,
             log_clock: LogClock::new(drift_max_ppm),
-            applied_index,
+            applied_index: watch::Sender::new(applied_index),
+            state_index_bound: AtomicU64::new(applied_index),
             observer,
             state_hashes: Mutex::default(),
             level_guard: LevelGuard::new(level_max),
@@ -81,6 +84,17 @@ impl PublishedState {
         if self.earliest_deadline.swap(earliest, Ordering::AcqRel) > earliest {
             self.log_clock.proposer_notify.notify_one();
         }
+    }
+
+    /// Returns an upper bound on the index of the state's last entry, without locking the state. `applied_index` is a
+    /// lower bound.
+    pub(crate) fn state_index_bound(&self) -> u64 {
+        self.state_index_bound.load(Ordering::Acquire)
+    }
+
+    /// Must be called before the state advances to `index`.
+    pub(super) fn raise_state_index_bound(&self, index: u64) {
+        self.state_index_bound.store(index, Ordering::Release);
     }
 
     /// Returns the ids of the clusters that this one has replaced.
