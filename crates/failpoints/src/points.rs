@@ -115,6 +115,12 @@ pub const POINTS: &[Failpoint] = &[
     fallible("checkpoint::swap::before"),
     fallible("checkpoint::set_aside::after"),
     fallible("checkpoint::swap::after"),
+    // Checkpoint deferral. Skipping a direct write defers it, and skipping the delay flushes the backlog.
+    skippable("checkpoint::direct::before"),
+    fallible("checkpoint::direct::after"),
+    fallible("checkpoint::defer::after"),
+    skippable("install::direct::before"),
+    skippable("backlog::delay::before"),
     // Building, receiving and installing snapshots.
     fallible("snapshot::build::before"),
     fallible("snapshot::build::after"),

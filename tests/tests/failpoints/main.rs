@@ -8,6 +8,7 @@
 mod bootstrap;
 mod compaction;
 mod corruption;
+mod deferral;
 mod elections;
 mod harness;
 mod lifecycle;
@@ -27,6 +28,8 @@ fn every_failpoint_has_a_case() {
     let mut covered = BTreeSet::new();
     covered.extend(serving::CASES.iter().map(|(point, _)| *point));
     covered.extend(compaction::CASES);
+    covered.extend(deferral::CASES.iter().map(|(point, _)| *point));
+    covered.extend(deferral::INSTALL_CASES);
     covered.extend(elections::CASES);
     covered.extend(bootstrap::CASES.iter().map(|(point, _, _)| *point));
     covered.extend(rejoin::JOINER_CASES);

@@ -7,7 +7,7 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 use super::harness::{Harness, applied_index, choose_effects, frequent_snapshot_options, report_failpoint};
 
 /// Number of entries kept in the log although a snapshot covers them.
-const KEEP_ENTRIES: u64 = 5;
+pub(crate) const KEEP_ENTRIES: u64 = 5;
 /// A lag, in log entries, at which the next purge removes entries that the follower still needs. It exceeds the
 /// snapshot interval plus `KEEP_ENTRIES`.
 const LAG_ENTRIES: u64 = 80;
@@ -40,7 +40,7 @@ pub(crate) const PURGE_CASES: [&str; 2] = ["log::purge::before", "log::purge::af
 
 impl Harness {
     /// Kills a follower and waits until the leader has purged entries that the follower is missing.
-    async fn kill_follower_and_wait_for_purge(&mut self) -> Result<u64> {
+    pub(crate) async fn kill_follower_and_wait_for_purge(&mut self) -> Result<u64> {
         let victim = self.random_follower().await?;
         self.run.cluster.node_mut(victim).kill()?;
         let leader = self.run.cluster.wait_for_leader().await?;

@@ -166,7 +166,12 @@ impl Checkpointer {
             Ok(rows)
         };
         let rows = spawn_blocking(write).await.map_err(io::Error::other)??;
-        self.deferred_checkpoints.fetch_add(self.checkpoint.has_backlog().into(), Ordering::Relaxed);
+        if self.checkpoint.has_backlog() {
+            self.deferred_checkpoints.fetch_add(1, Ordering::Relaxed);
+            failpoint!("checkpoint::defer::after")?;
+        } else {
+            failpoint!("checkpoint::direct::after")?;
+        }
         self.write_rate.record(rows, self.published.clock.monotonic().saturating_sub(started_at));
         *poisoned = false;
         Ok(())

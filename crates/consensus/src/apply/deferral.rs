@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use leasehold_failpoints::failpoint;
 use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
 use parking_lot::Mutex;
 
@@ -36,7 +37,8 @@ pub(crate) fn install_snapshot(
     snapshot: &SnapshotFile,
     thresholds: DeferralThresholds,
 ) -> Result<(), SnapshotError> {
-    if snapshot.header.row_count > thresholds.direct_install_rows_max {
+    let may_install = failpoint!("install::direct::before", skip);
+    if snapshot.header.row_count > thresholds.direct_install_rows_max || !may_install {
         checkpoint.defer_install(snapshot)
     } else {
         checkpoint.install(snapshot)
@@ -61,8 +63,9 @@ impl DeferralPolicy {
     pub(super) fn should_defer(&self, scattered_requests: usize, now: Duration) -> bool {
         let previous = std::mem::replace(&mut *self.last_checkpoint_at.lock(), now);
         let window = now.saturating_sub(previous).clamp(RATE_WINDOW_MIN, RATE_WINDOW_MAX);
-        let is_busy =
-            Duration::from_secs(scattered_requests as u64) >= window * self.thresholds.random_ids_per_second_min;
+        let may_write = failpoint!("checkpoint::direct::before", skip);
+        let is_busy = !may_write
+            || Duration::from_secs(scattered_requests as u64) >= window * self.thresholds.random_ids_per_second_min;
         if is_busy {
             self.postpone_flush(now);
         }
@@ -74,7 +77,8 @@ impl DeferralPolicy {
     }
 
     pub(super) fn is_flush_due(&self, now: Duration) -> bool {
-        now >= *self.flush_at.lock()
+        let should_wait = failpoint!("backlog::delay::before", skip);
+        !should_wait || now >= *self.flush_at.lock()
     }
 }
 

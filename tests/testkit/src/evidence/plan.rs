@@ -113,7 +113,7 @@ fn seeded_bugs_tier() -> Result<LongTier> {
 }
 
 /// Slices of the failpoint sweep, each with its name and its space-separated test name filters.
-const FAILPOINT_TEST_FILTERS: [(&str, &str); 8] = [
+const FAILPOINT_TEST_FILTERS: [(&str, &str); 9] = [
     ("serving-odd", "serving_node_odd"),
     ("serving-even", "serving_node_even"),
     ("elections", "election log_truncation corrupt every_failpoint"),
@@ -122,6 +122,7 @@ const FAILPOINT_TEST_FILTERS: [(&str, &str); 8] = [
     ("snapshots", "snapshot"),
     ("starts", "startup_and_shutdown disk"),
     ("power-cuts", "power_cut compaction"),
+    ("deferral", "deferral"),
 ];
 
 fn failpoints_tier() -> LongTier {
@@ -141,7 +142,6 @@ fn chaos_tier() -> LongTier {
             format!("--short --runs {CHAOS_RUNS_PER_SLICE} --at-once 4 --seed {seed} --out target/chaos/seed-{seed}");
         new_slice("chaos", &format!("seed-{seed}"), steps(run))
     });
-    // A short run, because a longer one compacts the revocation out of the log, and C15 is then not checked.
     let tokens = steps("--short --workload tokens --seed 1 --out target/chaos/tokens".to_owned());
     LongTier { name: "chaos", slices: short.chain([new_slice("chaos", "tokens", tokens)]).collect() }
 }
