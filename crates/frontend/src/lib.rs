@@ -47,5 +47,5 @@ pub use options::{
     AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,
     FrontendOptions, FrontendOptionsError, KeyPrefix, RedisOptions, RedisPassword, SetWithoutTtl,
 };
-pub use redis::RedisListeners;
+pub use redis::{RedisListener, RedisListeners};
 pub use server::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, Listeners};

@@ -75,7 +75,8 @@ pub(crate) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     };
     let dapr = DaprListeners::bind(&settings.frontend.dapr.listeners).await;
     let dapr = dapr.map_err(|error| Failure::usage(error.to_string()))?;
-    let listeners = Listeners { client, peer, http, dapr, redis: Some(RedisListeners { data: redis, sentinel: None }) };
+    let listeners =
+        Listeners { client, peer, http, dapr, redis: Some(RedisListeners { data: redis.into(), sentinel: None }) };
     let [client, _, http, redis_address] = addresses;
     let mut running = RunningNode::start(settings, listeners, Signals::for_termination()?).await?;
     let node = running.node.clone();

@@ -88,7 +88,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
         http: bind("http-listen", &settings.http_listen).await?,
         dapr: DaprListeners::bind(&settings.frontend.dapr.listeners).await.map_err(|error| listen_failure(&error))?,
         redis: match &settings.redis_listen {
-            Some(address) => Some(RedisListeners { data: bind("redis-listen", address).await?, sentinel }),
+            Some(address) => Some(RedisListeners { data: bind("redis-listen", address).await?.into(), sentinel }),
             None => None,
         },
     };
@@ -140,7 +140,8 @@ impl RunningNode {
     /// Starts the node and its frontend on the given listeners.
     pub(crate) async fn start(settings: Settings, listeners: Listeners, signals: Signals) -> Result<Self, Failure> {
         let Settings { mut node, mut frontend, .. } = settings;
-        let redis = listeners.redis.as_ref().map(|redis| local_address(&redis.data)).transpose()?;
+        let redis =
+            listeners.redis.as_ref().map(|redis| redis.data.local_addr()).transpose().map_err(local_address_failure)?;
         let sentinel =
             listeners.redis.as_ref().and_then(|redis| redis.sentinel.as_ref()).map(local_address).transpose()?;
         let advertised = if node.client_address.is_empty() { &node.peer_address } else { &node.client_address };

@@ -29,7 +29,7 @@ use tower_service::Service;
 pub use self::bearer::{AuthChannel, Bearer};
 pub use self::diagnosis::{Diagnosis, EarlyFailure};
 use self::port::{LazySocket, TLS_REQUIRED_MESSAGE};
-pub use self::port::{PlaintextMode, Socket, TlsPolicy, TlsPort, TlsStatus};
+pub use self::port::{Peek, PlaintextMode, Socket, TlsPolicy, TlsPort, TlsStatus};
 use crate::names::{AddressCache, Resolve, is_localhost};
 use crate::token::TokenSource;
 

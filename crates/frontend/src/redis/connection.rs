@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_platform::net::Socket;
 use leasehold_redis::{Decoder, ProtocolError, Reply, Request};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -354,9 +354,8 @@ impl RedisConnection {
     /// reset, and the node releases the undelivered grants. A client that is still reading is delayed once by
     /// [`TCP_RESET_TIMEOUT`].
     async fn wait_for_reset(&mut self) -> io::Result<()> {
-        match timeout(TCP_RESET_TIMEOUT, self.stream.tcp().ready(Interest::ERROR)).await {
-            Ok(Ok(_)) => Err(self.stream.tcp().take_error()?.unwrap_or_else(|| io::ErrorKind::ConnectionReset.into())),
-            Ok(Err(error)) => Err(error),
+        match timeout(TCP_RESET_TIMEOUT, self.stream.transport().wait_for_error()).await {
+            Ok(error) => Err(error),
             Err(_) => {
                 self.is_client_reading = true;
                 Ok(())

@@ -5,17 +5,56 @@ use std::io;
 use std::net::SocketAddr;
 
 use leasehold_consensus::{AdvertisedAddress, RedisAddresses};
-use tokio::net::{TcpListener, TcpStream};
+use leasehold_platform::net::Listener;
+use tokio::net::TcpListener;
 
+use super::transport::Transport;
 use crate::options::RedisOptions;
 
 /// The bound listeners of the Redis API.
 #[derive(Debug)]
 pub struct RedisListeners {
     /// Serves locks and Sentinel commands.
-    pub data: TcpListener,
+    pub data: RedisListener,
     /// Serves only Sentinel commands, for clients that require a Sentinel to identify itself as one.
     pub sentinel: Option<TcpListener>,
+}
+
+/// A source of Redis connections.
+#[derive(Debug)]
+pub enum RedisListener {
+    Tcp(TcpListener),
+    /// A listener of the simulation. Its connections do not use TLS.
+    Simulated(Listener),
+}
+
+impl From<TcpListener> for RedisListener {
+    fn from(listener: TcpListener) -> Self {
+        Self::Tcp(listener)
+    }
+}
+
+impl RedisListener {
+    /// Returns the bound address.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Self::Tcp(listener) => listener.local_addr(),
+            Self::Simulated(listener) => listener.local_addr(),
+        }
+    }
+
+    async fn accept(&mut self) -> io::Result<(Transport, SocketAddr)> {
+        match self {
+            Self::Tcp(listener) => accept_tcp(listener).await,
+            Self::Simulated(listener) => {
+                listener.accept().await.map(|(stream, peer)| (Transport::simulated(stream), peer))
+            }
+        }
+    }
+}
+
+async fn accept_tcp(listener: &TcpListener) -> io::Result<(Transport, SocketAddr)> {
+    listener.accept().await.map(|(tcp, peer)| (Transport::Tcp(tcp), peer))
 }
 
 /// The listener that accepted a connection.
@@ -37,10 +76,10 @@ impl PortKind {
 
 impl RedisListeners {
     /// Accepts a connection on either port. This method is cancel safe.
-    pub(super) async fn accept(&self) -> (PortKind, io::Result<(TcpStream, SocketAddr)>) {
+    pub(super) async fn accept(&mut self) -> (PortKind, io::Result<(Transport, SocketAddr)>) {
         let sentinel = async {
             let Some(listener) = &self.sentinel else { return pending().await };
-            listener.accept().await
+            accept_tcp(listener).await
         };
         tokio::select! {
             accepted = self.data.accept() => (PortKind::Data, accepted),

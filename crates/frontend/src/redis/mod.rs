@@ -48,7 +48,8 @@ mod server;
 mod stream;
 mod subscriptions;
 mod transactions;
+mod transport;
 
 pub(crate) use self::connectivity::ClusterConnectivity;
-pub use self::listeners::RedisListeners;
+pub use self::listeners::{RedisListener, RedisListeners};
 pub(crate) use self::server::serve;

@@ -10,7 +10,7 @@ use leasehold_platform::descriptors::is_near_fd_limit;
 use leasehold_platform::net::Socket;
 use leasehold_platform::tls::Protocol;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -25,6 +25,7 @@ use super::pause_detector::{PauseDetector, TICK_INTERVAL};
 use super::script_cache::ScriptCache;
 use super::sentinel::SentinelMonitor;
 use super::stream::ClientStream;
+use super::transport::Transport;
 use crate::accept::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
 use crate::accept::slots::ConnectionSlots;
 use crate::calls::{CallHandler, CallTiming};
@@ -81,10 +82,10 @@ pub(super) struct ServerStats {
 impl RedisServer {
     fn new(calls: Arc<CallHandler>, listeners: &RedisListeners) -> Arc<Self> {
         let options = &calls.options().redis;
-        let port = |listener: &TcpListener| listener.local_addr().map_or(0, |address| address.port());
+        let port = |address: std::io::Result<SocketAddr>| address.map_or(0, |address| address.port());
         Arc::new(Self {
-            port: port(&listeners.data),
-            sentinel_port: listeners.sentinel.as_ref().map_or(0, port),
+            port: port(listeners.data.local_addr()),
+            sentinel_port: listeners.sentinel.as_ref().map_or(0, |listener| port(listener.local_addr())),
             sentinel: SentinelMonitor::new(calls.node().clone(), listeners.advertised_addresses(options)),
             accounts: Accounts::new(options),
             scripts: ScriptCache::new(options.scripts_max, options.scripts_bytes_max),
@@ -146,7 +147,7 @@ impl Drop for TrackedConnection {
 /// Accepts connections until `stop` is canceled. Each connection then finishes its current command, and this function
 /// returns once all have closed. Canceling `abort` closes them immediately.
 pub(crate) async fn serve(
-    listeners: RedisListeners,
+    mut listeners: RedisListeners,
     calls: Arc<CallHandler>,
     connectivity: Arc<ClusterConnectivity>,
     stop: CancellationToken,
@@ -197,7 +198,9 @@ pub(crate) async fn serve(
             let _sent = stream.try_write(NO_LEADER_REPLY);
             continue;
         };
-        configure_socket(&stream, peer);
+        if let Transport::Tcp(tcp) = &stream {
+            configure_socket(tcp, peer);
+        }
         let (id, tracked) = server.track_connection();
         let (server, tls_port) = (Arc::clone(&server), tls_port.clone());
         // These tokens are awaited before every read. Child tokens avoid sharing a mutex and waiter list with other
@@ -206,13 +209,14 @@ pub(crate) async fn serve(
         let (abort, open_connections) = (slot.close_token.clone(), open_connections.subscribe());
         runtime::spawn(async move {
             let serving = async {
-                let wrap_stream = |tcp| ClientStream::new(tcp, Arc::clone(&server.pause_detector));
-                let stream = match tls_port {
-                    None => Socket::Plain(wrap_stream(stream)),
-                    Some(port) => match stop.run_until_cancelled(port.handshake_with(stream, wrap_stream)).await {
-                        Some(opened) => opened?,
-                        None => return Ok(()),
-                    },
+                let wrap_stream = |transport| ClientStream::new(transport, Arc::clone(&server.pause_detector));
+                let stream = match (tls_port, stream) {
+                    (Some(port), Transport::Tcp(tcp)) => {
+                        let handshake = port.handshake_with(tcp, |tcp| wrap_stream(Transport::Tcp(tcp)));
+                        let Some(opened) = stop.run_until_cancelled(handshake).await else { return Ok(()) };
+                        opened?
+                    }
+                    (_, stream) => Socket::Plain(wrap_stream(stream)),
                 };
                 if matches!(stream, Socket::Encrypted(_)) {
                     stream.transport().expect_close_notify();

@@ -8,25 +8,22 @@
 //! A client may also half-close and keep reading, or disconnect without waiting for the reply. Its command must still
 //! run. EOF therefore means that the client gave up only if enough time has passed since the command arrived.
 
-use std::borrow::Borrow;
 use std::io;
-use std::mem::MaybeUninit;
-use std::net::{IpAddr, Shutdown};
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::BufMut;
 use leasehold_consensus::clock::deadline_after;
+use leasehold_platform::net::Peek;
 use parking_lot::Mutex;
-use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
 use super::pause_detector::PauseDetector;
+use super::transport::Transport;
 
 /// The shortest timeout that a client is assumed to use. A client that closes its connection sooner after a command has
 /// not given up on it.
@@ -39,7 +36,7 @@ const CLOSE_NOTIFY_BYTES: usize = 24;
 pub(super) struct ClientStream(Arc<ClientStreamInner>);
 
 struct ClientStreamInner {
-    stream: TcpStream,
+    stream: Transport,
     pause_detector: Arc<PauseDetector>,
     /// A lower bound on the arrival time of the most recently read data.
     earliest_arrival: Mutex<Instant>,
@@ -48,7 +45,7 @@ struct ClientStreamInner {
 }
 
 impl ClientStream {
-    pub(super) fn new(stream: TcpStream, pause_detector: Arc<PauseDetector>) -> Self {
+    pub(super) fn new(stream: Transport, pause_detector: Arc<PauseDetector>) -> Self {
         let earliest_arrival = Mutex::new(deadline_after(Duration::ZERO));
         let expects_close_notify = AtomicBool::new(false);
         Self(Arc::new(ClientStreamInner { stream, pause_detector, earliest_arrival, expects_close_notify }))
@@ -61,14 +58,13 @@ impl ClientStream {
 
     /// Returns the local address that the client connected to.
     pub(super) fn local_ip(&self) -> Option<IpAddr> {
-        self.0.stream.local_addr().ok().map(|address| address.ip())
+        self.0.stream.local_ip()
     }
 
     /// Returns whether the client is still waiting for replies to the requests read so far, as far as this node can
     /// determine.
     pub(super) fn is_client_waiting(&self) -> bool {
-        let is_closing = match SockRef::from(&self.0.stream).peek(&mut [MaybeUninit::uninit(); CLOSE_NOTIFY_BYTES + 1])
-        {
+        let is_closing = match self.0.stream.peek_len::<{ CLOSE_NOTIFY_BYTES + 1 }>() {
             Ok(0) => true,
             Ok(CLOSE_NOTIFY_BYTES) => self.0.expects_close_notify.load(Ordering::Relaxed),
             // The client has sent more data.
@@ -79,70 +75,46 @@ impl ClientStream {
             || deadline_after(Duration::ZERO).duration_since(*self.0.earliest_arrival.lock()) < CLIENT_TIMEOUT_MIN
     }
 
-    /// Reads available data without blocking.
-    pub(super) fn try_read_buf(&self, buffer: &mut impl BufMut) -> io::Result<usize> {
-        let read = self.0.stream.try_read_buf(buffer)?;
-        if read > 0 {
-            *self.0.earliest_arrival.lock() = self.0.pause_detector.earliest_arrival();
-        }
-        Ok(read)
+    pub(super) async fn wait_for_error(&self) -> io::Error {
+        self.0.stream.wait_for_error().await
     }
 }
 
-impl Borrow<TcpStream> for ClientStream {
-    fn borrow(&self) -> &TcpStream {
-        &self.0.stream
+impl Peek for ClientStream {
+    fn peek(&self) -> io::Result<usize> {
+        self.0.stream.peek_len::<1>()
     }
 }
 
 impl AsyncRead for ClientStream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        loop {
-            ready!(self.0.stream.poll_read_ready(context))?;
-            let (capacity, mut has_read) = (buffer.remaining(), false);
-            let read = self.0.stream.try_io(Interest::READABLE, || {
-                let bytes = self.try_read_buf(buffer)?;
-                has_read = true;
-                // A short read means that the socket is drained. Clearing the readiness now saves a read that would
-                // block.
-                if (1..capacity).contains(&bytes) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
-            });
-            match read {
-                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Poll::Ready(Err(error)),
-                _ if has_read => return Poll::Ready(Ok(())),
-                _ => {}
-            }
+        let capacity = buffer.remaining();
+        ready!(self.0.stream.poll_read(context, buffer))?;
+        if buffer.remaining() < capacity {
+            *self.0.earliest_arrival.lock() = self.0.pause_detector.earliest_arrival();
         }
+        Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for ClientStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        loop {
-            ready!(self.0.stream.poll_write_ready(context))?;
-            match self.0.stream.try_write(bytes) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                written => return Poll::Ready(written),
-            }
-        }
+        self.0.stream.poll_write(context, bytes)
     }
 
     fn poll_flush(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(match SockRef::from(&self.0.stream).shutdown(Shutdown::Write) {
-            Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(()),
-            ended => ended,
-        })
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.stream.poll_shutdown(context)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -150,10 +122,16 @@ mod tests {
     async fn connect_and_send_command() -> (ClientStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut stream = ClientStream::new(listener.accept().await.unwrap().0, Arc::new(PauseDetector::new()));
+        let mut stream =
+            ClientStream::new(Transport::Tcp(listener.accept().await.unwrap().0), Arc::new(PauseDetector::new()));
         client.write_all(b"command").await.unwrap();
         assert_eq!(stream.read(&mut [0; 16]).await.unwrap(), 7);
         (stream, client)
+    }
+
+    async fn wait_until_readable(stream: &ClientStream) {
+        let Transport::Tcp(tcp) = &stream.0.stream else { panic!("expected TCP") };
+        tcp.readable().await.unwrap();
     }
 
     #[tokio::test]
@@ -161,7 +139,7 @@ mod tests {
         let (stream, client) = connect_and_send_command().await;
         assert!(stream.is_client_waiting());
         drop(client);
-        stream.0.stream.readable().await.unwrap();
+        wait_until_readable(&stream).await;
         let now = deadline_after(Duration::ZERO);
         *stream.0.earliest_arrival.lock() = now + Duration::from_secs(3_600);
         assert!(stream.is_client_waiting(), "the client left early");
@@ -174,7 +152,7 @@ mod tests {
         let (stream, client) = connect_and_send_command().await;
         client.set_zero_linger().unwrap();
         drop(client);
-        stream.0.stream.readable().await.unwrap();
+        wait_until_readable(&stream).await;
         assert!(!stream.is_client_waiting());
     }
 

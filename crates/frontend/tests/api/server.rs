@@ -103,7 +103,7 @@ impl ServerConfig {
         let (grpc_addr, peer_addr, http_addr) = (address(&listener), address(&peer_listener), address(&http_listener));
         let sentinel_listener = bind().await.unwrap();
         let (redis_addr, sentinel_addr) = (address(&redis_listener), address(&sentinel_listener));
-        let redis = Some(RedisListeners { data: redis_listener, sentinel: Some(sentinel_listener) });
+        let redis = Some(RedisListeners { data: redis_listener.into(), sentinel: Some(sentinel_listener) });
         let node_options = NodeOptions {
             node_id,
             data_dir: self.temp_dir.path().join("node"),

@@ -1,10 +1,8 @@
 //! TLS for listening ports. The first byte of a connection shows whether it is encrypted, so plaintext and TLS clients
 //! can share a port while a cluster migrates to TLS.
 
-use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +13,6 @@ use bytes::BufMut;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::unconstrained;
@@ -183,6 +180,12 @@ fn tls_required_response(protocol: Protocol) -> Vec<u8> {
     [&frames[..], text.as_bytes()].concat()
 }
 
+/// A transport that can check for input without consuming it.
+pub trait Peek {
+    /// Returns a positive count if there is input, 0 at EOF, and otherwise `WouldBlock`.
+    fn peek(&self) -> io::Result<usize>;
+}
+
 /// A TCP connection, with or without TLS.
 #[derive(Debug)]
 pub enum Socket<S = TcpStream> {
@@ -190,7 +193,7 @@ pub enum Socket<S = TcpStream> {
     Encrypted(Box<TlsStream<S>>),
 }
 
-impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
+impl<S: Peek + AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Returns the underlying transport.
     #[must_use]
     pub fn transport(&self) -> &S {
@@ -198,12 +201,6 @@ impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
             Self::Plain(transport) => transport,
             Self::Encrypted(stream) => stream.get_ref().0,
         }
-    }
-
-    /// Returns the underlying TCP stream.
-    #[must_use]
-    pub fn tcp(&self) -> &TcpStream {
-        self.transport().borrow()
     }
 
     /// Checks for unread input without consuming it. Returns `None` if there is none, `Some(0)` if the client has
@@ -218,7 +215,7 @@ impl<S: Borrow<TcpStream> + AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 bytes => return Ok(Some(bytes)),
             }
         }
-        match SockRef::from(self.tcp()).peek(&mut [MaybeUninit::uninit()]) {
+        match self.transport().peek() {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
             Err(error) => Err(error),
