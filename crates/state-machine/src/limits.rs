@@ -162,7 +162,7 @@ pub const LEVEL_MAX: u32 = 6;
 ///   [`LEVEL_GRANT_PRINCIPALS`] and [`LEVEL_SHARED_DETAILS`]
 /// - Level 5: [`LEVEL_MIN_HOLD`], [`LEVEL_PERMIT_SLOTS`], [`LEVEL_GRANT_UPDATES`] and [`LEVEL_SETTINGS`]
 /// - Level 6: [`LEVEL_EXPIRY_BUDGET`], [`LEVEL_UNMAP_LOCK_DELAYS`], [`LEVEL_CONFIDENTIAL_NAMES`],
-///   [`LEVEL_RESERVATION_RECORDS`] and [`LEVEL_CONFIRMED_MIN_HOLD`]
+///   [`LEVEL_RESERVATION_RECORDS`], [`LEVEL_CONFIRMED_MIN_HOLD`] and [`LEVEL_LOWERED_LIMITS`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -213,6 +213,8 @@ pub const LEVEL_CONFIDENTIAL_NAMES: u32 = 6;
 pub const LEVEL_RESERVATION_RECORDS: u32 = 6;
 /// From this level on, a hold that is released before its client received the grant leaves no reservation.
 pub const LEVEL_CONFIRMED_MIN_HOLD: u32 = 6;
+/// From this level on, a lowered limit affects neither a queued hold nor an update that does not lengthen its value.
+pub const LEVEL_LOWERED_LIMITS: u32 = 6;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

@@ -2,11 +2,12 @@
 
 use leasehold_state_machine::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome,
-    RenewLease, RenewOutcome, RequestId, Wait,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LeaseRequest, LossReason, Outcome, Rejection,
+    ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 use crate::rows::{LeaseTarget, RequestBody, RequestRecord, RequestState};
+use crate::validate::is_invalid_wait;
 use crate::{Model, invalid_field};
 
 impl Model {
@@ -75,7 +76,13 @@ impl Model {
             }
             _ => return self.acquire(&newest),
         };
-        if let Some(rejection) = self.reject_invalid_fields(&self.validate_acquire(&newest)) {
+        let target = &self.tables.waiters[&waiter_id].claim.lease_target;
+        if self.level >= LEVEL_LOWERED_LIMITS && matches!(target, LeaseTarget::Hold { ttl_ms: old } if *old == ttl_ms) {
+            let limits = self.limits_of(&acquire.namespace);
+            if matches!(acquire.wait, Wait::For { wait_ms } if is_invalid_wait(wait_ms, limits)) {
+                return invalid_field("wait_ms");
+            }
+        } else if let Some(rejection) = self.reject_invalid_fields(&self.validate_acquire(&newest)) {
             return rejection;
         }
         if let Wait::For { wait_ms } = acquire.wait {

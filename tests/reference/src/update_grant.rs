@@ -1,7 +1,7 @@
 //! `UpdateGrant` (M109).
 
 use leasehold_state_machine::{
-    GrantChange, LATCH_NAME_BYTES_MAX, LeaseId, Outcome, RenewLease, SetValueOutcome, UpdateGrant,
+    GrantChange, LATCH_NAME_BYTES_MAX, LEVEL_LOWERED_LIMITS, LeaseId, Outcome, RenewLease, SetValueOutcome, UpdateGrant,
 };
 
 use crate::Model;
@@ -53,7 +53,9 @@ impl Model {
         let limits = self.limits_of(&update.namespace);
         let mut fields = InvalidFields::default();
         if let GrantChange::Keep { value, ttl_ms, .. } = &update.change {
-            fields.add_if(value.len() > limits.value_bytes_max as usize, "value");
+            let current_bytes =
+                if self.level >= LEVEL_LOWERED_LIMITS { self.tables.grants[&update.token.0].value.len() } else { 0 };
+            fields.add_if(value.len() > current_bytes.max(limits.value_bytes_max as usize), "value");
             // The current TTL stays valid after the limits have changed (M71).
             let changed = ttl_ms.filter(|ttl_ms| *ttl_ms != self.tables.leases[&lease].ttl_ms);
             fields.add_if(

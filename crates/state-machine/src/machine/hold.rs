@@ -7,12 +7,13 @@ use std::borrow::Cow;
 
 use super::state::StateMachine;
 use crate::tables::change_tracker::BodyHash;
+use crate::tables::keys::WaiterId;
 use crate::tables::rows::{self, Request, RequestState};
 use crate::validate::{self, invalid_field};
 use crate::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LeaseRequest, LogTime, LossReason, Outcome, Rejection, ReleaseOutcome,
-    RenewLease, RenewOutcome, RequestId, Wait,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LeaseRequest, LogTime, LossReason, Outcome,
+    Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 /// The attempt number under which the end of a hold is recorded. No attempt can supersede it.
@@ -63,7 +64,7 @@ impl StateMachine {
         let acquire = with_attempt(sent, sent.attempt.max(existing.attempt))?;
         match existing.state {
             RequestState::Waiting { waiter, .. } => {
-                validate::check_new_acquire(&acquire, &self.tables.limits(&acquire.namespace))?;
+                self.check_queued_hold(&acquire, waiter)?;
                 match acquire.wait {
                     Wait::Try if !is_late => return Ok(self.leave_queue(&acquire, existing.body_hash, waiter)),
                     Wait::Try => {}
@@ -85,6 +86,17 @@ impl StateMachine {
             }
             _ if is_late => Err(Rejection::Superseded { attempt: sent.attempt, latest_attempt: existing.attempt }),
             _ => self.handle_new_acquire(&acquire, self.body_hash(&acquire)),
+        }
+    }
+
+    /// A resend with the same TTL changes nothing that the limits apply to, except for the wait (M120).
+    fn check_queued_hold(&self, acquire: &Acquire, waiter: WaiterId) -> Result<(), Rejection> {
+        let limits = self.tables.limits(&acquire.namespace);
+        let has_same_ttl = self.tables.waiters().get(&waiter).is_some_and(|queued| queued.claim.lease == acquire.lease);
+        if has_same_ttl && self.level() >= LEVEL_LOWERED_LIMITS {
+            validate::check_wait(acquire.wait, &limits)
+        } else {
+            validate::check_new_acquire(acquire, &limits)
         }
     }
 

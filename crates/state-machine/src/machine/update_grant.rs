@@ -5,8 +5,8 @@ use super::state::StateMachine;
 use crate::containers::table::Row;
 use crate::tables::keys::LockKey;
 use crate::{
-    DeleteLatch, FencingToken, GrantChange, LATCH_NAME_BYTES_MAX, LATCH_TTL_MS_MAX, LatchView, Outcome, Rejection,
-    SetValueOutcome, UpdateGrant, validate,
+    DeleteLatch, FencingToken, GrantChange, LATCH_NAME_BYTES_MAX, LATCH_TTL_MS_MAX, LEVEL_LOWERED_LIMITS, LatchView,
+    Outcome, Rejection, SetValueOutcome, UpdateGrant, validate,
 };
 
 impl StateMachine {
@@ -36,7 +36,9 @@ impl StateMachine {
         }
         match change {
             GrantChange::Keep { update_id, value, ttl_ms } => {
-                validate::check_value(value, &self.tables.limits(namespace))?;
+                if value.len() > details.value.len() || self.level() < LEVEL_LOWERED_LIMITS {
+                    validate::check_value(value, &self.tables.limits(namespace))?;
+                }
                 self.set_remaining_ttl(*token, *ttl_ms)?;
                 self.replace_value(*token, next, value.clone(), *update_id);
             }

@@ -3,6 +3,7 @@
 
 use leasehold_state_machine::*;
 
+use crate::limits::change_limits;
 use crate::log::*;
 
 const HOLD_ID: RequestId = RequestId { client: 2, counter: 1 };
@@ -208,5 +209,17 @@ fn hold_released_before_its_client_received_the_grant_leaves_no_reservation() {
         log.restore_from_rows(Bounds::default());
         assert_eq!([end_hold(&mut log, 20), end_hold(&mut log, 20)], [released_outcome(); 2]);
         assert_eq!(log.machine.holder_summary(NAMESPACE, "a") != HolderSummary::Free, is_reserved);
+    }
+}
+
+#[test]
+fn lowered_limit_spares_a_queued_hold_that_keeps_its_ttl() {
+    for level in [LEVEL_LOWERED_LIMITS - 1, LEVEL_LOWERED_LIMITS] {
+        let (mut log, _) = log_with_held_lock(level);
+        log.expect_queued(0, waiting_hold(1, 60_000));
+        log.apply(1, change_limits(None, &[(Limit::TtlMsMax, Some(30_000))]));
+        let repeated = log.apply(2, waiting_hold(2, 60_000));
+        assert_eq!(matches!(repeated, Outcome::Queued(_)), level >= LEVEL_LOWERED_LIMITS, "{repeated:?}");
+        assert!(matches!(log.apply(3, waiting_hold(3, 60_001)), Outcome::Rejected(Rejection::Invalid { .. })));
     }
 }

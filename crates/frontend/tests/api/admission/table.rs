@@ -5,7 +5,8 @@ use std::time::Duration;
 use leasehold_consensus::RestoreOptions;
 use leasehold_frontend::Policy;
 use leasehold_state_machine::{
-    ChangeAccess, ChangeLimits, LEVEL_MAX, LEVEL_MIN_HOLD, LEVEL_SETTINGS, Limit, LimitChange, Operation, Outcome,
+    ChangeAccess, ChangeLimits, LEVEL_LOWERED_LIMITS, LEVEL_MAX, LEVEL_MIN_HOLD, LEVEL_SETTINGS, Limit, LimitChange,
+    Operation, Outcome,
 };
 
 use super::clients::{Class, Client, Request};
@@ -50,7 +51,8 @@ async fn bring_into_effect(policy: Policy, server: &Server) {
         Policy::Limits => {
             // Below level 6, `apply` checks the hold count of a hash lock against the limit on values.
             let level = server.node.state().level();
-            let limits = Limit::ALL.into_iter().filter(|limit| level > 5 || *limit != Limit::ValueBytesMax);
+            let limits =
+                Limit::ALL.into_iter().filter(|limit| level >= LEVEL_LOWERED_LIMITS || *limit != Limit::ValueBytesMax);
             let changes = limits.map(|limit| LimitChange { limit, value: Some(limit.range().min) }).collect();
             let outcome = server.administer(Operation::ChangeLimits(ChangeLimits { namespace: None, changes })).await;
             assert!(matches!(outcome, Outcome::LimitsChanged(_)), "{outcome:?}");
