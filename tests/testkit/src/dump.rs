@@ -5,7 +5,7 @@
 use std::io::{self, BufRead};
 use std::sync::Arc;
 
-use leasehold_state_machine::{Command, EntryId, LeaderStamp, Outcome};
+use leasehold_state_machine::{Batch, Command, EntryId, LeaderStamp, LogTime, Outcome};
 use serde::{Deserialize, Deserializer};
 
 /// The Raft log of one node.
@@ -71,6 +71,16 @@ impl DumpEntry {
     #[must_use]
     pub fn id(&self) -> EntryId {
         EntryId { leader: LeaderStamp { term: self.term, node: self.leader }, index: self.index }
+    }
+
+    /// Returns the contents of a normal entry.
+    #[must_use]
+    pub fn batch(&self) -> Batch {
+        Batch {
+            time: LogTime(self.at.unwrap_or(0)),
+            stamped_by: self.stamped.unwrap_or_default(),
+            commands: self.commands.clone(),
+        }
     }
 
     /// Returns whether the entry was timestamped by the same leader that appended it. Only such timestamps advance log

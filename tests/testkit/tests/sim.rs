@@ -38,8 +38,23 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
         "slot-reused",
         "min-hold-through-follower",
         "slot-through-follower",
+        "redis-string/extended",
+        "redis-string/read",
+        "redis-hash/extended",
+        "redis-hash/read",
+        "redis-hash/reentered",
+        "watches/events",
+        "watches/progress",
+        "watches/resumed",
+        "deferral/crashes",
+        "deferral/flushes",
     ] {
         assert!(summary["cases"][case].as_u64() > Some(0), "{case}: {}", summary["cases"]);
+    }
+    for client in ["redis-string", "redis-hash", "dapr-grpc", "dapr-http"] {
+        for case in ["locked", "denied", "unlocked", "not-held"].map(|case| format!("{client}/{case}")) {
+            assert!(summary["cases"][&case].as_u64() > Some(0), "{case}: {}", summary["cases"]);
+        }
     }
 }
 
@@ -125,11 +140,4 @@ fn invalid_argument_is_named_in_error() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seeds", "0"]).output().unwrap();
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("--seeds: 0 is not between 1 and"), "{output:?}");
-}
-
-/// A wait expires, the same hold is granted later, and its renewal reaches a node that has applied only the expiry.
-#[test]
-fn lagging_node_does_not_report_expired_wait_as_lost_lock() {
-    let (output, summary) = run_sim(&["--seed", "1488", "--once"]).unwrap();
-    assert!(output.status.success(), "{}", violations_text(&summary));
 }

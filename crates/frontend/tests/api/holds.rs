@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 use tonic::{Code, Request, Status};
 
 use crate::server::{Server, acquire_request, code_and_reason, eventually, invalid_field, with_timeout};
+use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
 const TTL_MS: u64 = 60_000;
 
@@ -74,6 +75,33 @@ async fn same_request_acquires_and_then_renews() {
     assert!(end_hold(&server, 1).await.released, "a retry gets the same result");
     assert!(server.get_lock("a").await.holders.is_empty());
     assert_eq!(expect_lost(send_hold(&server, hold_request(1, &["a"])).await.unwrap()).0, v1::LossReason::Released);
+}
+
+#[tokio::test]
+async fn lagging_node_does_not_report_expired_wait_as_lost_lock() {
+    let nodes = ThreeNodeCluster::start(FrontendOptions::default()).await;
+    let (leader, follower) = (&nodes.leader.server, &nodes.follower.server);
+    send_hold(follower, hold_request(1, &["a"])).await.unwrap();
+    send_hold(leader, v1::HoldRequest { send: 1, ttl_ms: 100, ..waiting_hold(2, &["a"], 0) }).await.unwrap();
+    eventually("the wait expires", || leader.node.state().waiter_count("default", "a") == 0).await;
+    end_hold(leader, 1).await;
+    follower.get_lock("a").await;
+
+    nodes.follower.link.send_replace(LinkState::Stalled);
+    let granted = send_hold(leader, v1::HoldRequest { send: 2, ..waiting_hold(2, &["a"], 0) }).await.unwrap();
+    let token = expect_held_token(&granted);
+    let renewal = v1::HoldRequest { send: 3, token, ..waiting_hold(2, &["a"], 1) };
+    let mut known_leader = follower.node.watch_leader();
+    // On a slow machine, the follower loses its leader before it has forwarded the renewal.
+    let heal = async {
+        known_leader.wait_for(Option::is_none).await.unwrap();
+        nodes.follower.link.send_replace(LinkState::Healthy);
+        std::future::pending().await
+    };
+    tokio::select! {
+        renewed = send_hold(follower, renewal) => assert_eq!(expect_held_token(&renewed.unwrap()), token),
+        () = heal => {}
+    }
 }
 
 #[tokio::test]

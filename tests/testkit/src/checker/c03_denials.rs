@@ -69,6 +69,9 @@ fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
             busy.entry(&record.lock).or_default().push((record.invoked_at, end));
         }
     }
+    for grant in facts.unrecorded_grants {
+        busy.entry(&grant.lock).or_default().push((grant.from, grant.until));
+    }
     busy.into_iter().map(|(lock, intervals)| (lock, BusyIntervals::new(intervals))).collect()
 }
 

@@ -9,7 +9,7 @@ use leasehold_state_machine::{
 };
 
 use super::replay::Replay;
-use super::{CheckerInput, TimingBounds};
+use super::{CheckerInput, TimingBounds, UnrecordedGrant};
 use crate::clock::Moment;
 use crate::dump::{DumpEntry, NodeLog};
 use crate::history::{Call, FaultRecord, Record, Response};
@@ -20,6 +20,7 @@ pub(super) struct Facts<'a> {
     pub(super) bounds: &'a TimingBounds,
     pub(super) faults: &'a [FaultRecord],
     pub(super) records: &'a [Record],
+    pub(super) unrecorded_grants: &'a [UnrecordedGrant],
     /// Client calls by fencing token. A client received the grant if the token's history contains an acquire.
     pub(super) tokens: BTreeMap<u64, TokenHistory<'a>>,
     /// Client calls by lease or session id.
@@ -162,6 +163,7 @@ impl<'a> Facts<'a> {
             bounds: &input.bounds,
             faults: &input.history.faults,
             records: &input.history.records,
+            unrecorded_grants: &[],
             tokens: index_by_token(&input.history.records),
             leases: index_by_lease(&input.history.records),
             log: most_complete.map(LogFacts::from_log),

@@ -38,6 +38,7 @@ pub use report::{Invariant, Report, Violation};
 
 use facts::Facts;
 
+use crate::clock::Moment;
 use crate::dump::NodeLog;
 use crate::history::History;
 
@@ -50,6 +51,15 @@ pub struct CheckerInput {
     pub node_logs: Vec<NodeLog>,
     /// The limits that the run was configured with.
     pub bounds: TimingBounds,
+}
+
+/// A grant to a client whose calls are not in the history. It justifies denials while it lasts.
+#[derive(Debug, Clone)]
+pub struct UnrecordedGrant {
+    /// The lock, as `namespace/name`.
+    pub lock: String,
+    pub from: Moment,
+    pub until: Moment,
 }
 
 /// The timing limits that the checks depend on.
@@ -85,7 +95,13 @@ impl Default for TimingBounds {
 /// Runs every check for which the input has enough data.
 #[must_use]
 pub fn check(input: &CheckerInput) -> Report {
-    let facts = Facts::new(input);
+    check_with_unrecorded_grants(input, &[])
+}
+
+/// Like [`check`], for a run in which further clients used the same locks.
+#[must_use]
+pub fn check_with_unrecorded_grants(input: &CheckerInput, unrecorded_grants: &[UnrecordedGrant]) -> Report {
+    let facts = Facts { unrecorded_grants, ..Facts::new(input) };
     let mut report = Report::default();
     c01_log_consistency::check(&facts, &mut report);
     c02_tokens::check(&facts, &mut report);

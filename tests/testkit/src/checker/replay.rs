@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_reference::{Model, are_compatible};
 use leasehold_state_machine::{
-    Attempt, Batch, Bounds, EventKind, FencingToken, LogTime, LossReason, Mode, Outcome, Rejection, RequestId,
+    Attempt, Bounds, EventKind, FencingToken, LogTime, LossReason, Mode, Outcome, Rejection, RequestId,
 };
 
 use super::facts::qualified_lock_name;
@@ -87,13 +87,8 @@ impl Replay {
             return Err(format!("{} commands have {} outcomes", entry.commands.len(), entry.outcomes.len()));
         }
         if entry.kind == DumpEntryKind::Normal {
-            let batch = Batch {
-                time: LogTime(entry.at.unwrap_or(0)),
-                stamped_by: entry.stamped.unwrap_or_default(),
-                commands: entry.commands.clone(),
-            };
             let logged: Vec<Outcome> = entry.outcomes.iter().map(without_error_text).collect();
-            let effects = model.apply(entry.id(), &batch, &logged);
+            let effects = model.apply(entry.id(), &entry.batch(), &logged);
             for event in effects.events {
                 self.record_event(&event.namespace, entry.index, event.time, event.kind);
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const REPLY_BYTES_MAX: usize = 8 << 20;
@@ -14,8 +14,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection to Redis or a Redis-compatible server.
 #[derive(Debug)]
-pub struct RespConnection {
-    stream: TcpStream,
+pub struct RespConnection<S = TcpStream> {
+    stream: S,
     buffer: Vec<u8>,
     /// Number of bytes at the start of `buffer` that have already been returned.
     consumed_bytes: usize,
@@ -25,7 +25,13 @@ impl RespConnection {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await.with_context(|| address.to_owned())?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, buffer: Vec::new(), consumed_bytes: 0 })
+        Ok(Self::new(stream))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
+    pub fn new(stream: S) -> Self {
+        Self { stream, buffer: Vec::new(), consumed_bytes: 0 }
     }
 
     /// Sends a command and returns its reply.

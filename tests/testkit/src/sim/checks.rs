@@ -11,8 +11,11 @@ use super::faults::SimFault;
 use super::host::data_dir;
 use super::membership::{MembershipChange, MembershipDriver};
 use super::run::{InjectedFault, SimRun};
+use super::timeline::Timeline;
 use crate::chaos::phase::{Phase, PhaseTimeline};
-use crate::checker::{CheckerInput, Recovery, TimingBounds, check, check_progress};
+use crate::checker::{
+    CheckerInput, Recovery, TimingBounds, UnrecordedGrant, check_progress, check_with_unrecorded_grants,
+};
 use crate::dump::NodeLog;
 use crate::history::History;
 
@@ -100,7 +103,8 @@ impl SimRun<'_> {
         bounds.expiry_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.notification_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.tick_ms += ROUND_TRIPS_PER_LEADER_CHANGE * round_trip_ms;
-        let mut report = check(&CheckerInput { history, node_logs, bounds });
+        let grants = self.check_owners_and_watches(&node_logs);
+        let mut report = check_with_unrecorded_grants(&CheckerInput { history, node_logs, bounds }, &grants);
         check_progress(recovery, &mut report);
         for (case, count) in report.cases() {
             self.env.monitor.record_cases(case, *count);
@@ -108,6 +112,19 @@ impl SimRun<'_> {
         for violation in report.violations() {
             self.env.monitor.record_violation(violation.to_string());
         }
+    }
+
+    /// Returns the grants of the Redis and Dapr clients.
+    fn check_owners_and_watches(&self, node_logs: &[NodeLog]) -> Vec<UnrecordedGrant> {
+        let Some((owners, watches)) = &self.env.owners_and_watches else { return Vec::new() };
+        let complete_logs = node_logs.iter().filter(|log| log.is_complete());
+        let Some(log) = complete_logs.max_by_key(|log| log.committed_entries().count()) else {
+            self.env.monitor.record_violation("no complete log to check Redis, Dapr and watches against".to_owned());
+            return Vec::new();
+        };
+        let timeline = Timeline::replay(log, owners.used_locks());
+        watches.check(&timeline.events);
+        owners.check(&timeline)
     }
 
     /// Checks that one node's skewed wall clock does not push fencing tokens ahead of real time (RULES.md, M100). The

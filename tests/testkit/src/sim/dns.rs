@@ -87,3 +87,11 @@ impl DnsFaults {
         DNS_BEHAVIOR.set(behavior);
     }
 }
+
+/// Runs `action` while lookups are fast and succeed.
+pub(super) fn with_fast_lookups<T>(action: impl FnOnce() -> T) -> T {
+    let before = DNS_BEHAVIOR.replace(SimDnsBehavior { latency: FAST_LATENCY, resolves: true });
+    let result = action();
+    DNS_BEHAVIOR.set(before);
+    result
+}

@@ -17,7 +17,9 @@ use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use super::access::AccessAdmin;
+use super::by_owner::{self, OwnerClients};
 use super::clock::{HostClock, SkewedClock};
+use super::deferral;
 use super::disk::{CrashKind, DiskContents, DiskOptions, SimDisk};
 use super::forwarded_grants::ForwardedGrantCounter;
 use super::hold_client::{self, HoldClient};
@@ -25,8 +27,9 @@ use super::host::{ClientHost, NodeHost, client_name, client_options, data_dir, n
 use super::links::{HostPair, LinkFault, LinkFaults};
 use super::monitor::Monitor;
 use super::operator::{self, Operator};
-use super::run::SimOptions;
+use super::options::SimOptions;
 use super::topology::Topology;
+use super::watches::{self, Watches};
 use super::websocket::{self, HoldChecker};
 use crate::checker::FinalNodeState;
 use crate::history::Recorder;
@@ -78,6 +81,10 @@ pub(super) struct SimEnv<'a> {
     pub(super) access_admin: Option<AccessAdmin>,
     /// `None` if the run has no WebSocket clients.
     pub(super) websocket_checker: Option<HoldChecker>,
+    /// The Redis and Dapr clients and the watches. `None` if the run has WebSocket clients instead.
+    pub(super) owners_and_watches: Option<(OwnerClients, Watches)>,
+    /// The hosts of the WebSocket, Redis, Dapr and watch clients, which are subject to link faults.
+    pub(super) api_hosts: Vec<&'static str>,
     all_nodes_at_max_level: bool,
     link_faults: LinkFaults,
     pub(super) base_latency: Duration,
@@ -116,6 +123,8 @@ impl SimEnv<'_> {
             stop: CancellationToken::new(),
             access_admin: None,
             websocket_checker: None,
+            owners_and_watches: None,
+            api_hosts: Vec::new(),
             all_nodes_at_max_level: true,
             link_faults: LinkFaults::default(),
             base_latency,
@@ -123,7 +132,7 @@ impl SimEnv<'_> {
             skewed_clock: SkewedClock::from_seed(options.seed),
             options: options.clone(),
             root_dir: root_dir.to_owned(),
-            tuning: random_tuning(random),
+            tuning: Tuning { deferral: deferral::thresholds_from_seed(options.seed), ..random_tuning(random) },
         };
         // In some seeds one node simulates an older build. The cluster runs at the lowest format level among its nodes.
         let cluster_level =
@@ -159,16 +168,32 @@ impl SimEnv<'_> {
             let random = StdRng::seed_from_u64(options.seed.swap_bytes());
             websocket::add_hosts(&mut env.sim, random, &checker, &env.stop);
             env.websocket_checker = Some(checker);
+            env.api_hosts.extend(websocket::HOSTS);
         }
         let mut workload = WorkloadOptions::new(options.seed);
         workload.lock_count = random.random_range(LOCK_COUNT_RANGE);
+        workload.lock_prefix = by_owner::LOCK_PREFIX;
         workload.sends_duplicates = cluster_level >= LEVEL_RESEND_TRACKING;
         workload.sends_min_holds = cluster_level >= LEVEL_MIN_HOLD && options.includes_min_holds();
         workload.try_lock_observer = Some(Arc::new(ForwardedGrantCounter(env.monitor.clone())));
         for number in 0..options.clients {
             env.add_client(number, &workload, random);
         }
+        if env.websocket_checker.is_none() {
+            env.add_owners_and_watches(cluster_level, workload.lock_count);
+        }
         env
+    }
+
+    /// These clients are anonymous, so most of their calls fail while access tokens are required.
+    fn add_owners_and_watches(&mut self, format_level: u32, lock_count: u32) {
+        let mut random = StdRng::seed_from_u64(self.options.seed.swap_bytes());
+        let owners = OwnerClients::new(self.monitor.clone(), lock_count);
+        owners.add_hosts(&mut self.sim, format_level, &mut random, &self.stop);
+        let watches = Watches::new(self.monitor.clone());
+        watches.add_host(&mut self.sim, random.random(), self.stop.clone());
+        self.api_hosts.extend(by_owner::HOSTS.into_iter().chain([watches::HOST_NAME]));
+        self.owners_and_watches = Some((owners, watches));
     }
 
     fn add_node(&mut self, id: u64, format_level_max: u32, random: &mut StdRng) {
@@ -329,6 +354,7 @@ impl SimEnv<'_> {
     pub(super) fn crash_node(&mut self, id: u64, kind: CrashKind, until: u64) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.down_until_step = Some(node.down_until_step.map_or(until, |current| current.max(until)));
+        deferral::record_stats(&self.monitor, id, true);
         self.monitor.record_node_stopped(id);
         self.sim.crash(node_name(id));
         node.disk.crash(kind);

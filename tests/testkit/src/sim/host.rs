@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use leasehold_client::{CancellationToken, ClientOptions, Observer};
 use leasehold_consensus::{Node, NodeOptions, StopReason, Tuning};
-use leasehold_frontend::{DaprListeners, Frontend, FrontendOptions, Listeners};
+use leasehold_frontend::{DaprListeners, Frontend, FrontendOptions, Listeners, RedisListener, RedisListeners};
 
 use super::clock::HostClock;
 use super::disk::SimDisk;
 use super::environment::INITIAL_NODES;
 use super::monitor::Monitor;
-use super::net;
 use super::topology::Topology;
+use super::{by_owner, net, watches};
 use crate::history::Recorder;
 use crate::workload::{self, WireRecorder, WorkloadOptions};
 
 const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
 const HTTP_PORT: u16 = 7402;
+const REDIS_PORT: u16 = 7403;
 /// Delay between a client's attempts to connect to the cluster.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -46,14 +47,19 @@ pub(super) fn http_address(id: u64) -> String {
     format!("{}:{HTTP_PORT}", node_name(id))
 }
 
-/// Returns the options for a client of the initial nodes on the simulated network.
+pub(super) fn redis_address(id: u64) -> String {
+    format!("{}:{REDIS_PORT}", node_name(id))
+}
+
+/// Returns the options for a client of the initial nodes on the simulated network. Discovery is off, so the client uses
+/// only the endpoints in its options.
 pub(super) fn client_options(clock: HostClock) -> ClientOptions {
     let mut options = ClientOptions::new((1..=INITIAL_NODES).map(grpc_endpoint));
     options.clock = clock.into_client_clock();
     options.dialer = net::dialer();
     options.connect_timeout = Duration::from_secs(1);
     options.call_timeout = Duration::from_secs(5);
-    options
+    options.without_discovery()
 }
 
 /// Everything needed to run one simulated node.
@@ -113,13 +119,16 @@ impl NodeHost {
         };
         let host = node_name(id);
         let peers = net::listen(&host, PEER_PORT).await.map_err(|error| stringify(&error))?;
+        let redis = net::listen(&host, REDIS_PORT).await.map_err(|error| stringify(&error))?;
         let listeners = Listeners {
             grpc: net::listen(&host, CLIENT_PORT).await.map_err(|error| stringify(&error))?,
             http: net::listen(&host, HTTP_PORT).await.map_err(|error| stringify(&error))?,
             dapr: DaprListeners::default(),
-            redis: None,
+            redis: Some(RedisListeners { data: RedisListener::Simulated(redis), sentinel: None }),
         };
-        let frontend = Frontend::new(FrontendOptions::default()).map_err(|error| stringify(&error))?;
+        let mut frontend = FrontendOptions { progress_interval: watches::PROGRESS_INTERVAL, ..Default::default() };
+        frontend.dapr.stores.push(by_owner::dapr_store());
+        let frontend = Frontend::new(frontend).map_err(|error| stringify(&error))?;
         let observer = monitor.wrap_observer(id, frontend.observer());
         let node = match Node::start(options, peers, observer).await.map_err(|error| stringify(&error)) {
             Ok(node) => node,
@@ -168,8 +177,7 @@ impl ClientHost {
     pub(super) async fn run(self, worker: u32, wire_recorder: Arc<WireRecorder>) -> turmoil::Result {
         self.monitor.log(format_args!("client {} starts as worker {worker}", self.number));
         while !self.stop.is_cancelled() {
-            // The client already has all endpoints. Discovery requests would change the runs of known seeds.
-            let mut options = workload::spread_over_nodes(client_options(self.clock).without_discovery(), self.number);
+            let mut options = workload::spread_over_nodes(client_options(self.clock), self.number);
             if let Some(file) = &self.token_file {
                 options = options.with_token_file(file)?;
             }

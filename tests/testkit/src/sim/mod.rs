@@ -7,8 +7,10 @@
 //! in a temporary directory.
 
 mod access;
+mod by_owner;
 mod checks;
 mod clock;
+mod deferral;
 mod disk;
 mod dns;
 mod environment;
@@ -16,20 +18,25 @@ mod faults;
 mod forwarded_grants;
 mod hold_client;
 mod host;
+mod lagging_follower;
 mod links;
 mod membership;
 mod monitor;
 mod net;
 mod operator;
+mod options;
 mod revocation_probe;
 mod rollback;
 mod run;
+mod timeline;
 mod topology;
+mod watches;
 mod websocket;
 
 pub use access::AccessChangeKind;
 pub(crate) use clock::elapsed;
 pub use faults::SimFault;
 pub use membership::MembershipChange;
-pub use run::{InjectedFault, SimOptions, SimOutcome, TargetRole, run};
+pub use options::SimOptions;
+pub use run::{InjectedFault, SimOutcome, TargetRole, run};
 pub use websocket::WebSocketEvent;

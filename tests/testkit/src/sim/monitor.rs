@@ -9,6 +9,7 @@ use leasehold_state_machine::{Event, StateMachine};
 use parking_lot::Mutex;
 
 use super::clock;
+use crate::clock::Moment;
 
 /// Maximum number of violations listed. Further ones appear only in the trace.
 const VIOLATIONS_MAX: usize = 20;
@@ -22,6 +23,8 @@ struct MonitorState {
     cases: BTreeMap<String, u64>,
     /// State hash and log time by log index.
     states_by_index: BTreeMap<u64, (u128, u64)>,
+    /// When the first node applied each index.
+    first_applied_at: BTreeMap<u64, Moment>,
     /// Terms of the applied entries.
     terms: BTreeSet<u64>,
     /// The last index that each node applied since it last started.
@@ -84,6 +87,21 @@ impl Monitor {
     /// Returns the state hash and log time after this index, if any node reported them.
     pub(super) fn hash_and_time_at(&self, index: u64) -> Option<(u128, u64)> {
         self.0.lock().states_by_index.get(&index).copied()
+    }
+
+    /// Returns the highest index that any node has applied so far.
+    pub(super) fn highest_applied_index(&self) -> u64 {
+        self.0.lock().first_applied_at.keys().next_back().copied().unwrap_or(0)
+    }
+
+    /// Returns the last index that a running node has applied.
+    pub(super) fn applied_index(&self, id: u64) -> Option<u64> {
+        self.0.lock().last_applied.get(&id).copied()
+    }
+
+    /// Returns when an entry was first applied, or the current time if no node has applied it yet.
+    pub(super) fn first_applied_at(&self, index: u64) -> Moment {
+        self.0.lock().first_applied_at.range(index..).next().map_or_else(Moment::now, |(_, at)| *at)
     }
 
     /// Returns the number of terms in which a leader wrote entries.
@@ -160,6 +178,7 @@ impl Monitor {
                     inner.record_violation(format!("C11: log time goes back to {now} ms at index {index}"));
                 }
                 inner.states_by_index.insert(index, (hash, now));
+                inner.first_applied_at.insert(index, Moment::now());
             }
         }
         if inner.last_applied.insert(id, index).is_some_and(|before| before > index) {

@@ -59,7 +59,7 @@ impl RevocationProbe {
 async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monitor: &Monitor) {
     let is_rejected = Cell::new(false);
     let read_at = |id| {
-        let options = ClientOptions { endpoints: vec![grpc_endpoint(id)], ..options.clone() }.without_discovery();
+        let options = ClientOptions { endpoints: vec![grpc_endpoint(id)], ..options.clone() };
         let (options, is_rejected) = (options.with_token(token.text()), &is_rejected);
         async move {
             let Ok(options) = options else { return };
@@ -71,7 +71,7 @@ async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monit
             };
             loop {
                 let was_rejected = is_rejected.get();
-                match client.get("lock-0").await {
+                match client.get("lock||0").await {
                     Ok(_) if was_rejected => {
                         let problem = format!("C15: node {id} serves a token that another node knows to be revoked");
                         return monitor.record_violation(problem);

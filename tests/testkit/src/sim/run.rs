@@ -13,7 +13,6 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::access::{AccessAdmin, AccessChangeKind};
-use super::clock;
 use super::disk::CrashKind;
 use super::dns::DnsFaults;
 use super::environment::SimEnv;
@@ -21,7 +20,9 @@ use super::faults::SimFault;
 use super::host::{client_name, node_name};
 use super::links::{HostPair, LinkFault, normalize_pair};
 use super::membership::{MembershipChange, MembershipDriver};
-use super::websocket::{self, HoldChecker, WebSocketEvent};
+use super::options::SimOptions;
+use super::websocket::{HoldChecker, WebSocketEvent};
+use super::{clock, deferral};
 use crate::chaos::phase::Phase;
 use crate::checker::{Recovery, Report, check_progress};
 use crate::clock::Moment;
@@ -41,71 +42,6 @@ const SLOW_DISK_FACTOR: std::ops::Range<u32> = 10..100;
 /// Number of steps before a crash at which the affected disks become slow, in half of all crashes. With syncs of a few
 /// ms, a crash would otherwise rarely find unsynced data.
 const SLOW_DISK_BEFORE_CRASH_STEPS: std::ops::Range<u64> = 20..600;
-
-/// The parameters of a simulation.
-#[derive(Debug, Clone)]
-pub struct SimOptions {
-    /// The seed for all random choices.
-    pub seed: u64,
-    /// Number of 1 ms steps with faults. Recovery follows these steps.
-    pub steps: u64,
-    /// Number of concurrent clients.
-    pub clients: u32,
-    /// Maximum drift of a clock from true time, in parts per million. Two clocks can differ by twice this. A value
-    /// above half of the server's drift limit violates C4, which shows that the check can fail.
-    pub clock_ppm: u32,
-    /// Whether disks acknowledge syncs without performing them. This loses acknowledged writes, which shows that such
-    /// losses are detected.
-    pub lying_disks: bool,
-    /// Faults that are skipped when they are chosen. The run is otherwise identical up to that point, so comparing runs
-    /// shows which bugs only that fault finds.
-    pub excluded_faults: BTreeSet<SimFault>,
-    /// If set, replaces every chosen fault.
-    pub only_fault: Option<SimFault>,
-    /// Disables membership changes. Otherwise nodes lose their data and rejoin, a fourth node joins and is removed, and
-    /// leadership is transferred. These changes are chosen independently of the faults.
-    pub fixed_members: bool,
-    /// The format level of the cluster. If `None`, the seed determines it.
-    pub format_level: Option<u32>,
-    /// The round-trip time between sites. If `None`, the seed determines it.
-    pub round_trip_ms: Option<u64>,
-    /// Forces WebSocket clients, which rules out access tokens. If false, the seed determines whether they run.
-    pub websocket: bool,
-}
-
-impl SimOptions {
-    /// Returns whether the run ends with a data directory rollback.
-    pub(super) fn includes_rollback(&self) -> bool {
-        self.seed.is_multiple_of(3)
-    }
-
-    /// Returns whether clients request minimum holds. The other seeds concentrate their load on the remaining locks.
-    pub(super) fn includes_min_holds(&self) -> bool {
-        self.seed % 5 >= 2
-    }
-
-    /// Default for `clock_ppm`: half of the server's `drift-max`, so that no two clocks drift apart faster than that
-    /// limit.
-    pub const CLOCK_PPM_DEFAULT: u32 = 500;
-
-    /// Creates options with the default clients, clocks and disks.
-    #[must_use]
-    pub fn new(seed: u64, steps: u64) -> Self {
-        Self {
-            seed,
-            steps,
-            clients: 6,
-            clock_ppm: Self::CLOCK_PPM_DEFAULT,
-            lying_disks: false,
-            excluded_faults: BTreeSet::new(),
-            only_fault: None,
-            fixed_members: false,
-            format_level: None,
-            round_trip_ms: None,
-            websocket: false,
-        }
-    }
-}
 
 /// The role of a fault's target at the time of injection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -154,7 +90,7 @@ pub struct SimOutcome {
     pub access_changes: BTreeMap<AccessChangeKind, u64>,
     /// Number of WebSocket client events, by kind. Empty if the run had no such clients.
     pub websocket_events: BTreeMap<WebSocketEvent, u64>,
-    /// How often the run reached each situation that the checks of minimum holds and slots depend on.
+    /// How often the run reached each situation that a check depends on. A name can start with a group and a slash.
     pub cases: BTreeMap<String, u64>,
     /// The phases that locks were in when each fault was injected.
     pub coverage_cells: Vec<(InjectedFault, Phase)>,
@@ -235,12 +171,14 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     };
     run.run_fault_phase(steps)?;
     let recovery = run.heal()?;
+    run.run_lagging_follower_scenario()?;
     let (history, nodes) = run.collect_history_and_logs(dir.path())?;
     let calls = history.records.len();
     let coverage_cells = run.coverage_cells(&history);
     run.check_invariants(history, nodes, &recovery);
     run.check_skewed_clock();
     run.run_rollback_scenario(options.seed)?;
+    run.env.nodes.keys().for_each(|id| deferral::record_stats(&run.env.monitor, *id, false));
     let trace_text = run.env.monitor.trace_text();
     if let Some(path) = trace {
         std::fs::write(path, &trace_text).with_context(|| path.display().to_string())?;
@@ -429,9 +367,9 @@ impl SimRun<'_> {
     fn apply_link_faults(&mut self) {
         let mut desired: BTreeMap<HostPair, LinkFault> = BTreeMap::new();
         let nodes = self.member_nodes();
-        let websocket_hosts: &[&str] = if self.env.websocket_checker.is_some() { &websocket::HOSTS } else { &[] };
+        let api_hosts = &self.env.api_hosts;
         let mut clients: Vec<String> = self.env.clients.keys().map(|number| client_name(*number)).collect();
-        clients.extend(websocket_hosts.iter().map(|host| (*host).to_owned()));
+        clients.extend(api_hosts.iter().map(|host| (*host).to_owned()));
         let mut add_fault = |a: &str, b: &str, link: LinkFault| {
             let (pair, link) = normalize_pair(a, b, link);
             let existing = desired.entry(pair).or_insert(link);
@@ -473,7 +411,7 @@ impl SimRun<'_> {
                     let client = client_name(active.client);
                     for id in nodes.iter().filter(|id| active.is_severe || **id == active.node) {
                         add_fault(&client, &node_name(*id), LinkFault::Delayed);
-                        if let Some(host) = websocket_hosts.get(active.client as usize % websocket::HOSTS.len()) {
+                        if let Some(host) = api_hosts.iter().cycle().nth(active.client as usize) {
                             add_fault(host, &node_name(*id), LinkFault::Delayed);
                         }
                     }

@@ -55,6 +55,8 @@ pub struct WorkloadOptions {
     pub client_count: u32,
     /// Number of locks that the clients contend for.
     pub lock_count: u32,
+    /// The names of those locks are this prefix and a number.
+    pub lock_prefix: &'static str,
     /// Minimum and maximum TTL to request, in ms.
     pub ttl_range_ms: (u64, u64),
     /// TTL of the clients' sessions.
@@ -85,6 +87,7 @@ impl WorkloadOptions {
         Self {
             client_count: 8,
             lock_count: 4,
+            lock_prefix: "lock-",
             ttl_range_ms: (1_000, 2_000),
             session_ttl: Duration::from_millis(1_500),
             pinned_client_per_endpoint: false,
@@ -95,6 +98,10 @@ impl WorkloadOptions {
             try_lock_observer: None,
             external_resources: None,
         }
+    }
+
+    fn lock_name(&self, number: u32) -> String {
+        format!("{}{number}", self.lock_prefix)
     }
 }
 

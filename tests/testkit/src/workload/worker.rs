@@ -44,13 +44,13 @@ impl Worker {
     }
 
     fn random_lock_name(&mut self) -> String {
-        format!("lock-{}", self.random.random_range(0..self.options.lock_count))
+        self.options.lock_name(self.random.random_range(0..self.options.lock_count))
     }
 
     fn random_lock_pair(&mut self) -> (String, String) {
         let first = self.random.random_range(0..self.options.lock_count);
         let step = self.random.random_range(1..self.options.lock_count.max(2));
-        (format!("lock-{first}"), format!("lock-{}", (first + step) % self.options.lock_count.max(2)))
+        (self.options.lock_name(first), self.options.lock_name((first + step) % self.options.lock_count.max(2)))
     }
 
     fn random_ttl(&mut self) -> Duration {

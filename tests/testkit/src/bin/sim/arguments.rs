@@ -20,7 +20,7 @@ pub(super) const USAGE: &str =
   --fixed-members  no node joins, leaves or loses its data, and no leadership is transferred
   --level L     the format level of the cluster (drawn from the seed); at level 3, Hold breaks promises
   --round-trip MS  between sites; 0 is a single site (drawn from the seed: up to 300 in a third of the seeds)
-  --websocket   every seed has clients on /v1/connect (default: even seeds without access tokens)
+  --websocket   every seed has clients on /v1/connect instead of Redis, Dapr and watches (default: even seeds without access tokens)
   --without FAULTS  these, with commas between them, do not come about where they are drawn
   --only FAULT  every fault that is drawn is this one
   --once        run each seed once only, without comparing

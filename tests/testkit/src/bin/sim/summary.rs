@@ -136,7 +136,7 @@ impl Summary {
         println!("changes of members: {:?}", self.membership_changes);
         println!("changes of callers: {:?}", self.access_changes);
         println!("holds on the WebSocket: {:?}", self.websocket_events);
-        println!("minimum holds and slots: {:?}", self.cases);
+        self.print_cases();
         println!("{:<14} {:<9} {:>8} {:>8?}", "fault", "role", "hits", Phase::ALL.map(Phase::name));
         for (injected, count) in &self.fault_counts {
             let phases = Phase::ALL.map(|phase| self.coverage_cells.get(&(*injected, phase)).copied().unwrap_or(0));
@@ -153,6 +153,17 @@ impl Summary {
             println!("  repeat: cargo run --release -p leasehold-testkit --bin sim -- {repeat}");
         }
         println!("{} passed, {} failed", self.seed_count - self.failed_seeds.len() as u64, self.failed_seeds.len());
+    }
+
+    fn print_cases(&self) {
+        let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (case, count) in &self.cases {
+            let (group, case) = case.split_once('/').unwrap_or(("minimum holds and slots", case));
+            groups.entry(group).or_default().push(format!("{count} {case}"));
+        }
+        for (group, counts) in groups {
+            println!("{group}: {}", counts.join(", "));
+        }
     }
 
     pub(super) fn to_json(&self, elapsed: Duration) -> Result<String> {

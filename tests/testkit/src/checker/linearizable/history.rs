@@ -245,9 +245,11 @@ fn is_single_try_lock(acquire: &Acquire) -> bool {
 }
 
 /// Returns the intervals during which something outside the model may have blocked the lock: a waiter, a grant whose
-/// response was lost, a lock delay or a reservation.
+/// response was lost or not recorded, a lock delay or a reservation.
 fn unobserved_blockers(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&Record]) -> BusyIntervals {
-    let mut blockers = Vec::new();
+    let lock = records.first().map(|record| &*record.lock);
+    let unrecorded = facts.unrecorded_grants.iter().filter(|grant| Some(&*grant.lock) == lock);
+    let mut blockers: Vec<_> = unrecorded.map(|grant| (grant.from, grant.until)).collect();
     for record in records {
         let Call::Acquire(acquire) = &record.call else { continue };
         let until = match &record.response {

@@ -121,7 +121,8 @@ impl ClientTask {
         let second = (first + 1) % names;
         let is_multi_lock = second != first && self.random.random_ratio(1, 8);
         let mode = if self.random.random_ratio(1, 5) { v1::Mode::Shared } else { v1::Mode::Unspecified };
-        let lock = |number| v1::LockRequest { name: format!("lock-{number}"), mode: mode.into(), ..Default::default() };
+        let lock =
+            |number| v1::LockRequest { name: self.options.lock_name(number), mode: mode.into(), ..Default::default() };
         let (request_id, lowest_unanswered) = self.client.next_request_id();
         v1::AcquireRequest {
             locks: [first].into_iter().chain(is_multi_lock.then_some(second)).map(lock).collect(),

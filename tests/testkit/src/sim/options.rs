@@ -1,0 +1,70 @@
+//! The options that `sim` sets from its command line.
+
+use std::collections::BTreeSet;
+
+use super::faults::SimFault;
+
+/// The parameters of a simulation.
+#[derive(Debug, Clone)]
+pub struct SimOptions {
+    /// The seed for all random choices.
+    pub seed: u64,
+    /// Number of 1 ms steps with faults. Recovery follows these steps.
+    pub steps: u64,
+    /// Number of concurrent clients.
+    pub clients: u32,
+    /// Maximum drift of a clock from true time, in parts per million. Two clocks can differ by twice this. A value
+    /// above half of the server's drift limit violates C4, which shows that the check can fail.
+    pub clock_ppm: u32,
+    /// Whether disks acknowledge syncs without performing them. This loses acknowledged writes, which shows that such
+    /// losses are detected.
+    pub lying_disks: bool,
+    /// Faults that are skipped when they are chosen. The run is otherwise identical up to that point, so comparing runs
+    /// shows which bugs only that fault finds.
+    pub excluded_faults: BTreeSet<SimFault>,
+    /// If set, replaces every chosen fault.
+    pub only_fault: Option<SimFault>,
+    /// Disables membership changes. Otherwise nodes lose their data and rejoin, a fourth node joins and is removed, and
+    /// leadership is transferred. These changes are chosen independently of the faults.
+    pub fixed_members: bool,
+    /// The format level of the cluster. If `None`, the seed determines it.
+    pub format_level: Option<u32>,
+    /// The round-trip time between sites. If `None`, the seed determines it.
+    pub round_trip_ms: Option<u64>,
+    /// Forces WebSocket clients, which rules out access tokens. If false, the seed determines whether they run.
+    pub websocket: bool,
+}
+
+impl SimOptions {
+    /// Returns whether the run ends with a data directory rollback.
+    pub(super) fn includes_rollback(&self) -> bool {
+        self.seed.is_multiple_of(3)
+    }
+
+    /// Returns whether clients request minimum holds. The other seeds concentrate their load on the remaining locks.
+    pub(super) fn includes_min_holds(&self) -> bool {
+        self.seed % 5 >= 2
+    }
+
+    /// Default for `clock_ppm`: half of the server's `drift-max`, so that no two clocks drift apart faster than that
+    /// limit.
+    pub const CLOCK_PPM_DEFAULT: u32 = 500;
+
+    /// Creates options with the default clients, clocks and disks.
+    #[must_use]
+    pub fn new(seed: u64, steps: u64) -> Self {
+        Self {
+            seed,
+            steps,
+            clients: 6,
+            clock_ppm: Self::CLOCK_PPM_DEFAULT,
+            lying_disks: false,
+            excluded_faults: BTreeSet::new(),
+            only_fault: None,
+            fixed_members: false,
+            format_level: None,
+            round_trip_ms: None,
+            websocket: false,
+        }
+    }
+}
