@@ -482,7 +482,13 @@ fn plaintext_accepts_current_and_legacy_values() {
 
 #[test]
 fn host_names_are_the_own_and_advertised_names() {
-    let flags = ["--node-id=1", "--data-dir=data", "--peers=1=own:1,2=other:1", "--http-listen=localhost:2"];
+    let flags = [
+        "--node-id=1",
+        "--data-dir=data",
+        "--peers=1=own:1,2=other:1",
+        "--peer-listen=127.0.0.1:1",
+        "--http-listen=localhost:2",
+    ];
     let text = "advertise = 'public:3'\ntls-names = 'balancer'\n[redis]\nadvertise = 'redis:4'";
     let names = Settings::from_text(parse_flags(&flags), text).unwrap().frontend.host_names;
     assert_eq!(names, ["balancer", "own", "public", "localhost", "redis", node_id::hostname().as_str()]);
