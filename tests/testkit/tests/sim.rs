@@ -32,7 +32,6 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
     let changes = summary["caller_changes"].as_object().unwrap();
     assert!(changes.len() >= 4, "too few kinds of access change: {summary}");
     for case in [
-        "waited-for-reservation",
         "held-slot-skipped",
         "reserved-slot-skipped",
         "slot-reused",
@@ -56,6 +55,19 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
             assert!(summary["cases"][&case].as_u64() > Some(0), "{case}: {}", summary["cases"]);
         }
     }
+}
+
+/// Few ordinary seeds reach this case, so this test uses more clients, and runs seeds until one does.
+#[test]
+fn request_waits_for_reservation_in_some_seed() {
+    let is_reached = |seed: u64| {
+        let args =
+            format!("--seed {seed} --once --fixed-members --only client-cut --round-trip 0 --clients 15 --steps 4000");
+        let (output, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(output.status.success(), "{}", violations_text(&summary));
+        summary["cases"]["waited-for-reservation"].as_u64() > Some(0)
+    };
+    assert!((4..20).any(is_reached));
 }
 
 /// Takes longer than 5 s: runs full simulations until one fails.
