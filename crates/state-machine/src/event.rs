@@ -72,11 +72,7 @@ pub enum EventKind {
         /// The reason given for a force-release; empty otherwise.
         note: String,
         /// The length of the reservation that the grant leaves (M105), or 0.
-        #[serde(
-            default,
-            skip_serializing_if = "crate::codec::tail::is_default",
-            with = "crate::codec::tail::text_only"
-        )]
+        #[serde(default)]
         reserved_ms: u64,
     },
     /// A grant was converted, and `token` supersedes `old_token`.

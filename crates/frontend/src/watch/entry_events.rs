@@ -97,7 +97,7 @@ fn estimated_bytes(event: &Event) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{LeaseId, LossReason};
+    use leasehold_state_machine::{FencingToken, LeaseId, LossReason, Mode};
 
     use super::*;
 
@@ -108,7 +108,12 @@ mod tests {
                 revision: Revision { index: 7, ordinal },
                 time: LogTime(9),
                 namespace: "n".into(),
-                kind: EventKind::SessionEnded {
+                kind: EventKind::GrantEnded {
+                    name: "a".into(),
+                    token: FencingToken(1),
+                    mode: Mode::Exclusive,
+                    note: String::new(),
+                    reserved_ms: 5,
                     lease: LeaseId(ordinal.into()),
                     owner: "o".into(),
                     reason: LossReason::Forced,
