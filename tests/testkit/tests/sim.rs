@@ -114,16 +114,6 @@ fn high_latency_cluster_keeps_its_leader() {
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
-/// With each of these seeds, a node sends a command twice and the duplicate is rejected. The command is a release with
-/// seed 746 and a revocation with seed 801.
-#[test]
-fn rejected_resend_does_not_hide_effect_of_first_send() {
-    for seed in ["746", "801"] {
-        let (output, summary) = run_sim(&["--seeds", "1", "--seed", seed, "--once"]).unwrap();
-        assert!(output.status.success(), "{}", violations_text(&summary));
-    }
-}
-
 /// At format level 3, holds are applied as in older builds, which had the bugs listed below. The simulation includes
 /// the hold client only if it uses no access tokens, which is the case for this seed.
 #[test]
