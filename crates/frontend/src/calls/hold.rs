@@ -49,6 +49,7 @@ pub(crate) struct ValidatedHold {
 /// The parts of a hold request that are needed to build its response.
 pub(crate) struct HoldContext {
     request: RequestId,
+    names_token: bool,
     ttl_ms: u64,
     namespace: String,
     names: Vec<String>,
@@ -68,6 +69,7 @@ impl ValidatedHold {
         let acquire = &self.hold.acquire;
         let pending = HoldContext {
             request: acquire.request,
+            names_token: self.hold.token.is_some(),
             ttl_ms: self.ttl_ms,
             namespace: acquire.namespace.clone(),
             names: acquire.locks.iter().map(|lock| lock.name.clone()).collect(),
@@ -148,8 +150,8 @@ impl CallHandler {
         client: &ClientContext,
     ) -> SubmitReply {
         let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await;
-        if HoldContext::lacks_access_token(&submitted) {
-            return Box::pin(self.renew_anonymous_hold(pending, submitted, time)).await;
+        if pending.may_be_anonymous(&submitted, client) {
+            return Box::pin(self.renew_anonymous_hold(pending, submitted, time, client)).await;
         }
         submitted
     }

@@ -1,31 +1,41 @@
-//! Renews a hold that was acquired anonymously, after access tokens have become required (M92).
+//! Renews a hold that was acquired anonymously, after access tokens became required or its client got one (M92).
 //!
-//! `apply` denies every anonymous `Hold` command from then on, but still allows a `Renew` of the hold's lease.
+//! `apply` then rejects the `Hold` command, but still allows a `Renew` of the hold's lease.
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_state_machine::{
-    DenialReason, GrantOutcome, Operation, Outcome, Rejection, Renew, RenewLease, RenewOutcome, RequestView,
+    DenialReason, EndedOutcome, GrantOutcome, Operation, Outcome, Principal, Rejection, Renew, RenewLease,
+    RenewOutcome, RequestView,
 };
 
 use super::HoldContext;
+use crate::auth::ClientContext;
 use crate::calls::admission::anonymous_grant;
 use crate::calls::submit::{Submit, SubmitReply};
 use crate::calls::{CallHandler, CallTiming};
 
 impl HoldContext {
     /// Returns whether the result of a hold command must be passed to [`CallHandler::renew_anonymous_hold`].
-    pub(crate) fn lacks_access_token(submitted: &SubmitReply) -> bool {
-        matches!(submitted, Err(SubmitError::Denied(denial)) if denial.reason == DenialReason::TokenRequired)
+    pub(crate) fn may_be_anonymous(&self, submitted: &SubmitReply, client: &ClientContext) -> bool {
+        match submitted {
+            Err(SubmitError::Denied(denial)) => denial.reason == DenialReason::TokenRequired,
+            // The hash of a request includes its principal (M91).
+            Ok(SubmitOutcome::Certain(Outcome::Rejected(Rejection::BodyMismatch))) => {
+                self.names_token && matches!(client.principal, Some(Principal::Token(_)))
+            }
+            _ => false,
+        }
     }
 }
 
 impl CallHandler {
-    /// Returns the outcome that the hold command would have had, or `denied` if the client is not an anonymous holder.
+    /// Returns the outcome that the hold command would have had, or `denied` if the hold is not anonymous.
     pub(crate) async fn renew_anonymous_hold(
         &self,
         hold: &HoldContext,
         denied: SubmitReply,
         time: CallTiming,
+        client: &ClientContext,
     ) -> SubmitReply {
         let catch_up = async || self.read_barrier(time).await.map_err(|_| SubmitError::OutcomeUnknown);
         catch_up().await?;
@@ -33,7 +43,7 @@ impl CallHandler {
         if let Some(GrantOutcome { lease, .. }) = self.matching_anonymous_grant(hold) {
             let leases = vec![RenewLease { lease, ttl_ms: Some(hold.ttl_ms), exact_for_token: None }];
             let renew = Operation::Renew(Renew { leases, all_or_nothing: false });
-            match Submit::submit(&self.node, None, renew, time.deadline()).await {
+            match Submit::submit(&self.node, client.principal, renew, time.deadline()).await {
                 Ok(Outcome::Renewed(mut renewed)) => renewal = renewed.pop(),
                 // The lease has just ended.
                 Err(SubmitError::Denied(_)) => {}
@@ -43,7 +53,10 @@ impl CallHandler {
             catch_up().await?;
         }
         let outcome = match (self.node.state().request_status(hold.request), renewal) {
-            (RequestView::Ended { outcome, .. }, _) if outcome.token.is_some() => Outcome::Ended(outcome),
+            // Unlike `Outcome::Ended`, this omits the note of a force-release, which the client may not read.
+            (RequestView::Ended { outcome: EndedOutcome { reason, token: Some(token) }, .. }, _) => {
+                Outcome::Rejected(Rejection::NotHeld { token, name: hold.names[0].clone(), reason: Some(reason) })
+            }
             (RequestView::Granted { grant, .. }, Some(RenewOutcome::Alive { left_ms, .. })) => {
                 Outcome::Granted(GrantOutcome { left_ms, ..grant })
             }

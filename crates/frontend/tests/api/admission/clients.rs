@@ -45,6 +45,8 @@ pub(super) enum Class {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Request {
     pub(super) number: u64,
+    /// Added to the number in the id, for a second request on the same lock.
+    pub(super) id_offset: u64,
     pub(super) attempt: u32,
     pub(super) wait_ms: Option<u64>,
     pub(super) min_hold_ms: u64,
@@ -56,7 +58,7 @@ impl Request {
         format!("{:080}", self.number)
     }
 
-    fn name(self) -> String {
+    pub(super) fn name(self) -> String {
         format!("lock||{}", self.resource())
     }
 
@@ -114,7 +116,7 @@ impl Client {
     async fn send_lock_call(self, server: &Server, class: Class, request: Request) -> Reply {
         let operation = match class {
             Class::New | Class::Repeated => Operation::Acquire(v1::AcquireRequest {
-                request_id: request_id(request.number),
+                request_id: request_id(request.number + request.id_offset),
                 attempt: request.attempt,
                 min_hold_ms: request.min_hold_ms,
                 ttl_ms: TTL_MS,
@@ -143,8 +145,8 @@ impl Client {
     }
 
     async fn send_hold(self, server: &Server, class: Class, request: Request) -> Reply {
-        let Request { number, attempt: send, wait_ms, min_hold_ms } = request;
-        let (id, token) = (hold_id(number), (class == Class::Renewal).then(|| request.token(server)));
+        let Request { number, id_offset, attempt: send, wait_ms, min_hold_ms } = request;
+        let (id, token) = (hold_id(number + id_offset), (class == Class::Renewal).then(|| request.token(server)));
         if self == Self::GrpcHold {
             let mut client = HoldServiceClient::new(server.channel());
             if class == Class::Release {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::{Either, join_all, select};
 use leasehold_consensus::RestoreOptions;
 use leasehold_frontend::Policy;
 use leasehold_state_machine::{
@@ -11,7 +12,7 @@ use leasehold_state_machine::{
 
 use super::clients::{Class, Client, Request};
 use super::{acquire_until_not_granted, all_clients, limit_rate, new_request, options};
-use crate::server::{Server, ServerConfig, acquire_request, http_get, with_timeout};
+use crate::server::{Server, ServerConfig, acquire_request, eventually, http_get, with_timeout};
 
 /// Returns what the error must contain, or `None` if the request must succeed.
 fn expected_error(policy: Policy, class: Class, client: Client) -> Option<&'static str> {
@@ -81,7 +82,8 @@ async fn check_cell(server: &Server, policy: Policy, class: Class, client: Clien
     } else {
         client.send(server, class, request).await
     };
-    let after = request.holder(server);
+    // A released lock may have passed to its waiter.
+    let after = request.holder(server).filter(|after| before.as_ref().is_none_or(|before| before.token == after.token));
     let is_right = match (expected_error(policy, class, client), &reply, before.as_ref().zip(after.as_ref())) {
         (Some(text), Err(error), _) => error.contains(text) && before.is_some() == after.is_some(),
         (None, Ok(_), None) => class == if after.is_some() { Class::New } else { Class::Release },
@@ -98,6 +100,20 @@ async fn check_cell(server: &Server, policy: Policy, class: Class, client: Clien
     assert!(is_right, "{cell}: {reply:?}, holder before: {before:?}, after: {after:?}");
 }
 
+/// Sends the next attempt of a queued request, which must reach the queue unless its client has lost access.
+async fn check_queued_cell(server: &Server, policy: Policy, client: Client, queued: Request) {
+    let is_hold = !matches!(client, Client::GrpcAcquire | Client::Stream);
+    let is_rejected = match policy {
+        Policy::GracePeriod | Policy::Access => true,
+        Policy::Limits => is_hold && server.node.state().level() < LEVEL_LOWERED_LIMITS,
+        Policy::FormatLevel | Policy::Memory | Policy::Rate => false,
+    };
+    // As a try-lock, the attempt leaves the queue.
+    let reply = client.send(server, Class::Repeated, Request { attempt: 2, wait_ms: None, ..queued }).await;
+    assert_eq!(reply.is_err(), is_rejected, "{policy:?}, queued, {client:?}: {reply:?}");
+    assert!(is_rejected || server.queue_length(&queued.name()) == 0, "{policy:?}, queued, {client:?}");
+}
+
 async fn check_policy(policy: Policy, level: u32) {
     let server = start_server(policy, level).await;
     let can_hold = |client: &Client| (policy, *client) != (Policy::FormatLevel, Client::RedisHash);
@@ -105,8 +121,22 @@ async fn check_policy(policy: Policy, level: u32) {
     for (client, request) in holders.iter().filter(|(client, _)| policy != Policy::GracePeriod && can_hold(client)) {
         client.send(&server, Class::New, *request).await.unwrap();
     }
-    with_timeout(bring_into_effect(policy, &server)).await;
-    for (client, held) in holders {
+    let natives = holders.iter().filter(|(client, _)| client.is_native());
+    let waiters =
+        natives.map(|&(client, held)| (client, Request { id_offset: 1 << 32, wait_ms: Some(30_000), ..held }));
+    let waits = join_all(waiters.clone().map(|(client, request)| client.send(&server, Class::New, request)));
+    let queued_cells = Box::pin(async {
+        let all_queued = || waiters.clone().all(|(_, request)| server.queue_length(&request.name()) == 1);
+        eventually("queued", || policy == Policy::GracePeriod || all_queued()).await;
+        with_timeout(bring_into_effect(policy, &server)).await;
+        for (client, request) in waiters.clone() {
+            check_queued_cell(&server, policy, client, request).await;
+        }
+    });
+    if let Either::Left((_, queued_cells)) = select(waits, queued_cells).await {
+        queued_cells.await;
+    }
+    for &(client, held) in &holders {
         // A client also raises its attempt number after a rejection.
         for attempt in [1, 2] {
             let request = Request { attempt, min_hold_ms: (policy == Policy::FormatLevel).into(), ..new_request() };

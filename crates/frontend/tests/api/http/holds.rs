@@ -85,8 +85,9 @@ async fn without_a_required_token_only_an_anonymous_hold_can_be_used() {
     ] {
         assert_eq!(call_with_token(&server, "", name, &body).await.status, 401, "{name} {body}");
     }
+    let renewal = json!({"id": hold_id(1), "lock": "anonymous", "token": token});
+    assert_eq!(call_with_token(&server, "lht_app", "hold", &renewal).await.json["state"], "held");
     let force = json!({"name": "anonymous", "token": token, "reason": "stuck"});
     assert_eq!(call_with_token(&server, "lht_app", "force-release", &force).await.status, 200);
-    let renewal = json!({"id": hold_id(1), "lock": "anonymous", "token": token});
-    assert_eq!(call_ok(&server, "hold", renewal).await["reason"], "forced");
+    assert_eq!(call_ok(&server, "hold", renewal).await, json!({"state": "lost", "reason": "forced", "note": ""}));
 }

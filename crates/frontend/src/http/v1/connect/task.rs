@@ -32,7 +32,7 @@ use crate::error::CallError;
 use crate::http::v1::body::BODY_BYTES_MAX;
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
-use crate::quota::{Reservation, SharePermit};
+use crate::quota::SharePermit;
 
 /// Size of the read buffer. tungstenite zeroes it before every read, so a large one is slow.
 const READ_BUFFER_BYTES: usize = 2 * 1024;
@@ -72,6 +72,8 @@ struct WebSocketTask {
     client: ClientContext,
     /// Requests that have been read but not started.
     queued_requests: std::vec::IntoIter<Request>,
+    /// Whether they count against the rate limit for unauthenticated clients.
+    is_throttled: bool,
     submissions: SubmitPipeline<SingleCommandRequest>,
     hold_futures: FuturesUnordered<BoxFuture<'static, FinishedHold>>,
     /// Number of futures in `hold_futures` that are long polls.
@@ -84,6 +86,7 @@ pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: Cl
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(websocket_config())).await;
     let mut task = WebSocketTask {
         queued_requests: Vec::new().into_iter(),
+        is_throttled: false,
         submissions: calls.node().new_pipeline(),
         hold_futures: FuturesUnordered::new(),
         long_poll_count: 0,
@@ -127,7 +130,12 @@ impl WebSocketTask {
         let mut completed = Vec::new();
         self.send_next_message(socket).await?;
         loop {
-            self.start_queued();
+            // One reservation at a time, so that a large message cannot delay the renewals of other connections.
+            while self.is_throttled && self.queued_requests.len() > 0 && self.has_capacity() && !stop.is_cancelled() {
+                self.calls.reserve_unauthenticated(1).wait().await;
+                self.start_queued(1);
+            }
+            self.start_queued(usize::MAX);
             while !self.responses.is_empty() {
                 self.send_next_message(socket).await?;
             }
@@ -135,20 +143,17 @@ impl WebSocketTask {
                 return Some(close_frame(CloseCode::Away, "this node is stopping"));
             }
             tokio::select! {
-                biased;
-                () = self.submissions.wait_for_completions(&mut completed), if !self.submissions.is_empty() => {
-                    completed.drain(..).for_each(|completed| self.finish_command(completed));
-                }
-                Some(finished) = self.hold_futures.next(), if !self.hold_futures.is_empty() => self.finish_hold(finished),
-                () = &mut stopped, if !is_stopping => is_stopping = true,
-                message = socket.next(), if !is_stopping && self.has_capacity() => {
-                    match self.handle_message(message?) {
-                        Ok(None) => {}
-                        Ok(Some(throttle)) => throttle.wait().await,
-                        Err(frame) => return frame,
-                    }
-                }
-            }
+                           biased;
+                           () = self.submissions.wait_for_completions(&mut completed), if !self.submissions.is_empty() => {
+                               completed.drain(..).for_each(|completed| self.finish_command(completed));
+                           }
+                           Some(finished) = self.hold_futures.next(), if !self.hold_futures.is_empty() => self.finish_hold(finished),
+                           () = &mut stopped, if !is_stopping => is_stopping = true,
+                           message = socket.next(), if !is_stopping && self.has_capacity() => {
+                               if let Err(frame) = self.handle_message(message?) {
+            return frame; }
+                           }
+                       }
             // The log entry that completed a release may also have ended a long poll.
             while !self.hold_futures.is_empty()
                 && let Some(finished) = self.hold_futures.next().now_or_never().flatten()
@@ -179,13 +184,12 @@ impl WebSocketTask {
             < self.calls.options().stream_operations_max
     }
 
-    /// Queues the requests of a message, and returns their delay if the client is unauthenticated. An error ends the
-    /// connection, and contains the close frame to send, if any.
-    fn handle_message(&mut self, message: Result<Message, Error>) -> Result<Option<Reservation>, Option<CloseFrame>> {
+    /// Queues the requests of a message. An error ends the connection, and contains the close frame to send, if any.
+    fn handle_message(&mut self, message: Result<Message, Error>) -> Result<(), Option<CloseFrame>> {
         let data = match message {
             Ok(message @ (Message::Text(_) | Message::Binary(_))) => message.into_data(),
             // tungstenite responds to ping and close frames itself.
-            Ok(_) => return Ok(None),
+            Ok(_) => return Ok(()),
             Err(Error::Capacity(_)) => {
                 return Err(Some(close_frame(CloseCode::Size, &format!("a message exceeds {BODY_BYTES_MAX} bytes"))));
             }
@@ -209,15 +213,18 @@ impl WebSocketTask {
             "a message is read only after all earlier requests have started"
         );
         self.queued_requests = requests.into_iter();
-        Ok((!is_authenticated).then(|| self.calls.reserve_unauthenticated(self.queued_requests.len().max(1))))
+        self.is_throttled = !is_authenticated;
+        Ok(())
     }
 
-    fn start_queued(&mut self) {
+    fn start_queued(&mut self, count_max: usize) {
         if self.queued_requests.len() == 0 {
             return;
         }
         let time = CallTiming::start(None, self.calls.options());
-        while self.has_capacity()
+        let count_left = self.queued_requests.len().saturating_sub(count_max);
+        while self.queued_requests.len() > count_left
+            && self.has_capacity()
             && let Some(request) = self.queued_requests.next()
         {
             self.client.count_if_anonymous();
@@ -287,11 +294,11 @@ impl WebSocketTask {
     fn finish_command(&mut self, (request, submitted): Completion<SingleCommandRequest>) {
         let SingleCommandRequest { id, timer, hold } = request;
         if let Some(hold) = hold {
-            if HoldContext::lacks_access_token(&submitted) {
+            if hold.may_be_anonymous(&submitted, &self.client) {
                 let (calls, client) = (Arc::clone(&self.calls), self.client);
                 return self.hold_futures.push(Box::pin(async move {
                     let time = CallTiming::start(None, calls.options());
-                    let renewed = calls.renew_anonymous_hold(&hold, submitted, time).await;
+                    let renewed = calls.renew_anonymous_hold(&hold, submitted, time, &client).await;
                     FinishedHold { id, timer, state: calls.hold_state(&hold, renewed, &client), was_long_poll: false }
                 }));
             }
