@@ -1,6 +1,6 @@
 // The first page: which locks are contended, which are held longest, whether the jobs ran, and where the load comes from.
 
-import { call, type Lock, type LockKey, type Locks, type Top, type Tracked } from "./api.js";
+import type { Lock, LockKey, Locks, Top, Tracked } from "./api.js";
 import { Card, Columns, LockLink, MissingNodes } from "./card.js";
 import { lockId } from "./chain.js";
 import { longestWait } from "./list.js";
@@ -15,9 +15,8 @@ import { TrendCharts } from "./trends.js";
 import { formatNumber, pluralize } from "./words.js";
 
 const ROWS = 5;
-const HELD_PAGE_SIZE = 1_000;
-/** The API cannot sort by hold time, so the page reads the locks and sorts them itself. This bounds the load that one tab causes. */
-const HELD_PAGES_MAX = 10;
+/** The API cannot sort by hold time, so the page sorts this many locks itself. */
+const HELD_PAGE_SIZE = 500;
 const HELD_POLL_MS = 10_000;
 
 /** Locks with waiters come first. The top list adds those that are contended by try-locks, which never queue. */
@@ -79,21 +78,8 @@ function oldestHolders({ data, fetchedAt }: Poll<Locks>): HeldLock[] {
   return data?.locks.flatMap(oldest) ?? [];
 }
 
-async function loadPages(path: string, body: object, credential?: string, signal?: AbortSignal): Promise<Locks> {
-  let { locks, next_page_token } = await call<Locks>(path, body, credential, signal);
-  for (let pages = 1; next_page_token && pages < HELD_PAGES_MAX && !signal?.aborted; pages++) {
-    const startedAt = performance.now();
-    const page: Locks = await call<Locks>(path, { ...body, page_token: next_page_token }, credential, signal);
-    // Advance the earlier pages to the time of this one, so that their hold times are comparable.
-    const elapsedMs = performance.now() - startedAt;
-    for (const holder of locks.flatMap((lock) => lock.holders)) holder.held_ms += elapsedMs;
-    [locks, next_page_token] = [locks.concat(page.locks), page.next_page_token];
-  }
-  return { locks, next_page_token };
-}
-
 function LongestHeldCard({ contended, tracked }: { contended: Poll<Locks>; tracked: Poll<Tracked> }) {
-  const listed = usePoll<Locks>("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS, loadPages);
+  const listed = usePoll<Locks>("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS);
   const trackedHeld = (tracked.data?.locks ?? []).filter((lock) => lock.holders).map((lock) => ({ ...lock, fetchedAt: tracked.fetchedAt }));
   const tooLong = new Set(trackedHeld.filter((lock) => lock.held_too_long).map(lockId));
   // The newest response for a lock replaces the others.

@@ -42,9 +42,9 @@ function describeError(error: unknown): string {
 
 /**
  * Polls an endpoint while the page is visible. Does nothing if `body` is undefined. The last response is kept, however old, until a new one
- * arrives, the query changes or a sign-in is required. `load` can combine several calls into one response.
+ * arrives, the query changes or a sign-in is required.
  */
-export function usePoll<T extends object>(path: string, body: object | undefined, intervalMs: number, load = call<T>): Poll<T> {
+export function usePoll<T extends object>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
   const key = body ? JSON.stringify(body) : "";
   const token = readCredential.use();
   const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
@@ -65,7 +65,7 @@ export function usePoll<T extends object>(path: string, body: object | undefined
       const startedAt = performance.now();
       let delayMs = intervalMs;
       try {
-        const data = await load(path, JSON.parse(key), token, controller.signal);
+        const data = await call<T>(path, JSON.parse(key), token, controller.signal);
         if (isObsolete()) return;
         setState({ key, data, fetchedAt: performance.now() });
         recordNamespaces(data);

@@ -112,21 +112,6 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     assert.doesNotMatch(await page.until(".locks tbody", "payments"), /clerk/);
   });
 
-  test("the longest held lock is found beyond the first page of locks", async () => {
-    const page = await browser.open(address);
-    await page.evaluate(`{
-      const send = fetch;
-      const lock = { namespace: "default", name: "zebra", holders: [{ owner: "zoe", held_ms: 1e10 }] };
-      globalThis.fetch = async (url, request) => {
-        const { longest_wait_first, page_token } = JSON.parse(request.body);
-        if (url !== "v1/locks" || longest_wait_first) return send(url, request);
-        return Response.json(page_token ? { locks: [lock], next_page_token: null } : { locks: [], next_page_token: "next" });
-      };
-    }`);
-    await signIn(page, "night");
-    await page.until(card("Longest held"), "zebra", "zoe");
-  });
-
   test("the sign-in form has its own messages", async () => {
     const page = await browser.open(address);
     await page.until(".gate", "Ask an operator for an access token");

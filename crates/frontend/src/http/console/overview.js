@@ -1,4 +1,3 @@
-import { call } from "./api.js";
 import { Card, Columns, LockLink, MissingNodes } from "./card.js";
 import { lockId } from "./chain.js";
 import { longestWait } from "./list.js";
@@ -12,8 +11,7 @@ import { TrackedCard, useTracked } from "./tracked.js";
 import { TrendCharts } from "./trends.js";
 import { formatNumber, pluralize } from "./words.js";
 const ROWS = 5;
-const HELD_PAGE_SIZE = 1_000;
-const HELD_PAGES_MAX = 10;
+const HELD_PAGE_SIZE = 500;
 const HELD_POLL_MS = 10_000;
 function ContendedCard({ contended, top }) {
  const queued = new Map(contended.data?.locks.map((lock) => [lockId(lock), lock]));
@@ -41,20 +39,8 @@ function oldestHolders({ data, fetchedAt }) {
  const oldest = ({ namespace, name, holders }) => holders.slice(0, 1).map((holder) => ({ ...holder, namespace, name, fetchedAt }));
  return data?.locks.flatMap(oldest) ?? [];
 }
-async function loadPages(path, body, credential, signal) {
- let { locks, next_page_token } = await call(path, body, credential, signal);
- for (let pages = 1; next_page_token && pages < HELD_PAGES_MAX && !signal?.aborted; pages++) {
-  const startedAt = performance.now();
-  const page = await call(path, { ...body, page_token: next_page_token }, credential, signal);
-  const elapsedMs = performance.now() - startedAt;
-  for (const holder of locks.flatMap((lock) => lock.holders))
-   holder.held_ms += elapsedMs;
-  [locks, next_page_token] = [locks.concat(page.locks), page.next_page_token];
- }
- return { locks, next_page_token };
-}
 function LongestHeldCard({ contended, tracked }) {
- const listed = usePoll("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS, loadPages);
+ const listed = usePoll("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS);
  const trackedHeld = (tracked.data?.locks ?? []).filter((lock) => lock.holders).map((lock) => ({ ...lock, fetchedAt: tracked.fetchedAt }));
  const tooLong = new Set(trackedHeld.filter((lock) => lock.held_too_long).map(lockId));
  const candidates = [...oldestHolders(listed), ...oldestHolders(contended), ...trackedHeld].sort((a, b) => a.fetchedAt - b.fetchedAt);

@@ -15,7 +15,7 @@ function describeError(error) {
   return UNREACHABLE_MESSAGE;
  return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
-export function usePoll(path, body, intervalMs, load = call) {
+export function usePoll(path, body, intervalMs) {
  const key = body ? JSON.stringify(body) : "";
  const token = readCredential.use();
  const [state, setState] = useState({ key, fetchedAt: 0 });
@@ -38,7 +38,7 @@ export function usePoll(path, body, intervalMs, load = call) {
    const startedAt = performance.now();
    let delayMs = intervalMs;
    try {
-    const data = await load(path, JSON.parse(key), token, controller.signal);
+    const data = await call(path, JSON.parse(key), token, controller.signal);
     if (isObsolete())
      return;
     setState({ key, data, fetchedAt: performance.now() });
