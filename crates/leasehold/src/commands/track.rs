@@ -116,6 +116,11 @@ pub(super) async fn untrack(args: PatternArgs) -> Result<Exit, Failure> {
     print_result(args.output.output, &json!({"namespace": namespace, "pattern": pattern, "removed": removed}), || {
         if removed {
             print_output(&format!("untracked {pattern:?} in namespace {namespace:?}"));
+        } else if !pattern.ends_with('*') {
+            print_notice(&format!(
+                "leasehold: namespace {namespace:?} has no pattern {pattern:?}: if a prefix tracks this lock, its \
+                 history was deleted; otherwise nothing changed (see `leasehold tracked -A`)"
+            ));
         } else {
             print_notice(&format!(
                 "leasehold: nothing changed: namespace {namespace:?} has no pattern {pattern:?} (see `leasehold \

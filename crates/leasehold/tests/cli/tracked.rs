@@ -30,7 +30,7 @@ fn patterns_are_tracked_replaced_untracked_and_audited() {
         run(cluster.command(["acquire"]).args((0..51).map(|job| format!("cron/{batch}/{job}")))).expect_success();
     }
     assert!(cluster.run(["tracked"]).stderr.contains("is full at 100 locks"));
-    assert!(cluster.run(["untrack", "cron/0/0"]).expect_success().stderr.contains("nothing changed"));
+    assert!(cluster.run(["untrack", "cron/0/0"]).expect_success().stderr.contains("history was deleted"));
     assert_eq!(cluster.run(["untrack", "cron/*", "-o", "json"]).json()["removed"], true);
     assert_eq!(tracked(&cluster)["locks"], json!([]));
 
