@@ -182,7 +182,7 @@ impl Tables {
             RowKey::ReleasedLeases(row) => drop(self.released_leases.0.insert(row, decode_bitmap_row(key, value)?)),
             RowKey::ReleasedTokens(row) => drop(self.released_tokens.0.insert(row, decode_bitmap_row(key, value)?)),
             RowKey::ForcedReservations(row) => {
-                drop(self.forced_reservations.0.insert(row, decode_bitmap_row(key, value)?))
+                self.forced_reservations.0.insert(row, decode_bitmap_row(key, value)?);
             }
             RowKey::LimitOverrides(namespace) => {
                 self.restore_limit_overrides(namespace, LimitOverrides::Partial(decode_fixed_row(key, value)?))?

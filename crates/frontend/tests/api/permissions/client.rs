@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-use super::resp::{RespClient, Value};
+use crate::resp::{RespClient, Value};
 use crate::server::{Server, with_timeout};
 
 /// A client whose calls return `None` if they are denied, and panic on any other error.

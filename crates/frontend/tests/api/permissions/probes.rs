@@ -11,7 +11,7 @@ use leasehold_state_machine::TokenHash;
 use serde_json::json;
 
 use super::client::{Client, is_denial};
-use super::resp::{Value, bulk};
+use crate::resp::{Value, bulk};
 use crate::server::{
     acquire_request, expect_granted, open_session_request, release_request, renew_request, session_id,
 };

@@ -6,7 +6,7 @@ use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::json;
 
 use super::client::Client;
-use super::resp::RespClient;
+use crate::resp::RespClient;
 use crate::server::{Server, acquire_request, expect_granted, release_request, renew_request, session_id};
 
 const REQUIRE_TOKENS: ChangeAccess = ChangeAccess::RequireToken { enabled: true };
