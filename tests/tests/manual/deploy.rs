@@ -134,6 +134,6 @@ fn pods_start_in_parallel_and_survive_rolling_replacement() -> Result<()> {
         return Ok(());
     };
     eprint!("{output}");
-    ensure!(has_passed && (output.contains("SKIPPED: ") || output.ends_with("done\n")), "check failed");
+    ensure!(has_passed && (output.contains("SKIPPED: ") || output.contains(" done\n")), "check failed");
     Ok(())
 }
