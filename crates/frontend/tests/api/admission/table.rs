@@ -37,7 +37,10 @@ async fn start_server(policy: Policy, level_max: u32) -> Server {
     match policy {
         Policy::GracePeriod => {
             config.restore = Some(RestoreOptions { backup: None, grace_period: Some(Duration::from_secs(3_600)) });
-            return config.launch().await;
+            let server = config.launch().await;
+            // Until then, the node has no leader.
+            with_timeout(bring_into_effect(policy, &server)).await;
+            return server;
         }
         Policy::FormatLevel => config.level_max = LEVEL_MIN_HOLD - 1,
         Policy::Memory => config.options.memory_max = Some(1 << 20),
