@@ -178,6 +178,9 @@ mod tests {
         node.instance.raft.trigger().snapshot().await.unwrap();
         let bytes = || node.instance.snapshots.newest.lock().as_ref().map_or(0, |newest| newest.size_bytes);
         eventually("there is a snapshot of all sessions", || bytes() > 300 << 10).await;
+        // openraft registers the snapshot after the store does, and ignores a purge until then.
+        let wait = node.instance.raft.wait(Some(TEST_TIMEOUT));
+        wait.metrics(|metrics| metrics.snapshot.is_some(), "the snapshot is registered").await.unwrap();
         // Purge the log, so that its size does not trigger another snapshot.
         node.instance.raft.trigger().purge_log(node.instance.log.last_log_id().unwrap().index).await.unwrap();
         eventually("the log is short", || node.instance.log.purge_point_for_size(128 << 10).is_none()).await;
