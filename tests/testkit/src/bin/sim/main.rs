@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use arguments::Arguments;
 use mad_turmoil::time::SimClocksGuard;
+use tracing_subscriber::EnvFilter;
 
 fn main() -> ExitCode {
     let arguments = match Arguments::parse(std::env::args().skip(1)) {
@@ -24,6 +25,9 @@ fn main() -> ExitCode {
         // The HTTP/2 library discards streams on a one-second timer that reads std's clock. This guard makes that clock
         // follow simulated time too.
         let _clock = SimClocksGuard::init();
+        if let Ok(filter) = EnvFilter::try_from_default_env() {
+            tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
+        }
         runner::run_as_child(&arguments)
     } else {
         runner::run_all_seeds(&arguments)
