@@ -10,12 +10,13 @@ use super::disk::SimDisk;
 use super::faults::SimFault;
 use super::host::data_dir;
 use super::membership::{MembershipChange, MembershipDriver};
-use super::run::{InjectedFault, SimRun};
+use super::run::{InjectedFault, SimRun, TargetRole};
 use super::timeline::Timeline;
 use crate::chaos::phase::{Phase, PhaseTimeline};
 use crate::checker::{
     CheckerInput, Recovery, TimingBounds, UnrecordedGrant, check_progress, check_with_unrecorded_grants,
 };
+use crate::clock::Moment;
 use crate::dump::NodeLog;
 use crate::history::History;
 
@@ -29,8 +30,24 @@ const ROUND_TRIPS_PER_NOTIFICATION: u64 = 2;
 /// Round trips needed for a leader change: replicating the last entries, the transfer or pre-vote, the vote, and
 /// committing the new leader's first entry (RULES.md, M40).
 const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
+/// Round trips until a follower has seen its stream from the leader break, and has tried to connect to the leader.
+const ROUND_TRIPS_PER_EXIT_PROBE: u64 = 3;
+/// Round trips until a distant follower campaigns against a silent leader: the leader's lease and `election-max`.
+const ROUND_TRIPS_PER_ELECTION_TIMEOUT: u64 = 8;
 /// Fencing tokens are based on the Unix time in seconds multiplied by this factor (RULES.md, M58).
 const TOKENS_PER_SECOND: u64 = 1 << 20;
+
+impl InjectedFault {
+    /// Returns until when a fault that was in place from `begin` to `end` counts as an outage.
+    fn outage_end(self, begin: Moment, end: Moment, round_trip_ms: u64) -> Moment {
+        let is_leader_killed = (self.fault, self.role) == (SimFault::Kill, TargetRole::Leader);
+        if is_leader_killed && end < begin.plus_ms(ROUND_TRIPS_PER_EXIT_PROBE * round_trip_ms) {
+            // No connection is refused, so the followers wait for their election timeout (RULES.md, M70).
+            return begin.plus_ms(ROUND_TRIPS_PER_ELECTION_TIMEOUT * round_trip_ms);
+        }
+        end.plus_ms(self.fault.detection_delay_ms())
+    }
+}
 
 impl SimRun<'_> {
     pub(super) fn collect_history_and_logs(&mut self, root_dir: &Path) -> Result<(History, Vec<NodeLog>)> {
@@ -77,8 +94,9 @@ impl SimRun<'_> {
     }
 
     pub(super) fn check_invariants(&mut self, mut history: History, node_logs: Vec<NodeLog>, recovery: &Recovery) {
+        let round_trip_ms = self.env.topology.round_trip_max_ms();
         for (injected, fault) in self.injected_faults.iter().zip(&mut history.faults) {
-            fault.end = fault.end.map(|end| end.plus_ms(injected.fault.detection_delay_ms()));
+            fault.end = fault.end.map(|end| injected.outage_end(fault.begin, end, round_trip_ms));
         }
         // Replaying a log must produce the same states that the running nodes had.
         for log in &node_logs {
@@ -99,7 +117,6 @@ impl SimRun<'_> {
             // A joining node may accept a request before it has caught up, and only sees the grant afterward.
             bounds.notification_slack_ms = JOINING_NOTIFICATION_SLACK_MS;
         }
-        let round_trip_ms = self.env.topology.round_trip_max_ms();
         bounds.expiry_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.notification_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.tick_ms += ROUND_TRIPS_PER_LEADER_CHANGE * round_trip_ms;
@@ -153,4 +170,23 @@ fn copy_log_format_file(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.join("log").join("wal"))?;
     std::fs::copy(from.join("log").join("format"), to.join("log").join("format"))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outage_outlasts_only_a_leader_that_restarts_before_it_is_probed() {
+        let at = |ms| Moment::default().plus_ms(ms);
+        for (role, down_ms, round_trip_ms, outage_ms) in [
+            (TargetRole::Leader, 432, 300, 2_400),
+            (TargetRole::Leader, 900, 300, 900),
+            (TargetRole::Leader, 432, 0, 432),
+            (TargetRole::Follower, 432, 300, 432),
+        ] {
+            let kill = InjectedFault { fault: SimFault::Kill, role };
+            assert_eq!(kill.outage_end(at(0), at(down_ms), round_trip_ms), at(outage_ms));
+        }
+    }
 }
