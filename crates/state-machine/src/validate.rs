@@ -211,7 +211,8 @@ pub(crate) fn check_ttl(ttl_ms: u64, limits: &Limits) -> Result<(), Rejection> {
     if (min..=max).contains(&ttl_ms) { Ok(()) } else { Err(ttl_out_of_range(ttl_ms, min, max)) }
 }
 
-pub(crate) fn ttl_out_of_range(ttl_ms: u64, min_ms: u64, max_ms: u64) -> Rejection {
+#[must_use]
+pub fn ttl_out_of_range(ttl_ms: u64, min_ms: u64, max_ms: u64) -> Rejection {
     invalid_field("ttl_ms", format!("{ttl_ms} is not between {min_ms} and {max_ms}"))
 }
 

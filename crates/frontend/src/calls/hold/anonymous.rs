@@ -5,7 +5,7 @@
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_state_machine::{
     DenialReason, EndedOutcome, GrantOutcome, Operation, Outcome, Principal, Rejection, Renew, RenewLease,
-    RenewOutcome, RequestView,
+    RenewOutcome, RequestView, validate,
 };
 
 use super::HoldContext;
@@ -60,10 +60,9 @@ impl CallHandler {
             (RequestView::Granted { grant, .. }, Some(RenewOutcome::Alive { left_ms, .. })) => {
                 Outcome::Granted(GrantOutcome { left_ms, ..grant })
             }
-            (_, Some(RenewOutcome::TtlOutOfRange { min_ms, max_ms })) => Outcome::Rejected(Rejection::Invalid {
-                field: "ttl_ms".into(),
-                problem: format!("{} is not between {min_ms} and {max_ms}", hold.ttl_ms),
-            }),
+            (_, Some(RenewOutcome::TtlOutOfRange { min_ms, max_ms })) => {
+                Outcome::Rejected(validate::ttl_out_of_range(hold.ttl_ms, min_ms, max_ms))
+            }
             _ => return denied,
         };
         Ok(SubmitOutcome::Certain(outcome))
