@@ -175,6 +175,7 @@ export interface Node {
   round_trips?: { node: number; micros: number }[];
   clock_skew_ms?: number | null;
   leader_priority?: number;
+  problem?: string | null;
   encryption: string | null;
 }
 

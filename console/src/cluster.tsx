@@ -24,6 +24,9 @@ function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
   const unreachable = nodes.filter((node) => !node.up).map((node) => node.id);
   if (unreachable.length)
     return { tone: "warn", text: `${unreachable.length > 1 ? "Nodes" : "Node"} ${unreachable.join(", ")} unreachable: ${tolerance}` };
+  // The cluster view shows the remedy, which follows in parentheses.
+  const nodeProblem = nodes.find((node) => node.problem)?.problem?.split(" (")[0];
+  if (nodeProblem) return { tone: "warn", text: `Degraded: ${nodeProblem}; ${tolerance}` };
   if (nodes.length === 1) return { tone: "good", text: "Healthy (single node, no redundancy)" };
   return tolerated ? { tone: "good", text: `Healthy: ${tolerance}` } : { tone: "warn", text: `Degraded: ${tolerance}` };
 }
@@ -67,11 +70,12 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
   );
 }
 
-function warnings({ nodes, level, advice }: Cluster): string[] {
+function warnings({ nodes, level, advice, failures_tolerated: tolerated }: Cluster): string[] {
   const up = nodes.filter((node) => node.up);
   const versions = new Set(up.map((node) => node.version));
   const highest = Math.min(...up.map((node) => node.level_max ?? level));
-  const messages = [];
+  // Without a majority, the advice to remove a node cannot be followed.
+  const messages = (tolerated === null ? up : nodes).flatMap((node) => node.problem ?? []);
   if (advice) messages.push(advice);
   if (versions.size > 1) messages.push("The nodes are running different versions. Finish the upgrade.");
   else if (up.length === nodes.length && highest > level)

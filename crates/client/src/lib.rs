@@ -121,10 +121,10 @@ pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
     GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange,
     LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListTrackedResponse, LockInfo, LossReason, Mode,
-    NodeStatus, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisRejection, RedisRejections,
-    RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
-    Setting, StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern, TrackedPatternStatus,
-    TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    NodeHealth, NodeStatus, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisRejection,
+    RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo,
+    SetLimitsResponse, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern,
+    TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

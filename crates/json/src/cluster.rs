@@ -68,6 +68,8 @@ struct NodeJson<'a> {
     /// The node's wall clock minus the median of the voters' wall clocks. `None` if unknown.
     clock_skew_ms: Option<i64>,
     leader_priority: u32,
+    /// What is wrong with the node or its links, and the remedy.
+    problem: Option<&'a str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -98,6 +100,7 @@ impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
             round_trips: node.round_trips.iter().map(|to| RoundTripJson { node: to.node, micros: to.micros }).collect(),
             clock_skew_ms: node.clock_skew_ms,
             leader_priority: node.leader_priority,
+            problem: node.health.as_ref().and_then(|health| non_empty(&health.problem)),
         }
     }
 }

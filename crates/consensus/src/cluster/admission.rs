@@ -222,8 +222,12 @@ impl Admission {
                 self.transport.address_book.configured_nodes()
             } else {
                 let response = self.transport.identify(&self.transport.address_book.address(id, member)).await;
-                let response =
-                    response.map_err(|_| format!("node {voter} is unreachable: start it before you add a node"))?;
+                let response = response.map_err(|_| {
+                    format!(
+                        "node {voter} is unreachable: start it before you add a node. If it is gone for good, run \
+                         `leasehold cluster remove {voter}`, and this node joins in its place"
+                    )
+                })?;
                 if response.membership_at.is_none() {
                     return Err(format!("node {voter} runs an older build: upgrade it before you add a node"));
                 }

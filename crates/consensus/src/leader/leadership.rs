@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -16,6 +16,7 @@ use crate::leader::lag::CommitHistory;
 use crate::raft::Raft;
 use crate::raft::network::Network;
 use crate::raft::peer_stats::PeerStats;
+use crate::raft::progress::StallLimits;
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
 use crate::types::{LeaderId, LogId, Member, NodeNumber, RaftId, Role};
@@ -28,8 +29,10 @@ pub(crate) struct Leadership {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<PublishedState>,
     pub(super) network: Arc<Network>,
-    /// After this long without contact, the leader is considered unknown. Proportional to the election timeout.
-    contact_timeout: Duration,
+    election_max: Duration,
+    /// Whether a stall of its disk or its link keeps this node from serving as a follower. It then reports no leader,
+    /// so that its clients move to another node.
+    pub(super) cannot_follow: AtomicBool,
     known_leader: KnownLeader,
     commit_history: Mutex<CommitHistory>,
     /// The latest leader that sent this node a commit index, and that index.
@@ -101,7 +104,8 @@ impl Leadership {
             raft: raft.clone(),
             published: Arc::clone(published),
             network: Arc::clone(network),
-            contact_timeout: election_max * 2,
+            election_max,
+            cannot_follow: AtomicBool::new(false),
             known_leader,
             commit_history,
             reported_commit,
@@ -158,11 +162,17 @@ impl Leadership {
         }
         self.network.has_lost_quorum.store(false, Ordering::Relaxed);
         self.network.snapshots.transfers.clear();
-        self.leader_contact_age().is_some_and(|age| age <= contact_timeout)
+        !self.cannot_follow.load(Ordering::Relaxed)
+            && self.leader_contact_age().is_some_and(|age| age <= contact_timeout)
     }
 
+    /// After this long without contact, the leader is considered unknown.
     fn scaled_contact_timeout(&self) -> Duration {
-        self.network.transport.timing.scale_timeout(self.contact_timeout)
+        self.network.transport.timing.scale_timeout(2 * self.election_max)
+    }
+
+    pub(crate) fn stall_limits(&self) -> StallLimits {
+        StallLimits::new(self.election_max, self.network.transport.timing.round_trip())
     }
 
     /// Returns the peers that have recently responded to this node's heartbeats.

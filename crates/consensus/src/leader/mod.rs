@@ -1,16 +1,19 @@
 //! The leader's tasks, and the code with which other nodes reach and monitor the leader.
 //!
 //! Commands go through [`forward`] and [`queue`] to the [`proposer`], and linearizable reads through [`read_index`].
-//! [`leadership`] tracks the current leader. [`failover`], [`transfer`] and [`priority`] replace it.
+//! [`leadership`] tracks the current leader. [`failover`] and [`transfer`] replace it. [`stalls`] and [`echo`] measure
+//! progress, from which [`health`] is derived.
 
 pub(crate) mod bootstrap_command;
+pub(crate) mod echo;
 pub(crate) mod failover;
 pub(crate) mod forward;
+pub(crate) mod health;
 mod lag;
 pub(crate) mod leadership;
-pub(crate) mod priority;
 pub(crate) mod probe;
 pub(crate) mod proposer;
 pub(crate) mod queue;
 pub(crate) mod read_index;
+pub(crate) mod stalls;
 pub(crate) mod transfer;

@@ -13,6 +13,7 @@ use leasehold_proto::peer as pb;
 use crate::apply::published::PublishedState;
 use crate::leader::leadership::Leadership;
 use crate::options::Tuning;
+use crate::raft::progress::Progress;
 use crate::raft::{Raft, membership};
 use crate::transport::links::ProbeReport;
 use crate::transport::{Client, ConnectionPurpose, Transport, is_from_member};
@@ -26,8 +27,8 @@ const PROBE_TIMEOUT: Duration = call_timeout(Duration::from_secs(1), ROUND_TRIP_
 /// The maximum number of requests per probe. The first may have to open a connection, and three more samples are enough
 /// to move the median round trip.
 const PROBE_REQUESTS_MAX: usize = 4;
-/// At or above this round trip, the connections for appends and forwarded commands are kept open too. Below it, their
-/// keep-alive pings would cost an idle cluster more than a handshake costs a failover.
+/// At or above this round trip, the connection for appends is kept open too. Below it, its keep-alive pings would cost
+/// an idle cluster more than a handshake costs a failover.
 const PRECONNECT_RTT_MIN: Duration = Duration::from_millis(10);
 
 pub(crate) struct Prober {
@@ -69,9 +70,11 @@ impl Prober {
         let report = self.measure_round_trip(id, address).await;
         self.transport.links.set_report(id, report, self.published.clock.monotonic());
         self.update_timing();
-        if report.is_some() && self.transport.timing.round_trip() >= PRECONNECT_RTT_MIN {
-            let keep_open = |purpose| async move { self.identify(self.transport.client(address, purpose).ok()?).await };
-            join_all([ConnectionPurpose::Append, ConnectionPurpose::Forward].map(keep_open)).await;
+        if report.is_some()
+            && self.transport.timing.round_trip() >= PRECONNECT_RTT_MIN
+            && let Ok(client) = self.transport.client(address, ConnectionPurpose::Append)
+        {
+            self.identify(client).await;
         }
     }
 
@@ -124,10 +127,14 @@ impl Prober {
         let has_same_leader =
             response.leader.is_some() && response.leader.map(RaftId) == *self.leadership.known_leader().borrow();
         let has_caught_up = required_index.is_some_and(|required_index| response.applied >= required_index);
+        let is_healthy = match response.progress.clone().map(Progress::from) {
+            Some(progress) => progress.can_lead(&membership.voter_ids().collect(), self.leadership.stall_limits()),
+            None => 2 * reachable_voter_count > voters.len(),
+        };
         Some(ProbeReport {
             clock_offset_ms: peer_ms.zip(own_ms).map(|(peer, own)| peer - own),
             leader_priority: response.leader_priority,
-            can_lead: is_voter && has_caught_up && has_same_leader && 2 * reachable_voter_count > voters.len(),
+            can_lead: is_voter && has_caught_up && has_same_leader && is_healthy,
         })
     }
 

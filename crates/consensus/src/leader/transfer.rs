@@ -10,7 +10,7 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
-use crate::types::RaftId;
+use crate::types::{RaftId, Role, Vote};
 
 /// How long a stopping leader waits for its successor before it shuts down anyway. Long enough for an election on a
 /// busy machine and a fast network.
@@ -30,10 +30,24 @@ pub(crate) enum TransferInitiator {
     Node,
 }
 
+impl Leadership {
+    /// Records that the current leader, whose vote is `from`, is transferring leadership to this node at an operator's
+    /// request.
+    pub(crate) fn record_manual_transfer(&self, from: Vote) {
+        *self.manual_transfer_term.lock() = Some(from.leader_id.term.election_count() + 1);
+    }
+
+    /// Returns whether this node became the leader through a manual transfer. It then ignores priorities for that term.
+    pub(crate) fn suspends_priorities(&self) -> bool {
+        let term = *self.manual_transfer_term.lock();
+        term == Some(self.term()) && self.role() == Role::Leader
+    }
+}
+
 /// Returns once another node is the leader, or after [`SHUTDOWN_TRANSFER_TIMEOUT`]. Does nothing if this node is not
 /// the leader.
 pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
-    let Some(successor) = best_successor(&leadership.raft) else { return };
+    let Some(successor) = best_successor(leadership) else { return };
     let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
     let transferred = tokio::time::timeout(timeout, run_transfer(leadership, successor, TransferInitiator::Node)).await;
     let successor = successor.number();
@@ -55,7 +69,7 @@ pub(crate) async fn transfer_leadership(
 ) -> Option<RaftId> {
     let raft = &leadership.raft;
     if raft.as_leader().is_ok()
-        && let Some(successor) = to.or_else(|| best_successor(raft))
+        && let Some(successor) = to.or_else(|| best_successor(leadership))
         && successor != *raft.node_id()
     {
         let _pause = ProposalPause::new(leadership);
@@ -127,14 +141,21 @@ async fn run_transfer(leadership: &Leadership, successor: RaftId, initiator: Tra
     }
 }
 
-/// Returns the other voter with the highest match index, or `None` if this node is not the leader.
-fn best_successor(raft: &Raft) -> Option<RaftId> {
-    let metrics = raft.metrics();
+/// Returns the other voter with the highest match index, preferring healthy ones, or `None` if this node is not the
+/// leader.
+fn best_successor(leadership: &Leadership) -> Option<RaftId> {
+    let (limits, responsive) = (leadership.stall_limits(), leadership.responsive_peers());
+    let metrics = leadership.raft.metrics();
     let metrics = metrics.borrow_watched();
     if metrics.state != ServerState::Leader {
         return None;
     }
     let voters: BTreeSet<RaftId> = metrics.membership_config.membership().voter_ids().collect();
     let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id && voters.contains(id));
-    followers.filter(|(_, matched)| matched.is_some()).max_by_key(|(_, matched)| **matched).map(|(id, _)| *id)
+    let is_healthy = |id| {
+        let report = responsive.get(id).map(|peer| peer.recent_progress(limits.failed));
+        report.is_some_and(|report| report.is_none_or(|report| report.can_lead(&voters, limits)))
+    };
+    let followers = followers.filter(|(_, matched)| matched.is_some());
+    followers.max_by_key(|(id, matched)| (is_healthy(*id), **matched)).map(|(id, _)| *id)
 }

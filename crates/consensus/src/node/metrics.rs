@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_state_machine::{ApplyStats, TableSizes};
-use openraft::async_runtime::WatchReceiver as _;
 
 pub use super::disk::DiskUsage;
 use super::{Node, RaftInstance};
@@ -14,7 +13,7 @@ use crate::raft::membership;
 use crate::transport::links::LinkStats;
 use crate::transport::peer_clocks;
 use crate::types::histogram::HistogramSnapshot;
-use crate::types::{NodeNumber, RaftId, Role};
+use crate::types::{NodeNumber, RaftId};
 
 /// A point-in-time sample of a node's metrics.
 #[derive(Debug, Clone)]
@@ -27,7 +26,11 @@ pub struct NodeMetrics {
     /// The number of voting nodes.
     pub voter_count: usize,
     /// How many more voters can fail without losing quorum. `None` unless this node is the leader.
-    pub failures_tolerated: Option<usize>,
+    pub failures_tolerated: Option<u32>,
+    /// How long the current sync of the log has been running.
+    pub disk_stall: Duration,
+    /// Whether the link to each other voter works.
+    pub peer_links: BTreeMap<NodeNumber, bool>,
     /// Index of the last applied entry.
     pub applied_index: u64,
     /// The number of entries that are known to be committed but not yet applied on this node.
@@ -85,7 +88,12 @@ impl Node {
             let state = instance.published.state.read();
             (state.table_sizes(), state.stats().clone(), state.level())
         };
+        let progress = instance.stalls.progress();
+        let peers = membership::voter_node_numbers(&instance.raft).into_iter().filter(|node| *node != self.id());
+        let is_reachable = |node| progress.reachable_peers.iter().any(|id| id.number() == node);
         NodeMetrics {
+            disk_stall: progress.disk_stall,
+            peer_links: peers.map(|node| (node, is_reachable(node))).collect(),
             has_leader: leader.is_some(),
             is_leader: leader == Some(*instance.raft.node_id()),
             term: instance.leadership.term(),
@@ -114,41 +122,5 @@ impl RaftInstance {
     /// majority of both.
     pub(super) fn voter_sets(&self) -> Vec<BTreeSet<RaftId>> {
         membership::latest(&self.raft).get_joint_config().clone()
-    }
-
-    /// Returns how many more voters can fail without losing quorum, or `None` if this node is not the leader.
-    fn failures_tolerated(&self) -> Option<usize> {
-        if self.leadership.role() != Role::Leader {
-            return None;
-        }
-        let match_log_ids = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
-        let peers = self.leadership.responsive_peers();
-        let required_index = self.leadership.catch_up_index();
-        let is_healthy = |id: &RaftId| {
-            let is_caught_up = || match_log_ids.get(id).copied().flatten().map(|last| last.index) >= required_index;
-            *id == *self.raft.node_id() || peers.contains_key(id) && is_caught_up()
-        };
-        let tolerated =
-            |voters: &BTreeSet<RaftId>| spare_voters(voters.len(), voters.iter().filter(|id| is_healthy(id)).count());
-        self.voter_sets().iter().map(tolerated).min()
-    }
-}
-
-/// Returns the number of healthy voters in excess of a majority.
-fn spare_voters(voter_count: usize, healthy: usize) -> usize {
-    healthy.saturating_sub(voter_count / 2 + 1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn voters_beyond_quorum_count_as_spare() {
-        for (voters, healthy, tolerated) in
-            [(1, 1, 0), (3, 3, 1), (3, 2, 0), (3, 1, 0), (4, 4, 1), (5, 5, 2), (5, 4, 1)]
-        {
-            assert_eq!(spare_voters(voters, healthy), tolerated, "{healthy} of {voters}");
-        }
     }
 }

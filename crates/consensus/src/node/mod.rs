@@ -3,6 +3,7 @@
 
 mod disk;
 mod exited_members;
+mod health;
 mod log_compaction;
 mod memory;
 pub(crate) mod metrics;
@@ -51,10 +52,12 @@ use crate::cluster::grace_period;
 use crate::integrity::divergence::DivergenceStats;
 use crate::integrity::driver::Integrity;
 use crate::leader::bootstrap_command::BootstrapCommand;
+use crate::leader::failover::driver::FailoverDriver;
 use crate::leader::forward::Forwarder;
 use crate::leader::leadership::{KnownLeader, Leadership};
 use crate::leader::queue::ProposerHandle;
 use crate::leader::read_index::{self, ReadIndexHandle};
+use crate::leader::stalls::StallMonitor;
 use crate::node::disk::DiskSampler;
 use crate::node::peer_listener::PeerListener;
 use crate::node::peer_queries::QueryHandler;
@@ -88,6 +91,8 @@ struct RaftInstance {
     context: NodeContext,
     raft: Raft,
     leadership: Arc<Leadership>,
+    stalls: Arc<StallMonitor>,
+    failover: Arc<FailoverDriver>,
     quorum_checker: Arc<QuorumChecker>,
     proposer: ProposerHandle,
     forwarder: Forwarder,
@@ -245,6 +250,9 @@ impl Node {
         if let Some(reason) = instance.joining_reason() {
             return Readiness::Unavailable(reason);
         }
+        if let Some(reason) = instance.stall_reason() {
+            return Readiness::NotReady(reason);
+        }
         if instance.leadership.known_leader().borrow().is_none() {
             return Readiness::NotReady("no leader is known".into());
         }
@@ -266,7 +274,7 @@ impl Node {
     /// Adds detail to a reason from [`Node::readiness`]. If there is no leader, queries the other members with a short
     /// timeout, so that the message can name those that are unreachable.
     pub async fn explain_not_ready(&self, reason: String) -> String {
-        if self.watch_leader().borrow().is_some() {
+        if self.watch_leader().borrow().is_some() || self.instance().stall_reason().is_some() {
             return reason;
         }
         let status = self.status().await;
@@ -300,9 +308,7 @@ impl Node {
             (state.cluster(), state.now(), state.level(), state.is_token_required())
         };
         let leader = *instance.known_leader.node_number().borrow();
-        // Read this before the query: members need not have applied entries that are committed while it runs.
-        let required_index = instance.leadership.catch_up_index().unwrap_or(0);
-        let members = instance.query_members().await;
+        let (members, failures_tolerated) = instance.query_health().await;
         let membership_state = instance.membership_state.lock().clone();
         let restriction = instance.grace_period_reason().or_else(|| instance.no_grants_reason());
         let foreign_nodes = instance.integrity.state().foreign_cluster.describe();
@@ -313,8 +319,10 @@ impl Node {
             } else {
                 status::operator_advice(&members, access_required, foreign_nodes)
             },
-            problem: status::describe_problem(leader, &membership_state, &members).or(restriction),
-            failures_tolerated: status::failures_tolerated(&members, required_index),
+            problem: status::describe_problem(leader, &membership_state, &members)
+                .or(restriction)
+                .or_else(|| instance.commit_stall_reason()),
+            failures_tolerated,
             cluster,
             node_id: self.id(),
             leader,
@@ -416,6 +424,9 @@ impl RaftInstance {
             link_stats: self.transport.links.stats(),
             leader_priority: self.options.leader_priority,
             suspends_priorities: self.leadership.suspends_priorities(),
+            progress: Some(self.stalls.progress()),
+            problem: None,
+            failures_tolerated_after_stop: None,
         };
         let mut states = status::query_members(&self.transport, own, members).await;
         let integrity = self.integrity.state();

@@ -22,11 +22,12 @@ use crate::cluster::admission::Admission;
 use crate::cluster::grace_period;
 use crate::cluster::remove::{NodeRemover, RemoveOutcome};
 use crate::integrity::driver::{Integrity, hashes};
-use crate::leader::failover::FailoverHandle;
+use crate::leader::failover::driver::FailoverDriver;
 use crate::leader::leadership::Leadership;
 use crate::leader::queue::ProposerHandle;
+use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
-use crate::leader::{forward, read_index};
+use crate::leader::{echo, forward, read_index};
 use crate::node::peer_queries::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::compat::commit_bound::CommitBound;
@@ -41,7 +42,7 @@ use crate::transport::{
     parse_peer_header, peer_clocks,
 };
 use crate::types::runtime::{spawn, spawn_blocking};
-use crate::types::{LogId, RaftId};
+use crate::types::{LogId, RaftId, histogram};
 
 const OUTCOMES_PER_MESSAGE_MAX: usize = 1_024;
 
@@ -52,7 +53,8 @@ pub(crate) struct PeerService {
     pub(crate) identity: Arc<IdentityFile>,
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) quorum_checker: Arc<QuorumChecker>,
-    pub(crate) failover: Arc<FailoverHandle>,
+    pub(crate) failover: Arc<FailoverDriver>,
+    pub(crate) stalls: Arc<StallMonitor>,
     pub(crate) proposer: ProposerHandle,
     pub(crate) admission: Admission,
     pub(crate) remover: NodeRemover,
@@ -223,6 +225,7 @@ impl Peer for PeerService {
         // Call these before borrowing the metrics. Borrowing them twice in one task can deadlock with a waiting writer.
         let role = self.leadership.role();
         let suspends_priorities = self.leadership.suspends_priorities();
+        let progress = Some(self.stalls.progress().into());
         let measurements = self.transport.links.stats();
         let leader = self.leadership.known_leader().borrow().map(|id| id.0);
         let in_grace_period = self.published.state.read().grace_period_left_ms().is_some();
@@ -270,7 +273,17 @@ impl Peer for PeerService {
             clock_skew_ms: measurements.clock_skew_ms,
             leader_priority: self.leader_priority,
             suspends_priorities,
+            progress,
         }))
+    }
+
+    async fn echo(&self, request: Request<pb::EchoRequest>) -> RpcResult<pb::EchoResponse> {
+        let (own, to) = (self.identity.get(), parse_peer_header(request.metadata(), TO_HEADER)?);
+        if (to.node, to.incarnation) != (own.node_id, own.incarnation) {
+            return Err(Status::failed_precondition("the echo is for another node or data directory"));
+        }
+        let progress = Some(self.stalls.progress().into());
+        Ok(Response::new(pb::EchoResponse { padding: echo::PADDING.as_slice().into(), progress }))
     }
 
     async fn append(&self, request: Request<Streaming<pb::AppendRequest>>) -> RpcResult<Self::AppendStream> {
@@ -311,11 +324,17 @@ impl Peer for PeerService {
         } else {
             self.raft.stream_append(requests).right_stream()
         };
+        let (stalls, mut report_at) = (Arc::clone(&self.stalls), histogram::now());
         let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| {
             let result = result.map_err(fatal_status)?;
             failpoint!("peer_append::answer::before", pass);
             let without_memory = response_network.memory_status.is_full();
-            Ok(pb::AppendResponse { without_memory, ..convert::append_result_to_pb(result) })
+            // Reads send heartbeats too, thousands per second.
+            let progress = (are_heartbeats && histogram::now() >= report_at).then(|| {
+                report_at = histogram::now() + SAMPLE_INTERVAL / 2;
+                stalls.progress().into()
+            });
+            Ok(pb::AppendResponse { without_memory, progress, ..convert::append_result_to_pb(result) })
         });
         Ok(Response::new(Box::pin(responses)))
     }
@@ -354,6 +373,10 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let from = convert::vote_from_pb(message.from).map_err(malformed_status)?;
         let last = message.last.map(convert::log_id_from_pb).transpose().map_err(malformed_status)?;
+        if RaftId(message.to) == from.leader_id.node_id {
+            self.failover.notify_leader_gone(from);
+            return Ok(Response::new(pb::TransferLeaderResponse {}));
+        }
         if !message.automatic && RaftId(message.to) == *self.raft.node_id() {
             self.leadership.record_manual_transfer(from);
         }

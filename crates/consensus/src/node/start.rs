@@ -23,10 +23,12 @@ use crate::cluster::changes::MembershipChanger;
 use crate::cluster::restore;
 use crate::integrity::driver::Integrity;
 use crate::leader::bootstrap_command::BootstrapCommand;
+use crate::leader::failover::driver::FailoverDriver;
 use crate::leader::forward::Forwarder;
 use crate::leader::leadership::{KnownLeader, Leadership};
 use crate::leader::proposer::Proposer;
 use crate::leader::read_index::ReadIndexHandle;
+use crate::leader::stalls::StallMonitor;
 use crate::node::disk::DiskSampler;
 use crate::node::peer_listener::PeerListener;
 use crate::node::peer_queries::QueryHandler;
@@ -168,7 +170,10 @@ impl RaftInstance {
         let quorum_checker = Arc::new(QuorumChecker::new(raft.clone(), Arc::clone(network)));
         let read_index = ReadIndexHandle::start(Arc::clone(&leadership), Arc::clone(&quorum_checker), stop.clone());
         let integrity = Integrity::new(raft.clone(), Arc::clone(published), context.log.clone(), Arc::clone(transport));
+        let stalls = StallMonitor::new(Arc::clone(&leadership), context.log.clone());
         let instance = Arc::new(Self {
+            failover: FailoverDriver::new(Arc::clone(&stalls)),
+            stalls,
             integrity: Arc::new(integrity),
             forwarder: Forwarder::new(Arc::clone(transport)),
             membership_changer: MembershipChanger::new(Arc::clone(&leadership)),

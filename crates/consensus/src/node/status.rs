@@ -8,6 +8,7 @@ use leasehold_state_machine::{ClusterId, LEVEL_MIN, LogTime};
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::join::percent_applied;
 use crate::integrity::divergence::PeerAgreement;
+use crate::raft::progress::Progress;
 use crate::storage::remedy::CHECK_NODES_ADVICE;
 use crate::transport::convert::role_from_pb;
 use crate::transport::links::LinkStats;
@@ -74,6 +75,11 @@ pub struct NodeState {
     pub leader_priority: u32,
     /// Whether the node became the leader through a manual transfer, and therefore ignores leader priorities.
     pub suspends_priorities: bool,
+    /// What is wrong with the node or its links, and the remedy.
+    pub problem: Option<String>,
+    /// How many failures the other nodes would tolerate if this one stopped. `None` if that would end service.
+    pub failures_tolerated_after_stop: Option<u32>,
+    pub(crate) progress: Option<Progress>,
 }
 
 /// Whether a node is ready to serve requests.
@@ -98,18 +104,6 @@ impl NodeState {
     pub fn catch_up_percent(&self, last: u64) -> Option<u32> {
         (self.is_up && !self.is_voter).then(|| percent_applied(self.applied, last))
     }
-}
-
-/// Returns how many more voters can fail before the healthy ones are no longer a majority. A voter that has not applied
-/// `catch_up_index` is lagging and counts as failed. Returns `None` if no majority is reachable.
-pub(crate) fn failures_tolerated(members: &[NodeState], catch_up_index: u64) -> Option<u32> {
-    let count = |predicate: &dyn Fn(&NodeState) -> bool| {
-        members.iter().filter(|member| member.is_voter && predicate(member)).count()
-    };
-    let majority = count(&|_| true) / 2 + 1;
-    let healthy = count(&|voter| voter.is_up && voter.applied >= catch_up_index);
-    (count(&|voter| voter.is_up) >= majority)
-        .then(|| u32::try_from(healthy.saturating_sub(majority)).unwrap_or(u32::MAX))
 }
 
 /// Returns recommendations for the operator. `foreign_nodes` describes the nodes in `--peers` that belong to other
@@ -178,7 +172,11 @@ pub(crate) fn describe_problem(
         MembershipState::Member => {}
     }
     let no_quorum = describe_quorum_loss(members).map(|message| format!("{message}. {CHECK_NODES_ADVICE}"));
-    no_quorum.or_else(|| leader.is_none().then(|| "no leader has been elected yet".to_owned()))
+    let no_leader = || match members.iter().find(|member| member.role == Role::Leader) {
+        Some(leader) => format!("this node is not in contact with the leader, node {}", leader.id),
+        None => "no leader has been elected yet".to_owned(),
+    };
+    no_quorum.or_else(|| leader.is_none().then(no_leader))
 }
 
 /// Describes the unreachable voters if the remaining ones are not a majority.
@@ -244,6 +242,7 @@ async fn query_member(transport: &Transport, id: RaftId, member: Member) -> Node
         version: response.version,
         encryption: response.encryption,
         secrets: response.secrets,
+        progress: response.progress.map(Progress::from),
         ..state
     }
 }
@@ -289,16 +288,8 @@ mod tests {
     }
 
     #[test]
-    fn failures_tolerated_counts_only_healthy_voters() {
+    fn advice_recommends_odd_number_of_voters() {
         let members = |up: &[bool]| (1..).zip(up).map(|(id, up)| test_node(id, *up)).collect::<Vec<_>>();
-        let cases = [&[true][..], &[true; 3], &[true, false, true], &[true, false, false], &[true; 4], &[true; 5]];
-        assert_eq!(
-            cases.map(|up| failures_tolerated(&members(up), 0)),
-            [Some(0), Some(1), Some(0), None, Some(1), Some(2)]
-        );
-        let at = |applied: [u64; 3]| applied.map(|applied| NodeState { applied, ..test_node(applied, true) });
-        let cases = [[9, 9, 9], [9, 8, 9], [9, 8, 8]].map(|applied| failures_tolerated(&at(applied), 9));
-        assert_eq!(cases, [Some(1), Some(0), Some(0)], "a lagging node counts as failed");
         assert_eq!(operator_advice(&members(&[true; 3]), false, None), None);
         let even = operator_advice(&members(&[true; 4]), false, None).unwrap();
         assert!(even.contains("4 nodes tolerate no more failures than 3"), "{even}");

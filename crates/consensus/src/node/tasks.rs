@@ -13,8 +13,7 @@ use crate::cluster::grace_period::GracePeriodMonitor;
 use crate::cluster::removal_watch::RemovalWatcher;
 use crate::cluster::remove::NodeRemover;
 use crate::cluster::retirement::notify_replaced_clusters;
-use crate::leader::failover::{FailoverHandle, LeaderMonitor};
-use crate::leader::priority;
+use crate::leader::echo;
 use crate::leader::probe::Prober;
 use crate::node::peer_service::PeerService;
 use crate::raft::membership;
@@ -42,12 +41,6 @@ impl RaftInstance {
 
     /// Builds the peer service for the current Raft id.
     pub(super) fn peer_service(&self) -> PeerService {
-        let monitor = LeaderMonitor {
-            raft: self.raft.clone(),
-            leadership: Arc::clone(&self.leadership),
-            transport: Arc::clone(&self.transport),
-            heartbeat_interval: self.options.tuning.heartbeat,
-        };
         let admission = Admission {
             changer: Arc::clone(&self.membership_changer),
             published: Arc::clone(&self.published),
@@ -61,7 +54,8 @@ impl RaftInstance {
             identity: Arc::clone(&self.identity),
             leadership: Arc::clone(&self.leadership),
             quorum_checker: Arc::clone(&self.quorum_checker),
-            failover: FailoverHandle::start(monitor, self.stop.clone()),
+            failover: Arc::clone(&self.failover),
+            stalls: Arc::clone(&self.stalls),
             proposer: self.proposer.clone(),
             admission,
             remover,
@@ -87,7 +81,11 @@ impl RaftInstance {
             let (published, transport) = (Arc::clone(&node.published), Arc::clone(&node.transport));
             Prober { raft, published, leadership, transport, tuning }.run().await;
         });
-        self.spawn_until_stopped(|node| priority::run(Arc::clone(&node.leadership), node.options.leader_priority));
+        self.spawn_until_stopped(|node| async move { echo::run(&node.stalls).await });
+        self.spawn_until_stopped(|node| async move { node.stop_with(node.test_idle_disk().await) });
+        self.spawn_until_stopped(|node| async move {
+            node.stop_with(node.failover.run(&node.options, &node.forwarder).await);
+        });
         let node = Arc::clone(self);
         let fatal = move |error| node.stop_with(StopReason::Fatal(error));
         let checkpoints = self.checkpointer.run(self.options.tuning.checkpoint_interval, self.stop.clone(), fatal);

@@ -76,7 +76,7 @@ fn describe_leader(leader: Option<NodeNumber>) -> String {
     )
 }
 
-/// Chooses the next leader: node `to`, or by default the follower with the highest applied index.
+/// Chooses the next leader: node `to`, or by default the healthy follower with the highest applied index.
 fn choose_successor(to: Option<NodeNumber>, leader: NodeNumber, members: &[NodeState]) -> TransferResult<NodeNumber> {
     if to == Some(leader) {
         return Ok(leader);
@@ -98,7 +98,8 @@ fn choose_successor(to: Option<NodeNumber>, leader: NodeNumber, members: &[NodeS
     }
     // If no follower is eligible, the error describes the best one.
     let followers = members.iter().filter(|member| member.id != leader);
-    let best = followers.max_by_key(|member| (member.is_up && member.is_voter, member.applied));
+    let best =
+        followers.max_by_key(|member| (member.is_up && member.is_voter, member.problem.is_none(), member.applied));
     check_eligible(best.ok_or(TransferLeaderError::SingleNode)?)
 }
 
@@ -113,7 +114,7 @@ impl Node {
             return Err(instance.no_leader_read_error().into());
         };
         let previous_leader = leader_id.number();
-        let members = dedup_by_node(instance.query_members().await);
+        let members = dedup_by_node(instance.query_health().await.0);
         let node = choose_successor(to, previous_leader, &members)?;
         let successor = members.iter().find(|member| member.id == node).map(|member| member.raft_id);
         let Some(successor) = successor.filter(|_| node != previous_leader) else {

@@ -8,6 +8,7 @@ pub(crate) mod membership;
 pub(crate) mod memory;
 pub(crate) mod network;
 pub(crate) mod peer_stats;
+pub(crate) mod progress;
 
 use crate::apply::applier::Applier;
 use crate::types::TypeConfig;

@@ -10,7 +10,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -74,6 +74,10 @@ pub(crate) struct Network {
     pub(crate) has_lost_quorum: AtomicBool,
     /// Whether an operator requested the current leadership transfer. Sent with the transfer request.
     pub(crate) is_manual_transfer: AtomicBool,
+    /// While set, this node sends no pre-votes, and so cannot start an election. It still votes.
+    pub(crate) is_campaign_delayed: AtomicBool,
+    /// The term in which this node is stepping down, or 0.
+    suspended_term: AtomicU64,
     ack_fences: AckFences,
     urgent_commit: UrgentCommitIndex,
     heartbeat_interval: Duration,
@@ -95,15 +99,36 @@ impl Network {
             acks,
             has_lost_quorum,
             is_manual_transfer,
+            is_campaign_delayed: AtomicBool::new(false),
+            suspended_term: AtomicU64::new(0),
             ack_fences,
             urgent_commit,
             heartbeat_interval,
         })
     }
 
+    /// Sends no entries or heartbeats under `vote` until the guard is dropped, because they renew the leader lease.
+    pub(crate) fn suspend_appends(&self, vote: Vote) -> AppendSuspension<'_> {
+        self.suspended_term.store(vote.leader_id.term.0, Ordering::Relaxed);
+        AppendSuspension(&self.suspended_term)
+    }
+
+    pub(super) fn are_appends_suspended(&self, vote: Vote) -> bool {
+        let term = self.suspended_term.load(Ordering::Relaxed);
+        term != 0 && term == vote.leader_id.term.0
+    }
+
     pub(crate) fn new_link(self: &Arc<Self>, target: RaftId, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
         let (network, member) = (Arc::clone(self), member.clone());
         PeerLink { network, target, member, purpose, backoff: ReconnectBackoff::default(), heartbeats: None }
+    }
+}
+
+pub(crate) struct AppendSuspension<'a>(&'a AtomicU64);
+
+impl Drop for AppendSuspension<'_> {
+    fn drop(&mut self) {
+        self.0.store(0, Ordering::Relaxed);
     }
 }
 
@@ -323,6 +348,9 @@ impl NetVote<TypeConfig> for PeerLink {
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
+        if self.network.is_campaign_delayed.load(Ordering::Relaxed) {
+            return Err(network_error("this node has stepped down, and lets the other nodes campaign first"));
+        }
         self.send_vote(rpc, true, option).await
     }
 }

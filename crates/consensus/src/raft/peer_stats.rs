@@ -1,13 +1,15 @@
-//! Per-peer statistics that the leader collects: heartbeat latency and memory status.
+//! Per-peer statistics from the responses to heartbeats and echoes: latency, memory status and progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use leasehold_proto::peer as pb;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::raft::progress::Progress;
 use crate::types::histogram::{Histogram, HistogramSnapshot, now};
 use crate::types::{NodeNumber, RaftId};
 
@@ -19,12 +21,14 @@ pub(crate) struct PeerStats {
     last_response_micros: AtomicU64,
     /// Whether the peer's last response reported that it has no memory for more locks.
     out_of_memory: AtomicBool,
+    /// The peer's last report, and when it arrived.
+    progress: Mutex<Option<(Instant, Progress)>>,
 }
 
 impl Default for PeerStats {
     fn default() -> Self {
-        let (latency, last_response_micros, out_of_memory) = Default::default();
-        Self { latency, created_at: now(), last_response_micros, out_of_memory }
+        let (latency, last_response_micros, out_of_memory, progress) = Default::default();
+        Self { latency, created_at: now(), last_response_micros, out_of_memory, progress }
     }
 }
 
@@ -48,6 +52,16 @@ impl PeerStats {
         self.out_of_memory.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn record_progress(&self, progress: Option<pb::Progress>) {
+        if let Some(progress) = progress {
+            *self.progress.lock() = Some((now(), progress.into()));
+        }
+    }
+
+    pub(crate) fn recent_progress(&self, age_max: Duration) -> Option<Progress> {
+        self.progress.lock().as_ref().filter(|(at, _)| at.elapsed() <= age_max).map(|(_, progress)| progress.clone())
+    }
+
     fn elapsed_micros(&self) -> u64 {
         u64::try_from(now().saturating_duration_since(self.created_at).as_micros()).unwrap_or(u64::MAX)
     }
@@ -68,6 +82,10 @@ impl PeerStatsMap {
     /// Returns the statistics of every peer that this node has ever had a link to.
     pub(crate) fn peers(&self) -> BTreeMap<RaftId, Arc<PeerStats>> {
         self.peers.lock().clone()
+    }
+
+    pub(crate) fn recent_progress(&self, age_max: Duration) -> BTreeMap<RaftId, Progress> {
+        self.peers.lock().iter().filter_map(|(id, peer)| Some((*id, peer.recent_progress(age_max)?))).collect()
     }
 
     /// Returns the latency distributions by node number. Samples from a node's earlier Raft ids are included, so that

@@ -53,7 +53,7 @@ pub(crate) struct ProbeReport {
     /// The member's wall clock minus this node's. `None` for learners and for builds that do not report their clock.
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) leader_priority: u32,
-    /// Whether the member is a voter, has caught up, follows the same leader as this node, and can reach a majority.
+    /// Whether the member is a voter, has caught up, follows the same leader as this node, and is healthy.
     pub(crate) can_lead: bool,
 }
 

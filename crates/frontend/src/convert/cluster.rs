@@ -55,6 +55,10 @@ fn node_status(node: NodeState, highest_applied: u64) -> v1::NodeStatus {
         round_trips: round_trips.collect(),
         clock_skew_ms: node.link_stats.clock_skew_ms,
         leader_priority: node.leader_priority,
+        health: Some(v1::NodeHealth {
+            problem: node.problem.unwrap_or_default(),
+            failures_tolerated_after_stop: node.failures_tolerated_after_stop,
+        }),
     }
 }
 

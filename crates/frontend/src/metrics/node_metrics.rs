@@ -90,6 +90,8 @@ impl MetricsText {
     }
 
     fn write_log(&mut self, node: &NodeMetrics) {
+        let help = "How long the current sync of the log has been running";
+        self.gauge("leasehold_disk_stall_seconds", help, node.disk_stall.as_secs_f64());
         let help = "Log index of the last entry that this node has applied";
         self.gauge("leasehold_applied_index", help, node.applied_index);
         let help = "Committed entries that this node has not applied yet";
@@ -110,6 +112,11 @@ impl MetricsText {
     }
 
     fn write_peer_links(&mut self, node: &NodeMetrics) {
+        let link = "leasehold_peer_link_up";
+        self.write_header(link, "gauge", "1 if the peer responds to large messages from this node");
+        for (peer, is_up) in &node.peer_links {
+            self.write_sample(link, &format!("{{peer=\"{peer}\"}}"), u8::from(*is_up));
+        }
         let round_trip = "leasehold_peer_round_trip_seconds";
         let help = "Median round-trip time of the last five probes, for each reachable peer";
         self.write_header(round_trip, "gauge", help);

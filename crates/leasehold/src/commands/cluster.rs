@@ -63,7 +63,10 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
         let tolerance = status.failures_tolerated.map(|failures| failure_tolerance_text(failures, &status.nodes));
         let advice = non_empty(&status.advice).map(str::to_owned);
         let rejections = status.redis_rejections.iter().flat_map(redis_rejections::summary);
-        for line in lines.into_iter().chain([upgrade, tolerance, advice]).flatten().chain(rejections) {
+        // Without a majority, the advice to remove a node cannot be followed.
+        let nodes = status.nodes.iter().filter(|node| node.up || status.failures_tolerated.is_some());
+        let problems = nodes.map(|node| quorum::reported_problem(node).map(str::to_owned));
+        for line in lines.into_iter().chain(problems).chain([upgrade, tolerance, advice]).flatten().chain(rejections) {
             output::print_notice(&format!("leasehold: {line}"));
         }
     })?;

@@ -103,6 +103,43 @@ pub struct IdentifyResponse {
     pub sentinel_address: ::prost::alloc::string::String,
     #[prost(bool, tag = "30")]
     pub is_sentinel_address_configured: bool,
+    #[prost(message, optional, tag = "31")]
+    pub progress: ::core::option::Option<Progress>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Progress {
+    #[prost(uint64, tag = "1")]
+    pub durable_index: u64,
+    #[prost(uint64, tag = "2")]
+    pub catch_up_index: u64,
+    #[prost(uint32, tag = "3")]
+    pub disk_stall_ms: u32,
+    #[prost(uint32, tag = "4")]
+    pub last_sync_ms: u32,
+    #[prost(uint32, tag = "5")]
+    pub log_stall_ms: u32,
+    #[prost(uint32, tag = "6")]
+    pub leader_stall_ms: u32,
+    #[prost(uint64, repeated, tag = "7")]
+    pub reachable_peers: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bool, tag = "8")]
+    pub is_backing_off: bool,
+    #[prost(bool, tag = "9")]
+    pub lacks_cpu: bool,
+    #[prost(bool, tag = "10")]
+    pub lacks_descriptors: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EchoRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub padding: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EchoResponse {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub padding: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "2")]
+    pub progress: ::core::option::Option<Progress>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoundTrip {
@@ -142,10 +179,12 @@ pub struct AppendRequest {
     #[prost(uint64, tag = "6")]
     pub voter_without_memory: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendResponse {
     #[prost(bool, tag = "4")]
     pub without_memory: bool,
+    #[prost(message, optional, tag = "5")]
+    pub progress: ::core::option::Option<Progress>,
     #[prost(oneof = "append_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<append_response::Result>,
 }
@@ -940,6 +979,27 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("leasehold.peer.v1.Peer", "Query"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn echo(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EchoRequest>,
+        ) -> std::result::Result<tonic::Response<super::EchoResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.peer.v1.Peer/Echo",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.peer.v1.Peer", "Echo"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1043,6 +1103,10 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::QueryRequest>,
         ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status>;
+        async fn echo(
+            &self,
+            request: tonic::Request<super::EchoRequest>,
+        ) -> std::result::Result<tonic::Response<super::EchoResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct PeerServer<T> {
@@ -1679,6 +1743,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = QuerySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.peer.v1.Peer/Echo" => {
+                    #[allow(non_camel_case_types)]
+                    struct EchoSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::EchoRequest>
+                    for EchoSvc<T> {
+                        type Response = super::EchoResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EchoRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::echo(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EchoSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

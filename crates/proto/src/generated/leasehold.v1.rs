@@ -2523,6 +2523,15 @@ pub struct NodeStatus {
     pub clock_skew_ms: ::core::option::Option<i64>,
     #[prost(uint32, tag = "17")]
     pub leader_priority: u32,
+    #[prost(message, optional, tag = "18")]
+    pub health: ::core::option::Option<NodeHealth>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeHealth {
+    #[prost(string, tag = "1")]
+    pub problem: ::prost::alloc::string::String,
+    #[prost(uint32, optional, tag = "2")]
+    pub failures_tolerated_after_stop: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoundTrip {

@@ -72,6 +72,9 @@ impl AppendTracker {
             failpoint!("peer_append::send::before", pass);
             sent.pending_requests.fetch_add(1, Ordering::AcqRel);
             sent.leader.get_or_init(|| request.vote.leader_id);
+            if network.are_appends_suspended(request.vote) {
+                return None;
+            }
             let (alone, voter_without_memory) =
                 (network.has_lost_quorum.load(Ordering::Relaxed), network.memory_status.out_of_memory_voter());
             Some(pb::AppendRequest { alone, voter_without_memory, ..convert::append_to_pb(request) })
@@ -80,7 +83,8 @@ impl AppendTracker {
             end.all_sent.store(true, Ordering::Release);
             None
         });
-        requests.chain(end).filter_map(ready).take_until(self.cancel.clone().cancelled_owned())
+        // A suspended request ends the stream and stays pending, so openraft gets an error and sends it again later.
+        requests.chain(end).scan((), |(), request| ready(request)).take_until(self.cancel.clone().cancelled_owned())
     }
 
     /// Returns the leader id under which this node sends the requests, or `None` before the first request.
@@ -112,7 +116,8 @@ impl AppendTracker {
             }
         };
         match result {
-            Ok(Some(response)) => {
+            Ok(Some(mut response)) => {
+                self.peer_stats.record_progress(response.progress.take());
                 self.progress.pending_requests.fetch_sub(1, Ordering::AcqRel);
                 self.peer_stats.set_out_of_memory(response.without_memory);
                 failpoint!("peer_append::answer::after", pass);

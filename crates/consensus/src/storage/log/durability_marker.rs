@@ -103,6 +103,16 @@ impl MarkerFile {
         if marker == self.marker {
             return Ok(());
         }
+        self.write(marker)
+    }
+
+    /// Writes the current marker again, and syncs it.
+    pub(super) fn rewrite(&mut self) -> io::Result<()> {
+        self.write(self.marker)?;
+        self.file.sync()
+    }
+
+    fn write(&mut self, marker: DurabilityMarker) -> io::Result<()> {
         self.sequence += 1;
         let bytes = encode(self.sequence, marker);
         failpoint!("mark::write::before")?;

@@ -11,6 +11,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
 use openraft::storage::IOFlushed;
@@ -31,6 +32,8 @@ pub(crate) enum SyncWaiter {
     Append(IOFlushed<TypeConfig>),
     /// Any other operation, such as saving a vote.
     Oneshot(oneshot::Sender<io::Result<()>>),
+    /// Also rewrites the durability marker, because a sync without new records does not touch the disk.
+    DiskTest(oneshot::Sender<io::Result<()>>),
 }
 
 impl SyncWaiter {
@@ -38,7 +41,7 @@ impl SyncWaiter {
         match self {
             Self::Append(flushed) => flushed.io_completed(result),
             // The receiver may have been dropped.
-            Self::Oneshot(done) => drop(done.send(result)),
+            Self::Oneshot(done) | Self::DiskTest(done) => drop(done.send(result)),
         }
     }
 }
@@ -56,15 +59,19 @@ pub struct SyncCompletion {
 impl SyncCompletion {
     /// Completes the sync with `result`.
     pub fn report(mut self, result: io::Result<()>) {
+        let is_test = matches!(self.waiters[..], [SyncWaiter::DiskTest(_)]);
+        let result =
+            result.and_then(|()| if is_test { self.flusher.marker_state.lock().file.rewrite() } else { Ok(()) });
         let result = result.and_then(|()| failpoint!("log::sync::after"));
         let result = result.and_then(|()| self.flusher.update_marker(self.marker, self.truncation_count));
         for waiter in self.waiters.drain(..) {
             waiter.complete(clone_result(&result));
         }
+        let duration = self.started_at.elapsed();
         if result.is_ok() {
-            self.flusher.sync_durations.record_since(self.started_at);
+            self.flusher.sync_durations.record(duration);
         }
-        self.flusher.finish_sync(result);
+        self.flusher.finish_sync(result.map(|()| (self.marker.last_log_id, duration)));
     }
 }
 
@@ -82,10 +89,19 @@ fn clone_result(result: &io::Result<()>) -> io::Result<()> {
     result.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string()))
 }
 
+/// The progress of the log's syncs. Reading it never waits for the disk.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SyncStatus {
+    pub(crate) is_syncing: bool,
+    pub(crate) completed_count: u64,
+    pub(crate) last_duration: Duration,
+    pub(crate) durable_index: u64,
+}
+
 #[derive(Default)]
 struct SyncQueue {
     waiters: Vec<SyncWaiter>,
-    is_syncing: bool,
+    status: SyncStatus,
     /// Set once an fsync has failed. Nothing may be acknowledged afterwards, even if a later fsync would succeed.
     failure: Option<String>,
 }
@@ -110,8 +126,14 @@ impl Flusher {
     pub(super) fn start(log: &Arc<Mutex<Box<dyn Wal>>>, file: MarkerFile) -> Arc<Self> {
         let (wake_sender, mut wake) = mpsc::unbounded_channel();
         let marker_state = Mutex::new(MarkerState { file, truncation_count: 0 });
-        let flusher =
-            Arc::new(Self { queue: Mutex::default(), marker_state, wake_sender, sync_durations: Histogram::default() });
+        let mut queue = SyncQueue::default();
+        queue.status.durable_index = log.lock().state().last_log_id.map_or(0, StoredLogId::index);
+        let flusher = Arc::new(Self {
+            queue: Mutex::new(queue),
+            marker_state,
+            wake_sender,
+            sync_durations: Histogram::default(),
+        });
         let (log, weak) = (Arc::downgrade(log), Arc::downgrade(&flusher));
         spawn(async move {
             while wake.recv().await.is_some() {
@@ -127,7 +149,7 @@ impl Flusher {
         let idle = {
             let mut queue = self.queue.lock();
             queue.waiters.push(waiter);
-            !queue.is_syncing
+            !queue.status.is_syncing
         };
         if idle {
             self.flush(log);
@@ -145,11 +167,11 @@ impl Flusher {
             drop(queue);
             return waiters.into_iter().for_each(|waiters| waiters.complete(clone_result(&result)));
         }
-        if waiters.is_empty() || queue.is_syncing {
+        if waiters.is_empty() || queue.status.is_syncing {
             queue.waiters = waiters;
             return;
         }
-        queue.is_syncing = true;
+        queue.status.is_syncing = true;
         drop(queue);
         let state = log.state();
         let marker = DurabilityMarker { last_log_id: state.last_log_id, vote: state.vote };
@@ -190,9 +212,18 @@ impl Flusher {
         marker_state.file.set_durably(DurabilityMarker { last_log_id: current.last_log_id.min(last), ..current })
     }
 
-    fn finish_sync(&self, result: io::Result<()>) {
+    pub(super) fn status(&self) -> SyncStatus {
+        self.queue.lock().status
+    }
+
+    /// `result` has the last durable entry and the duration of the sync.
+    fn finish_sync(&self, result: io::Result<(Option<StoredLogId>, Duration)>) {
         let mut queue = self.queue.lock();
-        queue.is_syncing = false;
+        queue.status.is_syncing = false;
+        queue.status.completed_count += 1;
+        if let Ok((last, duration)) = result {
+            (queue.status.durable_index, queue.status.last_duration) = (last.map_or(0, StoredLogId::index), duration);
+        }
         if let Err(error) = result {
             tracing::error!(%error, "failed to sync the log; stopping this node");
             queue.failure.get_or_insert_with(|| format!("an earlier fsync of the log failed: {error}"));

@@ -35,7 +35,7 @@ use durability_marker::MarkerFile;
 pub use durability_marker::MarkerStorage;
 pub(crate) use durability_marker::open as open_marker;
 pub use flusher::SyncCompletion;
-use flusher::{Flusher, SyncWaiter};
+use flusher::{Flusher, SyncStatus, SyncWaiter};
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::storage::files;
 use openraft::OptionalSend;
@@ -170,6 +170,10 @@ impl LogStore {
         self.flusher.sync_durations.snapshot()
     }
 
+    pub(crate) fn sync_status(&self) -> SyncStatus {
+        self.flusher.status()
+    }
+
     /// If the log is larger than `bytes_max`, returns the index to purge through to shrink it to about half of that.
     pub(crate) fn purge_point_for_size(&self, bytes_max: u64) -> Option<u64> {
         let log = self.wal.lock();
@@ -189,8 +193,17 @@ impl LogStore {
 
     /// Waits until everything written so far is durable.
     async fn sync(&self) -> io::Result<()> {
+        self.sync_as(SyncWaiter::Oneshot).await
+    }
+
+    /// Writes to the disk without growing the log.
+    pub(crate) async fn test_disk(&self) -> io::Result<()> {
+        self.sync_as(SyncWaiter::DiskTest).await
+    }
+
+    async fn sync_as(&self, waiter: fn(oneshot::Sender<io::Result<()>>) -> SyncWaiter) -> io::Result<()> {
         let (done, synced) = oneshot::channel();
-        self.flusher.sync(&mut **self.wal.lock(), SyncWaiter::Oneshot(done));
+        self.flusher.sync(&mut **self.wal.lock(), waiter(done));
         synced.await.map_err(|_| io::Error::other("the log worker has stopped"))?
     }
 

@@ -147,18 +147,20 @@ fn check_can_stop(status: &StatusResponse, node: u64, stopping: &StoppingNodes) 
     let Some(quorum) = Quorum::from_status(status) else {
         return Ok((Verdict::Unavailable, format!("unavailable: {}", quorum::outage_reason(status))));
     };
-    if member.is_none() {
+    let Some(member) = member else {
         let message = format!("the cluster has no node {node}: `leasehold cluster status` lists its nodes");
         return Err(Failure::new(Exit::Rejected, message));
-    }
-    let ahead: Vec<u64> =
-        quorum.healthy_voters().filter(|id| *id != node && stopping.queued_ahead.contains(id)).collect();
-    if quorum.healthy_voters().all(|id| id != node) || ahead.len() < quorum.failures_tolerated as usize {
+    };
+    let spare_after_stop = |member| quorum.health(member).failures_tolerated_after_stop;
+    // A node that the quorum needs stays in the queue, and must not keep a sick node from stopping.
+    let ahead = status.nodes.iter().filter(|other| other.up && other.id != node && spare_after_stop(*other).is_some());
+    let ahead: Vec<u64> = ahead.map(|other| other.id).filter(|id| stopping.queued_ahead.contains(id)).collect();
+    if !member.up || spare_after_stop(member).is_some_and(|spare| ahead.len() <= spare as usize) {
         return Ok((Verdict::Safe, format!("node {node} can stop: the other nodes form a quorum")));
     }
     let (verdict, cause) = if status.nodes.len() < 3 {
         (Verdict::ClusterTooSmall, "the cluster has fewer than three nodes".to_owned())
-    } else if quorum.healthy_voters().all(|id| stopping.all.contains(&id)) {
+    } else if !stopping.all.is_empty() && quorum.healthy_voters().all(|id| stopping.all.contains(&id)) {
         (Verdict::AllStopping, "all remaining nodes are about to stop".to_owned())
     } else {
         let mut causes = quorum.problems();
@@ -204,5 +206,23 @@ mod tests {
         assert_eq!(verdict(&[9, 9, 9, 9, 9], Some(2), &[1, 2]), Safe);
         assert_eq!(verdict(&[0, 9, 9, 9, 9], Some(1), &[1, 2]), Safe, "node 1 counts once");
         assert_eq!(verdict(&[0, 9, 9], Some(0), &[2, 3]), AllStopping);
+        assert_eq!(verdict(&[9, 1, 9], Some(0), &[1, 2]), Safe, "node 1 waits for node 2");
+    }
+
+    #[test]
+    fn only_one_end_of_broken_link_can_stop() {
+        let mut status = quorum::status_fixture(&[9, 9, 9], Some(0));
+        for (node, failures_tolerated_after_stop) in status.nodes.iter_mut().zip([None, Some(0), Some(0)]) {
+            node.health = Some(leasehold_client::NodeHealth { failures_tolerated_after_stop, problem: String::new() });
+        }
+        // The responding node has no leader itself.
+        status.leader = None;
+        status.nodes[0].set_role(leasehold_client::Role::Leader);
+        for (node, ahead, expected) in
+            [(1, None, NeededForQuorum), (2, None, Safe), (3, None, Safe), (3, Some(2), NeededForQuorum)]
+        {
+            let stopping = StoppingNodes { queued_ahead: ahead.into_iter().collect(), all: Vec::new() };
+            assert_eq!(check_can_stop(&status, node, &stopping).unwrap().0, expected, "node {node} after {ahead:?}");
+        }
     }
 }

@@ -12,8 +12,9 @@ use serde::Serialize;
 use super::failure_tolerance_text;
 use super::quorum::{self, EXIT_TEMPFAIL, POLL_INTERVAL, Quorum};
 
-pub(crate) const HELP: &str = "Exit code: 0 if every node is up and has caught up; 75 if the cluster serves requests, but \
-     a node is down, lagging or joining; 69 if it is unreachable or does not serve requests; 65 if a token is required.";
+pub(crate) const HELP: &str = "Exit code: 0 if every node is healthy; 75 if the cluster serves requests, but a node is down, \
+     lagging or joining, a disk hangs or a link is broken; 69 if it is unreachable or does not serve requests; 65 if a \
+     token is required.";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct HealthArgs {
@@ -57,7 +58,9 @@ pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
 
 impl HealthReport {
     fn from_status(status: &StatusResponse) -> Self {
-        let Some(quorum) = Quorum::from_status(status).filter(|_| status.trouble.is_empty()) else {
+        // If only the responding node has no leader, its reason is not the cluster's.
+        let Some(quorum) = Quorum::from_status(status).filter(|_| status.trouble.is_empty() || status.leader.is_none())
+        else {
             return Self::unavailable(quorum::outage_reason(status));
         };
         let tolerance = failure_tolerance_text(quorum.failures_tolerated, &status.nodes);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
+use leasehold_client::{ClientOptions, NodeHealth, NodeStatus, Role, StatusResponse, cluster_status};
 
 /// How often `--wait` checks the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,7 +27,15 @@ pub(super) async fn fetch_status(options: &ClientOptions) -> Result<Result<Statu
 }
 
 pub(super) fn outage_reason(status: &StatusResponse) -> String {
-    if status.trouble.is_empty() { "no leader".to_owned() } else { status.trouble.clone() }
+    let reason = if status.trouble.is_empty() { "no leader" } else { &status.trouble };
+    // The reason already lists the unreachable nodes.
+    let problems =
+        status.nodes.iter().filter(|node| node.up && node.catching_up.is_none()).filter_map(reported_problem);
+    [reason].into_iter().chain(problems).collect::<Vec<_>>().join("; ")
+}
+
+pub(super) fn reported_problem(node: &NodeStatus) -> Option<&str> {
+    node.health.as_ref().map(|health| health.problem.as_str()).filter(|problem| !problem.is_empty())
 }
 
 /// The nodes of a cluster that has a leader and a reachable majority.
@@ -36,17 +44,18 @@ pub(super) struct Quorum<'a> {
     pub(super) failures_tolerated: u32,
     /// The number of failures that the cluster would tolerate if all voters were up and had caught up.
     failures_tolerated_max: usize,
-    /// Voters with a lower applied index are lagging.
+    /// If the responding node is too old to report health, voters with a lower applied index are lagging.
     applied_index_min: u64,
 }
 
 impl<'a> Quorum<'a> {
     pub(super) fn from_status(status: &'a StatusResponse) -> Option<Self> {
-        let failures_tolerated = status.leader.and(status.failures_tolerated)?;
+        // A sick node may have no leader although the others do.
+        let leader = status.nodes.iter().find(|node| node.health.is_some() && node.role() == Role::Leader);
+        let failures_tolerated = status.leader.or(leader.map(|node| node.id)).and(status.failures_tolerated)?;
         let voters = || status.nodes.iter().filter(|node| node.catching_up.is_none());
         let majority = voters().count() / 2 + 1;
-        // The status does not mark lagging nodes, so derive them. `majority + failures_tolerated` voters have caught
-        // up, and those are the ones with the highest applied indexes.
+        // The `majority + failures_tolerated` voters with the highest applied indexes have caught up.
         let mut applied: Vec<u64> = voters().filter(|node| node.up).map(|node| node.applied).collect();
         applied.sort_unstable();
         let lagging = applied.len().saturating_sub(majority + failures_tolerated as usize);
@@ -58,22 +67,33 @@ impl<'a> Quorum<'a> {
         })
     }
 
-    /// Returns the ids of the voters that are up and have caught up.
+    /// Returns the ids of the voters that have no problem.
     pub(super) fn healthy_voters(&self) -> impl Iterator<Item = u64> {
-        self.nodes.iter().filter(|node| self.node_problem(node).is_none()).map(|node| node.id)
+        self.nodes.iter().filter(|node| self.health(node).problem.is_empty()).map(|node| node.id)
     }
 
     /// Describes each node that does not count towards the quorum. Empty if the cluster is healthy.
     pub(super) fn problems(&self) -> Vec<String> {
-        let describe = |node: &NodeStatus| Some(format!("node {} is {}", node.id, self.node_problem(node)?));
-        let mut problems: Vec<String> = self.nodes.iter().filter_map(describe).collect();
+        let mut problems: Vec<String> = self.nodes.iter().map(|node| self.health(node).problem).collect();
+        problems.retain(|problem| !problem.is_empty());
         if problems.is_empty() && (self.failures_tolerated as usize) < self.failures_tolerated_max {
             problems.push("a majority of the nodes is lagging".to_owned());
         }
         problems
     }
 
-    fn node_problem(&self, node: &NodeStatus) -> Option<&'static str> {
+    /// Returns the health that the responding node reported, or derives it if that node is too old.
+    pub(super) fn health(&self, node: &NodeStatus) -> NodeHealth {
+        node.health.clone().unwrap_or_else(|| {
+            let problem = self.derive_problem(node);
+            NodeHealth {
+                problem: problem.map(|problem| format!("node {} is {problem}", node.id)).unwrap_or_default(),
+                failures_tolerated_after_stop: self.failures_tolerated.checked_sub(problem.is_none().into()),
+            }
+        })
+    }
+
+    fn derive_problem(&self, node: &NodeStatus) -> Option<&'static str> {
         if !node.up {
             Some("down")
         } else if node.catching_up.is_some() {

@@ -1,0 +1,182 @@
+//! The I/O for [`Failover`]: collects its input and performs its actions, one at a time.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{Fuse, FusedFuture as _, join_all};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::network::{NetTransferLeader as _, RPCOption};
+use openraft::raft::TransferLeaderRequest;
+use tokio::sync::{Notify, watch};
+use tokio::time::MissedTickBehavior;
+
+use super::{Failover, FailoverAction, FailoverEvent, FailoverView};
+use crate::leader::forward::Forwarder;
+use crate::leader::health::DISK_REMEDY;
+use crate::leader::leadership::Leadership;
+use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
+use crate::leader::transfer::{ProposalPause, TransferInitiator, transfer_leadership};
+use crate::options::NodeOptions;
+use crate::raft::membership;
+use crate::transport::ConnectionPurpose;
+use crate::types::{Role, StopReason, TypeConfig, Vote};
+
+pub(crate) struct FailoverDriver {
+    leadership: Arc<Leadership>,
+    stalls: Arc<StallMonitor>,
+    stream_broken: Notify,
+    /// The vote of the last leader that exited or stepped down.
+    leader_gone: watch::Sender<Option<Vote>>,
+}
+
+impl FailoverDriver {
+    pub(crate) fn new(stalls: Arc<StallMonitor>) -> Arc<Self> {
+        let (stream_broken, leader_gone) = Default::default();
+        Arc::new(Self { leadership: Arc::clone(&stalls.leadership), stalls, stream_broken, leader_gone })
+    }
+
+    pub(crate) fn notify_stream_broken(&self) {
+        self.stream_broken.notify_one();
+    }
+
+    pub(crate) fn notify_leader_gone(&self, vote: Vote) {
+        self.leader_gone.send_replace(Some(vote));
+    }
+
+    /// Runs until the node must stop.
+    pub(crate) async fn run(&self, options: &NodeOptions, forwarder: &Forwarder) -> StopReason {
+        let (mut failover, mut leader_gone) = (Failover::default(), self.leader_gone.subscribe());
+        let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut running = Box::pin(Fuse::terminated());
+        loop {
+            let is_idle = running.is_terminated();
+            let event = tokio::select! {
+                biased;
+                stop = &mut running => match stop {
+                    Some(reason) => return reason,
+                    None => continue,
+                },
+                Ok(()) = leader_gone.changed() => FailoverEvent::LeaderGone,
+                () = self.stream_broken.notified(), if is_idle => FailoverEvent::StreamBroken,
+                _ = ticks.tick() => {
+                    self.stalls.sample(forwarder.acknowledged_index());
+                    FailoverEvent::Tick
+                }
+            };
+            let (vote, view) = (self.vote(), self.view(options));
+            let is_due = if event == FailoverEvent::LeaderGone { *leader_gone.borrow() == Some(vote) } else { is_idle };
+            if is_due && let Some(action) = failover.decide(event, &view) {
+                running.set(self.perform(action, vote).fuse());
+            }
+            self.stalls.is_backing_off.store(failover.is_backing_off(&view), Ordering::Relaxed);
+            self.leadership.network.is_campaign_delayed.store(!failover.may_campaign(&view), Ordering::Relaxed);
+        }
+    }
+
+    fn vote(&self) -> Vote {
+        self.leadership.raft.server_metrics().borrow_watched().vote
+    }
+
+    fn view(&self, options: &NodeOptions) -> FailoverView<'_> {
+        let leadership = &self.leadership;
+        let (transport, limits) = (&leadership.network.transport, leadership.stall_limits());
+        FailoverView {
+            now: leadership.published.clock.monotonic(),
+            id: *leadership.raft.node_id(),
+            leader: leadership.with_current_leader(|leader, _| leader),
+            led_term: (leadership.role() == Role::Leader).then(|| leadership.term()),
+            voter_sets: membership::latest(&leadership.raft).get_joint_config().clone(),
+            own: self.stalls.progress(),
+            peers: leadership.network.peer_stats.recent_progress(limits.report_age),
+            leader_contact_age: leadership.leader_contact_age(),
+            apply_lag: leadership.apply_lag(),
+            priority: (!leadership.suspends_priorities()).then_some(options.leader_priority),
+            links: &transport.links,
+            heartbeat: transport.timing.scale_timeout(options.tuning.heartbeat),
+            round_trip: transport.timing.round_trip(),
+            limits,
+        }
+    }
+
+    async fn perform(&self, action: FailoverAction, vote: Vote) -> Option<StopReason> {
+        match action {
+            FailoverAction::ProbeLeader { probes_max } => self.probe_leader(vote, probes_max).await,
+            FailoverAction::Campaign(times) => self.campaign(vote, times).await,
+            FailoverAction::StepDown(symptom) => {
+                tracing::warn!("stepping down as the leader: {symptom}");
+                self.step_down(vote).await;
+            }
+            FailoverAction::TransferTo(to) => {
+                tracing::info!(to = to.number(), "transferring leadership to a node with a higher leader-priority");
+                transfer_leadership(&self.leadership, Some(to), TransferInitiator::Node).await;
+            }
+            FailoverAction::Exit => {
+                let seconds = self.stalls.progress().disk_stall.as_secs();
+                return Some(StopReason::Fatal(format!(
+                    "the disk has completed no write for {seconds} s: {DISK_REMEDY}"
+                )));
+            }
+        }
+        None
+    }
+
+    async fn probe_leader(&self, vote: Vote, probes_max: u32) {
+        let (transport, leader) = (&self.leadership.network.transport, vote.leader_id.node_id);
+        // A refused connection proves nothing unless the leader has responded at that address before.
+        let Some(address) = transport.address_book.verified_address(leader) else { return };
+        if vote.committed && transport.is_connection_refused(&address, probes_max).await && self.vote() == vote {
+            tracing::info!(leader = leader.number(), "the leader's process has exited");
+            self.notify_leader_gone(vote);
+        }
+    }
+
+    /// Campaigns at the given times, until this node's vote changes, whether to itself or to another candidate.
+    async fn campaign(&self, vote: Vote, times: Vec<Duration>) {
+        self.revoke_lease(vote).await;
+        let mut waited = Duration::ZERO;
+        for time in times {
+            tokio::time::sleep(time - std::mem::replace(&mut waited, time)).await;
+            // An append that was still in flight may have renewed the lease.
+            self.revoke_lease(vote).await;
+            if self.vote() != vote || self.leadership.raft.trigger().elect(true).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn revoke_lease(&self, vote: Vote) {
+        // This fails only if openraft has stopped.
+        let _revoked = self.leadership.raft.handle_transfer_leader(lease_revocation(vote)).await;
+    }
+
+    /// Sends no appends for a while, and resumes if no other node has been elected by then. openraft's own transfer
+    /// cannot be undone, and needs a successor that has the whole log.
+    async fn step_down(&self, vote: Vote) {
+        let (raft, network) = (&self.leadership.raft, &self.leadership.network);
+        let (_pause, _silence) = (ProposalPause::new(&self.leadership), network.suspend_appends(vote));
+        let timeout = self.leadership.stall_limits().failed;
+        let notices = join_all(membership::peers(raft).into_iter().map(|(id, member)| async move {
+            let mut link = network.new_link(id, &member, ConnectionPurpose::Control);
+            // A follower that misses this campaigns after its election timeout.
+            let _sent = link.transfer_leader(lease_revocation(vote), RPCOption::new(timeout)).await;
+        }));
+        let replaced = async {
+            let mut changes = raft.server_metrics();
+            while self.vote() == vote && changes.changed().await.is_ok() {}
+        };
+        tokio::select! {
+            biased;
+            () = replaced => {}
+            _ = async { tokio::join!(notices, tokio::time::sleep(timeout)) } => {}
+        }
+    }
+}
+
+/// A transfer from a leader to itself makes openraft revoke that leader's lease. It names no other node as the
+/// successor, so none can skip the pre-vote.
+fn lease_revocation(vote: Vote) -> TransferLeaderRequest<TypeConfig> {
+    TransferLeaderRequest::new(vote, vote.leader_id.node_id, None)
+}

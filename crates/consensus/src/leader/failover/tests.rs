@@ -1,0 +1,218 @@
+use super::FailoverAction::{Campaign, Exit, ProbeLeader, StepDown, TransferTo};
+use super::FailoverEvent::{LeaderGone, StreamBroken, Tick};
+use super::Symptom::{HungDisk, StalledLog, Unreachable};
+use super::*;
+use crate::transport::links::ProbeReport;
+
+/// A node's report. Times are in ms.
+#[derive(Debug, Clone, Copy)]
+enum Report {
+    Disk(u64, u64),
+    LastSync(u64, u64),
+    Log(u64, u64),
+    Leader(u64, u64),
+    Cut(u64, u64),
+    BackingOff(u64),
+    Starved(u64),
+    /// The node is down, or runs an older build.
+    Missing(u64),
+}
+use Report::{BackingOff, Cut, Disk, LastSync, Leader, Log, Missing, Starved};
+
+fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+/// Returns the view of node `id` in a cluster that node 1 leads.
+fn view<'a>(links: &'a Links, size: u64, id: u64, reports: &[Report]) -> FailoverView<'a> {
+    let voters: BTreeSet<RaftId> = (1..=size).map(RaftId).collect();
+    let healthy = Progress { reachable_peers: voters.clone(), ..Progress::default() };
+    let mut peers: BTreeMap<_, _> = voters.iter().map(|id| (*id, healthy.clone())).collect();
+    for report in reports {
+        let (Disk(id, _)
+        | LastSync(id, _)
+        | Log(id, _)
+        | Leader(id, _)
+        | Cut(id, _)
+        | BackingOff(id)
+        | Missing(id)
+        | Starved(id)) = *report;
+        let progress = peers.get_mut(&RaftId(id)).unwrap();
+        match *report {
+            Disk(_, time) => progress.disk_stall = ms(time),
+            LastSync(_, time) => progress.last_sync = ms(time),
+            Log(_, time) => progress.log_stall = ms(time),
+            Leader(_, time) => progress.leader_stall = ms(time),
+            Cut(_, to) => assert!(progress.reachable_peers.remove(&RaftId(to))),
+            BackingOff(_) => progress.is_backing_off = true,
+            Starved(_) => progress.lacks_cpu = true,
+            Missing(_) => drop(peers.remove(&RaftId(id))),
+        }
+    }
+    FailoverView {
+        now: ms(100_000),
+        id: RaftId(id),
+        leader: Some(RaftId(1)),
+        led_term: (id == 1).then_some(1),
+        voter_sets: vec![voters],
+        own: peers.remove(&RaftId(id)).unwrap(),
+        peers,
+        leader_contact_age: (id != 1).then_some(Duration::ZERO),
+        apply_lag: 0,
+        priority: Some(0),
+        links,
+        heartbeat: ms(100),
+        round_trip: Duration::ZERO,
+        limits: StallLimits::new(ms(400), Duration::ZERO),
+    }
+}
+
+/// Returns the state of a node that has been in its role for a long time.
+fn settled(view: &FailoverView<'_>) -> Failover {
+    Failover { term_start: view.led_term.map(|term| (term, Duration::ZERO)), ..Failover::default() }
+}
+
+#[test]
+fn leader_steps_down_only_if_majority_can_do_better() {
+    let table: &[(&str, u64, &[Report], Option<Symptom>)] = &[
+        ("healthy", 3, &[], None),
+        ("closed ports", 3, &[Leader(2, 1_500), Leader(3, 1_500)], Some(Unreachable)),
+        ("retransmissions", 3, &[Leader(2, 1_400), Leader(3, 9_000)], None),
+        ("one follower cannot reach it", 3, &[Leader(2, 9_000)], None),
+        ("a minority cannot reach it", 5, &[Leader(2, 9_000), Leader(3, 9_000)], None),
+        ("a majority cannot reach it", 5, &[Leader(2, 1_500), Leader(3, 1_500), Leader(4, 1_500)], Some(Unreachable)),
+        ("entries do not arrive", 3, &[Log(1, 1_500)], Some(StalledLog)),
+        ("slow commit", 3, &[Log(1, 1_400)], None),
+        ("hung disk", 3, &[Disk(1, 5_000)], Some(HungDisk)),
+        ("disk pause, while the followers commit", 3, &[Disk(1, 4_900)], None),
+        ("a follower's disk hangs", 3, &[Disk(2, 9_000)], None),
+        ("two disks hang", 3, &[Log(1, 9_000), Disk(1, 9_000), Disk(2, 9_000)], None),
+        ("all disks are slow", 3, &[Log(1, 3_000), LastSync(2, 1_500), LastSync(3, 1_500)], None),
+        ("slow disks beat no service", 3, &[Log(1, 6_000), LastSync(2, 1_500), LastSync(3, 1_500)], Some(StalledLog)),
+        ("all nodes are overloaded", 3, &[Log(1, 2_000), Log(2, 600), Log(3, 600)], None),
+        ("a follower is starved", 3, &[Log(1, 9_000), Starved(2)], None),
+        ("the followers are cut apart", 3, &[Log(1, 9_000), Cut(2, 3)], None),
+        ("a follower does not report", 3, &[Log(1, 9_000), Missing(2)], None),
+        ("enough followers report", 5, &[Log(1, 1_500), Missing(2)], Some(StalledLog)),
+        ("one follower has not failed yet", 3, &[Log(1, 1_500), BackingOff(2)], Some(StalledLog)),
+        ("all have failed as the leader", 3, &[Log(1, 4_900), BackingOff(2), BackingOff(3)], None),
+        ("even so, the stall lasts", 3, &[Log(1, 5_000), BackingOff(2), BackingOff(3)], Some(StalledLog)),
+        ("two nodes", 2, &[Log(1, 9_000)], None),
+        ("single node", 1, &[Log(1, 99_000), Disk(1, 99_000)], None),
+    ];
+    let links = Links::default();
+    for &(name, size, reports, symptom) in table {
+        let view = view(&links, size, 1, reports);
+        assert_eq!(settled(&view).decide(Tick, &view), symptom.map(StepDown), "{name}");
+    }
+}
+
+#[test]
+fn new_leader_ignores_reports_about_its_predecessor() {
+    let links = Links::default();
+    assert_eq!(Failover::default().decide(Tick, &view(&links, 3, 1, &[Leader(2, 9_000), Leader(3, 9_000)])), None);
+}
+
+#[test]
+fn leader_that_is_not_replaced_steps_down_at_growing_intervals() {
+    let links = Links::default();
+    let mut view = view(&links, 3, 1, &[Log(1, 9_000)]);
+    let mut failover = settled(&view);
+    let seconds = (100..2_000).filter(|second| {
+        view.now = Duration::from_secs(*second);
+        failover.decide(Tick, &view).is_some()
+    });
+    assert_eq!(seconds.collect::<Vec<_>>(), [100, 110, 130, 170, 250, 410, 730, 1_330, 1_930]);
+}
+
+#[test]
+fn former_leader_campaigns_only_if_no_other_node_wins() {
+    let links = Links::default();
+    let mut view = view(&links, 3, 1, &[Log(1, 1_500)]);
+    let (mut failover, start) = (settled(&view), view.now);
+    assert_eq!(failover.decide(Tick, &view), Some(StepDown(StalledLog)));
+    (view.leader, view.led_term) = (Some(RaftId(2)), None);
+    for (elapsed, contact_age, may_campaign) in [
+        (1_400, None, false),
+        (1_500, None, true),
+        (9_000, Some(900), false),
+        (9_000, Some(1_500), true),
+        (10_000, Some(0), true),
+    ] {
+        (view.now, view.leader_contact_age) = (start + ms(elapsed), contact_age.map(ms));
+        assert_eq!(failover.may_campaign(&view), may_campaign, "{elapsed} ms, {contact_age:?}");
+        assert_eq!(failover.decide(LeaderGone, &view) != Some(Campaign(Vec::new())), may_campaign);
+    }
+}
+
+#[test]
+fn follower_probes_after_broken_stream_or_missed_heartbeats() {
+    let links = Links::default();
+    let (mut failover, mut view) = (Failover::default(), view(&links, 3, 2, &[]));
+    assert_eq!(failover.decide(StreamBroken, &view), Some(ProbeLeader { probes_max: PROBES_MAX }));
+    let ticks = (1..=9).filter(|tick| {
+        (view.now, view.leader_contact_age) = (view.now + ms(100), Some(ms(100 * tick)));
+        failover.decide(Tick, &view) == Some(ProbeLeader { probes_max: 1 })
+    });
+    assert_eq!(ticks.collect::<Vec<_>>(), [3, 6, 9]);
+}
+
+#[test]
+fn followers_campaign_in_turns_unless_lagging() {
+    let links = Links::default();
+    for (id, apply_lag, first) in [(2, 0, &[3, 15, 83][..]), (3, 0, &[43, 55, 123]), (2, APPLY_LAG_MAX + 1, &[])] {
+        let view = FailoverView { apply_lag, ..view(&links, 3, id, &[]) };
+        let Some(Campaign(times)) = Failover::default().decide(LeaderGone, &view) else { panic!("no campaign") };
+        assert_eq!(times.iter().take(3).map(Duration::as_millis).collect::<Vec<_>>(), first);
+    }
+}
+
+#[test]
+fn node_with_hung_disk_exits_only_if_others_form_quorum() {
+    let table: [(&[Report], _); 4] = [
+        (&[Disk(2, 60_000)], Some(Exit)),
+        (&[Disk(2, 59_000)], None),
+        (&[Disk(2, 60_000), Disk(3, 2_000)], None),
+        (&[Disk(2, 60_000), Missing(3)], None),
+    ];
+    for (reports, action) in table {
+        assert_eq!(Failover::default().decide(Tick, &view(&Links::default(), 3, 2, reports)), action, "{reports:?}");
+    }
+}
+
+fn links_with_priorities(priorities: [u32; 2]) -> Links {
+    let (links, peers) = (Links::default(), [RaftId(2), RaftId(3)]);
+    links.set_peers(&peers);
+    for (id, leader_priority) in peers.into_iter().zip(priorities) {
+        links.set_report(id, Some(ProbeReport { clock_offset_ms: None, leader_priority, can_lead: true }), ms(0));
+    }
+    links
+}
+
+#[test]
+fn only_higher_priority_causes_transfer() {
+    for (priority, others, to) in
+        [(Some(0), [0, 0], None), (Some(5), [5, 1], None), (Some(1), [9, 5], Some(2)), (None, [9, 5], None)]
+    {
+        let links = links_with_priorities(others);
+        let view = FailoverView { priority, ..view(&links, 3, 1, &[]) };
+        assert_eq!(settled(&view).decide(Tick, &view), to.map(|to| TransferTo(RaftId(to))));
+    }
+}
+
+#[test]
+fn transfer_delay_restarts_in_each_term_doubles_and_resets() {
+    let links = links_with_priorities([9, 0]);
+    let (mut failover, mut view) = (Failover::default(), view(&links, 3, 1, &[]));
+    assert_eq!(failover.decide(Tick, &view), None);
+    view.led_term = Some(2);
+    let mut seconds_until_transfer = |pause| {
+        let start = view.now + pause;
+        (0..1_000).find(|second| {
+            view.now = start + Duration::from_secs(*second);
+            failover.decide(Tick, &view).is_some()
+        })
+    };
+    assert_eq!([ms(4_000); 9].map(&mut seconds_until_transfer), [5, 10, 20, 40, 80, 160, 320, 600, 600].map(Some));
+    assert_eq!(seconds_until_transfer(backoff::DELAY_RESET_AFTER), Some(5));
+}

@@ -1,0 +1,231 @@
+//! Measures stalls of this node's disk, log, links and process, and logs those that last.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::AsFd as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::Mutex;
+
+use crate::leader::health::{CPU_REMEDY, DESCRIPTORS_REMEDY, DISK_REMEDY, LINK_REMEDY};
+use crate::leader::leadership::Leadership;
+use crate::raft::membership;
+use crate::raft::progress::{Progress, StallLimits};
+use crate::storage::log::LogStore;
+use crate::types::{RaftId, Role};
+
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Counts samples instead of reading a clock, so that a pause of this process does not look like a stall.
+#[derive(Debug, Default)]
+struct StallTimer {
+    position: Option<(u64, u64)>,
+    stall: Duration,
+    is_logged: bool,
+}
+
+impl StallTimer {
+    /// `position` changes whenever work completes, and is `None` if none is pending.
+    fn sample(&mut self, position: Option<(u64, u64)>) {
+        let is_stalled = position.is_some() && position == self.position;
+        self.stall = if is_stalled { self.stall + SAMPLE_INTERVAL } else { Duration::ZERO };
+        self.position = position;
+    }
+
+    /// Returns `Some(true)` once when the stall reaches `limit`, and `Some(false)` once when it has ended.
+    fn take_change(&mut self, limit: Duration) -> Option<bool> {
+        let is_stalled = self.stall >= limit || self.is_logged && !self.stall.is_zero();
+        (std::mem::replace(&mut self.is_logged, is_stalled) != is_stalled).then_some(is_stalled)
+    }
+}
+
+/// Adds up the pauses between samples, and forgets them at a tenth of the speed of time. A starved node responds at
+/// some moments, so a single observation would often find it healthy.
+#[derive(Debug, Default)]
+struct PauseHistory {
+    last_sample_at: Option<Duration>,
+    total: Duration,
+}
+
+impl PauseHistory {
+    /// Returns whether the process is starved. One pause is never enough, however long it is.
+    fn sample(&mut self, now: Duration, limits: StallLimits) -> bool {
+        let elapsed = now.saturating_sub(self.last_sample_at.replace(now).unwrap_or(now));
+        self.total = if elapsed >= SAMPLE_INTERVAL + limits.report_age / 2 {
+            (self.total + elapsed.min(limits.echo)).min(limits.echo * 4)
+        } else {
+            self.total.saturating_sub(elapsed / 10)
+        };
+        self.total >= limits.echo * 3
+    }
+}
+
+#[derive(Debug, Default)]
+struct EchoState {
+    response_count: u64,
+    /// Whether an echo has been sent since the last response.
+    is_pending: bool,
+    timer: StallTimer,
+}
+
+#[derive(Debug, Default)]
+struct StallTimers {
+    disk: StallTimer,
+    log: StallTimer,
+    leader: StallTimer,
+    descriptors: StallTimer,
+    pauses: PauseHistory,
+    lacks_cpu: bool,
+    links: BTreeMap<RaftId, EchoState>,
+}
+
+pub(crate) struct StallMonitor {
+    pub(super) leadership: Arc<Leadership>,
+    log: LogStore,
+    timers: Mutex<StallTimers>,
+    pub(super) is_backing_off: AtomicBool,
+}
+
+impl StallMonitor {
+    pub(crate) fn new(leadership: Arc<Leadership>, log: LogStore) -> Arc<Self> {
+        Arc::new(Self { leadership, log, timers: Mutex::default(), is_backing_off: AtomicBool::new(false) })
+    }
+
+    pub(super) fn record_echo_sent(&self, peer: RaftId) {
+        self.timers.lock().links.entry(peer).or_default().is_pending = true;
+    }
+
+    pub(super) fn record_echo_response(&self, peer: RaftId) {
+        if let Some(link) = self.timers.lock().links.get_mut(&peer) {
+            (link.response_count, link.is_pending) = (link.response_count + 1, false);
+            link.timer.sample(None);
+        }
+    }
+
+    /// Must be called every [`SAMPLE_INTERVAL`]. `forwarded_index` grows with the leader's responses to forwarded
+    /// commands. They prove the link too, because under load an echo queues behind them.
+    pub(super) fn sample(&self, forwarded_index: u64) {
+        let leadership = &self.leadership;
+        let (limits, term, syncs) = (leadership.stall_limits(), leadership.term(), self.log.sync_status());
+        let is_leader = leadership.role() == Role::Leader;
+        let applied = *leadership.published.applied_index.borrow();
+        let last = leadership.raft.data_metrics().borrow_watched().last_log.map_or(0, |id| id.index);
+        let target = if is_leader { last } else { last.min(leadership.commit_index()) };
+        let has_heartbeats = leadership.leader_contact_age().is_some_and(|age| age <= limits.report_age);
+        let leader = leadership.with_current_leader(|leader, _| leader);
+        let members = membership::latest(&leadership.raft);
+        let lacks_descriptors = std::io::stderr().as_fd().try_clone_to_owned().is_err();
+
+        let timers = &mut *self.timers.lock();
+        let lacks_cpu = timers.pauses.sample(leadership.published.clock.monotonic(), limits);
+        if !std::mem::replace(&mut timers.lacks_cpu, lacks_cpu) && lacks_cpu {
+            tracing::warn!("this process keeps pausing: {CPU_REMEDY}");
+        }
+        timers.descriptors.sample(lacks_descriptors.then_some((0, 0)));
+        timers.disk.sample(syncs.is_syncing.then_some((syncs.completed_count, 0)));
+        timers.log.sample((applied < target).then_some((applied, term)));
+        timers.links.retain(|peer, _| members.get_node(peer).is_some());
+        for (peer, link) in &mut timers.links {
+            let forwarded_index = if leader == Some(*peer) { forwarded_index } else { 0 };
+            link.timer.sample(link.is_pending.then_some((link.response_count, forwarded_index)));
+        }
+        let leader_link = leader.and_then(|leader| timers.links.get(&leader)?.timer.position);
+        timers.leader.sample(leader_link.filter(|_| has_heartbeats).map(|(echoes, index)| (echoes + index, term)));
+
+        let is_cut_off = timers.leader.stall >= limits.failed || timers.disk.stall >= limits.sustained;
+        leadership.cannot_follow.store(is_cut_off, Ordering::Relaxed);
+        timers.log_changes(limits.sustained);
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        let (leadership, syncs) = (&self.leadership, self.log.sync_status());
+        let durable_index = syncs.durable_index.min(*leadership.published.applied_index.borrow());
+        let (catch_up_index, limits) = (leadership.catch_up_index().unwrap_or(0), leadership.stall_limits());
+        let timers = self.timers.lock();
+        let links = timers.links.iter().filter(|(_, link)| link.response_count > 0 && link.timer.stall < limits.failed);
+        Progress {
+            durable_index,
+            catch_up_index,
+            disk_stall: timers.disk.stall,
+            last_sync: syncs.last_duration,
+            log_stall: timers.log.stall,
+            leader_stall: timers.leader.stall,
+            reachable_peers: links.map(|(peer, _)| *peer).collect(),
+            is_backing_off: self.is_backing_off.load(Ordering::Relaxed),
+            lacks_cpu: timers.lacks_cpu,
+            lacks_descriptors: timers.descriptors.stall >= limits.failed,
+        }
+    }
+
+    /// Returns the peers to which the link has a sustained stall.
+    pub(crate) fn lost_peers(&self) -> BTreeSet<RaftId> {
+        let limit = self.leadership.stall_limits().sustained;
+        self.timers.lock().links.iter().filter(|(_, link)| link.timer.stall >= limit).map(|(peer, _)| *peer).collect()
+    }
+}
+
+impl StallTimers {
+    fn log_changes(&mut self, limit: Duration) {
+        match self.disk.take_change(limit) {
+            Some(true) => tracing::error!(stall = ?self.disk.stall, "the disk does not complete writes: {DISK_REMEDY}"),
+            Some(false) => tracing::info!("the disk completes writes again"),
+            None => {}
+        }
+        if self.descriptors.take_change(limit) == Some(true) {
+            tracing::warn!("this node is out of file descriptors: {DESCRIPTORS_REMEDY}");
+        }
+        if self.log.take_change(limit) == Some(true) {
+            tracing::warn!(stall = ?self.log.stall, "no log entry is being applied: run `leasehold cluster health`");
+        }
+        for (peer, link) in &mut self.links {
+            let node = peer.number();
+            match link.timer.take_change(limit) {
+                Some(true) => tracing::warn!(node, "no working link to a peer: if it is running, {LINK_REMEDY}"),
+                Some(false) => tracing::info!(node, "the link to a peer works again"),
+                None => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_pauses_count_as_starvation_until_they_are_forgotten() {
+        let (mut pauses, mut now) = (PauseHistory::default(), Duration::ZERO);
+        let limits = StallLimits::new(Duration::ZERO, Duration::ZERO);
+        for (count, gap_ms, expected) in
+            [(99, 250, false), (1, 60_000, false), (6, 400, true), (70, 100, true), (20, 100, false)]
+        {
+            let mut is_starved = false;
+            for _ in 0..count {
+                now += Duration::from_millis(gap_ms);
+                is_starved = pauses.sample(now, limits);
+            }
+            assert_eq!(is_starved, expected, "{count} gaps of {gap_ms} ms");
+        }
+    }
+
+    #[test]
+    fn only_pending_work_without_progress_is_a_stall() {
+        let mut timer = StallTimer::default();
+        for (position, samples, change) in [
+            (None, 0, None),
+            (None, 0, None),
+            (Some(1), 0, None),
+            (Some(1), 1, None),
+            (Some(2), 0, None),
+            (Some(2), 1, None),
+            (Some(2), 2, Some(true)),
+            (Some(2), 3, None),
+            (None, 0, Some(false)),
+        ] {
+            timer.sample(position.map(|position| (position, 0)));
+            assert_eq!((timer.take_change(2 * SAMPLE_INTERVAL), timer.stall), (change, samples * SAMPLE_INTERVAL));
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! What a node reports about its own progress, and how long a stall may last. `leader::stalls` takes the measurements.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_proto::peer as pb;
+
+use crate::types::RaftId;
+use crate::types::timing::call_timeout;
+
+/// Short election timeouts do not shorten the limits below this, because disks and TCP do not get faster with them.
+const STALL_UNIT_MIN: Duration = Duration::from_millis(800);
+
+/// A stall is the time for which work has been pending without any of it completing. Slow work is not a stall.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// The last log index that is both on disk and applied.
+    pub(crate) durable_index: u64,
+    /// Nodes below this index are lagging, in the reporting node's view.
+    pub(crate) catch_up_index: u64,
+    /// How long the current sync of the log has been running.
+    pub(crate) disk_stall: Duration,
+    /// How long the previous sync took.
+    pub(crate) last_sync: Duration,
+    /// How long no entry has been applied, although some are committed or, on the leader, proposed.
+    pub(crate) log_stall: Duration,
+    /// How long the leader has not responded to this node, although its heartbeats arrive.
+    pub(crate) leader_stall: Duration,
+    /// The peers that respond to large messages on a connection that this node opened.
+    pub(crate) reachable_peers: BTreeSet<RaftId>,
+    /// Whether the node has recently stepped down, and therefore avoids becoming the leader.
+    pub(crate) is_backing_off: bool,
+    /// Whether the process keeps pausing for so long that it could not hold a quorum together.
+    pub(crate) lacks_cpu: bool,
+    /// Whether it is out of file descriptors. Open connections still work, but a new leader needs new ones.
+    pub(crate) lacks_descriptors: bool,
+}
+
+impl Progress {
+    /// Returns how long the node currently takes to store and apply an entry, at least.
+    pub(crate) fn local_delay(&self) -> Duration {
+        self.disk_stall.max(self.last_sync).max(self.log_stall)
+    }
+
+    pub(crate) fn lacks_resources(&self) -> bool {
+        self.lacks_cpu || self.lacks_descriptors
+    }
+
+    /// Returns whether leadership may be transferred to the node, which is one of `voters`.
+    pub(crate) fn can_lead(&self, voters: &BTreeSet<RaftId>, limits: StallLimits) -> bool {
+        let reaches_quorum = 2 * (1 + self.reachable_peers.intersection(voters).count()) > voters.len();
+        reaches_quorum && !self.is_backing_off && !self.lacks_resources() && self.local_delay() < limits.failed
+    }
+}
+
+impl From<pb::Progress> for Progress {
+    fn from(message: pb::Progress) -> Self {
+        let duration = |ms: u32| Duration::from_millis(ms.into());
+        Self {
+            durable_index: message.durable_index,
+            catch_up_index: message.catch_up_index,
+            disk_stall: duration(message.disk_stall_ms),
+            last_sync: duration(message.last_sync_ms),
+            log_stall: duration(message.log_stall_ms),
+            leader_stall: duration(message.leader_stall_ms),
+            reachable_peers: message.reachable_peers.into_iter().map(RaftId).collect(),
+            is_backing_off: message.is_backing_off,
+            lacks_cpu: message.lacks_cpu,
+            lacks_descriptors: message.lacks_descriptors,
+        }
+    }
+}
+
+impl From<Progress> for pb::Progress {
+    fn from(progress: Progress) -> Self {
+        let ms = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
+        Self {
+            durable_index: progress.durable_index,
+            catch_up_index: progress.catch_up_index,
+            disk_stall_ms: ms(progress.disk_stall),
+            last_sync_ms: ms(progress.last_sync),
+            log_stall_ms: ms(progress.log_stall),
+            leader_stall_ms: ms(progress.leader_stall),
+            reachable_peers: progress.reachable_peers.into_iter().map(|id| id.0).collect(),
+            is_backing_off: progress.is_backing_off,
+            lacks_cpu: progress.lacks_cpu,
+            lacks_descriptors: progress.lacks_descriptors,
+        }
+    }
+}
+
+/// The limits on stalls. The figures are for the default settings on a fast network.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StallLimits {
+    /// 0.4 s: an older report does not count.
+    pub(crate) report_age: Duration,
+    /// 0.8 s: the timeout of an echo.
+    pub(crate) echo: Duration,
+    /// 1.5 s: a disk or link counts as failed, and a leader that does not serve steps down. This outlasts three
+    /// retransmissions by TCP.
+    pub(crate) failed: Duration,
+    /// 5 s: the stall is logged, and the node is not ready. Cloud disks sometimes pause for almost this long.
+    pub(crate) sustained: Duration,
+    /// 60 s: a node whose disk hangs exits. Monitoring has seen the stall by then.
+    pub(crate) fatal: Duration,
+}
+
+impl StallLimits {
+    pub(crate) fn new(election_max: Duration, round_trip: Duration) -> Self {
+        let unit = (2 * election_max).max(STALL_UNIT_MIN);
+        let [report_age, echo, failed, sustained, fatal] =
+            [unit / 2, unit, unit * 15 / 8, unit * 25 / 4, unit * 75].map(|base| call_timeout(base, round_trip));
+        Self { report_age, echo, failed, sustained, fatal }
+    }
+}
