@@ -57,6 +57,17 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
     }
 }
 
+/// Takes longer than 5 s: runs a short simulation for each fault.
+#[test]
+fn cluster_serves_and_reports_faults_that_heartbeats_do_not_reveal() {
+    for fault in ["closed-ports:leader", "mtu-black-hole:leader", "disk-pause:leader", "bridge:leader"] {
+        let args = format!("--seed 1 --once --steps 1 --round-trip 0 --only kill --persistent {fault}");
+        let (output, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();
+        assert!(output.status.success(), "{}", violations_text(&summary));
+        assert_eq!(summary["cases"][format!("persistent faults/{fault}")], 1, "{summary}");
+    }
+}
+
 /// Few ordinary seeds reach this case, so this test uses more clients, and runs seeds until one does.
 #[test]
 fn request_waits_for_reservation_in_some_seed() {

@@ -28,7 +28,7 @@ const JOINING_NOTIFICATION_SLACK_MS: u64 = 4_000;
 const ROUND_TRIPS_PER_NOTIFICATION: u64 = 2;
 /// Round trips needed for a leader change: replicating the last entries, the transfer or pre-vote, the vote, and
 /// committing the new leader's first entry (RULES.md, M40).
-const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
+pub(super) const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
 /// Fencing tokens are based on the Unix time in seconds multiplied by this factor (RULES.md, M58).
 const TOKENS_PER_SECOND: u64 = 1 << 20;
 

@@ -175,6 +175,12 @@ impl SimDisk {
         self.lock_state().slowdown_factor = factor;
     }
 
+    /// Sets the slowdown at which the longest sync takes about `longest`.
+    pub(super) fn slow_down_to(&self, longest: Duration) {
+        let factor = longest.as_micros() / self.lock_state().options.sync_latency.1.as_micros();
+        self.set_slowdown(u32::try_from(factor).unwrap_or(u32::MAX));
+    }
+
     pub(super) fn set_paused(&self, paused: bool) {
         self.lock_state().is_paused = paused;
     }

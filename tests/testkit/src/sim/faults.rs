@@ -23,6 +23,10 @@ pub enum SimFault {
     PowerCutAll,
     /// One node is partitioned from the others, and messages are dropped.
     Isolate,
+    /// Existing and new connections to one node hang. The connections that it opens work.
+    ClosedPorts,
+    /// Each connection of one node stalls from its first large write, in one direction or both.
+    MtuBlackHole,
     /// One node is partitioned from the others, and messages are delivered when the partition ends, as after TCP
     /// retransmission or a process pause.
     Delay,
@@ -50,12 +54,14 @@ pub enum SimFault {
 
 impl SimFault {
     /// Every kind of fault.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 18] = [
         Self::Kill,
         Self::PowerCut,
         Self::KillAll,
         Self::PowerCutAll,
         Self::Isolate,
+        Self::ClosedPorts,
+        Self::MtuBlackHole,
         Self::Delay,
         Self::Deaf,
         Self::Mute,
@@ -90,9 +96,12 @@ impl SimFault {
     pub(super) fn detection_delay_ms(self) -> u64 {
         match self {
             Self::Isolate | Self::Deaf | Self::Mute | Self::Bridge => 3_000,
+            // This loses no data, but a connection attempt may have to wait for its next SYN.
+            Self::ClosedPorts => 2_000,
             Self::PowerCut | Self::PowerCutAll | Self::Loss | Self::ClientCut => 8_000,
             Self::Kill
             | Self::KillAll
+            | Self::MtuBlackHole
             | Self::Delay
             | Self::Slow
             | Self::SlowDisk
@@ -105,7 +114,8 @@ impl SimFault {
     /// Returns the relative probability of this fault.
     fn weight(self) -> u32 {
         match self {
-            Self::Kill | Self::PowerCut | Self::Isolate | Self::Delay => 6,
+            Self::Kill | Self::PowerCut => 6,
+            Self::Isolate | Self::Delay => 4,
             Self::Deaf
             | Self::Mute
             | Self::Bridge
@@ -113,7 +123,13 @@ impl SimFault {
             | Self::SlowDisk
             | Self::DiskPause
             | Self::ClientCut => 3,
-            Self::KillAll | Self::PowerCutAll | Self::Loss | Self::FailingDisk | Self::ClientKill => 2,
+            Self::KillAll
+            | Self::PowerCutAll
+            | Self::Loss
+            | Self::FailingDisk
+            | Self::ClientKill
+            | Self::ClosedPorts
+            | Self::MtuBlackHole => 2,
         }
     }
 
@@ -132,7 +148,13 @@ impl SimFault {
     pub(super) fn random_duration_steps(self, random: &mut StdRng) -> u64 {
         match self {
             // The range covers durations both shorter and longer than the lease TTLs.
-            Self::Isolate | Self::Delay | Self::Deaf | Self::Mute | Self::Bridge => random.random_range(100..3_000),
+            Self::Isolate
+            | Self::Delay
+            | Self::Deaf
+            | Self::Mute
+            | Self::Bridge
+            | Self::ClosedPorts
+            | Self::MtuBlackHole => random.random_range(100..3_000),
             Self::Kill | Self::PowerCut | Self::KillAll | Self::PowerCutAll => random.random_range(20..1_500),
             Self::Loss | Self::Slow | Self::SlowDisk | Self::ClientCut => random.random_range(300..3_000),
             Self::DiskPause => random.random_range(500..5_000),

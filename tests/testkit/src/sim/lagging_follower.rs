@@ -3,7 +3,7 @@
 //! That follower forwards unlocks of earlier grants, loses its leader, and resends them once it has caught up. Random
 //! faults overlap too often to leave the rest of the cluster healthy meanwhile: they reach this in about 1 seed of 12.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::Result;
 
@@ -14,7 +14,6 @@ use super::faults::SimFault;
 use super::host::node_name;
 use super::links::{LinkFault, normalize_pair};
 use super::run::SimRun;
-use crate::clock::Moment;
 
 /// Time for the clients to acquire their locks before the lag, and to receive their responses after it.
 const HEALTHY_STEPS: u64 = 250;
@@ -44,13 +43,6 @@ impl SimRun<'_> {
             with_fast_lookups(|| (0..steps).try_for_each(|_| self.step()))?;
         }
         HOSTS.into_iter().for_each(|host| self.env.sim.crash(host));
-        let has_converged = self.step_while(Moment::now(), |run| {
-            let states = run.env.current_node_states();
-            states.values().map(|state| state.applied_index).collect::<BTreeSet<_>>().len() > 1
-        })?;
-        if !has_converged {
-            self.env.monitor.record_violation(format!("C13: the nodes do not converge after node {follower} lagged"));
-        }
-        Ok(())
+        self.check_convergence(&format!("node {follower} lagged"))
     }
 }

@@ -14,7 +14,8 @@ use leasehold_platform::net::{Accept, ByteStream, Dial, Dialer, Listener};
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::dns::SimResolver;
-use super::{access, operator};
+use super::stream::{SimStream, has_closed_ports};
+use super::{access, operator, persistent};
 
 /// The kernel's delay before it first retransmits a SYN. The delay doubles with each retry.
 const SYN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -48,7 +49,8 @@ impl Accept for SimListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>> {
         async {
             let (stream, address) = self.listener.accept().await?;
-            Ok((Box::new(stream) as Box<dyn ByteStream>, address))
+            let server = stream.local_addr()?.ip();
+            Ok((SimStream::wrap(stream, server)?, address))
         }
         .boxed()
     }
@@ -59,7 +61,7 @@ impl Accept for SimListener {
 
     fn has_cluster_secret(&self, client: SocketAddr) -> bool {
         turmoil::reverse_lookup(client.ip())
-            .is_some_and(|host| [access::HOST_NAME, operator::HOST_NAME].contains(&&*host))
+            .is_some_and(|host| [access::HOST_NAME, operator::HOST_NAME, persistent::HOST_NAME].contains(&&*host))
     }
 }
 
@@ -89,13 +91,17 @@ pub(super) fn dialer_with_latency(round_trip: RoundTripFn) -> Dialer {
 async fn connect_with_retry(to: SocketAddr, address: &str, round_trip: Duration) -> io::Result<Box<dyn ByteStream>> {
     let mut backoff = SYN_RETRY_DELAY;
     loop {
+        while has_closed_ports(to.ip()) {
+            tokio::time::sleep(backoff).await;
+            backoff *= 2;
+        }
         let connected = TcpStream::connect(to).await;
         if !round_trip.is_zero() {
             // turmoil delays only the first half of the first round trip.
             tokio::time::sleep(round_trip * if connected.is_ok() { 5 } else { 1 } / 2).await;
         }
         let refused = match connected {
-            Ok(stream) => return Ok(Box::new(stream) as Box<dyn ByteStream>),
+            Ok(stream) => return SimStream::wrap(stream, to.ip()),
             Err(refused) => refused,
         };
         // turmoil also reports a lost SYN as a refused connection. If the address has a listener, a real client would

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::faults::SimFault;
+use super::persistent::PersistentFault;
 
 /// The parameters of a simulation.
 #[derive(Debug, Clone)]
@@ -24,6 +25,8 @@ pub struct SimOptions {
     pub excluded_faults: BTreeSet<SimFault>,
     /// If set, replaces every chosen fault.
     pub only_fault: Option<SimFault>,
+    /// The fault that is left in place after recovery. If `None`, the seed determines whether there is one.
+    pub persistent_fault: Option<PersistentFault>,
     /// Disables membership changes. Otherwise nodes lose their data and rejoin, a fourth node joins and is removed, and
     /// leadership is transferred. These changes are chosen independently of the faults.
     pub fixed_members: bool,
@@ -61,6 +64,7 @@ impl SimOptions {
             lying_disks: false,
             excluded_faults: BTreeSet::new(),
             only_fault: None,
+            persistent_fault: None,
             fixed_members: false,
             format_level: None,
             round_trip_ms: None,

@@ -17,10 +17,9 @@ use super::disk::CrashKind;
 use super::dns::DnsFaults;
 use super::environment::SimEnv;
 use super::faults::SimFault;
-use super::host::{client_name, node_name};
-use super::links::{HostPair, LinkFault, normalize_pair};
 use super::membership::{MembershipChange, MembershipDriver};
 use super::options::SimOptions;
+use super::stream::StreamFault;
 use super::websocket::{HoldChecker, WebSocketEvent};
 use super::{clock, deferral};
 use crate::chaos::phase::Phase;
@@ -110,22 +109,23 @@ pub struct SimOutcome {
 
 /// A fault that was chosen but not yet injected.
 #[derive(Debug, Clone, Copy)]
-struct ScheduledFault {
-    start_step: u64,
-    fault: SimFault,
-    node: u64,
-    client: u32,
-    is_severe: bool,
-    duration_steps: u64,
+pub(super) struct ScheduledFault {
+    pub(super) start_step: u64,
+    pub(super) fault: SimFault,
+    pub(super) node: u64,
+    pub(super) client: u32,
+    pub(super) is_severe: bool,
+    pub(super) duration_steps: u64,
 }
 
-struct ActiveFault {
-    fault: SimFault,
-    node: u64,
-    client: u32,
+pub(super) struct ActiveFault {
+    pub(super) fault: SimFault,
+    pub(super) node: u64,
+    pub(super) client: u32,
     /// Selects the stronger variant of a fault: `ClientCut` affects all nodes instead of only `node`, `Bridge` drops
     /// messages instead of delaying them, and `Delay` also affects client traffic.
-    is_severe: bool,
+    pub(super) is_severe: bool,
+    pub(super) stream_fault: Option<StreamFault>,
     end_step: u64,
     record_index: usize,
 }
@@ -139,7 +139,7 @@ pub(super) struct SimRun<'a> {
     mean_fault_interval: u64,
     next_fault_step: u64,
     scheduled_faults: Vec<ScheduledFault>,
-    active_faults: Vec<ActiveFault>,
+    pub(super) active_faults: Vec<ActiveFault>,
     pub(super) membership: Option<MembershipDriver>,
     dns_faults: DnsFaults,
     pub(super) injected_faults: Vec<InjectedFault>,
@@ -172,6 +172,7 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     run.run_fault_phase(steps)?;
     let recovery = run.heal()?;
     run.run_lagging_follower_scenario()?;
+    run.run_persistent_fault_scenario()?;
     let (history, nodes) = run.collect_history_and_logs(dir.path())?;
     let calls = history.records.len();
     let coverage_cells = run.coverage_cells(&history);
@@ -253,7 +254,7 @@ impl SimRun<'_> {
         Ok(())
     }
 
-    fn member_nodes(&self) -> Vec<u64> {
+    pub(super) fn member_nodes(&self) -> Vec<u64> {
         self.env.nodes.keys().copied().collect()
     }
 
@@ -294,7 +295,10 @@ impl SimRun<'_> {
         }
     }
 
-    fn inject_fault(&mut self, ScheduledFault { fault, node, client, is_severe, duration_steps, .. }: ScheduledFault) {
+    pub(super) fn inject_fault(
+        &mut self,
+        ScheduledFault { fault, node, client, is_severe, duration_steps, .. }: ScheduledFault,
+    ) {
         let end_step = self.step + duration_steps;
         let role =
             if self.env.monitor.leaders().first() == Some(&node) { TargetRole::Leader } else { TargetRole::Follower };
@@ -302,7 +306,8 @@ impl SimRun<'_> {
         let SimEnv { monitor, recorder, .. } = &self.env;
         monitor.log(format_args!("{fault} begins: node {node}, client {client}, wide {is_severe}, until {end_step}"));
         let record_index = recorder.begin_fault(&fault.to_string(), (role != TargetRole::Cluster).then_some(node));
-        self.active_faults.push(ActiveFault { fault, node, client, is_severe, end_step, record_index });
+        let stream_fault = StreamFault::draw(fault, &mut self.random);
+        self.active_faults.push(ActiveFault { fault, node, client, is_severe, stream_fault, end_step, record_index });
         self.injected_faults.push(InjectedFault { fault, role });
         let all = self.member_nodes();
         match fault {
@@ -335,6 +340,8 @@ impl SimRun<'_> {
             SimFault::FailingDisk => self.env.with_disk(node, |disk| disk.set_failing(true)),
             SimFault::ClientKill => self.env.crash_client(client, end_step),
             SimFault::Isolate
+            | SimFault::ClosedPorts
+            | SimFault::MtuBlackHole
             | SimFault::Delay
             | SimFault::Deaf
             | SimFault::Mute
@@ -343,7 +350,7 @@ impl SimRun<'_> {
         }
     }
 
-    fn end_faults(&mut self, is_over: impl Fn(&ActiveFault, u64) -> bool) {
+    pub(super) fn end_faults(&mut self, is_over: impl Fn(&ActiveFault, u64) -> bool) {
         let ended: Vec<ActiveFault> = self.active_faults.extract_if(.., |active| is_over(active, self.step)).collect();
         let still_active: BTreeSet<SimFault> = self.active_faults.iter().map(|active| active.fault).collect();
         for active in ended {
@@ -361,65 +368,6 @@ impl SimRun<'_> {
             }
         }
         self.apply_link_faults();
-    }
-
-    /// Derives the state of each link from the active faults. The most severe fault on a link wins.
-    fn apply_link_faults(&mut self) {
-        let mut desired: BTreeMap<HostPair, LinkFault> = BTreeMap::new();
-        let nodes = self.member_nodes();
-        let api_hosts = &self.env.api_hosts;
-        let mut clients: Vec<String> = self.env.clients.keys().map(|number| client_name(*number)).collect();
-        clients.extend(api_hosts.iter().map(|host| (*host).to_owned()));
-        let mut add_fault = |a: &str, b: &str, link: LinkFault| {
-            let (pair, link) = normalize_pair(a, b, link);
-            let existing = desired.entry(pair).or_insert(link);
-            *existing = match (*existing, link) {
-                (LinkFault::DropForward, LinkFault::DropBackward)
-                | (LinkFault::DropBackward, LinkFault::DropForward) => LinkFault::Partitioned,
-                (existing, link) => existing.max(link),
-            };
-        };
-        for active in &self.active_faults {
-            let node = node_name(active.node);
-            let others: Vec<String> = nodes.iter().copied().filter(|id| *id != active.node).map(node_name).collect();
-            match active.fault {
-                // Partition the node so that its peers receive no connection reset.
-                SimFault::PowerCut => {
-                    others.iter().chain(&clients).for_each(|other| add_fault(&node, other, LinkFault::Partitioned))
-                }
-                SimFault::PowerCutAll => {
-                    for (at, id) in nodes.iter().enumerate() {
-                        for other in nodes[at + 1..].iter().copied().map(node_name).chain(clients.iter().cloned()) {
-                            add_fault(&node_name(*id), &other, LinkFault::Partitioned);
-                        }
-                    }
-                }
-                SimFault::Isolate => others.iter().for_each(|other| add_fault(&node, other, LinkFault::Partitioned)),
-                SimFault::Delay => {
-                    // In half of the cases, delay client traffic too, as if the process were paused.
-                    let clients = clients.iter().filter(|_| active.is_severe);
-                    others.iter().chain(clients).for_each(|other| add_fault(&node, other, LinkFault::Delayed));
-                }
-                SimFault::Deaf => others.iter().for_each(|other| add_fault(other, &node, LinkFault::DropForward)),
-                SimFault::Mute => others.iter().for_each(|other| add_fault(&node, other, LinkFault::DropForward)),
-                SimFault::Bridge => {
-                    if let [a, b, ..] = &others[..] {
-                        add_fault(a, b, if active.is_severe { LinkFault::Partitioned } else { LinkFault::Delayed });
-                    }
-                }
-                SimFault::ClientCut => {
-                    let client = client_name(active.client);
-                    for id in nodes.iter().filter(|id| active.is_severe || **id == active.node) {
-                        add_fault(&client, &node_name(*id), LinkFault::Delayed);
-                        if let Some(host) = api_hosts.iter().cycle().nth(active.client as usize) {
-                            add_fault(host, &node_name(*id), LinkFault::Delayed);
-                        }
-                    }
-                }
-                _ => {}
-            }
-        }
-        self.env.set_link_faults(desired);
     }
 
     /// Ends all faults, then runs until clients receive grants again and release their locks and the nodes converge, or
@@ -457,6 +405,18 @@ impl SimRun<'_> {
             report.violations().is_empty()
         })?;
         Ok(recovery(&self.env))
+    }
+
+    /// Steps the simulation until all nodes have applied the same entries, and records a violation on timeout.
+    pub(super) fn check_convergence(&mut self, after: &str) -> Result<()> {
+        let has_converged = self.step_while(Moment::now(), |run| {
+            let states = run.env.current_node_states();
+            states.values().map(|state| state.applied_index).collect::<BTreeSet<_>>().len() > 1
+        })?;
+        if !has_converged {
+            self.env.monitor.record_violation(format!("C13: the nodes do not converge after {after}"));
+        }
+        Ok(())
     }
 
     /// Steps the simulation until `done` returns true or `heal_timeout` is exceeded. On timeout it stops just past the

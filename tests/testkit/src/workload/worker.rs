@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{sleep, timeout};
 
-use super::WorkloadOptions;
+use super::{LARGE_VALUE_BYTES, WorkloadOptions};
 use crate::clock::Moment;
 use crate::history::{Record, RecordSink};
 
@@ -117,7 +117,7 @@ impl Worker {
         let Some(guard) = lock.acquire_timeout(wait).await? else { return Ok(()) };
         if self.random.random_ratio(1, 3) {
             // Publish a value, then downgrade so that other readers can share the lock.
-            guard.set_value(0, format!("by {}", self.number)).await?;
+            guard.set_value(0, format!("by {:<LARGE_VALUE_BYTES$}", self.number)).await?;
             return match guard.downgrade().await {
                 Ok(guard) => self.hold_guard(guard, self.options.session_ttl).await,
                 Err(failure) => Err(failure.error),

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use leasehold_state_machine::LEVEL_MAX;
-use leasehold_testkit::sim::{SimFault, SimOptions};
+use leasehold_testkit::sim::{PersistentFault, SimFault, SimOptions};
 
 /// Printed when the arguments are invalid.
 pub(super) const USAGE: &str =
-    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
+    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
   --steps M     simulated milliseconds with faults, healing not counted (10000)
   --seed FIRST  the first seed (drawn from the clock)
@@ -23,6 +23,7 @@ pub(super) const USAGE: &str =
   --websocket   every seed has clients on /v1/connect instead of Redis, Dapr and watches (default: even seeds without access tokens)
   --without FAULTS  these, with commas between them, do not come about where they are drawn
   --only FAULT  every fault that is drawn is this one
+  --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; or any, or none (any in half of the seeds, none with --only)
   --once        run each seed once only, without comparing
   --stop-at-first  run no more seeds after one with a violation
   --require-coverage  fail if a cell of fault × role × phase was never hit
@@ -50,6 +51,7 @@ pub(super) struct Arguments {
     pub(super) websocket: bool,
     pub(super) without_faults: BTreeSet<SimFault>,
     pub(super) only_fault: Option<SimFault>,
+    pub(super) persistent_fault: Option<PersistentFault>,
     pub(super) run_once: bool,
     pub(super) stop_at_first: bool,
     pub(super) require_coverage: bool,
@@ -92,6 +94,7 @@ impl Arguments {
                 "--require-coverage" => arguments.require_coverage = true,
                 "--without" => arguments.without_faults = parse_faults(&value()?)?,
                 "--only" => arguments.only_fault = Some(parse_value(&arg, &value()?)?),
+                "--persistent" => arguments.persistent_fault = Some(parse_value(&arg, &value()?)?),
                 "--once" => arguments.run_once = true,
                 "--stop-at-first" => arguments.stop_at_first = true,
                 "--one" => arguments.is_child = true,
@@ -120,6 +123,7 @@ impl Arguments {
             args.extend(["--without".to_owned(), names.join(",")]);
         }
         args.extend(self.only_fault.iter().flat_map(|only_fault| ["--only".to_owned(), only_fault.to_string()]));
+        args.extend(self.persistent_fault.iter().flat_map(|fault| ["--persistent".to_owned(), fault.to_string()]));
         args
     }
 }

@@ -22,6 +22,7 @@ pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
         fixed_members: arguments.fixed_members,
         excluded_faults: arguments.without_faults.clone(),
         only_fault: arguments.only_fault,
+        persistent_fault: arguments.persistent_fault,
         websocket: arguments.websocket,
         format_level: arguments.level,
         round_trip_ms: arguments.round_trip_ms,
