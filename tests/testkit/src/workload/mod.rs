@@ -106,7 +106,7 @@ impl WorkloadOptions {
 }
 
 /// The size of a value that does not fit into one packet.
-pub(crate) const LARGE_VALUE_BYTES: usize = 1_500;
+const LARGE_VALUE_BYTES: usize = 1_500;
 
 /// One in this many clients uses raw gRPC.
 const RAW_GRPC_CLIENT_STRIDE: u32 = 3;

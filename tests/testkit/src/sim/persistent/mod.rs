@@ -44,6 +44,9 @@ const SLOW_SYNC_MS: Range<u64> = 100..800;
 const FAULT_MS_MIN: u64 = 4_500;
 /// Added if the faulty node has the highest leader priority: a new leader waits this long before it transfers to it.
 const PRIORITY_DELAY_MS: u64 = 5_000;
+/// Longer than the interval at which the leader writes entries while a deadline is pending.
+const IDLE_LOG_AGE: Duration = Duration::from_millis(800);
+const IDLE_LOG_WAIT_MAX: Duration = Duration::from_secs(4);
 /// An idle cluster gets load after this time, or later once it has reported the fault.
 const IDLE_DURATION_MIN: Duration = Duration::from_secs(1);
 /// Consecutive timely grants through each healthy node that show that service has resumed.
@@ -69,19 +72,32 @@ struct PersistentFaultRun<'a, 'sim> {
 
 impl PersistentFaultRun<'_, '_> {
     fn execute(mut self) -> Result<()> {
-        self.start_probes();
         if self.random.random_ratio(2, 3) {
             self.idle.cancel();
+        } else {
+            self.wait_for_idle_log()?;
         }
+        let started_at = Moment::now();
+        self.start_probes();
         (0..self.random.random_range(WARM_UP_STEPS)).try_for_each(|_| self.run.step())?;
-        if let Some(leader) = self.wait_until_healthy(self.run.env.topology.preferred_leader, "before")? {
+        if let Some(leader) = self.wait_until_healthy(started_at, self.run.env.topology.preferred_leader, "before")? {
             let scenario = self.inject(leader);
             self.check_during_fault(&scenario)?;
             self.run.end_faults(|_, _| true);
-            self.wait_until_healthy(None, "after")?;
+            self.wait_until_healthy(Moment::now(), None, "after")?;
         }
         self.run.env.sim.crash(HOST_NAME);
         self.run.check_convergence("the persistent fault")
+    }
+
+    /// Lets the leases of earlier clients expire, because their entries could reveal the fault. Some runs have later
+    /// deadlines, so this counts the runs in which the log does become idle.
+    fn wait_for_idle_log(&mut self) -> Result<()> {
+        let (since, monitor) = (Moment::now(), self.run.env.monitor.clone());
+        let is_idle = || monitor.first_applied_at(monitor.highest_applied_index()).elapsed() > IDLE_LOG_AGE;
+        self.run.step_while(since, |_| !is_idle() && since.elapsed() < IDLE_LOG_WAIT_MAX)?;
+        monitor.record_cases("persistent fault cases/idle-log", is_idle().into());
+        Ok(())
     }
 
     /// Also makes the preferred node the leader, so that no transfer is due while leader changes are counted.
@@ -115,8 +131,8 @@ impl PersistentFaultRun<'_, '_> {
 
     /// Waits until all nodes are ready and report full health, and returns the leader. Records a violation and returns
     /// `None` on timeout.
-    fn wait_until_healthy(&mut self, required_leader: Option<u64>, when: &str) -> Result<Option<u64>> {
-        let (since, monitor) = (Moment::now(), self.run.env.monitor.clone());
+    fn wait_until_healthy(&mut self, since: Moment, required_leader: Option<u64>, when: &str) -> Result<Option<u64>> {
+        let monitor = self.run.env.monitor.clone();
         while since.elapsed() <= self.run.heal_timeout {
             if self.probes.keys().all(|id| self.reports_full_health(*id, since) == Some(true) && monitor.is_ready(*id))
                 && let [leader] = monitor.leaders()[..]
@@ -167,7 +183,7 @@ impl PersistentFaultRun<'_, '_> {
         monitor.log(format_args!("persistent fault: idle {is_idle}, {scenario:?}, {expected:?}"));
         self.probes.values().for_each(|probe| probe.measurements.lock().latencies.clear());
         let (began_at, terms_before) = (Moment::now(), monitor.term_count());
-        let (mut loaded_at, mut leaders, mut successors) = (began_at, vec![scenario.leader], vec![scenario.leader]);
+        let (mut loaded_at, mut leaders, mut successors) = (None, vec![scenario.leader], vec![scenario.leader]);
         let problem = loop {
             self.run.step()?;
             let earlier = std::mem::replace(&mut leaders, monitor.leaders());
@@ -175,7 +191,9 @@ impl PersistentFaultRun<'_, '_> {
             let is_reported = self.is_fault_reported(&expected, began_at);
             if !self.idle.is_cancelled() && is_reported == Ok(true) && began_at.elapsed() >= IDLE_DURATION_MIN {
                 self.idle.cancel();
-                loaded_at = Moment::now();
+            }
+            if expected.healthy_nodes.iter().any(|id| self.probes[id].measurements.lock().pending_since.is_some()) {
+                loaded_at.get_or_insert_with(Moment::now);
             }
             match (self.has_service_resumed(&expected, loaded_at), is_reported) {
                 (Err(problem), _) | (_, Err(problem)) => break Some(problem),
@@ -219,7 +237,8 @@ impl PersistentFaultRun<'_, '_> {
     }
 
     /// Returns whether all healthy nodes grant locks steadily, or the violation if an acquire is overdue.
-    fn has_service_resumed(&self, expected: &Expectations, loaded_at: Moment) -> Result<bool, String> {
+    fn has_service_resumed(&self, expected: &Expectations, loaded_at: Option<Moment>) -> Result<bool, String> {
+        let Some(loaded_at) = loaded_at else { return Ok(false) };
         let mut has_resumed = true;
         for node in &expected.healthy_nodes {
             let measurements = self.probes[node].measurements.lock();

@@ -11,13 +11,16 @@ use tokio::time::sleep;
 
 use crate::clock::Moment;
 use crate::sim::monitor::Monitor;
-use crate::workload::{ConnectionPool, LARGE_VALUE_BYTES};
+use crate::workload::ConnectionPool;
 
 const ACQUIRE_INTERVAL: Duration = Duration::from_millis(400);
 const STATUS_INTERVAL: Duration = Duration::from_millis(700);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Longer than the scenario, so that each measured acquire costs only one entry.
 const MEASURED_TTL: Duration = Duration::from_secs(600);
+/// Together, the name and metadata of a measured lock exceed every MTU. A value would need format level 2.
+const NAME_PADDING_BYTES: usize = 500;
+const METADATA_BYTES: usize = 1_000;
 const CONTENDED_TTL: Duration = Duration::from_secs(1);
 const CONTENDED_WAIT: Duration = Duration::from_secs(5);
 
@@ -58,12 +61,12 @@ impl NodeProbe {
         tokio::join!(Box::pin(load), Box::pin(self.poll_status()));
     }
 
-    /// Acquires one free lock after another, each with a value that no MTU black hole lets through.
+    /// Acquires one free lock after another, each in a request that no MTU black hole lets through.
     async fn measure_acquires(&self, client: &Client) {
         for number in 0..u64::MAX {
             let since = *self.measurements.lock().pending_since.get_or_insert_with(Moment::now);
-            let name = format!("probe-{}-{number}", self.node);
-            let request = client.raw([name.as_str()]).ttl(MEASURED_TTL).value(vec![b'v'; LARGE_VALUE_BYTES]);
+            let name = format!("probe-{}-{number:0NAME_PADDING_BYTES$}", self.node);
+            let request = client.raw([name.as_str()]).ttl(MEASURED_TTL).metadata("m".repeat(METADATA_BYTES));
             let result = request.run(Wait::Try).await;
             if matches!(result, Ok(Acquisition::Acquired(_))) {
                 self.monitor.log(format_args!("probe: node {} grants after {:?}", self.node, since.elapsed()));
