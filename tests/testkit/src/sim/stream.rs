@@ -29,7 +29,8 @@ thread_local! {
     /// The active faults and their nodes. Thread-local because all hosts of a simulation run on one thread.
     static FAULTS: RefCell<Vec<(IpAddr, StreamFault)>> = const { RefCell::new(Vec::new()) };
     /// The readers of stalled streams, by local and peer address.
-    static STALLED_READERS: RefCell<BTreeMap<(SocketAddr, SocketAddr), Waker>> = const { RefCell::new(BTreeMap::new()) };
+    static STALLED_READERS: RefCell<BTreeMap<(SocketAddr, SocketAddr), Waker>> =
+        const { RefCell::new(BTreeMap::new()) };
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

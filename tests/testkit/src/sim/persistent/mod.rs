@@ -25,6 +25,7 @@ use self::probe::NodeProbe;
 use super::dns::with_fast_lookups;
 use super::faults::SimFault;
 use super::host::grpc_endpoint;
+use super::revocation_probe;
 use super::run::{InjectedFault, ScheduledFault, SimRun, TargetRole};
 use crate::clock::Moment;
 use crate::workload::WireRecorder;
@@ -56,6 +57,10 @@ impl SimRun<'_> {
     pub(super) fn run_persistent_fault_scenario(&mut self) -> Result<()> {
         let mut random = StdRng::seed_from_u64(self.env.options.seed ^ SEED_SALT);
         let Some(injected) = choice::choose(&self.env.options, &mut random) else { return Ok(()) };
+        if self.env.access_admin.is_some() {
+            // If the admin was stopped during a revocation, this host still reads from all nodes continuously.
+            self.env.sim.crash(revocation_probe::HOST_NAME);
+        }
         let (probes, idle) = (BTreeMap::new(), CancellationToken::new());
         with_fast_lookups(|| PersistentFaultRun { run: self, injected, random, probes, idle }.execute())
     }
