@@ -45,9 +45,6 @@ const SLOW_SYNC_MS: Range<u64> = 100..800;
 const FAULT_MS_MIN: u64 = 4_500;
 /// Added if the faulty node has the highest leader priority: a new leader waits this long before it transfers to it.
 const PRIORITY_DELAY_MS: u64 = 5_000;
-/// Longer than the interval at which the leader writes entries while a deadline is pending.
-const IDLE_LOG_AGE: Duration = Duration::from_millis(800);
-const IDLE_LOG_WAIT_MAX: Duration = Duration::from_secs(4);
 /// An idle cluster gets load after this time, or later once it has reported the fault.
 const IDLE_DURATION_MIN: Duration = Duration::from_secs(1);
 /// Consecutive timely grants through each healthy node that show that service has resumed.
@@ -79,8 +76,6 @@ impl PersistentFaultRun<'_, '_> {
     fn execute(mut self) -> Result<()> {
         if self.random.random_ratio(2, 3) {
             self.idle.cancel();
-        } else {
-            self.wait_for_idle_log()?;
         }
         let started_at = Moment::now();
         self.start_probes();
@@ -93,16 +88,6 @@ impl PersistentFaultRun<'_, '_> {
         }
         self.run.env.sim.crash(HOST_NAME);
         self.run.check_convergence("the persistent fault")
-    }
-
-    /// Lets the leases of earlier clients expire, because their entries could reveal the fault. Some runs have later
-    /// deadlines, so this counts the runs in which the log does become idle.
-    fn wait_for_idle_log(&mut self) -> Result<()> {
-        let (since, monitor) = (Moment::now(), self.run.env.monitor.clone());
-        let is_idle = || monitor.first_applied_at(monitor.highest_applied_index()).elapsed() > IDLE_LOG_AGE;
-        self.run.step_while(since, |_| !is_idle() && since.elapsed() < IDLE_LOG_WAIT_MAX)?;
-        monitor.record_cases("persistent fault cases/idle-log", is_idle().into());
-        Ok(())
     }
 
     /// Also makes the preferred node the leader, so that no transfer is due while leader changes are counted.
