@@ -29,7 +29,7 @@ const JOINING_NOTIFICATION_SLACK_MS: u64 = 4_000;
 const ROUND_TRIPS_PER_NOTIFICATION: u64 = 2;
 /// Round trips needed for a leader change: replicating the last entries, the transfer or pre-vote, the vote, and
 /// committing the new leader's first entry (RULES.md, M40).
-const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
+pub(super) const ROUND_TRIPS_PER_LEADER_CHANGE: u64 = 5;
 /// Round trips until a follower has seen its stream from the leader break, and has tried to connect to the leader.
 const ROUND_TRIPS_PER_EXIT_PROBE: u64 = 3;
 /// Round trips until a distant follower campaigns against a silent leader: the leader's lease and `election-max`.
