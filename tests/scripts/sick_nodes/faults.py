@@ -1,0 +1,175 @@
+"""The faults. Each function returns once it has evidence that its fault is in effect."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import resource
+import secrets
+import signal
+import subprocess
+from collections.abc import Awaitable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Callable
+
+from harness.processes import kill, output
+
+from .node import SCRATCH, Node, spawn, until
+from .systems import System
+
+# The interfaces have an MTU of 1,500 bytes, and no ICMP message reports the drop.
+OVERSIZED = "meta length > 1400"
+ONE_IN_TEN = "numgen random mod 10 == 0"
+# 100 times the millisecond that a sync takes on a cloud SSD.
+SYNC_DELAY_US = 100_000
+# Leasehold writes its log with pwritev2 and RWF_DSYNC.
+SYNC_CALLS = "fsync,fdatasync,pwritev2"
+# In each period of 100 ms.
+CPU_QUOTA_US = 1000
+DOWNTIME_S = 3
+
+
+@dataclass
+class Target:
+    system: System
+    node: Node
+    other_follower: Node
+    # Undoes what would outlast the namespaces of the trial.
+    cleanup: contextlib.AsyncExitStack
+
+
+@dataclass
+class Fault:
+    title: str
+    inject: Callable[[Target], Awaitable[None]]
+    roles: tuple[str, ...] = ("leader", "follower")
+
+
+async def drop(target: Target, inbound: str = "", outbound: str = "") -> None:
+    """Drops the packets that match these nftables expressions.
+
+    Each rule is on the receiving side of the link, because the kernel reports a local drop to the sender's TCP.
+    """
+    rules = [([*target.node.enter_network, "nft"], f"iifname eth0 {inbound}")] if inbound else []
+    rules += [(["nft"], f"iifname {target.node.name} {outbound}")] if outbound else []
+    for nft, match in rules:
+        chain = "add table fault; add chain fault link { type filter hook prerouting priority 0; }"
+        await output(*nft, f"{chain}; add rule fault link {match} counter drop")
+
+    async def has_dropped() -> bool:
+        return any(["counter packets 0 " not in await output(*nft, "list table fault") for nft, _ in rules])
+
+    await until("a packet is dropped", has_dropped)
+
+
+async def close_ports(target: Target) -> None:
+    await drop(target, inbound=f"tcp dport {target.system.ports}")
+
+
+async def cut_link(target: Target) -> None:
+    other = target.other_follower
+    # Followers need not exchange any packets, so a connection attempt provides the evidence.
+    connect = f"while timeout 1 bash -c ': </dev/tcp/{other.address}/{target.system.http_port}'; do sleep 0.2; done"
+    await spawn(SCRATCH / "connect.log", *target.node.enter_network, "sh", "-c", connect)
+    await drop(target, inbound=f"ip saddr {other.address}", outbound=f"ip daddr {other.address}")
+
+
+async def hang_disk(target: Target) -> None:
+    node = target.node
+    # Synchronous, so that a cancellation cannot leave the file system frozen.
+    subprocess.run(["fsfreeze", "--freeze", node.disk], check=True)
+    target.cleanup.callback(lambda: subprocess.run(["fsfreeze", "--unfreeze", node.disk], check=True))
+    await until("a thread is blocked on the disk", lambda: "D" in _thread_states(node))
+
+
+async def fill_disk(target: Target) -> None:
+    def fill_and_check() -> bool:
+        with (target.node.disk / "filler").open("ab") as filler:
+            for exponent in range(30, 11, -1):
+                try:
+                    os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, 1 << exponent)
+                except OSError as error:
+                    if error.errno != errno.ENOSPC:
+                        raise
+        return "no space left" in target.node.log.read_text().lower()
+
+    # The probes first use up the space that the node has preallocated.
+    await until("the node logs that its disk is full", lambda: asyncio.to_thread(fill_and_check))
+
+
+async def slow_disk(target: Target) -> None:
+    # A cgroup only limits the rate of writes, which adds no latency under a light load.
+    trace = SCRATCH / "syncs.log"
+    flags = f"-f -p {target.node.process.pid} -s 0 -e trace={SYNC_CALLS} -e inject={SYNC_CALLS}:delay_enter={SYNC_DELAY_US}"
+    await spawn(trace, "strace", *flags.split())
+    await until("ten syncs are delayed", lambda: trace.read_text().count("(DELAYED)") >= 10)
+
+
+async def restart(target: Target) -> None:
+    await target.node.stop()
+    await target.node.process.wait()
+    await asyncio.sleep(DOWNTIME_S)
+    target.node.start()
+    await until("the node grants again", lambda: target.system.grant(target.node))
+
+
+async def freeze(target: Target) -> None:
+    target.node.process.send_signal(signal.SIGSTOP)
+    await until("all threads are stopped", lambda: _thread_states(target.node) == {"T"})
+
+
+async def starve_cpu(target: Target) -> None:
+    """Makes the node share 1 % of a core with a busy loop."""
+    is_v2 = Path("/sys/fs/cgroup/cgroup.controllers").exists()
+    group = Path("/sys/fs/cgroup", "" if is_v2 else "cpu", f"leasehold-sick-node-{secrets.token_hex(4)}")
+    group.mkdir()
+    target.cleanup.callback(group.rmdir)
+    for process in (target.node.process, await spawn(SCRATCH / "busy.log", "sh", "-c", "while :; do :; done")):
+        target.cleanup.push_async_callback(kill, process)
+        (group / "cgroup.procs").write_text(str(process.pid))
+    quota = group / ("cpu.max" if is_v2 else "cpu.cfs_quota_us")
+    quota.write_text(str(CPU_QUOTA_US))
+    target.cleanup.callback(quota.write_text, "max" if is_v2 else "-1")
+    await until("the node is throttled", lambda: "nr_throttled 0\n" not in (group / "cpu.stat").read_text())
+
+
+async def exhaust_descriptors(target: Target) -> None:
+    """Open descriptors keep working, but closing one does not make room for another."""
+    resource.prlimit(target.node.process.pid, resource.RLIMIT_NOFILE, (3, 3))
+    # The fault outlasts a restart. The dynamic loader needs one descriptor.
+    target.node.command = ["prlimit", "--nofile=4", *target.node.command]
+
+    async def is_unresponsive() -> bool:
+        return await target.system.readiness(target.node) == 0
+
+    await until("the node cannot accept a connection", is_unresponsive)
+
+
+FAULTS = {
+    "closed-ports": Fault("Inbound ports closed", close_ports),
+    "mtu": Fault("Large packets dropped", partial(drop, inbound=OVERSIZED, outbound=OVERSIZED)),
+    "mtu-outbound": Fault("Large outbound packets dropped", partial(drop, outbound=OVERSIZED), ("leader",)),
+    "cut-inbound": Fault("Cut off inbound", partial(drop, inbound="ip protocol tcp")),
+    "cut-outbound": Fault("Cut off outbound", partial(drop, outbound="ip protocol tcp")),
+    "cut-apart": Fault("Cut off from one follower", cut_link),
+    "packet-loss": Fault("10 % packet loss each way", partial(drop, inbound=ONE_IN_TEN, outbound=ONE_IN_TEN)),
+    "hung-disk": Fault("Disk hangs", hang_disk),
+    "full-disk": Fault("Disk full", fill_disk),
+    "slow-disk": Fault("Disk takes 100 ms per sync", slow_disk),
+    "starved-cpu": Fault("Starved of CPU", starve_cpu),
+    "no-descriptors": Fault("Out of file descriptors", exhaust_descriptors),
+    "restart": Fault("Planned stop and return", restart),
+    "frozen": Fault("Frozen", freeze),
+}
+
+
+def _thread_states(node: Node) -> set[str]:
+    states = set()
+    for path in Path(f"/proc/{node.process.pid}/task").glob("*/stat"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            states.add(path.read_text().rpartition(") ")[2][0])
+    return states
