@@ -30,12 +30,14 @@ pub fn check_text(field: impl Display, text: &str, bytes_max: usize) -> Result<(
     if has_control_chars(text) { Err(invalid_field(field, "must not contain control characters")) } else { Ok(()) }
 }
 
+#[inline]
 fn check_length(field: impl Display, bytes: usize, max: usize) -> Result<(), Rejection> {
-    if bytes <= max {
-        Ok(())
-    } else {
-        Err(invalid_field(field, format!("must be at most {max} bytes long, not {bytes}")))
-    }
+    if bytes <= max { Ok(()) } else { Err(too_long(&field, bytes, max)) }
+}
+
+#[cold]
+fn too_long(field: &dyn Display, bytes: usize, max: usize) -> Rejection {
+    invalid_field(field, format!("must be at most {max} bytes long, not {bytes}"))
 }
 
 /// Checks that a list has 1 to `max` items. Error messages also use `field` as the plural noun for the items.

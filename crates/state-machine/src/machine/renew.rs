@@ -113,9 +113,11 @@ impl StateMachine {
     /// have been lowered.
     #[inline]
     pub(super) fn check_renewal_ttl(&self, lease: &Lease, ttl_ms: u64) -> Result<(), (u64, u64)> {
-        if ttl_ms == lease.ttl_ms {
-            return Ok(());
-        }
+        if ttl_ms == lease.ttl_ms { Ok(()) } else { self.check_changed_ttl(lease, ttl_ms) }
+    }
+
+    #[inline(never)]
+    fn check_changed_ttl(&self, lease: &Lease, ttl_ms: u64) -> Result<(), (u64, u64)> {
         let limits = self.tables.limits(self.tables.namespace_of(lease));
         validate::check_ttl(ttl_ms, &limits).map_err(|_| (limits.ttl_ms_min, limits.ttl_ms_max))
     }
