@@ -205,6 +205,23 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await assertNoLockShown(page);
   });
 
+  test("the header names a sick node, and the cluster view shows the remedy", async () => {
+    const page = await open("night", "#view=cluster");
+    await page.until(".health", "Healthy");
+    await page.evaluate(`{
+      const send = fetch;
+      globalThis.fetch = async (url, options) => {
+        const response = await send(url, options);
+        if (!String(url).includes("cluster")) return response;
+        const cluster = await response.json();
+        cluster.nodes[1].problem = "node 2 keeps pausing (check its CPU limit)";
+        return Response.json(cluster);
+      };
+    }`);
+    await page.until(".health", "Degraded: node 2 keeps pausing;");
+    await page.until(".list p.warn", "check its CPU limit");
+  });
+
   test("the header links to rejected Redis commands, which are cleared when the token changes", async () => {
     const page = await open("night");
     await page.until(".health", "Redis commands rejected");

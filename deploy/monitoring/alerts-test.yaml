@@ -82,8 +82,31 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "c cannot tolerate another node failure"
-              action: "Start the node that is down. If only two members are left, add a third one."
+              action: "Repair the node that `leasehold cluster health` names. If only two members are left, add a third one."
               runbook: docs/runbook.md#no-failure-tolerance-left
+  - name: a hung disk is reported even after its node has exited, but a pause is not
+    interval: 15s
+    input_series:
+      - {series: 'leasehold_disk_stall_seconds{cluster="c",instance="1"}', values: '0 0+15x3 stale'}
+      - {series: 'leasehold_disk_stall_seconds{cluster="c",instance="2"}', values: '0 4 0x40'}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="LeaseholdDiskHangs",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{instance="1"}', value: 1}
+  - name: a link counts as broken only between running nodes
+    interval: 15s
+    input_series:
+      - {series: 'leasehold_voters{cluster="cut",instance="1"}', values: '2x60'}
+      - {series: 'leasehold_voters{cluster="cut",instance="2"}', values: '2x60'}
+      - {series: 'leasehold_peer_link_up{cluster="cut",instance="1",peer="2"}', values: '1x4 0x56'}
+      - {series: 'leasehold_voters{cluster="down",instance="1"}', values: '2x60'}
+      - {series: 'leasehold_peer_link_up{cluster="down",instance="1",peer="2"}', values: '1x4 0x56'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="LeaseholdLinkBroken",alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{cluster="cut"}', value: 1}
   - name: a single node tolerates no failure, and that is no news
     interval: 15s
     input_series:

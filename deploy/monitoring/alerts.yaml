@@ -35,7 +35,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.cluster }} cannot tolerate another node failure"
-          action: "Start the node that is down. If only two members are left, add a third one."
+          action: "Repair the node that `leasehold cluster health` names. If only two members are left, add a third one."
           runbook: docs/runbook.md#no-failure-tolerance-left
       - alert: LeaseholdStatesDiffer
         expr: leasehold_states_differ_total > 0
@@ -83,6 +83,25 @@ groups:
           summary: "{{ $labels.instance }} is not ready although the cluster has a leader"
           action: "Check /readyz on this node: it reports what the node is waiting for."
           runbook: docs/runbook.md#a-node-is-down-or-not-ready
+      - alert: LeaseholdDiskHangs
+        # The node exits after a minute, so remember the stall.
+        expr: max_over_time(leasehold_disk_stall_seconds[15m]) > 10
+        labels: {severity: ticket}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has stopped completing writes"
+          action: "Check `dmesg` and `iostat -x 1` on that machine."
+          runbook: docs/runbook.md#a-sick-node-or-link
+      - alert: LeaseholdLinkBroken
+        # A node that is down has its own alert, so require that all voters report.
+        expr: |
+          min by (cluster) (avg_over_time(leasehold_peer_link_up[2m])) < 0.5
+            and count by (cluster) (leasehold_voters) >= max by (cluster) (leasehold_voters)
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Two running nodes of {{ $labels.cluster }} cannot reach each other"
+          action: "`leasehold cluster health` names them. Check the firewall, the routes and the MTU."
+          runbook: docs/runbook.md#a-sick-node-or-link
       - alert: LeaseholdLeaderChanges
         # A rolling restart of five nodes changes the leader up to five times.
         expr: max by (cluster) (max_over_time(leasehold_term[15m]) - min_over_time(leasehold_term[15m])) > 7

@@ -18,6 +18,7 @@ mod reads;
 mod recovery;
 mod restore;
 mod rollback;
+mod sick_nodes;
 mod slow_disk;
 mod slow_link;
 mod submissions;

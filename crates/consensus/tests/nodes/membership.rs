@@ -268,3 +268,17 @@ async fn removal_that_would_lose_quorum_is_rejected() {
     let advice = cluster.nodes[&1].status().await.advice.unwrap();
     assert!(advice.contains("an odd number"), "{advice}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_node_is_replaced_by_following_the_new_nodes_advice() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.acquire(1, "before").await;
+    cluster.wait_for_catch_up().await;
+    cluster.stop(3).await;
+    cluster.allow_join = true;
+    cluster.add_node(4).await;
+    cluster.wait_for_unready_reason(4, "run `leasehold cluster remove 3`").await;
+    remove_node(&cluster, 1, 3).await.unwrap();
+    cluster.wait_until_ready(4).await;
+    cluster.acquire(4, "after").await;
+}

@@ -21,7 +21,9 @@ fn health_and_can_stop_exit_codes_reflect_node_failures() {
     let second = cluster.endpoints.split(',').nth(1).unwrap();
     eventually("node 2 is needed", || {
         let needed = cluster.run(["cluster", "can-stop", "--endpoints", second, "--wait", "1ms"]);
-        needed.code == 75 && needed.stdout == "node 2 cannot stop without a loss of quorum: node 1 is down\n"
+        needed.code == 75
+            && needed.stdout.starts_with("node 2 cannot stop without a loss of quorum: node 1 is down")
+            && needed.stdout.contains("leasehold cluster remove 1")
     });
     eventually("node 1 is not needed", || cluster.run(["cluster", "can-stop", "1"]).code == 0);
 

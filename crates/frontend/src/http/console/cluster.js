@@ -20,6 +20,9 @@ function summarizeHealth({ data, error }) {
  const unreachable = nodes.filter((node) => !node.up).map((node) => node.id);
  if (unreachable.length)
   return { tone: "warn", text: `${unreachable.length > 1 ? "Nodes" : "Node"} ${unreachable.join(", ")} unreachable: ${tolerance}` };
+ const nodeProblem = nodes.find((node) => node.problem)?.problem?.split(" (")[0];
+ if (nodeProblem)
+  return { tone: "warn", text: `Degraded: ${nodeProblem}; ${tolerance}` };
  if (nodes.length === 1)
   return { tone: "good", text: "Healthy (single node, no redundancy)" };
  return tolerated ? { tone: "good", text: `Healthy: ${tolerance}` } : { tone: "warn", text: `Degraded: ${tolerance}` };
@@ -41,11 +44,11 @@ export function Health({ cluster }) {
   cluster.error === UNREACHABLE_MESSAGE && h(OtherNodeLinks, { nodes: cluster.data?.nodes.filter((node) => node.up) ?? [] }),
   cluster.data?.unavailable_reason && h(OtherNodeLinks, { nodes: cluster.data.nodes.filter((node) => !node.up) })));
 }
-function warnings({ nodes, level, advice }) {
+function warnings({ nodes, level, advice, failures_tolerated: tolerated }) {
  const up = nodes.filter((node) => node.up);
  const versions = new Set(up.map((node) => node.version));
  const highest = Math.min(...up.map((node) => node.level_max ?? level));
- const messages = [];
+ const messages = (tolerated === null ? up : nodes).flatMap((node) => node.problem ?? []);
  if (advice)
   messages.push(advice);
  if (versions.size > 1)
