@@ -35,9 +35,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after the start of shutdown the process is forced to exit. A hung disk blocks threads, which keeps the
 /// runtime from shutting down.
 const FORCED_EXIT_TIMEOUT: Duration = STOP_TIMEOUT.saturating_add(Duration::from_secs(2));
-/// Like `FORCED_EXIT_TIMEOUT`, but measured from the signal. It is longer because the node first finishes in-flight
-/// requests, and may still be starting.
-const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturating_add(Duration::from_secs(4));
+/// Like `FORCED_EXIT_TIMEOUT`, but measured from the signal. It is longer because the node first moves its Redis
+/// clients and finishes in-flight requests, and may still be starting.
+const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturating_add(Duration::from_secs(7));
 
 /// Runs a node until it receives a shutdown signal or fails.
 ///
@@ -281,7 +281,6 @@ fn spawn_shutdown_handler(
         force_exit_after(FORCED_EXIT_TIMEOUT_AFTER_SIGNAL);
         notifier.notify_stopping();
         if let Some(node) = started.get() {
-            node.set_redis_addresses(None);
             node.transfer_before_shutdown().await;
         }
         stop.cancel();

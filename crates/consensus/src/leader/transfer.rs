@@ -35,7 +35,13 @@ pub(crate) enum TransferInitiator {
 pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     let Some(successor) = best_successor(&leadership.raft) else { return };
     let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
-    let transferred = tokio::time::timeout(timeout, run_transfer(leadership, successor, TransferInitiator::Node)).await;
+    // A command that is in flight during the transfer is resent, which can leave the outcome of a release unknown.
+    let _pause = ProposalPause::new(leadership);
+    let transfer = async {
+        let _in_time = tokio::time::timeout(timeout / 2, wait_until_caught_up(&leadership.raft, successor)).await;
+        run_transfer(leadership, successor, TransferInitiator::Node).await;
+    };
+    let transferred = tokio::time::timeout(timeout, transfer).await;
     let successor = successor.number();
     match transferred {
         Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),

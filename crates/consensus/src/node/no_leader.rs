@@ -4,12 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{RaftInstance, status};
+use super::{Node, RaftInstance, status};
 use crate::cluster::bootstrap::MembershipState;
 use crate::types::{ReadError, SubmitError};
 
 /// How often a node without a leader checks which members are unreachable. Most elections take less time than this.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Node {
+    /// Returns the longest election timeout at the current round trip between nodes.
+    #[must_use]
+    pub fn election_timeout(&self) -> Duration {
+        let instance = self.instance();
+        instance.transport.timing.scale_timeout(instance.options.tuning.election_max)
+    }
+}
 
 impl RaftInstance {
     /// Tracks which members are unreachable while there is no leader.

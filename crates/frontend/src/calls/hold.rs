@@ -228,6 +228,7 @@ impl CallHandler {
                     }
                     Ok(HoldUpdate::WaitEnded(reason @ LossReason::Released)) => lost_state(Some(reason), String::new()),
                     Ok(HoldUpdate::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
+                    Ok(HoldUpdate::NoLeader) => return Err(CallError::LeaderLostStillQueued),
                     // Waiters ahead of this one may have left in the meantime.
                     _ => pending.waiting_state(
                         self.node.state().count_waiters_ahead(request).unwrap_or(u32::MAX).min(queued.ahead),
@@ -338,7 +339,8 @@ pub(crate) fn end_hold_response(submitted: SubmitReply) -> CallResult<v1::EndHol
     }
 }
 
-/// Waits until the held locks are lost. Returns `held` if that has not happened by `deadline`.
+/// Waits until the held locks are lost. Returns `held` if that has not happened by `deadline`, or if the node
+/// loses its leader: an error would keep the client from counting a renewal that is committed.
 async fn wait_for_loss(mut subscription: HoldSubscription, deadline: Instant, held: State) -> State {
     match timeout_at(deadline, subscription.wait_for_update()).await {
         Ok(HoldUpdate::Lost { reason, note }) => lost_state(Some(reason), note),

@@ -27,6 +27,8 @@ pub(crate) enum HoldUpdate {
         note: String,
     },
     WaitEnded(LossReason),
+    /// This node has been without a leader for longer than an election.
+    NoLeader,
     /// This node can no longer track the hold. The client must repeat its request.
     Unknown,
 }

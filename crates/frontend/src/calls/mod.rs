@@ -39,6 +39,7 @@ mod principal_locks;
 mod quotas;
 mod read;
 mod redaction;
+mod redis_assignments;
 mod redis_rejections;
 mod registry;
 mod release;
@@ -83,6 +84,7 @@ use self::memory::MemoryLimit;
 pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
 use self::quotas::Quotas;
 pub(crate) use self::read::state_lag_ms;
+pub(crate) use self::redis_assignments::{Assignment, AssignmentTable};
 pub(crate) use self::redis_rejections::RedisRejection;
 use self::redis_rejections::RejectionTable;
 pub(crate) use self::release::PendingRelease;
@@ -110,6 +112,7 @@ pub(crate) struct CallHandler {
     cancel_queue: CancelQueue,
     renewal_batcher: RenewalBatcher,
     passwords: PasswordRegistry,
+    pub(crate) redis_assignments: Mutex<AssignmentTable>,
     redis_rejections: Mutex<RejectionTable>,
     activity: Mutex<Activity>,
     activity_hasher: FixedState,
@@ -158,6 +161,7 @@ impl CallHandler {
             cancel_queue,
             renewal_batcher,
             passwords,
+            redis_assignments: Mutex::default(),
             redis_rejections: Mutex::default(),
             activity: Mutex::new(Activity::new(&activity_hasher, started_at)),
             activity_hasher,
@@ -187,6 +191,28 @@ impl CallHandler {
 
     pub(crate) fn node(&self) -> &Node {
         &self.node
+    }
+
+    pub(crate) fn health(&self) -> &NodeHealth {
+        &self.health
+    }
+
+    /// Reports the loss of the leader to the waits that keep their queue position, because their clients have an id to
+    /// retry with.
+    pub(crate) fn end_resumable_waits(&self) {
+        let generated = self.request_ids.client_id();
+        self.wait_registry.notify_if(|(request, _)| request.client != generated, &WaitEnd::NoLeader);
+        self.hold_subscribers.notify_all(&HoldUpdate::NoLeader);
+    }
+
+    /// Reports the loss of the leader to all waits. Those without a request id lose their queue position.
+    pub(crate) fn end_all_waits(&self) {
+        self.wait_registry.notify_all(&WaitEnd::NoLeader);
+    }
+
+    /// Reports the loss of the leader to all watches.
+    pub(crate) fn end_watches(&self) {
+        self.event_bus.notify_leader_lost();
     }
 
     /// Returns an error if the node is not accepting calls.

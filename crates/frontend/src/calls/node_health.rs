@@ -12,6 +12,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of consecutive polls that must find the node lagging before it rejects calls. This tolerates the brief lag
 /// after a leader change.
 const LAGGING_POLLS_THRESHOLD: u32 = 5;
+/// How long calls are still accepted after the servers have stopped reading requests, so that those already received
+/// can complete. It does not delay a stop that has none.
+const STOP_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The node's health, as seen by calls and by the gRPC and HTTP health checks. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -53,19 +56,24 @@ impl HealthMonitor {
         NodeHealth(self.sender.subscribe())
     }
 
-    /// Polls the node until `stop` is canceled. After that, all calls are rejected.
-    pub(crate) async fn run(mut self, node: Node, stop: CancellationToken) {
+    /// Polls the node until `shutdown` is canceled, which fails the health checks. Shortly after `stop` is canceled
+    /// too, all calls are rejected.
+    pub(crate) async fn run(mut self, node: Node, shutdown: CancellationToken, stop: CancellationToken) {
         let leader = node.watch_leader();
         loop {
             let has_leader = leader.borrow().is_some();
             self.record_readiness(node.readiness(), has_leader);
             tokio::select! {
-                () = stop.cancelled() => break,
+                () = shutdown.cancelled() => break,
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
-        let readiness = Readiness::NotReady("stopping".into());
-        self.publish(HealthReport { readiness, rejection: Some(RejectionCause::Stopping) });
+        // The handle keeps the data directory locked.
+        drop(node);
+        self.sender.send_modify(|report| report.readiness = Readiness::NotReady("stopping".into()));
+        stop.cancelled().await;
+        tokio::time::sleep(STOP_GRACE_PERIOD).await;
+        self.sender.send_modify(|report| report.rejection = Some(RejectionCause::Stopping));
         // Dropping the sender ends the tasks that wait for changes.
     }
 
@@ -101,6 +109,11 @@ impl NodeHealth {
             }
             Some(RejectionCause::Stopping) => Err(CallError::Stopping),
         }
+    }
+
+    /// Returns whether the node rejects calls that other nodes may be able to serve.
+    pub(crate) fn is_lagging(&self) -> bool {
+        matches!(self.0.borrow().rejection, Some(RejectionCause::Lagging(_)))
     }
 
     /// Returns an error if the node must not grant locks, because configured peers belong to another cluster that may

@@ -14,6 +14,8 @@ use crate::activity::FailedTriesReport;
 
 /// The response is a `RedisRejections`.
 pub(super) const REDIS_REJECTIONS: &[u8] = b"redis-rejections";
+/// The name is followed by an `AssignmentTable`, and the response is another.
+pub(super) const REDIS_ASSIGNMENTS: &[u8] = b"redis-assignments:";
 /// The response is a `TopReport`.
 pub(super) const TOP: &[u8] = b"top";
 /// The response is a `TrendsReport`.
@@ -32,7 +34,10 @@ impl CallHandler {
                 TOP => Ok(calls.local_top().encode_to_vec()),
                 TRENDS => Ok(calls.local_trends().encode_to_vec()),
                 FAILED_TRIES => Ok(FailedTriesReport::new(calls.local_failed_tries()).encode_to_vec()),
-                _ => Err(PeerQueryError::Unsupported),
+                _ => request
+                    .strip_prefix(REDIS_ASSIGNMENTS)
+                    .and_then(|table| calls.merge_redis_assignments(table))
+                    .ok_or(PeerQueryError::Unsupported),
             }
         });
     }

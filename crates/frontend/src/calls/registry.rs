@@ -78,7 +78,15 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
     }
 
     pub(crate) fn notify_all(&self, message: &T) {
-        let calls = std::mem::take(&mut self.table.lock().calls);
+        self.notify_if(|_| true, message);
+    }
+
+    /// Notifies and removes the calls whose key matches.
+    pub(super) fn notify_if(&self, matches: impl Fn(K) -> bool, message: &T) {
+        let mut table = self.table.lock();
+        let (calls, others) = std::mem::take(&mut table.calls).into_iter().partition(|((key, _), _)| matches(*key));
+        table.calls = others;
+        drop(table);
         for sender in calls.into_values() {
             // The call may have just ended.
             let _ignored = sender.send(message.clone());

@@ -7,13 +7,14 @@
 //!
 //! - **A new leader is elected in time.** The call stays registered here, and ends when this node applies its grant or
 //!   its timeout. If the command had no outcome yet, the node resends it to the new leader under the same request id.
-//! - **No leader is known for `no_leader_timeout` (5 s).** `monitor_leader` in `server/mod.rs` ends all waits with
+//! - **No leader is known for longer than an election (1 s).** `monitor_contact` in `server/mod.rs` ends the wait with
 //!   [`WaitEnd::NoLeader`], and the client gets the error reason `WAIT_ADRIFT`. The request stays queued until its
 //!   deadline, so a retry with the same request id, on any node, keeps its position.
 //! - **The failed leader served the call.** The connection breaks, and the client retries in the same way.
 //!
 //! A request without a client-supplied id cannot be retried, so it is canceled instead. In the second case, this node
-//! cancels it (see `cancel.rs`). In the third, the new leader or the restarted node does (see `orphans.rs`).
+//! cancels it, but only after `no_leader_timeout` (see `cancel.rs`). In the third, the new leader or the restarted node
+//! does (see `orphans.rs`).
 
 use std::sync::Arc;
 

@@ -24,7 +24,8 @@ pub struct FrontendOptions {
     pub default_timeout: Duration,
     /// Maximum duration of any call, including time spent waiting in a lock's queue.
     pub call_max: Duration,
-    /// Waits and watches fail with UNAVAILABLE once this node has been without a leader for this long.
+    /// Once this node has been without a leader for this long, it closes its Redis connections and cancels waits that
+    /// have no request id. Other waits and watches fail as soon as a normal election would have ended.
     pub no_leader_timeout: Duration,
     /// Maximum number of pending operations on one `Connect` stream, excluding waits. The stream is not read while it
     /// is at this limit.

@@ -11,6 +11,7 @@ use leasehold_state_machine::{FencingToken, HolderSummary};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::error::CallError;
 use crate::redis::errors::Result;
 use crate::redis::execute::{CommandContext, keys_to_lock_names};
 
@@ -43,7 +44,10 @@ pub(super) async fn wait_until_free(
     let (calls, namespace) = (&context.server.calls, &context.account.namespace);
     let name = keys_to_lock_names(std::slice::from_ref(key))?.remove(0);
     let request = WatchRequest { namespace: namespace.clone(), target: Some(Target::Name(name.clone())), after: None };
-    let mut watch = calls.watch(request, context.timing, context.identity).await?;
+    let mut watch = match calls.watch(request, context.timing, context.identity).await {
+        Err(CallError::Stopping) => return Ok(true),
+        watch => watch?,
+    };
     let try_wake = || {
         let state = calls.node().state();
         let last_loss = || state.get_lock_truncated(namespace, &name, 0)?.last_lost;
@@ -57,8 +61,11 @@ pub(super) async fn wait_until_free(
         if left.is_zero() || !context.stream.is_client_waiting() {
             return Ok(false);
         }
-        if let Ok(message) = tokio::time::timeout(left.min(RECHECK_INTERVAL), watch.next()).await {
-            message?;
+        match tokio::time::timeout(left.min(RECHECK_INTERVAL), watch.next()).await {
+            // The library raises an error reply, whereas a signal makes it retry its acquire.
+            Ok(Err(CallError::Stopping | CallError::WatchLeaderLost)) => break,
+            Ok(Err(error)) => return Err(error.into()),
+            Ok(Ok(_)) | Err(_) => {}
         }
     }
     Ok(true)

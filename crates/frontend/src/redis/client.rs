@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_redis::{Command, Protocol, Reply, Request, ScriptCommand, Sha1, parse};
-use leasehold_state_machine::Principal;
+use leasehold_redis::{Command, Protocol, Reply, Request, ScriptCommand, Sha1, Subscription, parse};
+use leasehold_state_machine::{HolderSummary, Principal};
 
 use super::accounts::Account;
 use super::errors::{self, CommandError, Result};
@@ -48,7 +48,7 @@ pub(super) struct RedisClient {
     /// `None` until the client authenticates, if a password is required.
     account: Option<Arc<Account>>,
     name: Bytes,
-    library_name: Bytes,
+    pub(super) library_name: Bytes,
     library_version: Bytes,
     transactions: TransactionState,
     subscriptions: Subscriptions,
@@ -211,19 +211,31 @@ impl RedisClient {
                 self.transactions.unwatch();
                 Reply::ok()
             }
-            Command::Subscription(command) => {
-                self.subscriptions.check_limits(&command)?;
-                if command.is_subscribe && self.port_kind == PortKind::Data && !is_sentinel_subscription(&command) {
-                    self.watch_releases(server, &account).await?;
-                }
-                self.subscriptions.handle_command(server, self.sentinel_client(), &command).await
-            }
+            Command::Subscription(command) => self.handle_subscription(server, &account, &command).await?,
             Command::Role => info::role_reply(self.port_kind),
             Command::Sentinel(command) => {
                 server.sentinel.handle_command(&self.sentinel_client(), self.port_kind, &command).await?
             }
         };
         Ok(reply.into())
+    }
+
+    async fn handle_subscription(
+        &mut self,
+        server: &RedisServer,
+        account: &Account,
+        command: &Subscription,
+    ) -> Result<Reply> {
+        self.subscriptions.check_limits(command)?;
+        let mut replies = Vec::new();
+        if command.is_subscribe && self.port_kind == PortKind::Data && !is_sentinel_subscription(command) {
+            self.watch_releases(server, account).await?;
+            let state = server.calls.node().state();
+            let is_free = |name: &str| state.holder_summary(&account.namespace, name) == HolderSummary::Free;
+            replies = Subscriptions::missed_releases(command, is_free);
+        }
+        replies.insert(0, self.subscriptions.handle_command(server, self.sentinel_client(), command).await);
+        Ok(Reply::Multiple(replies))
     }
 
     async fn watch_releases(&mut self, server: &RedisServer, account: &Account) -> Result<()> {

@@ -15,10 +15,12 @@ use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_platform::net::Socket;
 use leasehold_redis::{Decoder, ProtocolError, Reply, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::client::{CommandResponse, PipelinedCommand, RedisClient};
+use super::drain::{DrainAction, TRY_AGAIN_MESSAGE};
 use super::pipeline::{Pipeline, Turn};
 use super::server::RedisServer;
 use super::stream::ClientStream;
@@ -75,6 +77,11 @@ pub(super) struct RedisConnection {
     is_half_closed: bool,
     /// Whether the client is known to still be reading after its half-close.
     is_client_reading: bool,
+    /// Whether a command has failed since the last read.
+    has_failed_command: bool,
+    /// Set once the client has used a lock. A stopping node then waits for it to move.
+    drain_guard: Option<watch::Receiver<()>>,
+    /// A child of the server's token, so canceling it closes only this connection.
     stop: CancellationToken,
     /// Canceled when the client should move to another node. Requests already received still get their replies.
     disconnect_token: CancellationToken,
@@ -107,6 +114,8 @@ impl RedisConnection {
             uncharged_bytes: 0,
             is_half_closed: false,
             is_client_reading: false,
+            has_failed_command: false,
+            drain_guard: None,
             stop,
             disconnect_token,
         }
@@ -117,14 +126,20 @@ impl RedisConnection {
     pub(super) async fn run(mut self, mut client: RedisClient) -> io::Result<()> {
         while self.handle_buffered_requests(&mut client).await? {
             if self.is_half_closed || self.stop.is_cancelled() {
-                // No further requests will be handled.
-                return self.stream.shutdown().await;
+                // This also reads the requests that have arrived in the meantime.
+                self.detect_half_close()?;
+                if self.input.is_empty() {
+                    return self.stream.shutdown().await;
+                }
+                Box::pin(self.handle_buffered_requests(&mut client)).await?;
+                break;
             }
             let leader_wait_failed = client.is_failing_fast && self.stream.peek_len()?.is_none_or(|bytes| bytes == 0);
             client.is_failing_fast &= !leader_wait_failed;
             let has_leader = || self.server.calls.node().watch_leader().borrow().is_some();
-            if self.disconnect_token.is_cancelled() || (leader_wait_failed && !has_leader()) {
-                // Disconnect, so that the client can reconnect to a node that has a leader.
+            let is_lagging = std::mem::take(&mut self.has_failed_command) && self.server.calls.health().is_lagging();
+            if self.disconnect_token.is_cancelled() || is_lagging || (leader_wait_failed && !has_leader()) {
+                // Disconnect, so that the client can reconnect to a node that can serve it.
                 break;
             }
             self.read(&mut client).await?;
@@ -136,11 +151,12 @@ impl RedisConnection {
     async fn handle_buffered_requests(&mut self, client: &mut RedisClient) -> io::Result<bool> {
         let mut has_handled_request = false;
         let mut next = None;
+        let mut busy_guard = self.server.drain.track_commands(&client.library_name);
         loop {
             self.decoder.set_unauthenticated(self.is_unauthenticated(client));
             let request = match next.take().unwrap_or_else(|| self.decoder.next(&mut self.input)) {
-                Ok(Some(request)) if !self.stop.is_cancelled() => request,
-                Ok(_) => {
+                Ok(Some(request)) => request,
+                Ok(None) => {
                     let buffered_bytes = self.input.len();
                     self.flush().await?;
                     // The flush may have read further requests.
@@ -156,6 +172,21 @@ impl RedisConnection {
                 }
             };
             has_handled_request = true;
+            if self.server.drain.is_active() {
+                self.flush().await?;
+                drop(busy_guard.take());
+                match DrainAction::for_request(&client.library_name, &request) {
+                    DrainAction::Execute => {}
+                    DrainAction::TryAgain => {
+                        self.buffer_reply(client, Reply::Error(TRY_AGAIN_MESSAGE.into()).into()).await?;
+                        continue;
+                    }
+                    DrainAction::Disconnect => {
+                        self.server.drain.wait_until_redirected().await;
+                        return Ok(false);
+                    }
+                }
+            }
             if !self.input.is_empty()
                 && let Some(command) = client.to_pipelined_command(&self.server, &request)
             {
@@ -215,7 +246,7 @@ impl RedisConnection {
                 let next = self.decoder.next(&mut self.input);
                 let Ok(Some(request)) = &next else { break next };
                 let can_admit =
-                    |candidate: &PipelinedCommand| pipeline.can_admit(candidate.keys()) && !self.stop.is_cancelled();
+                    |candidate: &PipelinedCommand| pipeline.can_admit(candidate.keys()) && !server.drain.is_active();
                 let admitted = client.to_pipelined_command(&server, request).filter(can_admit);
                 permit = admitted.as_ref().and_then(|_| server.try_acquire_pipeline_permit());
                 match admitted {
@@ -247,7 +278,11 @@ impl RedisConnection {
 
     /// Buffers a reply, and flushes if a batching limit is reached.
     async fn buffer_reply(&mut self, client: &RedisClient, response: CommandResponse) -> io::Result<()> {
-        let CommandResponse { reply, cancel_guard, .. } = response;
+        let CommandResponse { reply, cancel_guard, was_executed, .. } = response;
+        self.has_failed_command |= was_executed == Some(false);
+        if was_executed.is_some() && self.drain_guard.is_none() {
+            self.drain_guard = Some(self.server.drain.track_connection(&client.library_name));
+        }
         reply.encode(client.protocol, &mut self.output);
         self.peak_buffer_bytes = self.peak_buffer_bytes.max(self.output.len());
         self.unsent_grants
@@ -311,6 +346,7 @@ impl RedisConnection {
         self.input.reserve(READ_BUFFER_BYTES);
         let before = self.input.len();
         let deadline = self.request_deadline;
+        let closes_when_idle = self.server.drain.closes_when_idle(&client.library_name);
         let read = async {
             match deadline {
                 Some(deadline) => timeout_at(deadline, self.stream.read_buf(&mut self.input)).await?,
@@ -320,6 +356,7 @@ impl RedisConnection {
         tokio::select! {
             () = self.stop.cancelled() => {}
             () = self.disconnect_token.cancelled() => {}
+            () = self.server.drain.wait_until_idle(), if closes_when_idle => self.stop.cancel(),
             read = read => self.is_half_closed = read? == 0,
             // The message is flushed before the next read.
             message = client.next_message() => {

@@ -8,7 +8,8 @@
 //! - redis-py drops the connection on LOADING.
 //!
 //! A command that may have been applied must not be retried without the application's knowledge. Nor would a retry
-//! help, because the node has already waited for a leader until the call's deadline.
+//! help, because the node has already waited for a leader until the call's deadline. The one exception is in
+//! [`super::drain`], for commands that were not executed.
 
 use leasehold_redis::{CommandRejection, Reply};
 use leasehold_state_machine::DenialReason;

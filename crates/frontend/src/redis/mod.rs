@@ -10,7 +10,7 @@
 //!    documentation describes where commands and scripts are authorized.
 //!
 //! `sentinel` directs clients to an available node, and `connectivity` disconnects clients from a node that has lost
-//! contact with its cluster.
+//! contact with its cluster. `drain` moves them away from a node that is about to stop.
 //!
 //! [`leasehold_redis`] defines the semantics of commands and scripts, so there is no lock logic here:
 //!
@@ -31,6 +31,7 @@ mod blocking;
 mod client;
 mod connection;
 mod connectivity;
+mod drain;
 mod errors;
 mod execute;
 #[cfg(any(test, fuzzing))]

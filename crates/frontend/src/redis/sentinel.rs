@@ -3,7 +3,8 @@
 //! Every node can execute every command, so each one acts as a master to its clients. When a client requests the
 //! master, a node returns one of the available nodes. All nodes return the same one for a given client
 //! ([`assignment`]), because clients query several and compare the results. When that node fails, subscribers
-//! are notified of its replacement ([`master_watcher`]).
+//! are notified of its replacement ([`master_watcher`]). They stay there when the node returns, because some libraries
+//! fail their running commands whenever the master changes.
 //!
 //! Sentinel commands require no password or token, and reveal only addresses.
 
@@ -14,7 +15,7 @@ mod replies;
 
 pub(super) use self::assignment::SentinelClient;
 pub(super) use self::master_watcher::{MASTER_CHANNELS, MasterEvent, MasterWatcher};
-pub(super) use self::monitor::SentinelMonitor;
+pub(super) use self::monitor::{PROPAGATION_DELAY, SentinelMonitor};
 
 /// The master name, as in Redis's own examples. Most clients require one.
 pub(super) const MASTER_NAME: &str = "mymaster";

@@ -1,6 +1,7 @@
 //! The Redis listener. It accepts connections up to a limit and spawns a task for each.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use super::blocking::ReleaseSignals;
 use super::client::RedisClient;
 use super::connection::RedisConnection;
 use super::connectivity::ClusterConnectivity;
+use super::drain::Drain;
 use super::listeners::RedisListeners;
 use super::pause_detector::{PauseDetector, TICK_INTERVAL};
 use super::script_cache::ScriptCache;
@@ -66,7 +68,8 @@ pub(super) struct RedisServer {
     connection_gauge: ConnectionGauge,
     pause_detector: Arc<PauseDetector>,
     pipeline_permits: Semaphore,
-    pub(super) sentinel: SentinelMonitor,
+    pub(super) sentinel: Arc<SentinelMonitor>,
+    pub(super) drain: Drain,
     expensive_script_limiter: Arc<RateLimiter>,
 }
 
@@ -86,7 +89,8 @@ impl RedisServer {
         Arc::new(Self {
             port: port(listeners.data.local_addr()),
             sentinel_port: listeners.sentinel.as_ref().map_or(0, |listener| port(listener.local_addr())),
-            sentinel: SentinelMonitor::new(calls.node().clone(), listeners.advertised_addresses(options)),
+            sentinel: SentinelMonitor::new(Arc::clone(&calls), listeners.advertised_addresses(options)),
+            drain: Drain::default(),
             accounts: Accounts::new(options),
             scripts: ScriptCache::new(options.scripts_max, options.scripts_bytes_max),
             calls,
@@ -144,14 +148,15 @@ impl Drop for TrackedConnection {
     }
 }
 
-/// Accepts connections until `stop` is canceled. Each connection then finishes its current command, and this function
-/// returns once all have closed. Canceling `abort` closes them immediately.
+/// Serves until `shutdown` is canceled, drains, and then cancels `stop`. Each connection then replies to the requests
+/// that it has received, and this function returns once all have closed. Canceling `abort` closes them immediately.
 pub(crate) async fn serve(
     mut listeners: RedisListeners,
     calls: Arc<CallHandler>,
     connectivity: Arc<ClusterConnectivity>,
-    stop: CancellationToken,
-    abort: CancellationToken,
+    shutdown: &CancellationToken,
+    stop: &CancellationToken,
+    abort: &CancellationToken,
 ) {
     let server = RedisServer::new(calls, &listeners);
     let (sentinel_server, stopped) = (Arc::clone(&server), stop.clone());
@@ -161,13 +166,17 @@ pub(crate) async fn serve(
     let rejections = RejectionLog::default();
     let security = server.calls.options().security.clone();
     let tls_port = security.map(|security| security.port(Protocol::Redis, Api::Redis.name()));
+    let mut redirected = pin!(async {
+        shutdown.cancelled().await;
+        server.drain.redirect_clients(&server.sentinel).await;
+    });
     loop {
         // Yield so that a burst of connections does not starve other tasks, and an evicted connection can close before
         // the next accept.
         tokio::task::yield_now().await;
         server.pause_detector.tick();
         let (port_kind, accepted) = tokio::select! {
-            () = stop.cancelled() => break,
+            () = &mut redirected => break,
             () = tokio::time::sleep(TICK_INTERVAL) => continue,
             accepted = listeners.accept() => accepted,
         };
@@ -180,7 +189,7 @@ pub(crate) async fn serve(
             }
         };
         let is_low_on_descriptors = is_near_fd_limit();
-        let Some(slot) = slots.allocate(is_low_on_descriptors, &abort) else {
+        let Some(slot) = slots.allocate(is_low_on_descriptors, abort) else {
             server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, max, "rejected a connection");
             if is_low_on_descriptors {
@@ -231,7 +240,25 @@ pub(crate) async fn serve(
         });
     }
     drop(listeners);
+    wait_until_drained(&server).await;
+    stop.cancel();
     open_connections.closed().await;
+}
+
+async fn wait_until_drained(server: &RedisServer) {
+    let node = server.calls.node();
+    let mut drained = pin!(async {
+        server.drain.wait_for_clients().await;
+        // Its priority may have made this node the leader again.
+        node.transfer_before_shutdown().await;
+    });
+    while server.drain.is_active() {
+        tokio::select! {
+            () = &mut drained => break,
+            _ = node.wait_for_stop() => break,
+            () = tokio::time::sleep(TICK_INTERVAL) => server.pause_detector.tick(),
+        }
+    }
 }
 
 fn configure_socket(stream: &TcpStream, peer: SocketAddr) {

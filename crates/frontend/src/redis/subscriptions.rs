@@ -118,6 +118,19 @@ impl Subscriptions {
         Reply::Multiple(replies)
     }
 
+    /// Returns a release message for each Redisson channel in `change` whose lock is free. Redisson resubscribes after a
+    /// failover without retrying its acquire, so a release in between would leave it waiting for the whole TTL.
+    pub(super) fn missed_releases(change: &Subscription, is_free: impl Fn(&str) -> bool) -> Vec<Reply> {
+        let message = |channel: &Bytes| {
+            let name = std::str::from_utf8(channel.strip_prefix(REDISSON_CHANNEL_PREFIX)?).ok()?;
+            let lock =
+                name.strip_prefix('{').and_then(|name| name.strip_suffix('}')).filter(|name| !name.contains('{'));
+            let lock = lock.unwrap_or(name);
+            (is_free(name) && is_free(lock)).then(|| Channel::new(channel, change.is_pattern).release_message(lock))?
+        };
+        change.names.iter().filter_map(message).collect()
+    }
+
     fn update_channel(&mut self, command: &Subscription, name: Option<Bytes>) -> Reply {
         if let Some(name) = &name {
             let channel = Channel::new(name, command.is_pattern);

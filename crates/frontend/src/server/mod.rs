@@ -3,6 +3,7 @@
 //! One listener can carry several APIs, so the gRPC and HTTP servers (`grpc`, `http`) and their middleware (`origin`,
 //! `plaintext`) are here. `dapr` serves the listeners that carry only the Dapr API.
 
+mod contact;
 mod dapr;
 mod dapr_listeners;
 mod grpc;
@@ -12,18 +13,17 @@ mod origin;
 mod plaintext;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, TlsPolicy};
 use leasehold_platform::simulation;
 use leasehold_state_machine::{Event, EventKind, StateMachine};
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic_health::server::HealthReporter;
 use tracing::{info, warn};
 
+use self::contact::{Contact, election_duration, monitor_lag, monitor_leader};
 pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
 use crate::accept::connections::Acceptor;
 use crate::calls::{CallHandler, HealthMonitor, HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
@@ -153,8 +153,9 @@ impl Frontend {
         Arc::new(FrontendObserver { waits, hold_subscribers, event_bus, security })
     }
 
-    /// Serves clients until `shutdown` is canceled, then fails waits with UNAVAILABLE and ends streams. Connections
-    /// that are still open after `shutdown_timeout` are aborted. The node itself keeps running.
+    /// Serves clients until `shutdown` is canceled and the Redis clients have moved to other nodes. Then responds to the
+    /// requests that it has received, fails waits with UNAVAILABLE and ends streams. Connections that are still open
+    /// after `shutdown_timeout` are aborted. The node itself keeps running.
     pub async fn run(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
         self.run_boxed(listeners, node, shutdown).await
     }
@@ -167,7 +168,10 @@ impl Frontend {
     async fn serve(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
         let Self { options, waits, hold_subscribers, event_bus } = self;
         // The guards also stop everything when one of the servers fails.
-        let stop = shutdown.child_token();
+        let shutdown = shutdown.child_token();
+        let _shutdown_guard = shutdown.clone().drop_guard();
+        // Stops the servers. The Redis server cancels it once it has drained.
+        let stop = if listeners.redis.is_some() { CancellationToken::new() } else { shutdown.clone() };
         let _stop_guard = stop.clone().drop_guard();
         // Stops the background tasks. They outlive `stop`, because in-flight calls still need them.
         let background = CancellationToken::new();
@@ -195,19 +199,9 @@ impl Frontend {
         runtime::spawn(Arc::clone(&event_bus).run());
         runtime::spawn(metrics::run_upkeep(background.clone()));
         runtime::spawn(grpc::report_health(health_reporter.clone(), health.clone()));
-        let (leaderless_waits, leaderless_bus) = (Arc::clone(&waits), Arc::clone(&event_bus));
-        let leaderless_subscribers = Arc::clone(&hold_subscribers);
         let cluster_contact = Arc::<redis::ClusterConnectivity>::default();
-        let leaderless_contact = Arc::clone(&cluster_contact);
-        let on_contact_change = move |has_contact| {
-            leaderless_contact.set_connected(has_contact);
-            if !has_contact {
-                leaderless_waits.notify_all(&WaitEnd::NoLeader);
-                leaderless_subscribers.notify_all(&HoldUpdate::Unknown);
-                leaderless_bus.notify_leader_lost();
-            }
-        };
-        runtime::spawn(monitor_leader(node.watch_leader(), on_contact_change, options.no_leader_timeout, stop.clone()));
+        let contact = monitor_contact(Arc::clone(&calls), Arc::clone(&cluster_contact));
+        runtime::spawn(stop.clone().run_until_cancelled_owned(contact));
         let http_router = crate::http::router(health.clone(), node.clone(), Arc::clone(&calls), &options);
         #[cfg(feature = "failpoints")]
         let http_router = http_router.merge(crate::http::failpoints::routes());
@@ -217,7 +211,9 @@ impl Frontend {
         // The console's files are public. They load under any host name, so that the page can explain a rejection.
         let http_router = plaintext::with_tls_check(options.security.as_ref(), console::router())
             .merge(origin::with_origin_check(http_router, &options));
-        runtime::spawn(monitor.run(node, stop.clone()));
+        // Redis clients do not retry a rejected command, so calls are accepted until their connections have closed.
+        let redis_closed = abort.child_token();
+        runtime::spawn(monitor.run(node, shutdown.clone(), redis_closed.clone()));
 
         let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&calls), abort.clone());
         let grpc_server = grpc::build_server(grpc_routes, &calls);
@@ -228,8 +224,9 @@ impl Frontend {
 
         let redis = async {
             if let Some(listeners) = listeners.redis {
-                redis::serve(listeners, Arc::clone(&calls), cluster_contact, stop.clone(), abort.clone()).await;
+                redis::serve(listeners, Arc::clone(&calls), cluster_contact, &shutdown, &stop, &abort).await;
             }
+            redis_closed.cancel();
             Ok(())
         };
 
@@ -254,60 +251,29 @@ impl Frontend {
     }
 }
 
-/// Calls `on_contact_change` with false after every `no_leader_timeout` without a leader, and with true once there is a
-/// leader again. The timeout lets waits and watches survive an election. Once it has passed, the other nodes may be
-/// making progress without this node, so its clients should fail over.
-async fn monitor_leader(
-    mut leader: watch::Receiver<Option<u64>>,
-    on_contact_change: impl Fn(bool),
-    no_leader_timeout: Duration,
-    stop: CancellationToken,
-) {
-    let monitor_loop = async {
-        loop {
-            if leader.wait_for(Option::is_none).await.is_err() {
-                return;
-            }
-            while tokio::time::timeout(no_leader_timeout, leader.wait_for(Option::is_some)).await.is_err() {
-                on_contact_change(false);
-            }
-            on_contact_change(true);
+/// Makes clients fail over from a node that no longer follows its cluster. Calls that can resume on another node end
+/// first. Those that would lose their queue position or their connection get `no_leader_timeout`.
+async fn monitor_contact(calls: Arc<CallHandler>, redis: Arc<redis::ClusterConnectivity>) {
+    let (node, no_leader_timeout) = (calls.node(), calls.options().no_leader_timeout);
+    let election = || election_duration(node.election_timeout()).min(no_leader_timeout);
+    let end_resumable = |contact| match contact {
+        Contact::Lost => {
+            calls.end_resumable_waits();
+            calls.end_watches();
+        }
+        // Only a watch can start without a leader. A new wait fails with an error that names the unreachable nodes.
+        Contact::StillLost => calls.end_watches(),
+        Contact::Restored => {}
+    };
+    let end_others = |contact| {
+        redis.set_connected(contact == Contact::Restored);
+        if contact != Contact::Restored {
+            calls.end_all_waits();
         }
     };
-    tokio::select! {
-        () = monitor_loop => {}
-        () = stop.cancelled() => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use leasehold_state_machine::RequestId;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn waits_survive_short_election_but_end_on_quorum_loss() {
-        let waits = WaitRegistry::new(10);
-        let (leader, leader_rx) = watch::channel(Some(1));
-        let stop = CancellationToken::new();
-        let no_leader_timeout = Duration::from_millis(200);
-        let registry = Arc::clone(&waits);
-        let on_contact_change = move |has_contact: bool| {
-            if !has_contact {
-                registry.notify_all(&WaitEnd::NoLeader);
-            }
-        };
-        runtime::spawn(monitor_leader(leader_rx, on_contact_change, no_leader_timeout, stop));
-        let mut wait = waits.register(RequestId { client: 1, counter: 1 }, 1).unwrap();
-
-        leader.send(None).unwrap();
-        tokio::task::yield_now().await;
-        leader.send(Some(2)).unwrap();
-        let early_end = tokio::time::timeout(no_leader_timeout * 2, wait.wait_for_end()).await;
-        assert!(early_end.is_err(), "a new leader was elected in time");
-
-        leader.send(None).unwrap();
-        assert_eq!(wait.wait_for_end().await, WaitEnd::NoLeader);
-    }
+    tokio::join!(
+        monitor_leader(node.watch_leader(), election, end_resumable),
+        monitor_lag(calls.health().clone(), end_resumable),
+        monitor_leader(node.watch_leader(), || no_leader_timeout, end_others),
+    );
 }

@@ -9,7 +9,7 @@
 //! A watch without events therefore costs nothing, and cannot fall behind the ring. A watch whose client does not read
 //! falls behind, and ends with `WATCH_TOO_SLOW`.
 //!
-//! Without a leader there are no events. After `no_leader_timeout` (5 s by default) the node ends its watches and
+//! Without a leader there are no events. If that outlasts an election (1 s by default), the node ends its watches and
 //! waits, because the other nodes may be making progress without it.
 
 mod bus;

@@ -9,6 +9,7 @@ mod conversions;
 mod dapr;
 mod duplicate_requests;
 mod encryption;
+mod failover;
 mod fencing_tokens;
 mod forwarding;
 mod health;

@@ -7,6 +7,7 @@ mod activity;
 mod connection_limits;
 mod databases;
 mod disconnects;
+mod drain;
 mod forwarding;
 mod handshake;
 mod hold_counts;

@@ -6,7 +6,7 @@ use leasehold_consensus::RedisNodeState;
 use leasehold_frontend::{FrontendOptions, RedisOptions, RedisPassword};
 
 use crate::resp::{RespClient, Value, bulk, encode_line, ok, start_and_connect, start_server};
-use crate::server::Server;
+use crate::server::{Server, with_timeout};
 use crate::three_nodes::ThreeNodeCluster;
 
 const GET_MASTER_ADDR: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
@@ -136,13 +136,13 @@ async fn each_port_lists_same_port_of_other_nodes() {
 
 /// Subscribes like node-redis, which uses patterns and has no password for Sentinel.
 #[tokio::test]
-async fn pattern_subscriber_is_notified_of_master_failure_and_recovery() {
+async fn pattern_subscriber_is_notified_of_master_failure_and_stays_after_recovery() {
     let cluster =
         ThreeNodeCluster::start(FrontendOptions { redis: options_with_password(), ..FrontendOptions::default() }).await;
     let mut servers = [&cluster.leader.server, &cluster.follower.server, &cluster.second_follower.server];
     let address = RespClient::connect_to(servers[0]).await.call(GET_MASTER_ADDR).await;
     servers.sort_by_key(|server| address != bulk_array(&["127.0.0.1", &server.redis_addr.port().to_string()]));
-    let [master, sentinel, _] = servers;
+    let [master, sentinel, third] = servers;
     let mut client = RespClient::connect_to(sentinel).await;
     for pattern in ["switch-master", "[-+]sdown", "[-+]odown"] {
         assert!(matches!(client.call(&format!("PSUBSCRIBE {pattern}")).await, Value::Array(_)), "{pattern}");
@@ -157,6 +157,16 @@ async fn pattern_subscriber_is_notified_of_master_failure_and_recovery() {
         client.read_reply().await,
         bulk_array(&["pmessage", "[-+]odown", "+odown", &format!("{payload} #quorum 2/2")])
     );
+    let replacement = RespClient::connect_to(sentinel).await.call(GET_MASTER_ADDR).await;
+    assert_ne!(replacement, address);
     master.node.set_redis_addresses(Some(addresses));
-    assert_eq!(client.read_reply().await, bulk_array(&["pmessage", "[-+]sdown", "-sdown", &payload]));
+    for server in [master, third, sentinel] {
+        let mut client = RespClient::connect_to(server).await;
+        with_timeout(async {
+            while !matches!(client.call("SENTINEL CKQUORUM mymaster").await, Value::Status(text) if text.starts_with("OK 3")) {}
+        })
+        .await;
+        assert_eq!(client.call(GET_MASTER_ADDR).await, replacement, "node {}", server.node.id());
+    }
+    assert_eq!(client.call("PING").await, bulk_array(&["pong", ""]), "no further event");
 }

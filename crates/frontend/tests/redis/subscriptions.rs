@@ -84,6 +84,8 @@ async fn redisson_channel_receives_zero_on_release_and_expiry() {
         let channel = format!("redisson_lock__channel:{suffix}");
         let mut waiter = RespClient::connect_to(&server).await;
         waiter.call(&format!("SUBSCRIBE {channel}")).await;
+        let missed = waiter.read_reply().await;
+        assert_eq!(missed, bulk_array(&["message", &channel, "0"]), "the release may have preceded a reconnect");
         for key in [other, lock] {
             client.call(&format!("SET {key} me NX PX 60000")).await;
             client.call(&format!("DELEX {key} IFEQ me")).await;

@@ -1,12 +1,25 @@
-//! Assigns clients to nodes by rendezvous hashing.
+//! Assigns clients to nodes by rendezvous hashing, and keeps them there while their node is available.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_consensus::{AdvertisedAddress, RedisAddresses};
 
+use crate::calls::{Assignment, AssignmentTable};
+
 /// Redis addresses by node number.
 pub(super) type NodeAddresses = BTreeMap<u64, RedisAddresses>;
+
+/// The cluster as one node sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Topology {
+    pub(super) available_nodes: NodeAddresses,
+    /// Whether this node has a leader. If not, it may be the one that is partitioned.
+    pub(super) has_leader: bool,
+    pub(super) quorum: usize,
+    /// Whether an available node runs an older build, which always names a client's first choice.
+    pub(super) has_older_node: bool,
+}
 
 /// The endpoints of a Sentinel client's connection.
 #[derive(Debug, Clone, Copy)]
@@ -19,14 +32,36 @@ pub(in crate::redis) struct SentinelClient {
 impl SentinelClient {
     /// Returns the address of the client's assigned node among those available. All nodes must choose the same one,
     /// regardless of build. When a node fails, only its own clients are reassigned.
-    pub(super) fn choose_master(&self, available: &NodeAddresses) -> Option<String> {
-        let client = match self.peer_ip.to_canonical() {
+    pub(super) fn assign_master(&self, topology: &Topology, table: &mut AssignmentTable) -> Option<String> {
+        let available = &topology.available_nodes;
+        let (client, group) = (self.folded_ip(), self.group());
+        let current = table.groups.get(&group).copied();
+        let version = current.map_or(0, |current| current.version);
+        // Each version has its own order. Otherwise, two nodes that cannot reach each other could take a client from
+        // each other forever.
+        let seed = splitmix64(client.wrapping_add(if topology.has_older_node { 0 } else { version }));
+        let node = match current {
+            Some(Assignment { node, .. }) if available.contains_key(&node) && !topology.has_older_node => node,
+            _ => *available.keys().max_by_key(|node| splitmix64(seed ^ **node))?,
+        };
+        // The choice of a partitioned node must not move clients once the partition heals.
+        if available.len() >= topology.quorum && current.is_none_or(|current| current.node != node) {
+            table.groups.insert(group, Assignment { version: version.saturating_add(1), node });
+        }
+        Some(self.reachable_address(&available[&node].data))
+    }
+
+    /// Returns the client's key in the [`AssignmentTable`].
+    pub(super) fn group(&self) -> u64 {
+        splitmix64(self.folded_ip()) % AssignmentTable::GROUP_COUNT
+    }
+
+    fn folded_ip(&self) -> u64 {
+        let bits = match self.peer_ip.to_canonical() {
             IpAddr::V4(address) => u128::from(address.to_bits()),
             IpAddr::V6(address) => address.to_bits(),
         };
-        let client = splitmix64((client >> 64) as u64).wrapping_add(client as u64);
-        let weight = |node: u64| splitmix64(splitmix64(client) ^ node);
-        available.iter().max_by_key(|(node, _)| weight(**node)).map(|(_, node)| self.reachable_address(&node.data))
+        splitmix64((bits >> 64) as u64).wrapping_add(bits as u64)
     }
 
     /// Returns the address at which the client can reach a node. A wildcard address is replaced by the local address
@@ -59,8 +94,9 @@ pub(super) mod tests {
         RedisAddresses { data, sentinel: None }
     }
 
-    fn node_addresses(numbers: &[u64]) -> NodeAddresses {
-        numbers.iter().map(|number| (*number, test_addresses(*number))).collect()
+    fn topology(numbers: &[u64]) -> Topology {
+        let available_nodes = numbers.iter().map(|number| (*number, test_addresses(*number))).collect();
+        Topology { available_nodes, quorum: 2, ..Topology::default() }
     }
 
     fn sentinel_client(number: u8) -> SentinelClient {
@@ -69,26 +105,48 @@ pub(super) mod tests {
 
     #[test]
     fn clients_are_balanced_and_move_only_when_their_node_fails() {
-        let (all, fewer) = (node_addresses(&[1, 2, 3]), node_addresses(&[1, 3]));
+        let (all, fewer) = (topology(&[1, 2, 3]), topology(&[1, 3]));
         let mut counts = BTreeMap::<String, usize>::new();
         for client in (0..=255).map(sentinel_client) {
-            let node = client.choose_master(&all).unwrap();
-            let next = client.choose_master(&fewer).unwrap();
-            assert!(next == node || node == "node-2:7403", "{client:?}: from {node} to {next}");
+            let table = &mut AssignmentTable::default();
+            let [node, next, last] = [&all, &fewer, &all].map(|nodes| client.assign_master(nodes, table).unwrap());
+            assert_eq!(next == node, node != "node-2:7403", "{client:?}: from {node} to {next}");
+            assert_eq!(last, next, "{client:?} stays when node 2 returns");
             *counts.entry(node).or_default() += 1;
         }
         assert!(counts.len() == 3 && counts.values().all(|count| (60..=110).contains(count)), "{counts:?}");
-        assert_eq!(sentinel_client(1).choose_master(&node_addresses(&[])), None);
+        assert_eq!(sentinel_client(1).assign_master(&topology(&[]), &mut AssignmentTable::default()), None);
+    }
+
+    #[test]
+    fn partitioned_node_records_no_assignment() {
+        let mut table = AssignmentTable::default();
+        assert!(sentinel_client(1).assign_master(&topology(&[3]), &mut table).is_some());
+        assert!(table.groups.is_empty());
+    }
+
+    #[test]
+    fn nodes_that_cannot_reach_each_other_agree_on_the_third() {
+        for client in (0..=255).map(sentinel_client) {
+            let table = &mut AssignmentTable::default();
+            let mut masters = || [[1, 2], [1, 3]].map(|view| client.assign_master(&topology(&view), table).unwrap());
+            assert!((0..20).any(|_| masters() == ["node-1:7403"; 2]), "{client:?}");
+        }
     }
 
     /// Nodes running different builds must compute the same assignment.
     #[test]
     fn master_assignment_is_stable_across_builds() {
-        let all = node_addresses(&[1, 2, 3, 4, 5]);
-        let masters: Vec<String> = (1..=6).map(|number| sentinel_client(number).choose_master(&all).unwrap()).collect();
+        let mixed = Topology { has_older_node: true, ..topology(&[1, 2, 3, 4, 5]) };
+        let master = |client: SentinelClient| {
+            let table = &mut AssignmentTable::default();
+            client.assign_master(&topology(&[4, 5]), table);
+            client.assign_master(&mixed, table).unwrap()
+        };
+        let masters: Vec<String> = (1..=6).map(sentinel_client).map(master).collect();
         assert_eq!(masters, [1, 2, 2, 1, 3, 4].map(|node| format!("node-{node}:7403")));
         let mapped = SentinelClient { peer_ip: "::ffff:10.0.0.1".parse().unwrap(), ..sentinel_client(1) };
-        assert_eq!(mapped.choose_master(&all), sentinel_client(1).choose_master(&all));
+        assert_eq!(master(mapped), master(sentinel_client(1)));
     }
 
     #[test]

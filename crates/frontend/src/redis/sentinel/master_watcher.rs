@@ -1,10 +1,12 @@
 //! Notifies a Sentinel subscriber when its master changes.
 
+use std::sync::Arc;
+
 use tokio::sync::watch;
 
 use super::MASTER_NAME;
-use super::assignment::SentinelClient;
-use super::monitor::{SentinelMonitor, Topology};
+use super::assignment::{SentinelClient, Topology};
+use super::monitor::SentinelMonitor;
 use super::replies::split_host_port;
 
 const SUBJECTIVELY_DOWN: &[u8] = b"+sdown";
@@ -20,6 +22,7 @@ pub(in crate::redis) type MasterEvent = (&'static [u8], String);
 
 /// Watches for changes of one client's master.
 pub(in crate::redis) struct MasterWatcher {
+    monitor: Arc<SentinelMonitor>,
     client: SentinelClient,
     /// The master last reported to the client.
     master: String,
@@ -27,9 +30,9 @@ pub(in crate::redis) struct MasterWatcher {
 }
 
 impl MasterWatcher {
-    pub(in crate::redis) async fn new(monitor: &SentinelMonitor, client: SentinelClient) -> Self {
+    pub(in crate::redis) async fn new(monitor: &Arc<SentinelMonitor>, client: SentinelClient) -> Self {
         let topology = monitor.subscribe();
-        Self { client, master: monitor.master_for(&client).await, topology }
+        Self { monitor: Arc::clone(monitor), client, master: monitor.master_for(&client).await, topology }
     }
 
     /// Waits for the master to change, and returns the events to publish. This method is cancel safe.
@@ -40,15 +43,15 @@ impl MasterWatcher {
                 return std::future::pending().await;
             }
             let topology = self.topology.borrow_and_update();
-            if let Some(new_master) = self.client.choose_master(&topology.available_nodes)
-                && topology.has_leader
+            if topology.has_leader
+                && let Some(new_master) = self.monitor.assign_master(&self.client, &topology)
                 && new_master != self.master
             {
                 let (host, port) = split_host_port(&self.master);
                 let (new_host, new_port) = split_host_port(&new_master);
                 let mut available = topology.available_nodes.values();
                 let mut events = if available.any(|node| self.client.reachable_address(&node.data) == self.master) {
-                    // The client's preferred node has recovered. node-redis ignores `+switch-master`, and must move
+                    // Another node has reassigned the client. node-redis ignores `+switch-master`, and must move
                     // too: from now on, only a failure of the new master is reported to it.
                     vec![(RECOVERED, format!("master {MASTER_NAME} {new_host} {new_port}"))]
                 } else {

@@ -1,16 +1,17 @@
 //! Tracks which nodes accept Redis clients. The other nodes are polled only on demand or while there are subscribers.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_consensus::clock::{deadline_after, time_until};
-use leasehold_consensus::{Node, RedisAddresses, RedisNodeState};
+use leasehold_consensus::{RedisAddresses, RedisNodeState};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
-use super::assignment::{NodeAddresses, SentinelClient};
+use super::assignment::{NodeAddresses, SentinelClient, Topology};
+use crate::calls::{AssignmentTable, CallHandler};
 
 /// The interval between polls while there are subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,18 +26,19 @@ const SELF_AS_MASTER_DELAY: Duration = Duration::from_millis(30);
 const FULL_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A poll result up to this age is reused, because clients that lose their node all query at the same time.
 const FRESH_POLL_AGE_MAX: Duration = Duration::from_millis(100);
+/// How long the other nodes may still name a node as master after it has withdrawn.
+pub(in crate::redis) const PROPAGATION_DELAY: Duration = FRESH_POLL_AGE_MAX.saturating_add(POLL_TIMEOUT);
 /// A poll result older than this is discarded.
 const USABLE_POLL_AGE_MAX: Duration = Duration::from_secs(2);
-/// A node is considered unavailable after this many consecutive failed polls. A busy node may fail one, which should
+/// A node is considered unavailable once it has failed all polls for this long. A busy node may fail one, which should
 /// not move its clients.
-const FAILED_POLLS_MAX: u32 = 2;
+const FAILING_DURATION_MAX: Duration = Duration::from_millis(400);
 
 /// This node's view of which nodes accept Redis clients.
 pub(in crate::redis) struct SentinelMonitor {
-    node: Node,
+    calls: Arc<CallHandler>,
     own_addresses: RedisAddresses,
-    tracked_nodes: Mutex<BTreeMap<u64, TrackedNode>>,
-    node_count: AtomicUsize,
+    has_withdrawn: Mutex<bool>,
     /// The completion time of the last poll.
     last_poll_at: watch::Sender<Option<Instant>>,
     topology: watch::Sender<Topology>,
@@ -46,29 +48,43 @@ pub(in crate::redis) struct SentinelMonitor {
 #[derive(Debug)]
 struct TrackedNode {
     addresses: RedisAddresses,
-    /// Number of consecutive polls in which the node was unresponsive or leaderless.
-    failed_polls: u32,
-}
-
-/// The cluster state that is published to subscribers.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Topology {
-    pub(super) available_nodes: NodeAddresses,
-    /// Whether this node has a leader. If not, it may be the one that is partitioned.
-    pub(super) has_leader: bool,
-    pub(super) quorum: usize,
+    /// Since when the node has been unresponsive, or without the leader that other nodes have.
+    failing_since: Option<Instant>,
+    is_available: bool,
 }
 
 impl SentinelMonitor {
-    pub(in crate::redis) fn new(node: Node, own_addresses: RedisAddresses) -> Self {
-        let (last_poll_at, topology) = (watch::Sender::new(None), watch::Sender::default());
-        let (tracked_nodes, node_count, poll_requested) = Default::default();
-        Self { node, own_addresses, tracked_nodes, node_count, last_poll_at, topology, poll_requested }
+    pub(in crate::redis) fn new(calls: Arc<CallHandler>, own_addresses: RedisAddresses) -> Arc<Self> {
+        let (has_withdrawn, last_poll_at, topology, poll_requested) = Default::default();
+        Arc::new(Self { calls, own_addresses, has_withdrawn, last_poll_at, topology, poll_requested })
     }
 
     /// Advertises this node to Redis clients and polls the other nodes on demand. Runs until the future is dropped.
     pub(in crate::redis) async fn run(&self) {
-        self.node.set_redis_addresses(Some(self.own_addresses.clone()));
+        tokio::join!(self.advertise_unless_lagging(), self.poll_nodes());
+    }
+
+    /// Permanently stops advertising this node.
+    pub(in crate::redis) fn withdraw(&self) {
+        *self.has_withdrawn.lock() = true;
+        self.advertise(false);
+    }
+
+    fn advertise(&self, can_serve: bool) {
+        let has_withdrawn = self.has_withdrawn.lock();
+        self.calls.node().set_redis_addresses((can_serve && !*has_withdrawn).then(|| self.own_addresses.clone()));
+    }
+
+    async fn advertise_unless_lagging(&self) {
+        let mut health = self.calls.health().clone();
+        self.advertise(true);
+        while health.changed().await {
+            self.advertise(!health.is_lagging());
+        }
+    }
+
+    async fn poll_nodes(&self) {
+        let (node, mut tracked, mut published) = (self.calls.node(), BTreeMap::new(), AssignmentTable::default());
         loop {
             if self.topology.receiver_count() == 0 {
                 self.poll_requested.notified().await;
@@ -76,21 +92,19 @@ impl SentinelMonitor {
                 // Poll on request or when the interval elapses.
                 let _elapsed = timeout(POLL_INTERVAL, self.poll_requested.notified()).await;
             }
-            let nodes = self.node.redis_nodes().await;
-            self.node_count.store(nodes.len(), Ordering::Relaxed);
-            let has_leader = self.node.watch_leader().borrow().is_some();
-            let available_nodes = {
-                let mut tracked = self.tracked_nodes.lock();
-                if !self.has_polled_within(USABLE_POLL_AGE_MAX) {
-                    tracked.clear();
-                }
-                record_poll(&mut tracked, nodes);
-                available_addresses(&tracked)
-            };
-            let topology = Topology { available_nodes, has_leader, quorum: self.quorum() };
+            let (nodes, older_nodes) = tokio::join!(node.redis_nodes(), self.calls.exchange_redis_assignments());
+            let (quorum, has_leader) = (nodes.len() / 2 + 1, node.watch_leader().borrow().is_some());
+            if !self.has_polled_within(USABLE_POLL_AGE_MAX) {
+                tracked.clear();
+            }
+            record_poll(&mut tracked, nodes, deadline_after(Duration::ZERO));
+            let available_nodes = available_addresses(&tracked);
+            let has_older_node = older_nodes.iter().any(|node| available_nodes.contains_key(node));
+            let topology = Topology { available_nodes, has_leader, quorum, has_older_node };
+            let assignments = self.calls.redis_assignments.lock().clone();
             self.topology.send_if_modified(|before| {
-                let is_new = *before != topology;
-                *before = topology;
+                let is_new = *before != topology || published != assignments;
+                (*before, published) = (topology, assignments);
                 is_new
             });
             self.last_poll_at.send_replace(Some(deadline_after(Duration::ZERO)));
@@ -101,8 +115,8 @@ impl SentinelMonitor {
         self.last_poll_at.borrow().is_some_and(|at| !time_until(at + max_age).is_zero())
     }
 
-    /// Returns the nodes that currently accept clients. The result is never empty.
-    pub(super) async fn available_nodes(&self) -> NodeAddresses {
+    /// Returns the result of a recent poll, or no nodes if there is none.
+    async fn current_topology(&self) -> Topology {
         if !self.has_polled_within(FRESH_POLL_AGE_MAX) {
             let mut last_poll_at = self.last_poll_at.subscribe();
             self.poll_requested.notify_one();
@@ -110,32 +124,48 @@ impl SentinelMonitor {
             let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_TIMEOUT } else { FULL_POLL_TIMEOUT };
             let _elapsed = timeout(max, last_poll_at.changed()).await;
         }
-        let tracked = if self.has_polled_within(USABLE_POLL_AGE_MAX) {
-            available_addresses(&self.tracked_nodes.lock())
-        } else {
-            NodeAddresses::new()
-        };
+        if self.has_polled_within(USABLE_POLL_AGE_MAX) { self.topology.borrow().clone() } else { Topology::default() }
+    }
+
+    /// Returns the nodes that currently accept clients. The result is never empty.
+    pub(super) async fn available_nodes(&self) -> NodeAddresses {
+        let nodes = self.current_topology().await.available_nodes;
         // Fall back to this node, which is evidently running.
-        if tracked.is_empty() { BTreeMap::from([(self.node.id(), self.own_addresses.clone())]) } else { tracked }
+        if nodes.is_empty() { BTreeMap::from([(self.node_id(), self.own_addresses.clone())]) } else { nodes }
+    }
+
+    pub(in crate::redis) async fn has_other_node(&self) -> bool {
+        self.available_nodes().await.into_keys().any(|node| node != self.node_id())
+    }
+
+    /// See [`SentinelClient::assign_master`]. A new assignment is sent to the other nodes, so that it outlives this one.
+    pub(super) fn assign_master(&self, client: &SentinelClient, topology: &Topology) -> Option<String> {
+        let mut table = self.calls.redis_assignments.lock();
+        let before = table.groups.get(&client.group()).copied();
+        let master = client.assign_master(topology, &mut table);
+        if table.groups.get(&client.group()) != before.as_ref() && !topology.has_older_node {
+            self.poll_requested.notify_one();
+        }
+        master
     }
 
     /// Returns the address of the node assigned to this client.
     pub(super) async fn master_for(&self, client: &SentinelClient) -> String {
-        let available = self.available_nodes().await;
+        let topology = self.current_topology().await;
         let own_address = client.reachable_address(&self.own_addresses.data);
-        let master = client.choose_master(&available).unwrap_or_else(|| own_address.clone());
-        if available.len() > 1 && master == own_address {
+        let master = self.assign_master(client, &topology).unwrap_or_else(|| own_address.clone());
+        if topology.available_nodes.len() > 1 && master == own_address {
             tokio::time::sleep(SELF_AS_MASTER_DELAY).await;
         }
         master
     }
 
     pub(super) fn node_id(&self) -> u64 {
-        self.node.id()
+        self.calls.node().id()
     }
 
     pub(super) fn quorum(&self) -> usize {
-        self.node_count.load(Ordering::Relaxed) / 2 + 1
+        self.topology.borrow().quorum.max(1)
     }
 
     /// Subscribes to topology changes and triggers a poll.
@@ -146,31 +176,31 @@ impl SentinelMonitor {
     }
 }
 
-fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, RedisNodeState>) {
-    tracked.retain(|node, _| nodes.contains_key(node));
+fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, RedisNodeState>, now: Instant) {
+    tracked.retain(|node, _| nodes.get(node).is_some_and(|state| *state != RedisNodeState::NotListening));
+    // During an election, or if this node is partitioned, no node is known to be a better master.
+    let has_serving_node = nodes.values().any(|state| matches!(state, RedisNodeState::Listening(_)));
+    let available = |addresses| TrackedNode { addresses, failing_since: None, is_available: true };
     for (node, state) in nodes {
-        match state {
-            RedisNodeState::NotListening => {
-                tracked.remove(&node);
-            }
-            RedisNodeState::Unresponsive => {
-                if let Some(tracked) = tracked.get_mut(&node) {
-                    tracked.failed_polls += 1;
-                }
+        let failing = match state {
+            RedisNodeState::Listening(addresses) => {
+                tracked.insert(node, available(addresses));
+                None
             }
             RedisNodeState::Leaderless(addresses) => {
-                let failed_polls = tracked.get(&node).map_or(0, |tracked| tracked.failed_polls) + 1;
-                tracked.insert(node, TrackedNode { addresses, failed_polls });
+                Some(tracked.entry(node).or_insert(available(addresses))).filter(|_| has_serving_node)
             }
-            RedisNodeState::Listening(addresses) => {
-                tracked.insert(node, TrackedNode { addresses, failed_polls: 0 });
-            }
+            RedisNodeState::Unresponsive | RedisNodeState::NotListening => tracked.get_mut(&node),
+        };
+        if let Some(failing) = failing {
+            let since = *failing.failing_since.get_or_insert(now);
+            failing.is_available &= !has_serving_node || now < since + FAILING_DURATION_MAX;
         }
     }
 }
 
 fn available_addresses(tracked: &BTreeMap<u64, TrackedNode>) -> NodeAddresses {
-    let available = tracked.iter().filter(|(_, tracked)| tracked.failed_polls < FAILED_POLLS_MAX);
+    let available = tracked.iter().filter(|(_, tracked)| tracked.is_available);
     available.map(|(node, tracked)| (*node, tracked.addresses.clone())).collect()
 }
 
@@ -181,11 +211,12 @@ mod tests {
 
     #[test]
     fn closed_node_is_dropped_immediately_and_unresponsive_after_two_polls() {
-        let mut tracked = BTreeMap::new();
+        let (mut tracked, mut now) = (BTreeMap::new(), deadline_after(Duration::ZERO));
         let serving = |node: u64| RedisNodeState::Listening(test_addresses(node));
         let leaderless = |node: u64| RedisNodeState::Leaderless(test_addresses(node));
         let mut poll = |states: [RedisNodeState; 3]| {
-            record_poll(&mut tracked, (1..).zip(states).collect());
+            now += POLL_INTERVAL;
+            record_poll(&mut tracked, (1..).zip(states).collect(), now);
             available_addresses(&tracked).into_keys().collect::<Vec<u64>>()
         };
         assert_eq!(
@@ -198,5 +229,10 @@ mod tests {
         assert_eq!(poll([serving(1), RedisNodeState::Unresponsive, RedisNodeState::NotListening]), [1]);
         assert_eq!(poll([leaderless(1), leaderless(2), RedisNodeState::NotListening]), [1], "during an election");
         assert_eq!(poll([serving(1), serving(2), RedisNodeState::NotListening]), [1, 2]);
+        for _ in 0..5 {
+            assert_eq!(poll([1, 2, 3].map(leaderless)), [1, 2, 3], "a long election moves no client");
+        }
+        assert_eq!(poll([serving(1), serving(2), leaderless(3)]), [1, 2, 3]);
+        assert_eq!(poll([serving(1), serving(2), leaderless(3)]), [1, 2], "node 3 cannot reach the leader");
     }
 }

@@ -16,12 +16,12 @@ use crate::resp::{RespClient, Value};
 use crate::server::{Server, acquire_request, release_request, renew_request, request_id};
 use crate::stream::ConnectStream;
 
-pub(super) const STORE: &str = "store";
+pub(crate) const STORE: &str = "store";
 const TTL_MS: u64 = 600_000;
 const OWNER: &str = "me";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Client {
+pub(crate) enum Client {
     GrpcAcquire,
     GrpcHold,
     Stream,
@@ -34,7 +34,7 @@ pub(super) enum Client {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
+pub(crate) enum Class {
     New,
     Repeated,
     Renewal,
@@ -43,13 +43,13 @@ pub(super) enum Class {
 
 /// A request for the lock with this number, under the id with this number.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Request {
-    pub(super) number: u64,
+pub(crate) struct Request {
+    pub(crate) number: u64,
     /// Added to the number in the id, for a second request on the same lock.
-    pub(super) id_offset: u64,
-    pub(super) attempt: u32,
-    pub(super) wait_ms: Option<u64>,
-    pub(super) min_hold_ms: u64,
+    pub(crate) id_offset: u64,
+    pub(crate) attempt: u32,
+    pub(crate) wait_ms: Option<u64>,
+    pub(crate) min_hold_ms: u64,
 }
 
 impl Request {
@@ -58,11 +58,11 @@ impl Request {
         format!("{:080}", self.number)
     }
 
-    pub(super) fn name(self) -> String {
+    pub(crate) fn name(self) -> String {
         format!("lock||{}", self.resource())
     }
 
-    pub(super) fn holder(self, server: &Server) -> Option<ExclusiveHolder> {
+    pub(crate) fn holder(self, server: &Server) -> Option<ExclusiveHolder> {
         match server.node.state().holder_summary("default", &self.name()) {
             HolderSummary::Exclusive(holder) => Some(holder),
             _ => None,
@@ -75,10 +75,10 @@ impl Request {
 }
 
 /// The text of a response or of an error.
-pub(super) type Reply = Result<String, String>;
+pub(crate) type Reply = Result<String, String>;
 
 impl Client {
-    pub(super) fn of(api: Api) -> &'static [Self] {
+    pub(crate) fn of(api: Api) -> &'static [Self] {
         match api {
             Api::Grpc => &[Self::GrpcAcquire, Self::GrpcHold],
             Api::Connect => &[Self::Stream],
@@ -91,11 +91,11 @@ impl Client {
     }
 
     /// Returns whether the API has request ids, waits and minimum holds.
-    pub(super) fn is_native(self) -> bool {
+    pub(crate) fn is_native(self) -> bool {
         !matches!(self, Self::RedisString | Self::RedisHash | Self::DaprGrpc | Self::DaprHttp)
     }
 
-    pub(super) fn can_send(self, class: Class) -> bool {
+    pub(crate) fn can_send(self, class: Class) -> bool {
         match class {
             Class::New | Class::Release => true,
             // The repeated acquire of a hash lock is a re-entry.
@@ -104,7 +104,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn send(self, server: &Server, class: Class, request: Request) -> Reply {
+    pub(crate) async fn send(self, server: &Server, class: Class, request: Request) -> Reply {
         match self {
             Self::GrpcAcquire | Self::Stream => self.send_lock_call(server, class, request).await,
             Self::GrpcHold | Self::Http | Self::WebSocket => self.send_hold(server, class, request).await,

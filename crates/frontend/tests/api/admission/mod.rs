@@ -1,6 +1,6 @@
 //! Every policy against every class of request on every API (M118 to M120).
 
-mod clients;
+pub(crate) mod clients;
 mod table;
 mod throttling;
 
@@ -12,16 +12,16 @@ use leasehold_state_machine::Setting;
 use self::clients::{Class, Client, Reply, Request, STORE};
 use crate::server::{Server, with_timeout};
 
-fn all_clients() -> impl Iterator<Item = Client> {
+pub(crate) fn all_clients() -> impl Iterator<Item = Client> {
     ALL_APIS.into_iter().flat_map(Client::of).copied()
 }
 
-fn options() -> FrontendOptions {
+pub(crate) fn options() -> FrontendOptions {
     let stores = vec![DaprStore { key_prefix: KeyPrefix::None, ..DaprStore::with_dev_defaults(STORE) }];
     FrontendOptions { dapr: DaprOptions { stores, ..DaprOptions::default() }, ..FrontendOptions::default() }
 }
 
-fn new_request() -> Request {
+pub(crate) fn new_request() -> Request {
     static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
     Request { number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed), attempt: 1, ..Request::default() }
 }

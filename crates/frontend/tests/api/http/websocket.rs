@@ -38,7 +38,8 @@ impl WebSocketClient {
         }
         assert_eq!(head.contains("protocol: leasehold.v1\r\n"), headers.contains("leasehold.v1"), "{head}");
         let mut socket = Self(WebSocketStream::from_raw_socket(stream, Side::Client, None).await);
-        assert_eq!(socket.read_message().await, json!({"leader": true, "responses": []}));
+        let is_leader = *server.node.watch_leader().borrow() == Some(server.node.id());
+        assert_eq!(socket.read_message().await, json!({"leader": is_leader, "responses": []}));
         Ok(socket)
     }
 

@@ -143,17 +143,19 @@ impl WebSocketTask {
                 return Some(close_frame(CloseCode::Away, "this node is stopping"));
             }
             tokio::select! {
-                           biased;
-                           () = self.submissions.wait_for_completions(&mut completed), if !self.submissions.is_empty() => {
-                               completed.drain(..).for_each(|completed| self.finish_command(completed));
-                           }
-                           Some(finished) = self.hold_futures.next(), if !self.hold_futures.is_empty() => self.finish_hold(finished),
-                           () = &mut stopped, if !is_stopping => is_stopping = true,
-                           message = socket.next(), if !is_stopping && self.has_capacity() => {
-                               if let Err(frame) = self.handle_message(message?) {
-            return frame; }
-                           }
-                       }
+                biased;
+                () = self.submissions.wait_for_completions(&mut completed), if !self.submissions.is_empty() => {
+                    completed.drain(..).for_each(|completed| self.finish_command(completed));
+                }
+                Some(hold) = self.hold_futures.next(), if !self.hold_futures.is_empty() => self.finish_hold(hold),
+                message = socket.next(), if !is_stopping && self.has_capacity() => {
+                    if let Err(frame) = self.handle_message(message?) {
+                        return frame;
+                    }
+                }
+                // Last, so that requests that have already arrived get a response.
+                () = &mut stopped, if !is_stopping => is_stopping = true,
+            }
             // The log entry that completed a release may also have ended a long poll.
             while !self.hold_futures.is_empty()
                 && let Some(finished) = self.hold_futures.next().now_or_never().flatten()

@@ -1,0 +1,65 @@
+//! Records the node to which Sentinel has sent each group of Redis clients.
+//!
+//! Clients query several nodes, which must agree. Nodes therefore exchange their tables, and keep the newer entry for
+//! each group. The table is not in the log, because it must also change while there is no leader. Losing it only moves
+//! clients.
+
+use std::collections::BTreeMap;
+
+use leasehold_consensus::{NodeNumber, PeerQueryError};
+use prost::Message;
+
+use super::CallHandler;
+use super::peer_queries::REDIS_ASSIGNMENTS;
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct AssignmentTable {
+    #[prost(btree_map = "uint64, message", tag = "1")]
+    pub(crate) groups: BTreeMap<u64, Assignment>,
+}
+
+/// Of two assignments of a group, the greater one applies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub(crate) struct Assignment {
+    /// How many times the group has been assigned.
+    #[prost(uint64, tag = "1")]
+    pub(crate) version: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) node: NodeNumber,
+}
+
+impl AssignmentTable {
+    /// Bounds the table to about 11 KB on the wire. It must be the same in all builds.
+    pub(crate) const GROUP_COUNT: u64 = 1_024;
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (group, assignment) in other.groups.range(..Self::GROUP_COUNT) {
+            let own = self.groups.entry(*group).or_default();
+            *own = (*own).max(*assignment);
+        }
+    }
+}
+
+impl CallHandler {
+    /// Exchanges tables with the other nodes. Returns those that run an older build, which has no table.
+    pub(crate) async fn exchange_redis_assignments(&self) -> Vec<NodeNumber> {
+        let request = [REDIS_ASSIGNMENTS, &self.redis_assignments.lock().encode_to_vec()].concat();
+        let mut older_nodes = Vec::new();
+        for (node, response) in self.query_peers(&request).await {
+            match response {
+                Ok(table) => self.redis_assignments.lock().merge(&table),
+                Err(PeerQueryError::Unsupported) => older_nodes.push(node),
+                Err(PeerQueryError::Unreachable) => {}
+            }
+        }
+        older_nodes
+    }
+
+    /// Merges the encoded table of another node, and returns the result.
+    pub(super) fn merge_redis_assignments(&self, encoded: &[u8]) -> Option<Vec<u8>> {
+        let other = AssignmentTable::decode(encoded).ok()?;
+        let mut table = self.redis_assignments.lock();
+        table.merge(&other);
+        Some(table.encode_to_vec())
+    }
+}
