@@ -1,6 +1,9 @@
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
+
+import org.springframework.data.redis.core.script.RedisScript;
 
 /**
  * Spring Integration's RedisLockRegistry and ShedLock, unchanged, over Lettuce, on every node. LEASEHOLD_REDIS names the servers.
@@ -9,6 +12,7 @@ import java.util.concurrent.Callable;
  * behaviours   what their documentation says; a line for each that was seen, an error if one was not
  * policies     what works only where the policies of the Redis port allow it
  * contend      workers on different nodes contend for few locks until standard input ends
+ * cycle        acquires and releases locks until standard input ends, and prints each result
  * </pre>
  */
 final class Main {
@@ -28,8 +32,18 @@ final class Main {
             case "behaviours" -> behaviours();
             case "policies" -> policies();
             case "contend" -> new Contend(Server.all()).run();
-            default -> throw new IllegalArgumentException("usage: Main behaviours|policies|contend");
+            case "cycle" -> cycle(Server.all().get(0));
+            default -> throw new IllegalArgumentException("usage: Main behaviours|policies|contend|cycle");
         }
+    }
+
+    private static void cycle(Server server) throws Exception {
+        var release = RedisScript.of(
+            "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0", Boolean.class);
+        Cycles.run(name -> {
+            Check.that(server.keys.opsForValue().setIfAbsent(name, "me", Duration.ofSeconds(30)), "denied");
+            Check.that(server.keys.execute(release, List.of(name), "me"), "not held");
+        });
     }
 
     /** All at once: most of them wait for a lease to pass. */

@@ -2,12 +2,15 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
 
+import org.redisson.config.Config;
+
 /**
  * Runs unchanged Redisson against the servers in LEASEHOLD_REDIS.
  *
  * <pre>
  * behaviours   checks the documented behaviours, and prints a line for each
  * contend      contends for a few locks until standard input ends
+ * cycle        acquires and releases locks until standard input ends, and prints each result
  * </pre>
  */
 final class Main {
@@ -20,9 +23,20 @@ final class Main {
         switch (arguments.length == 1 ? arguments[0] : "") {
             case "behaviours" -> behaviours();
             case "contend" -> new Contend(Server.all().get(0)).run();
-            default -> throw new IllegalArgumentException("usage: Main behaviours|contend");
+            case "cycle" -> cycle(Server.all().get(0));
+            default -> throw new IllegalArgumentException("usage: Main behaviours|contend|cycle");
         }
         System.exit(0);
+    }
+
+    /** Half of the cycles contend for one lock, so that some threads wait for its release message. */
+    private static void cycle(Server server) throws Exception {
+        var client = server.connect(new Config());
+        Cycles.run(name -> {
+            var lock = client.getLock(name.hashCode() % 2 == 0 ? name : "contended");
+            lock.lock();
+            lock.unlock();
+        });
     }
 
     private static void behaviours() throws Exception {

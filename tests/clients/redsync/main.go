@@ -2,6 +2,7 @@
 //
 //	redsync behaviours   what their documentation says; a line for each that was seen, an error at the first that was not
 //	redsync contend      workers on different nodes contend for few locks until standard input ends
+//	redsync cycle        acquires and releases unused locks until standard input ends
 //	redsync tls          the same libraries over TLS
 package main
 
@@ -26,9 +27,11 @@ func main() {
 		}
 	case len(os.Args) == 2 && os.Args[1] == "contend":
 		run()
+	case len(os.Args) == 2 && os.Args[1] == "cycle":
+		runCycles()
 	case len(os.Args) == 2 && os.Args[1] == "tls":
 		overTLS()
 	default:
-		contend.Check(false, "usage: redsync behaviours|contend|tls")
+		contend.Check(false, "usage: redsync behaviours|contend|cycle|tls")
 	}
 }

@@ -11,5 +11,6 @@ mod hold_clients;
 mod pinned_versions;
 mod redis_clients;
 mod redis_differential;
+mod rolling_restart;
 mod tls_clients;
 mod transport;

@@ -22,7 +22,7 @@ const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
 const LOCK_NAMES: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
 const WORKER_COUNT: usize = 4;
 /// The master name that Sentinel clients use.
-const SENTINEL_MASTER: &str = "mymaster";
+pub(crate) const SENTINEL_MASTER: &str = "mymaster";
 /// Number of holds required from each program before the leader is killed, while it is down, and after it restarts.
 const HOLDS_PER_PHASE: usize = 25;
 /// Number of holds required per phase of the Sentinel test. It is lower because those phases only check that the
@@ -140,11 +140,11 @@ fn installed_libraries() -> Result<Vec<LockLibrary>> {
     Ok(libraries.into_iter().flatten().collect())
 }
 
-fn options_with_redis() -> ClusterOptions {
+pub(crate) fn options_with_redis() -> ClusterOptions {
     ClusterOptions { redis: true, ..ClusterOptions::default() }
 }
 
-fn redis_addresses(cluster: &Cluster) -> Vec<String> {
+pub(crate) fn redis_addresses(cluster: &Cluster) -> Vec<String> {
     cluster.ids().into_iter().map(|id| cluster.node(id).redis_address()).collect()
 }
 
@@ -391,7 +391,7 @@ async fn kill_master_and_restart_all(cluster: &mut Cluster, programs: &mut [Prog
 }
 
 /// Returns the node that Sentinel reports as the master.
-async fn sentinel_master(cluster: &Cluster) -> Result<u64> {
+pub(crate) async fn sentinel_master(cluster: &Cluster) -> Result<u64> {
     let ids = cluster.ids();
     let mut sentinel = RespConnection::connect(&cluster.node(ids[0]).redis_address()).await?;
     let reply = sentinel.call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", SENTINEL_MASTER]).await?;

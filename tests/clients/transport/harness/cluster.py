@@ -41,8 +41,11 @@ class Cluster:
         self.leadership = asyncio.Lock()
         self._secret = ["--secret-file", str(directory / "secret")] if secure else []
         self._token = ""
+        # By HTTP address.
+        self._processes: dict[tuple[str, int], tuple[asyncio.subprocess.Process, Path, list[Word]]] = {}
 
-    async def start(self, size: int, cleanup: contextlib.AsyncExitStack, *extra_flags: Word) -> None:
+    async def start(self, size: int, cleanup: contextlib.AsyncExitStack, *extra_flags: Word, restartable: bool = False) -> None:
+        """If `restartable`, the nodes have fixed ports and the default election timeouts."""
         self.directory.mkdir()
         if self.secure:
             secret = Path(self._secret[1])
@@ -53,20 +56,40 @@ class Cluster:
         peers = {number: f"{ip}:{free_port(ip)}" for number, ip in enumerate(private_ips(size), 1)}
         # Load must not cause elections.
         config = self.directory / "config.toml"
-        config.write_text('[tuning]\nelection-min = "1s"\nelection-max = "2s"\n' if size > 1 else "")
+        config.write_text('[tuning]\nelection-min = "1s"\nelection-max = "2s"\n' if size > 1 and not restartable else "")
         for number, peer in peers.items():
             flags: list[Word] = ["--config", config, "--node-id", str(number), "--data-dir", self.directory / str(number), "--bootstrap"]
-            flags += ["--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0", "--peer-listen", peer, "--log-format", "json"]
+            grpc, http = (f"{ip}:{free_port(ip)}" if restartable else "127.0.0.1:0" for ip in private_ips(2))
+            flags += ["--listen", grpc, "--http-listen", http, "--peer-listen", peer, "--log-format", "json"]
             flags += ["--peers", ",".join(f"{number}={peer}" for number, peer in peers.items())]
             log = self.directory / f"{number}.log"
-            process = await start_logged(log, self.binary, "serve", *flags, *extra_flags, *self._secret)
+            command: list[Word] = [self.binary, "serve", *flags, *extra_flags, *self._secret]
+            process = await start_logged(log, *command)
             cleanup.push_async_callback(kill, process)
             self.nodes.append(await _started(process, log, tls))
+            self._processes[self.nodes[-1].http] = process, log, command
         for node in self.nodes:
             await until("the node is ready", lambda: self._is_ready(node))
         if self.secure:
             self._token = await self.cli("access", "grant", "harness", "--namespace", "*", "--role", "admin")
             await self.cli("access", "require", "on")
+
+    async def stop(self, node: Node) -> None:
+        process, _, _ = self._processes[node.http]
+        process.terminate()
+        await bounded("the node exits", process.wait())
+
+    async def restart(self, node: Node, cleanup: contextlib.AsyncExitStack) -> None:
+        """Starts a stopped node, and waits until it is ready."""
+        _, log, command = self._processes[node.http]
+        process = await start_logged(log, *command)
+        cleanup.push_async_callback(kill, process)
+        self._processes[node.http] = process, log, command
+        await _started(process, log, node.tls)
+        await until("the node is ready", lambda: self._is_ready(node))
+
+    async def has_metric_label(self, node: Node, value: str) -> bool:
+        return f'="{value}"'.encode() in (await self._request(node, "GET /metrics", b""))[1]
 
     async def cli(self, *words: str) -> str:
         endpoints = ",".join(f"{ip}:{port}" for ip, port in (node.grpc for node in self.nodes))
@@ -135,5 +158,5 @@ async def _started(process: asyncio.subprocess.Process, log: Path, tls: ssl.SSLC
 
     await until("the node has started", lines)
     fields = json.loads(lines()[0])["fields"]
-    http, grpc = (("127.0.0.1", int(fields[name].rpartition(":")[2])) for name in ("http", "client"))
+    http, grpc = ((ip, int(port)) for ip, port in (fields[name].split(":") for name in ("http", "client")))
     return Node(http, grpc, tls)

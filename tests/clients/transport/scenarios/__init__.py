@@ -12,6 +12,7 @@ from . import (
     gateways,
     leader,
     policies,
+    restarts,
     waits,
     watches,
 )
@@ -29,6 +30,7 @@ MODULES = (
     addresses,
     gateways,
     compatibility,
+    restarts,
     crowd,
 )
 SCENARIOS = [scenario for module in MODULES for scenario in module.SCENARIOS]

@@ -24,8 +24,13 @@ pub struct RedisServer {
 impl RedisServer {
     /// Starts the server and waits until it responds to `PING`.
     pub async fn start(server: &Launcher) -> Result<Self> {
+        Self::start_with(server, "", &[]).await
+    }
+
+    /// Like [`Self::start`], but with the contents of a config file and further flags.
+    pub async fn start_with(server: &Launcher, config: &str, flags: &[&str]) -> Result<Self> {
         for _ in 0..START_ATTEMPTS_MAX {
-            let mut started = Self::spawn(server)?;
+            let mut started = Self::spawn(server, config, flags)?;
             let address = started.address();
             let responds_to_ping = || async {
                 let mut connection = RespConnection::connect(&address).await.ok()?;
@@ -42,13 +47,16 @@ impl RedisServer {
         bail!("redis-server ended {START_ATTEMPTS_MAX} times at once")
     }
 
-    fn spawn(server: &Launcher) -> Result<Self> {
+    fn spawn(server: &Launcher, config: &str, flags: &[&str]) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("leasehold-redis-").tempdir()?;
         let port = free_port()?;
         let log = File::create(dir.path().join("redis.log"))?;
+        let config_path = dir.path().join("redis.conf");
+        std::fs::write(&config_path, config)?;
         let mut command = server.command();
+        command.arg(config_path);
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
-        command.arg("--dir").arg(dir.path());
+        command.arg("--dir").arg(dir.path()).args(flags);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().context("redis-server does not start")?;
         Ok(Self { child, port, dir })
