@@ -70,6 +70,12 @@ async def close_ports(target: Target) -> None:
     await drop(target, inbound=f"tcp dport {target.system.ports}")
 
 
+async def block_new_connections(target: Target) -> None:
+    attempt = asyncio.create_task(until("a connection attempt fails", partial(_is_unresponsive, target)))
+    await drop(target, inbound="tcp flags & (syn | ack) == syn")
+    await attempt
+
+
 async def cut_link(target: Target) -> None:
     other = target.other_follower
     # Followers need not exchange any packets, so a connection attempt provides the evidence.
@@ -142,15 +148,12 @@ async def exhaust_descriptors(target: Target) -> None:
     resource.prlimit(target.node.process.pid, resource.RLIMIT_NOFILE, (3, 3))
     # The fault outlasts a restart. The dynamic loader needs one descriptor.
     target.node.command = ["prlimit", "--nofile=4", *target.node.command]
-
-    async def is_unresponsive() -> bool:
-        return await target.system.readiness(target.node) == 0
-
-    await until("the node cannot accept a connection", is_unresponsive)
+    await until("the node cannot accept a connection", partial(_is_unresponsive, target))
 
 
 FAULTS = {
     "closed-ports": Fault("Inbound ports closed", close_ports),
+    "no-new-connections": Fault("New inbound connections dropped", block_new_connections),
     "mtu": Fault("Large packets dropped", partial(drop, inbound=OVERSIZED, outbound=OVERSIZED)),
     "mtu-outbound": Fault("Large outbound packets dropped", partial(drop, outbound=OVERSIZED), ("leader",)),
     "cut-inbound": Fault("Cut off inbound", partial(drop, inbound="ip protocol tcp")),
@@ -165,6 +168,10 @@ FAULTS = {
     "restart": Fault("Planned stop and return", restart),
     "frozen": Fault("Frozen", freeze),
 }
+
+
+async def _is_unresponsive(target: Target) -> bool:
+    return await target.system.readiness(target.node) == 0
 
 
 def _thread_states(node: Node) -> set[str]:

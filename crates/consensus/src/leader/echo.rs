@@ -25,6 +25,8 @@ const LEADER_INTERVAL: Duration = Duration::from_millis(300);
 const PEER_INTERVAL: Duration = Duration::from_millis(900);
 /// Short, so that the links to a restarted node are confirmed by the time it is ready.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// A stateful firewall lets open connections pass, but the next leader needs new ones to its followers.
+const ECHOES_PER_CONNECTION: u64 = 8;
 
 /// Runs until openraft stops.
 pub(crate) async fn run(monitor: &StallMonitor) {
@@ -33,11 +35,14 @@ pub(crate) async fn run(monitor: &StallMonitor) {
     loop {
         for (id, member) in membership::peers(raft).into_iter().filter(|(id, _)| peers.insert(*id)) {
             running.push(async move {
-                monitor.record_echo_sent(id);
+                let is_leader = || monitor.leadership.with_current_leader(|leader, _| leader) == Some(id);
+                if monitor.record_echo_sent(id).is_multiple_of(ECHOES_PER_CONNECTION) && !is_leader() {
+                    let transport = &monitor.leadership.network.transport;
+                    transport.drop_connection(&transport.address_book.address(id, &member), ConnectionPurpose::Forward);
+                }
                 let interval = if send_echo(monitor, id, &member).await {
                     monitor.record_echo_response(id);
-                    let leader = monitor.leadership.with_current_leader(|leader, _| leader);
-                    if leader == Some(id) { LEADER_INTERVAL } else { PEER_INTERVAL }
+                    if is_leader() { LEADER_INTERVAL } else { PEER_INTERVAL }
                 } else {
                     RETRY_INTERVAL
                 };

@@ -47,6 +47,16 @@ pub(crate) struct ObservedVoter {
     pub(crate) is_detached: bool,
 }
 
+impl ObservedVoter {
+    fn lacks_cpu(&self) -> bool {
+        self.progress.as_ref().is_some_and(|report| report.lacks_cpu)
+    }
+
+    fn lacks_descriptors(&self) -> bool {
+        self.progress.as_ref().is_some_and(|report| report.lacks_descriptors)
+    }
+}
+
 /// One node's observations of all voters.
 #[derive(Debug)]
 pub(crate) struct ClusterHealth {
@@ -64,12 +74,15 @@ impl ClusterHealth {
     /// Returns how many more voters can fail, or `None` if no majority responds.
     pub(crate) fn failures_tolerated(&self) -> Option<u32> {
         spare_voters(&self.voter_sets, &self.responding.keys().map(|id| (*id, None)).collect())?;
-        Some(spare_voters(&self.voter_sets, &self.working_voters()).unwrap_or(0))
+        Some(spare_voters(&self.voter_sets, &self.reports(|voter| self.is_working(voter))).unwrap_or(0))
     }
 
     /// Returns how many more voters could fail once `id` has stopped, or `None` if that would end service.
     pub(crate) fn failures_tolerated_after_stop(&self, id: RaftId) -> Option<u32> {
-        spare_voters(&self.voter_sets, &without(self.working_voters(), id))
+        // Nodes that all lack CPU must be able to restart with more of it.
+        let is_starved = self.responding.get(&id).is_some_and(ObservedVoter::lacks_cpu);
+        let remaining = self.reports(|voter| self.can_commit(voter) && (is_starved || !voter.lacks_cpu()));
+        spare_voters(&self.voter_sets, &without(remaining, id))
     }
 
     /// Describes what is wrong with a voter, and the remedy.
@@ -95,9 +108,9 @@ impl ClusterHealth {
             unlinked_peers(&all, id).filter(|peer| rank(*peer) < rank(id)).map(RaftId::number).collect();
         if self.has_hung_disk(voter) {
             Some(format!("the disk of node {node} does not complete writes ({DISK_REMEDY})"))
-        } else if voter.progress.as_ref().is_some_and(|report| report.lacks_descriptors) {
+        } else if voter.lacks_descriptors() {
             Some(format!("node {node} is out of file descriptors ({DESCRIPTORS_REMEDY})"))
-        } else if voter.progress.as_ref().is_some_and(|report| report.lacks_cpu) {
+        } else if voter.lacks_cpu() {
             Some(format!("node {node} keeps pausing ({CPU_REMEDY})"))
         } else if !peers.is_empty() {
             Some(broken_links(&peers))
@@ -113,17 +126,19 @@ impl ClusterHealth {
         voters.map(|(id, voter)| (*id, voter.progress.as_ref())).collect()
     }
 
-    fn working_voters(&self) -> Reports<'_> {
-        self.reports(|voter| self.is_working(voter))
+    fn is_working(&self, voter: &ObservedVoter) -> bool {
+        self.can_commit(voter) && !voter.lacks_cpu()
     }
 
-    fn is_working(&self, voter: &ObservedVoter) -> bool {
-        let lacks_resources = voter.progress.as_ref().is_some_and(Progress::lacks_resources);
-        !(voter.is_detached || lacks_resources || self.has_hung_disk(voter) || self.is_lagging(voter))
+    fn can_commit(&self, voter: &ObservedVoter) -> bool {
+        !(voter.is_detached || voter.lacks_descriptors() || self.has_hung_disk(voter) || self.is_lagging(voter))
     }
 
     fn has_hung_disk(&self, voter: &ObservedVoter) -> bool {
-        voter.progress.as_ref().is_some_and(|report| report.disk_stall >= self.limits.failed)
+        voter
+            .progress
+            .as_ref()
+            .is_some_and(|report| report.disk_stall >= self.limits.failed || report.last_sync >= self.limits.sustained)
     }
 
     fn is_lagging(&self, voter: &ObservedVoter) -> bool {
@@ -206,6 +221,7 @@ mod tests {
             (2, &[Down(2)], None, &[], "node 2 is down or unreachable"),
             (3, &[HungDisk(1)], Some(0), &[1], "the disk of node 1 does not complete writes"),
             (3, &[Starved(2)], Some(0), &[2], "node 2 keeps pausing"),
+            (3, &[Starved(1), Starved(2)], Some(0), &[1, 2], "node 1 keeps pausing; node 2 keeps pausing"),
             (3, &[NoDescriptors(2)], Some(0), &[2], "node 2 is out of file descriptors"),
             (3, &[Lagging(2)], Some(0), &[2], "node 2 is lagging"),
             (3, &[Lagging(2), Lagging(3)], Some(0), &[], "node 2 is lagging; node 3 is lagging"),

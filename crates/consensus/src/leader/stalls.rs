@@ -93,8 +93,12 @@ impl StallMonitor {
         Arc::new(Self { leadership, log, timers: Mutex::default(), is_backing_off: AtomicBool::new(false) })
     }
 
-    pub(super) fn record_echo_sent(&self, peer: RaftId) {
-        self.timers.lock().links.entry(peer).or_default().is_pending = true;
+    /// Returns the number of responses so far.
+    pub(super) fn record_echo_sent(&self, peer: RaftId) -> u64 {
+        let mut timers = self.timers.lock();
+        let link = timers.links.entry(peer).or_default();
+        link.is_pending = true;
+        link.response_count
     }
 
     pub(super) fn record_echo_response(&self, peer: RaftId) {

@@ -350,6 +350,16 @@ impl Cluster {
         tokio::time::timeout(TIMEOUT, ready).await.unwrap_or_else(|_| panic!("{}", describe()));
     }
 
+    /// A ready node may not have tested its links yet.
+    pub(crate) async fn wait_for_tolerance(&self, via: u64, failures: u32) {
+        let reached = async {
+            while self.nodes[&via].status().await.failures_tolerated != Some(failures) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, reached).await.expect("the cluster should become healthy");
+    }
+
     /// Waits until the node is not ready for a reason that contains `expected`.
     pub(crate) async fn wait_for_unready_reason(&self, id: u64, expected: &str) {
         let reported = async {

@@ -51,7 +51,7 @@ async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
         cluster.wait_until_ready(id).await;
         assert!(is_held_with_token(&cluster.nodes[&id], "held", token));
     }
-    assert_eq!(cluster.nodes[&1].status().await.failures_tolerated, Some(1));
+    cluster.wait_for_tolerance(1, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -220,7 +220,8 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
         cluster.acquire(id, &format!("through node {id}")).await;
     }
     let status = cluster.nodes[&4].status().await;
-    assert_eq!((status.nodes.len(), status.failures_tolerated, status.advice), (5, Some(2), None));
+    assert_eq!((status.nodes.len(), status.advice), (5, None));
+    cluster.wait_for_tolerance(4, 2).await;
     // The leader transfers leadership before it is removed.
     let leader = cluster.wait_for_leader().await;
     let other = (1..=5).find(|id| *id != leader).unwrap();

@@ -83,14 +83,17 @@ impl FailoverDriver {
     fn view(&self, options: &NodeOptions) -> FailoverView<'_> {
         let leadership = &self.leadership;
         let (transport, limits) = (&leadership.network.transport, leadership.stall_limits());
+        let is_leader = leadership.role() == Role::Leader;
+        // Other nodes get reports only from echoes, which are less frequent than heartbeats.
+        let report_age = if is_leader { limits.report_age } else { limits.failed };
         FailoverView {
             now: leadership.published.clock.monotonic(),
             id: *leadership.raft.node_id(),
             leader: leadership.with_current_leader(|leader, _| leader),
-            led_term: (leadership.role() == Role::Leader).then(|| leadership.term()),
+            led_term: is_leader.then(|| leadership.term()),
             voter_sets: membership::latest(&leadership.raft).get_joint_config().clone(),
             own: self.stalls.progress(),
-            peers: leadership.network.peer_stats.recent_progress(limits.report_age),
+            peers: leadership.network.peer_stats.recent_progress(report_age),
             leader_contact_age: leadership.leader_contact_age(),
             apply_lag: leadership.apply_lag(),
             priority: (!leadership.suspends_priorities()).then_some(options.leader_priority),
@@ -157,7 +160,8 @@ impl FailoverDriver {
     async fn step_down(&self, vote: Vote) {
         let (raft, network) = (&self.leadership.raft, &self.leadership.network);
         let (_pause, _silence) = (ProposalPause::new(&self.leadership), network.suspend_appends(vote));
-        let timeout = self.leadership.stall_limits().failed;
+        // A follower that is backing off waits for half of this before it campaigns.
+        let timeout = 2 * self.leadership.stall_limits().failed;
         let notices = join_all(membership::peers(raft).into_iter().map(|(id, member)| async move {
             let mut link = network.new_link(id, &member, ConnectionPurpose::Control);
             // A follower that misses this campaigns after its election timeout.

@@ -24,6 +24,9 @@ pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quor
 /// How long to keep waiting while there is no quorum or all nodes are stopping. This is long enough for an election to
 /// finish, and for the stop queue entries of restarted nodes to expire.
 const STALL_TIMEOUT: Duration = stop_queue::TTL.saturating_add(Duration::from_secs(5));
+/// A node without a leader cannot read the stop queue. It skips the queue only after this many checks, because another
+/// node's stop may have caused an election.
+const LEADERLESS_CHECKS_MIN: u32 = 6;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CanStopArgs {
@@ -44,7 +47,7 @@ enum Verdict {
     Safe,
     /// The quorum needs the node until another one recovers.
     NeededForQuorum,
-    /// The quorum needs the node, but all healthy voters are waiting to stop.
+    /// The quorum needs the node, but all running voters are waiting to stop.
     AllStopping,
     /// The cluster has fewer than three nodes.
     ClusterTooSmall,
@@ -64,7 +67,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     }
     let (wait, clock) = (args.wait.unwrap_or_default(), Clock::system());
     let queue_entry = (!wait.is_zero()).then(|| StopQueueEntry::new(&options));
-    let mut check = StopCheck { options, node: args.node, queue_entry, has_warned: false };
+    let mut check = StopCheck { options, node: args.node, queue_entry, has_warned: false, leaderless_checks: 0 };
     let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
     let (verdict, reason) = loop {
         let (verdict, reason) = check.run().await?;
@@ -106,6 +109,8 @@ struct StopCheck {
     node: Option<u64>,
     queue_entry: Option<StopQueueEntry>,
     has_warned: bool,
+    /// Consecutive checks in which the responding node had no leader.
+    leaderless_checks: u32,
 }
 
 impl StopCheck {
@@ -117,6 +122,13 @@ impl StopCheck {
         };
         let node = *self.node.get_or_insert(status.node_id);
         let (verdict, reason) = check_can_stop(&status, node, &StoppingNodes::default())?;
+        self.leaderless_checks = if status.leader.is_none() { self.leaderless_checks + 1 } else { 0 };
+        let is_voter = status.nodes.iter().any(|member| member.id == node && member.catching_up.is_none());
+        let may_reach_queue =
+            self.queue_entry.is_some() && (1..LEADERLESS_CHECKS_MIN).contains(&self.leaderless_checks);
+        if verdict == Verdict::Safe && is_voter && may_reach_queue {
+            return unavailable(quorum::outage_reason(&status));
+        }
         let (Some(queue), Verdict::Safe | Verdict::NeededForQuorum, Some(_)) =
             (&mut self.queue_entry, verdict, status.leader)
         else {
@@ -155,12 +167,15 @@ fn check_can_stop(status: &StatusResponse, node: u64, stopping: &StoppingNodes) 
     // A node that the quorum needs stays in the queue, and must not keep a sick node from stopping.
     let ahead = status.nodes.iter().filter(|other| other.up && other.id != node && spare_after_stop(*other).is_some());
     let ahead: Vec<u64> = ahead.map(|other| other.id).filter(|id| stopping.queued_ahead.contains(id)).collect();
-    if !member.up || spare_after_stop(member).is_some_and(|spare| ahead.len() <= spare as usize) {
+    // The responding node may be the only one that cannot reach it.
+    let is_down = !member.up && status.nodes.iter().flat_map(|other| &other.round_trips).all(|to| to.node != node);
+    let mut running_voters = status.nodes.iter().filter(|other| other.up && other.catching_up.is_none());
+    if is_down || spare_after_stop(member).is_some_and(|spare| ahead.len() <= spare as usize) {
         return Ok((Verdict::Safe, format!("node {node} can stop: the other nodes form a quorum")));
     }
     let (verdict, cause) = if status.nodes.len() < 3 {
         (Verdict::ClusterTooSmall, "the cluster has fewer than three nodes".to_owned())
-    } else if !stopping.all.is_empty() && quorum.healthy_voters().all(|id| stopping.all.contains(&id)) {
+    } else if running_voters.all(|voter| stopping.all.contains(&voter.id)) {
         (Verdict::AllStopping, "all remaining nodes are about to stop".to_owned())
     } else {
         let mut causes = quorum.problems();
@@ -207,6 +222,7 @@ mod tests {
         assert_eq!(verdict(&[0, 9, 9, 9, 9], Some(1), &[1, 2]), Safe, "node 1 counts once");
         assert_eq!(verdict(&[0, 9, 9], Some(0), &[2, 3]), AllStopping);
         assert_eq!(verdict(&[9, 1, 9], Some(0), &[1, 2]), Safe, "node 1 waits for node 2");
+        assert_eq!(verdict(&[9, 9, 1], Some(0), &[1, 2]), NeededForQuorum, "node 3 may catch up");
     }
 
     #[test]

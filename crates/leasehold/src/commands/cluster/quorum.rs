@@ -67,11 +67,6 @@ impl<'a> Quorum<'a> {
         })
     }
 
-    /// Returns the ids of the voters that have no problem.
-    pub(super) fn healthy_voters(&self) -> impl Iterator<Item = u64> {
-        self.nodes.iter().filter(|node| self.health(node).problem.is_empty()).map(|node| node.id)
-    }
-
     /// Describes each node that does not count towards the quorum. Empty if the cluster is healthy.
     pub(super) fn problems(&self) -> Vec<String> {
         let mut problems: Vec<String> = self.nodes.iter().map(|node| self.health(node).problem).collect();
