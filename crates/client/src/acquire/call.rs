@@ -39,6 +39,9 @@ const DISCONNECT_RESET_THRESHOLD: Duration = Duration::from_secs(3);
 /// Like `DISCONNECT_RESET_THRESHOLD`, but for an attempt that failed with `Unavailable`. Exceeds the time for which a
 /// leaderless node delays a request before failing it.
 const UNAVAILABLE_RESET_THRESHOLD: Duration = Duration::from_secs(10);
+/// Like `UNAVAILABLE_RESET_THRESHOLD`, but for `WAIT_ADRIFT`. A leaderless node ends all waits every 5 s, so an older
+/// attempt was sent before the outage.
+const LEADER_LOSS_RESET_THRESHOLD: Duration = Duration::from_secs(6);
 /// Reasons of an `Unavailable` error that guarantee that the request never reached the log. With any other reason the
 /// request may still be queued: a node that shuts down or loses its leader fails its pending waits without dequeuing
 /// them.
@@ -260,7 +263,13 @@ impl<'a> AcquireCall<'a> {
                 Ok(NextStep::RetryAfter(pause))
             }
             RetryDecision::Retry(mut retry) => {
-                self.record_failure(sent_at, UNAVAILABLE_RESET_THRESHOLD);
+                let reset_threshold = match retry.reason.as_str() {
+                    // The time in the queue between the stops of a rolling restart is not an outage.
+                    "STOPPING" => Duration::ZERO,
+                    "WAIT_ADRIFT" => LEADER_LOSS_RESET_THRESHOLD,
+                    _ => UNAVAILABLE_RESET_THRESHOLD,
+                };
+                self.record_failure(sent_at, reset_threshold);
                 self.inner.endpoints.demote(endpoint);
                 retry.outcome_unknown |= may_be_queued;
                 Ok(NextStep::RetryAfter(self.retry_state.record_retryable_error(self.inner, endpoint, retry)))

@@ -136,6 +136,24 @@ async fn expired_late_grant_is_retried_with_new_request_id() {
     assert_eq!(expect_acquired(waiting.await.unwrap()).token.0, 8);
 }
 
+#[tokio::test]
+async fn time_in_queue_between_node_failures_is_not_an_outage() {
+    for (reason, seconds) in [("STOPPING", 4), ("WAIT_ADRIFT", 7)] {
+        let mut cluster = FakeCluster::start(2).await;
+        let (clock, time) = ManualTime::with_clock();
+        let client = Client::connect(ClientOptions { clock, ..cluster.options() }).await.unwrap();
+        let waiting = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Forever));
+        for _ in 0..4 {
+            let (_, call) = cluster.next_acquire().await;
+            time.advance(seconds * SECOND);
+            call.fail(Code::Unavailable, reason).await;
+        }
+        cluster.next_acquire().await.1.reply_granted(7, 0, true).await;
+        cluster.next_renew().await.1.reply_renewed(30_000).await;
+        expect_acquired(waiting.await.unwrap());
+    }
+}
+
 /// The wait lasts longer than the outage limit (`call_timeout`).
 #[tokio::test]
 async fn expired_grant_after_long_wait_is_retried() {
