@@ -18,6 +18,7 @@ x-node: &node
   - --http-listen=0.0.0.0:7402
   - --redis-listen=0.0.0.0:7403
   restart: unless-stopped
+  stop_grace_period: 20s
 
 services:
   leasehold-0:

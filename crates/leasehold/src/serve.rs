@@ -46,7 +46,7 @@ const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturatin
 /// | 0 | the node was stopped by SIGTERM, SIGINT or SIGQUIT |
 /// | 64 | a setting is invalid, or an address or directory cannot be used |
 /// | 65 | the cluster has another data directory on record for this node id, or its format level is unsupported |
-/// | 70 | the node failed, took more than 16 s to stop, or the listen address is not available yet |
+/// | 70 | the node failed, took more than 19 s to stop, or the listen address is not available yet |
 pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     let is_check = args.check;
     if args.end_with_parent {

@@ -63,7 +63,10 @@ async fn restart_nodes(cluster: &mut Cluster, programs: &mut [Program]) -> Resul
         cluster.wait_until_caught_up().await?;
         wait_for_holds(programs, CYCLES_PER_PHASE, "after a restart").await?;
         let next = sentinel_master(cluster).await?;
-        ensure!(master == id || next == master, "the restart of node {id} moved clients from {master} to {next}");
+        ensure!(
+            (master == id) != (next == master),
+            "after the restart of node {id}, the master is {next}, and was {master}"
+        );
         failovers += usize::from(master == id);
     }
     Ok(failovers)

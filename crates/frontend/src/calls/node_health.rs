@@ -12,6 +12,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of consecutive polls that must find the node lagging before it rejects calls. This tolerates the brief lag
 /// after a leader change.
 const LAGGING_POLLS_THRESHOLD: u32 = 5;
+/// Number of such polls after which waiting and Redis clients are moved away. A burst of load makes all followers lag
+/// for a moment, and moving clients would not help.
+const STUCK_POLLS_THRESHOLD: u32 = 30;
 /// How long calls are still accepted after the servers have stopped reading requests, so that those already received
 /// can complete. It does not delay a stop that has none.
 const STOP_GRACE_PERIOD: Duration = Duration::from_millis(500);
@@ -28,6 +31,8 @@ struct HealthReport {
     /// Why calls are rejected, or `None` if they are accepted. A node without a leader does not reject calls, but
     /// delays them for a limited time.
     rejection: Option<RejectionCause>,
+    is_stuck: bool,
+    is_stopping: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,34 +49,41 @@ pub(crate) struct HealthMonitor {
     sender: watch::Sender<HealthReport>,
     /// Number of consecutive polls that found the node lagging.
     lagging_polls: u32,
+    is_stopping: bool,
 }
 
 impl HealthMonitor {
     pub(crate) fn new() -> Self {
-        let report = HealthReport { readiness: Readiness::NotReady("starting".into()), rejection: None };
-        Self { sender: watch::Sender::new(report), lagging_polls: 0 }
+        let report = HealthReport {
+            readiness: Readiness::NotReady("starting".into()),
+            rejection: None,
+            is_stuck: false,
+            is_stopping: false,
+        };
+        Self { sender: watch::Sender::new(report), lagging_polls: 0, is_stopping: false }
     }
 
     pub(crate) fn health(&self) -> NodeHealth {
         NodeHealth(self.sender.subscribe())
     }
 
-    /// Polls the node until `shutdown` is canceled, which fails the health checks. Shortly after `stop` is canceled
-    /// too, all calls are rejected.
+    /// Fails the health checks once `shutdown` is canceled. Polls the node until `stop` is canceled too, and rejects all
+    /// calls shortly afterward.
     pub(crate) async fn run(mut self, node: Node, shutdown: CancellationToken, stop: CancellationToken) {
         let leader = node.watch_leader();
-        loop {
-            let has_leader = leader.borrow().is_some();
-            self.record_readiness(node.readiness(), has_leader);
+        self.record_readiness(node.readiness(), false);
+        while !(self.is_stopping && stop.is_cancelled()) {
             tokio::select! {
-                () = shutdown.cancelled() => break,
+                biased;
+                () = shutdown.cancelled(), if !self.is_stopping => self.is_stopping = true,
+                () = stop.cancelled(), if self.is_stopping => {}
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
+            let has_leader = leader.borrow().is_some();
+            self.record_readiness(node.readiness(), has_leader);
         }
         // The handle keeps the data directory locked.
         drop(node);
-        self.sender.send_modify(|report| report.readiness = Readiness::NotReady("stopping".into()));
-        stop.cancelled().await;
         tokio::time::sleep(STOP_GRACE_PERIOD).await;
         self.sender.send_modify(|report| report.rejection = Some(RejectionCause::Stopping));
         // Dropping the sender ends the tasks that wait for changes.
@@ -87,7 +99,8 @@ impl HealthMonitor {
             Readiness::Unavailable(reason) => Some(RejectionCause::Unavailable(reason.clone())),
             _ => reason.filter(|_| self.lagging_polls >= LAGGING_POLLS_THRESHOLD).map(RejectionCause::Lagging),
         };
-        self.publish(HealthReport { readiness, rejection });
+        let is_stuck = self.lagging_polls >= STUCK_POLLS_THRESHOLD;
+        self.publish(HealthReport { readiness, rejection, is_stuck, is_stopping: self.is_stopping });
     }
 
     fn publish(&self, report: HealthReport) {
@@ -111,9 +124,9 @@ impl NodeHealth {
         }
     }
 
-    /// Returns whether the node rejects calls that other nodes may be able to serve.
+    /// Returns whether the node has lagged for so long that its clients should move to another node.
     pub(crate) fn is_lagging(&self) -> bool {
-        matches!(self.0.borrow().rejection, Some(RejectionCause::Lagging(_)))
+        self.0.borrow().is_stuck
     }
 
     /// Returns an error if the node must not grant locks, because configured peers belong to another cluster that may
@@ -135,7 +148,8 @@ impl NodeHealth {
 
     /// Returns the readiness found by the latest poll.
     pub(crate) fn readiness(&self) -> Readiness {
-        self.0.borrow().readiness.clone()
+        let report = self.0.borrow();
+        if report.is_stopping { Readiness::NotReady("stopping".into()) } else { report.readiness.clone() }
     }
 
     /// Waits for the next change. Returns false if the monitor has stopped.
@@ -150,6 +164,23 @@ mod tests {
 
     fn lagging_readiness() -> Readiness {
         Readiness::NotReady("apply is 900 entries behind".into())
+    }
+
+    #[test]
+    fn only_sustained_lag_moves_clients() {
+        let mut monitor = HealthMonitor::new();
+        for poll in 1..=STUCK_POLLS_THRESHOLD {
+            monitor.record_readiness(lagging_readiness(), true);
+            assert_eq!(monitor.health().is_lagging(), poll == STUCK_POLLS_THRESHOLD);
+        }
+    }
+
+    #[test]
+    fn draining_node_still_withholds_grants() {
+        let mut monitor = HealthMonitor { is_stopping: true, ..HealthMonitor::new() };
+        monitor.record_readiness(Readiness::NoNewGrants("foreign cluster".into()), true);
+        assert_eq!(monitor.health().readiness(), Readiness::NotReady("stopping".into()));
+        assert!(monitor.health().check_can_grant().is_err());
     }
 
     #[test]

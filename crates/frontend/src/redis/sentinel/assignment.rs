@@ -39,7 +39,7 @@ impl SentinelClient {
         let version = current.map_or(0, |current| current.version);
         // Each version has its own order. Otherwise, two nodes that cannot reach each other could take a client from
         // each other forever.
-        let seed = splitmix64(client.wrapping_add(if topology.has_older_node { 0 } else { version }));
+        let seed = splitmix64(if topology.has_older_node { client } else { splitmix64(group).wrapping_add(version) });
         let node = match current {
             Some(Assignment { node, .. }) if available.contains_key(&node) && !topology.has_older_node => node,
             _ => *available.keys().max_by_key(|node| splitmix64(seed ^ **node))?,
