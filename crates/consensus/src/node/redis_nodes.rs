@@ -56,7 +56,13 @@ impl Node {
 impl RaftInstance {
     async fn query_redis_state(&self, id: RaftId, member: &Member) -> RedisNodeState {
         let book = &self.transport.address_book;
-        match self.transport.identify(&book.address(id, member)).await {
+        let address = book.address(id, member);
+        let response = match self.transport.identify(&address).await {
+            // The connection may date from before the node's restart.
+            Err(status) if status.code() != Code::DeadlineExceeded => self.transport.identify(&address).await,
+            response => response,
+        };
+        match response {
             Ok(response) if is_from_member(&response, id, member) && role_from_pb(response.role()) != Role::Learner => {
                 let data = address_from_pb(response.redis_address, response.is_redis_address_configured);
                 let sentinel = address_from_pb(response.sentinel_address, response.is_sentinel_address_configured);

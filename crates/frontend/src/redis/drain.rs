@@ -68,8 +68,8 @@ impl Drain {
         (!is_redis_py(library)).then(|| Arc::clone(&self.busy_connections))
     }
 
-    /// Returns whether to close a connection after [`Self::wait_until_idle`]. redis-py moves only when it finds a pooled
-    /// connection closed, and raises an error if one closes while in use.
+    /// Returns whether to close a connection after [`Self::wait_until_idle`]. redis-py moves only when it finds a
+    /// pooled connection closed, and raises an error if one closes while in use.
     pub(super) fn closes_when_idle(&self, library: &[u8]) -> bool {
         self.is_active() && is_redis_py(library)
     }

@@ -118,8 +118,8 @@ impl Subscriptions {
         Reply::Multiple(replies)
     }
 
-    /// Returns a release message for each Redisson channel in `change` whose lock is free. Redisson resubscribes after a
-    /// failover without retrying its acquire, so a release in between would leave it waiting for the whole TTL.
+    /// Returns a release message for each Redisson channel in `change` whose lock is free. Redisson resubscribes after
+    /// a failover without retrying its acquire, so a release in between would leave it waiting for the whole TTL.
     pub(super) fn missed_releases(change: &Subscription, is_free: impl Fn(&str) -> bool) -> Vec<Reply> {
         let message = |channel: &Bytes| {
             let name = std::str::from_utf8(channel.strip_prefix(REDISSON_CHANNEL_PREFIX)?).ok()?;

@@ -153,8 +153,8 @@ impl Frontend {
         Arc::new(FrontendObserver { waits, hold_subscribers, event_bus, security })
     }
 
-    /// Serves clients until `shutdown` is canceled and the Redis clients have moved to other nodes. Then responds to the
-    /// requests that it has received, fails waits with UNAVAILABLE and ends streams. Connections that are still open
+    /// Serves clients until `shutdown` is canceled and the Redis clients have moved to other nodes. Then responds to
+    /// the received requests, fails waits with UNAVAILABLE and ends streams. Connections that are still open
     /// after `shutdown_timeout` are aborted. The node itself keeps running.
     pub async fn run(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
         self.run_boxed(listeners, node, shutdown).await

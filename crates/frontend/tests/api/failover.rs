@@ -54,7 +54,7 @@ async fn waits_on_node_without_leader_fail_and_keep_their_position() {
     let (errors, ()) = with_timeout(Box::pin(async { tokio::join!(replies, isolate) })).await;
     for ((client, request), error) in waits.iter().zip(errors) {
         assert!(error.contains("the request stays queued"), "{client:?}: {error}");
-        assert!(*client != Client::Http || error.starts_with("HTTP/1.1 503"), "{error}");
+        assert!(*client != Client::Http || error.starts_with("http/1.1 503"), "{error}");
         assert_eq!(leader.queue_length(&request.name()), 1, "{client:?}");
     }
     assert!(!without_id.is_finished(), "an error would cost this wait its position");

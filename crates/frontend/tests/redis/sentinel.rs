@@ -162,10 +162,8 @@ async fn pattern_subscriber_is_notified_of_master_failure_and_stays_after_recove
     master.node.set_redis_addresses(Some(addresses));
     for server in [master, third, sentinel] {
         let mut client = RespClient::connect_to(server).await;
-        with_timeout(async {
-            while !matches!(client.call("SENTINEL CKQUORUM mymaster").await, Value::Status(text) if text.starts_with("OK 3")) {}
-        })
-        .await;
+        let has_all_nodes = |reply| matches!(reply, Value::Status(text) if text.starts_with("OK 3"));
+        with_timeout(async { while !has_all_nodes(client.call("SENTINEL CKQUORUM mymaster").await) {} }).await;
         assert_eq!(client.call(GET_MASTER_ADDR).await, replacement, "node {}", server.node.id());
     }
     assert_eq!(client.call("PING").await, bulk_array(&["pong", ""]), "no further event");

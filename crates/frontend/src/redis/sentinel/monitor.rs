@@ -28,7 +28,7 @@ const FULL_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const FRESH_POLL_AGE_MAX: Duration = Duration::from_millis(100);
 /// How long the other nodes may still name a node as master after it has withdrawn.
 pub(in crate::redis) const PROPAGATION_DELAY: Duration = FRESH_POLL_AGE_MAX.saturating_add(POLL_TIMEOUT);
-/// A poll result older than this is discarded.
+/// A poll result older than this is used only if a new poll times out.
 const USABLE_POLL_AGE_MAX: Duration = Duration::from_secs(2);
 /// A node is considered unavailable once it has failed all polls for this long. A busy node may fail one, which should
 /// not move its clients.
@@ -84,7 +84,8 @@ impl SentinelMonitor {
     }
 
     async fn poll_nodes(&self) {
-        let (node, mut tracked, mut published) = (self.calls.node(), BTreeMap::new(), AssignmentTable::default());
+        let (node, mut tracked, mut published) =
+            (self.calls.node(), BTreeMap::<u64, TrackedNode>::new(), AssignmentTable::default());
         loop {
             if self.topology.receiver_count() == 0 {
                 self.poll_requested.notified().await;
@@ -95,10 +96,17 @@ impl SentinelMonitor {
             let (nodes, older_nodes) = tokio::join!(node.redis_nodes(), self.calls.exchange_redis_assignments());
             let (quorum, has_leader) = (nodes.len() / 2 + 1, node.watch_leader().borrow().is_some());
             if !self.has_polled_within(USABLE_POLL_AGE_MAX) {
-                tracked.clear();
+                // The waiting client cannot afford a second poll, so the first timeout counts.
+                let since = *self.last_poll_at.borrow();
+                for (number, tracked) in &mut tracked {
+                    tracked.failing_since = since.filter(|_| nodes.get(number) == Some(&RedisNodeState::Unresponsive));
+                }
             }
             record_poll(&mut tracked, nodes, deadline_after(Duration::ZERO));
             let available_nodes = available_addresses(&tracked);
+            if available_nodes != self.topology.borrow().available_nodes {
+                tracing::info!(nodes = ?available_nodes.keys(), "the nodes that Sentinel offers have changed");
+            }
             let has_older_node = older_nodes.iter().any(|node| available_nodes.contains_key(node));
             let topology = Topology { available_nodes, has_leader, quorum, has_older_node };
             let assignments = self.calls.redis_assignments.lock().clone();
@@ -115,7 +123,7 @@ impl SentinelMonitor {
         self.last_poll_at.borrow().is_some_and(|at| !time_until(at + max_age).is_zero())
     }
 
-    /// Returns the result of a recent poll, or no nodes if there is none.
+    /// Returns the result of the last poll, after a short wait for a new one.
     async fn current_topology(&self) -> Topology {
         if !self.has_polled_within(FRESH_POLL_AGE_MAX) {
             let mut last_poll_at = self.last_poll_at.subscribe();
@@ -124,7 +132,7 @@ impl SentinelMonitor {
             let max = if self.has_polled_within(USABLE_POLL_AGE_MAX) { POLL_TIMEOUT } else { FULL_POLL_TIMEOUT };
             let _elapsed = timeout(max, last_poll_at.changed()).await;
         }
-        if self.has_polled_within(USABLE_POLL_AGE_MAX) { self.topology.borrow().clone() } else { Topology::default() }
+        self.topology.borrow().clone()
     }
 
     /// Returns the nodes that currently accept clients. The result is never empty.
@@ -138,7 +146,7 @@ impl SentinelMonitor {
         self.available_nodes().await.into_keys().any(|node| node != self.node_id())
     }
 
-    /// See [`SentinelClient::assign_master`]. A new assignment is sent to the other nodes, so that it outlives this one.
+    /// See [`SentinelClient::assign_master`]. A new assignment is sent to the other nodes immediately.
     pub(super) fn assign_master(&self, client: &SentinelClient, topology: &Topology) -> Option<String> {
         let mut table = self.calls.redis_assignments.lock();
         let before = table.groups.get(&client.group()).copied();
@@ -151,7 +159,16 @@ impl SentinelMonitor {
 
     /// Returns the address of the node assigned to this client.
     pub(super) async fn master_for(&self, client: &SentinelClient) -> String {
-        let topology = self.current_topology().await;
+        let mut topology = self.current_topology().await;
+        let assigned = self.calls.redis_assignments.lock().groups.get(&client.group()).copied();
+        let mut last_poll_at = self.last_poll_at.subscribe();
+        if assigned.is_some_and(|assigned| !topology.available_nodes.contains_key(&assigned.node)) {
+            // The node may have returned since the last poll, so only a fresh one may move the client.
+            if !self.has_polled_within(FRESH_POLL_AGE_MAX) {
+                let _elapsed = timeout(FULL_POLL_TIMEOUT, last_poll_at.changed()).await;
+            }
+            topology.clone_from(&self.topology.borrow());
+        }
         let own_address = client.reachable_address(&self.own_addresses.data);
         let master = self.assign_master(client, &topology).unwrap_or_else(|| own_address.clone());
         if topology.available_nodes.len() > 1 && master == own_address {
@@ -180,6 +197,9 @@ fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, Re
     tracked.retain(|node, _| nodes.get(node).is_some_and(|state| *state != RedisNodeState::NotListening));
     // During an election, or if this node is partitioned, no node is known to be a better master.
     let has_serving_node = nodes.values().any(|state| matches!(state, RedisNodeState::Listening(_)));
+    // If most nodes time out, this node is probably the slow one.
+    let unresponsive_count = nodes.values().filter(|state| **state == RedisNodeState::Unresponsive).count();
+    let can_evict = has_serving_node && unresponsive_count <= nodes.len() / 2;
     let available = |addresses| TrackedNode { addresses, failing_since: None, is_available: true };
     for (node, state) in nodes {
         let failing = match state {
@@ -188,13 +208,15 @@ fn record_poll(tracked: &mut BTreeMap<u64, TrackedNode>, nodes: BTreeMap<u64, Re
                 None
             }
             RedisNodeState::Leaderless(addresses) => {
-                Some(tracked.entry(node).or_insert(available(addresses))).filter(|_| has_serving_node)
+                let leaderless = tracked.entry(node).or_insert(available(addresses));
+                leaderless.failing_since.take_if(|_| !has_serving_node);
+                has_serving_node.then_some(leaderless)
             }
             RedisNodeState::Unresponsive | RedisNodeState::NotListening => tracked.get_mut(&node),
         };
         if let Some(failing) = failing {
             let since = *failing.failing_since.get_or_insert(now);
-            failing.is_available &= !has_serving_node || now < since + FAILING_DURATION_MAX;
+            failing.is_available &= !can_evict || now < since + FAILING_DURATION_MAX;
         }
     }
 }
@@ -232,6 +254,11 @@ mod tests {
         for _ in 0..5 {
             assert_eq!(poll([1, 2, 3].map(leaderless)), [1, 2, 3], "a long election moves no client");
         }
+        for _ in 0..5 {
+            let states = [serving(1), RedisNodeState::Unresponsive, RedisNodeState::Unresponsive];
+            assert_eq!(poll(states), [1, 2, 3], "this node is the slow one");
+        }
+        poll([1, 2, 3].map(serving));
         assert_eq!(poll([serving(1), serving(2), leaderless(3)]), [1, 2, 3]);
         assert_eq!(poll([serving(1), serving(2), leaderless(3)]), [1, 2], "node 3 cannot reach the leader");
     }
