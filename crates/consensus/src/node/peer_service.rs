@@ -299,6 +299,8 @@ impl Peer for PeerService {
             {
                 leadership.record_leader_contact();
                 network.memory_status.set_out_of_memory_voter(message.voter_without_memory);
+            } else if message.is_ok() {
+                failover.notify_leader_alone();
             }
             // The first bad message ends the stream.
             std::future::ready(match message {
@@ -346,6 +348,7 @@ impl Peer for PeerService {
         let vote = convert::vote_request_from_pb(message).map_err(malformed_status)?;
         self.integrity.check_vote(&vote)?;
         let response = async {
+            self.failover.revoke_void_lease().await;
             let response = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };
             response.map_err(fatal_status)
         };

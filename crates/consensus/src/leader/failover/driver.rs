@@ -12,7 +12,7 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::{Failover, FailoverAction, FailoverEvent, FailoverView};
+use super::{Failover, FailoverAction, FailoverEvent, FailoverView, is_lease_void};
 use crate::leader::forward::Forwarder;
 use crate::leader::health::DISK_REMEDY;
 use crate::leader::leadership::Leadership;
@@ -27,18 +27,32 @@ pub(crate) struct FailoverDriver {
     leadership: Arc<Leadership>,
     stalls: Arc<StallMonitor>,
     stream_broken: Notify,
+    leader_alone: Notify,
     /// The vote of the last leader that exited or stepped down.
     leader_gone: watch::Sender<Option<Vote>>,
 }
 
 impl FailoverDriver {
     pub(crate) fn new(stalls: Arc<StallMonitor>) -> Arc<Self> {
-        let (stream_broken, leader_gone) = Default::default();
-        Arc::new(Self { leadership: Arc::clone(&stalls.leadership), stalls, stream_broken, leader_gone })
+        let (stream_broken, leader_alone, leader_gone) = Default::default();
+        Arc::new(Self { leadership: Arc::clone(&stalls.leadership), stalls, stream_broken, leader_alone, leader_gone })
     }
 
     pub(crate) fn notify_stream_broken(&self) {
         self.stream_broken.notify_one();
+    }
+
+    pub(crate) fn notify_leader_alone(&self) {
+        self.leader_alone.notify_waiters();
+    }
+
+    /// Must be called before a vote request is handled.
+    pub(crate) async fn revoke_void_lease(&self) {
+        let (vote, leadership) = (self.vote(), &self.leadership);
+        let is_follower = vote.committed && vote.leader_id.node_id != *leadership.raft.node_id();
+        if is_follower && is_lease_void(leadership.leader_contact_age(), leadership.stall_limits()) {
+            self.revoke_lease(vote).await;
+        }
     }
 
     pub(crate) fn notify_leader_gone(&self, vote: Vote) {
@@ -61,6 +75,7 @@ impl FailoverDriver {
                 },
                 Ok(()) = leader_gone.changed() => FailoverEvent::LeaderGone,
                 () = self.stream_broken.notified(), if is_idle => FailoverEvent::StreamBroken,
+                () = self.leader_alone.notified(), if is_idle => FailoverEvent::LeaderAlone,
                 _ = ticks.tick() => {
                     self.stalls.sample(forwarder.acknowledged_index());
                     FailoverEvent::Tick

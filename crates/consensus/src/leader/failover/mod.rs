@@ -59,6 +59,8 @@ enum FailoverEvent {
     StreamBroken,
     /// The leader has exited or stepped down.
     LeaderGone,
+    /// A leader without a quorum has sent an append. That renews its lease, but does not count as contact.
+    LeaderAlone,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -133,6 +135,12 @@ impl FailoverView<'_> {
     }
 }
 
+/// Returns whether the leader lease would have expired, had no leader without a quorum renewed it. Such a leader may
+/// receive nothing, and so cannot decide to step down.
+fn is_lease_void(leader_contact_age: Option<Duration>, limits: StallLimits) -> bool {
+    leader_contact_age.is_some_and(|age| age >= limits.report_age)
+}
+
 /// Times are monotonic.
 #[derive(Debug, Default)]
 struct Failover {
@@ -166,6 +174,10 @@ impl Failover {
         let silence = view.leader_contact_age.unwrap_or_default().min(view.now.saturating_sub(self.last_probe_at));
         let probes_max = match event {
             FailoverEvent::LeaderGone => return Some(FailoverAction::Campaign(self.campaign_times(view, leader))),
+            FailoverEvent::LeaderAlone => {
+                let is_void = is_lease_void(view.leader_contact_age, view.limits);
+                return is_void.then(|| FailoverAction::Campaign(self.campaign_times(view, leader)));
+            }
             FailoverEvent::StreamBroken => PROBES_MAX,
             FailoverEvent::Tick if silence >= view.heartbeat.mul_f64(MISSED_HEARTBEATS_MAX) => 1,
             FailoverEvent::Tick => return None,

@@ -1,5 +1,5 @@
 use super::FailoverAction::{Campaign, Exit, ProbeLeader, StepDown, TransferTo};
-use super::FailoverEvent::{LeaderGone, StreamBroken, Tick};
+use super::FailoverEvent::{LeaderAlone, LeaderGone, StreamBroken, Tick};
 use super::Symptom::{HungDisk, StalledLog, Unreachable};
 use super::*;
 use crate::transport::links::ProbeReport;
@@ -155,6 +155,15 @@ fn follower_probes_after_broken_stream_or_missed_heartbeats() {
         failover.decide(Tick, &view) == Some(ProbeLeader { probes_max: 1 })
     });
     assert_eq!(ticks.collect::<Vec<_>>(), [3, 6, 9]);
+}
+
+#[test]
+fn follower_campaigns_against_leader_that_stays_without_quorum() {
+    let links = Links::default();
+    for (contact_age, campaigns) in [(None, false), (Some(300), false), (Some(400), true)] {
+        let view = FailoverView { leader_contact_age: contact_age.map(ms), ..view(&links, 3, 2, &[]) };
+        assert_eq!(matches!(Failover::default().decide(LeaderAlone, &view), Some(Campaign(_))), campaigns);
+    }
 }
 
 #[test]
