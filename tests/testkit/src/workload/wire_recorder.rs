@@ -258,6 +258,8 @@ pub(super) fn failure_response(answer: &Answer) -> Response {
     let Answer::Error(error) = answer else { return Response::Failed { error: format!("{answer:?}").into() } };
     match Code::from(error.code) {
         Code::Unknown | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => Response::Unknown,
+        // The request stays queued, and may still be granted.
+        _ if error.reason == "WAIT_ADRIFT" => Response::Unknown,
         _ => Response::Failed { error: format!("{}: {}", error.reason, error.message).into() },
     }
 }
