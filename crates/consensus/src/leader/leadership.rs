@@ -29,7 +29,7 @@ pub(crate) struct Leadership {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<PublishedState>,
     pub(super) network: Arc<Network>,
-    election_max: Duration,
+    pub(super) election_max: Duration,
     /// Whether a stall of its disk or its link keeps this node from serving as a follower. It then reports no leader,
     /// so that its clients move to another node.
     pub(super) cannot_follow: AtomicBool,

@@ -51,7 +51,9 @@ struct PauseHistory {
 
 impl PauseHistory {
     /// Returns whether the process is starved. One pause is never enough, however long it is.
-    fn sample(&mut self, now: Duration, limits: StallLimits) -> bool {
+    fn sample(&mut self, now: Duration, election_max: Duration) -> bool {
+        // The round trip is left out, because the pauses inflate it.
+        let limits = StallLimits::new(election_max, Duration::ZERO);
         let elapsed = now.saturating_sub(self.last_sample_at.replace(now).unwrap_or(now));
         self.total = if elapsed >= SAMPLE_INTERVAL + limits.report_age / 2 {
             (self.total + elapsed.min(limits.echo)).min(limits.echo * 4)
@@ -123,7 +125,7 @@ impl StallMonitor {
         let lacks_descriptors = std::io::stderr().as_fd().try_clone_to_owned().is_err();
 
         let timers = &mut *self.timers.lock();
-        let lacks_cpu = timers.pauses.sample(leadership.published.clock.monotonic(), limits);
+        let lacks_cpu = timers.pauses.sample(leadership.published.clock.monotonic(), leadership.election_max);
         if !std::mem::replace(&mut timers.lacks_cpu, lacks_cpu) && lacks_cpu {
             tracing::warn!("this process keeps pausing: {CPU_REMEDY}");
         }
@@ -201,14 +203,13 @@ mod tests {
     #[test]
     fn repeated_pauses_count_as_starvation_until_they_are_forgotten() {
         let (mut pauses, mut now) = (PauseHistory::default(), Duration::ZERO);
-        let limits = StallLimits::new(Duration::ZERO, Duration::ZERO);
         for (count, gap_ms, expected) in
             [(99, 250, false), (1, 60_000, false), (6, 400, true), (70, 100, true), (20, 100, false)]
         {
             let mut is_starved = false;
             for _ in 0..count {
                 now += Duration::from_millis(gap_ms);
-                is_starved = pauses.sample(now, limits);
+                is_starved = pauses.sample(now, Duration::from_millis(400));
             }
             assert_eq!(is_starved, expected, "{count} gaps of {gap_ms} ms");
         }
