@@ -290,7 +290,9 @@ impl Cluster {
     /// Restarts one node, and waits until there is a leader and all nodes are up.
     pub(crate) fn restart_node(&mut self, id: usize, flags: &[&str]) {
         self.restart_node_without_waiting(id, flags);
-        eventually("all nodes", || {
+        let log = || std::fs::read_to_string(self.dir.path().join(format!("log-{id}"))).unwrap();
+        let description = || format!("all nodes, after node {id} logged:\n{}", log());
+        eventually_with_message(description, || {
             let status = self.run(["cluster", "status", "-o", "json"]);
             if status.code != 0 {
                 return false;
