@@ -18,8 +18,9 @@ use crate::raft::membership;
 use crate::transport::ConnectionPurpose;
 use crate::types::{Member, RaftId};
 
-/// Exceeds Ethernet's MTU. A limit that only jumbo frames exceed shows as a stall of the log instead.
-pub(crate) static PADDING: [u8; 1_600] = [0; 1_600];
+/// Exceeds Ethernet's MTU, even if HTTP/2 writes the first 1,024 bytes separately. A limit that only jumbo frames
+/// exceed shows as a stall of the log instead.
+pub(crate) static PADDING: [u8; 2_600] = [0; 2_600];
 const LEADER_INTERVAL: Duration = Duration::from_millis(300);
 /// Shorter than the keep-alive interval, so that echoes replace those pings.
 const PEER_INTERVAL: Duration = Duration::from_millis(900);

@@ -41,7 +41,8 @@ impl RaftId {
         self.is_joined() && self.number() > 0 && self == Self::for_joining_node(self.number(), incarnation)
     }
 
-    pub(crate) fn number(self) -> NodeNumber {
+    #[must_use]
+    pub fn number(self) -> NodeNumber {
         if self.is_joined() { self.0 & NODE_NUMBER_MAX } else { self.0 }
     }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::future::join_all;
 use leasehold_client::{CancellationToken, ClientOptions, transfer_leader};
+use leasehold_consensus::{Node, RaftId};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
@@ -126,6 +127,8 @@ impl PersistentFaultRun<'_, '_> {
         while since.elapsed() <= self.run.heal_timeout {
             if self.probes.keys().all(|id| self.reports_full_health(*id, since) == Some(true) && monitor.is_ready(*id))
                 && let [leader] = monitor.leaders()[..]
+                // Otherwise the first entry of a leader that was just elected would count as a leader change.
+                && monitor.node(leader).is_some_and(|node| has_applied_own_entry(&node))
                 && required_leader.is_none_or(|required| required == leader)
             {
                 return Ok(Some(leader));
@@ -248,4 +251,8 @@ impl PersistentFaultRun<'_, '_> {
         let fault = PersistentFault::Only(self.injected);
         self.run.env.monitor.record_violation(format!("C13 (persistent fault {fault}): {problem}"));
     }
+}
+
+fn has_applied_own_entry(node: &Node) -> bool {
+    node.state().last_applied().is_some_and(|entry| RaftId(entry.leader.node).number() == node.id())
 }
