@@ -49,6 +49,11 @@ export function usePoll<T extends object>(path: string, body: object | undefined
   const token = readCredential.use();
   const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
   const refresh = useRef(() => {});
+  // Another poll may be rejected first, and the sign-in may complete before this one has sent its next request.
+  const isSignInRequired = !!signInReason.use();
+  useEffect(() => {
+    if (isSignInRequired) setState({ key, fetchedAt: 0, error: "sign-in required" });
+  }, [isSignInRequired]);
   useEffect(() => {
     if (!key) return;
     const controller = new AbortController();

@@ -20,6 +20,11 @@ export function usePoll(path, body, intervalMs) {
  const token = readCredential.use();
  const [state, setState] = useState({ key, fetchedAt: 0 });
  const refresh = useRef(() => { });
+ const isSignInRequired = !!signInReason.use();
+ useEffect(() => {
+  if (isSignInRequired)
+   setState({ key, fetchedAt: 0, error: "sign-in required" });
+ }, [isSignInRequired]);
  useEffect(() => {
   if (!key)
    return;
