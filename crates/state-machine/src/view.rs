@@ -292,10 +292,10 @@ pub struct TableSizes {
 }
 
 impl TableSizes {
-    /// Returns the total number of grants and waits, which account for most of the memory use.
+    /// Returns the total number of grants, waits and sessions, which account for most of the memory use.
     #[must_use]
-    pub fn grant_and_wait_count(&self) -> usize {
-        self.grants + self.waits
+    pub fn row_count(&self) -> usize {
+        self.grants + self.waits + self.sessions
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::time_until;
 use leasehold_platform::random;
-use leasehold_state_machine::{GrantOutcome, RequestId, RequestView, Role, StateMachine};
+use leasehold_state_machine::{GrantOutcome, LeaseId, RequestId, RequestView, Role, StateMachine};
 use rand::Rng;
 
 pub(super) use self::request::{Request, RequestClass};
@@ -89,6 +89,17 @@ impl CallHandler {
         let (state, request) = (self.node.state(), Request::End(id));
         self.count_call_on(&state, client, state.request_target(id));
         self.check_policies(&state, request, request.classify(&state), client)
+    }
+
+    /// Checks a request to open a session. A new session takes memory as a lock does, but no rate limit counts it.
+    pub(super) async fn admit_session(&self, session: LeaseId, time: CallTiming) -> CallResult<()> {
+        if self.memory_limit.check().is_err() {
+            self.read_barrier(time).await?;
+            if self.node.state().get_session(session).is_none() {
+                return self.memory_limit.check();
+            }
+        }
+        Ok(())
     }
 
     /// Checks a request again after a read barrier. If it exceeds the rate limit, waits until the call has lasted for

@@ -1,4 +1,4 @@
-//! Rejects new locks while memory is low.
+//! Rejects new locks and sessions while memory is low.
 //!
 //! The kernel kills a process that uses too much memory, and would kill it again after each restart, because the locks
 //! are still there. New locks are therefore rejected before that point. Renewals and releases continue to work.
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Default limit, as a percentage of the machine's or container's memory. Checkpoints and snapshots need memory in
 /// addition to the state.
 const DEFAULT_LIMIT_PERCENT: u64 = 60;
-/// Minimum number of locks and waits at which new locks are rejected. With fewer, the memory is used by something else,
+/// Minimum number of rows at which new locks are rejected. With fewer, the memory is used by something else,
 /// and rejecting locks would not help.
 const ROW_LIMIT_MIN: usize = 10_000;
 /// The name of the setting, for error messages.
@@ -36,7 +36,7 @@ pub(crate) struct MemoryLimit {
     out_of_memory_node: AtomicU64,
 }
 
-/// The number of rows (locks and waits) that fit in memory.
+/// The number of rows (locks, waits and sessions) that fit in memory.
 ///
 /// Memory usage does not drop when locks are released, because the process keeps the memory for reuse. The row count at
 /// which memory was full therefore serves as the limit from then on.
@@ -80,7 +80,7 @@ impl MemoryLimit {
             let mut row_limit = RowLimit::default();
             while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
                 let Some(used) = memory::used_bytes() else { return };
-                let count = node.state().table_sizes().grant_and_wait_count();
+                let count = node.state().table_sizes().row_count();
                 let is_full = row_limit.update_and_check(used, shared.bytes_max, count);
                 if shared.is_full.swap(is_full, Ordering::Relaxed) != is_full {
                     let (used, max) = (used >> 20, shared.bytes_max >> 20);

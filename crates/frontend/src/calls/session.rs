@@ -32,6 +32,7 @@ impl CallHandler {
         let open: OpenSession = validate::open_session_request(message, namespace, &limits)?;
         self.count_call(&self.node.state(), &client, Role::Use, &open.namespace, []);
         let session = open.session;
+        self.admit_session(session, time).await?;
         let open = Operation::OpenSession(open);
         match self.node.submit_as(client.principal, open, time.deadline()).await?.into_certain()? {
             Outcome::SessionOpened(opened) => Ok(v1::OpenSessionResponse { ttl_ms: opened.left_ms }),

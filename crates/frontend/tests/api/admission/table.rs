@@ -12,7 +12,7 @@ use leasehold_state_machine::{
 
 use super::clients::{Class, Client, Request};
 use super::{acquire_until_not_granted, all_clients, limit_rate, new_request, options};
-use crate::server::{Server, ServerConfig, acquire_request, eventually, http_get, with_timeout};
+use crate::server::{Server, ServerConfig, acquire_request, eventually, http_get, open_session_request, with_timeout};
 
 /// Returns what the error must contain, or `None` if the request must succeed.
 fn expected_error(policy: Policy, class: Class, client: Client) -> Option<&'static str> {
@@ -161,4 +161,14 @@ async fn each_policy_treats_each_class_alike_on_every_api() {
             Box::pin(check_policy(policy, level)).await;
         }
     }
+}
+
+#[tokio::test]
+async fn memory_limit_rejects_only_new_sessions() {
+    let server = start_server(Policy::Memory, LEVEL_MAX).await;
+    server.open_session(1).await;
+    with_timeout(bring_into_effect(Policy::Memory, &server)).await;
+    let rejected = server.lock_client().open_session(open_session_request(2)).await.unwrap_err();
+    assert!(rejected.message().contains("memory-mib"), "{rejected:?}");
+    server.open_session(1).await;
 }
