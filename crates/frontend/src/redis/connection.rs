@@ -15,12 +15,11 @@ use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_platform::net::Socket;
 use leasehold_redis::{Decoder, ProtocolError, Reply, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::client::{CommandResponse, PipelinedCommand, RedisClient};
-use super::drain::{DrainAction, TRY_AGAIN_MESSAGE};
+use super::drain::{ConnectionDrain, DrainAction, TRY_AGAIN_MESSAGE};
 use super::pipeline::{Pipeline, Turn};
 use super::server::RedisServer;
 use super::stream::ClientStream;
@@ -79,8 +78,7 @@ pub(super) struct RedisConnection {
     is_client_reading: bool,
     /// Whether a command has failed since the last read.
     has_failed_command: bool,
-    /// Set once the client has used a lock. A stopping node then waits for it to move.
-    drain_guard: Option<watch::Receiver<()>>,
+    drain: ConnectionDrain,
     /// A child of the server's token, so canceling it closes only this connection.
     stop: CancellationToken,
     /// Canceled when the client should move to another node. Requests already received still get their replies.
@@ -115,7 +113,7 @@ impl RedisConnection {
             is_half_closed: false,
             is_client_reading: false,
             has_failed_command: false,
-            drain_guard: None,
+            drain: ConnectionDrain::default(),
             stop,
             disconnect_token,
         }
@@ -172,10 +170,10 @@ impl RedisConnection {
                 }
             };
             has_handled_request = true;
-            if self.server.drain.is_active() {
+            if let Some(action) = self.drain.record_request(&self.server.drain, &client.library_name, &request) {
                 self.flush().await?;
                 drop(busy_guard.take());
-                match DrainAction::for_request(&client.library_name, &request) {
+                match action {
                     DrainAction::Execute => {}
                     DrainAction::TryAgain => {
                         self.buffer_reply(client, Reply::Error(TRY_AGAIN_MESSAGE.into()).into()).await?;
@@ -280,8 +278,8 @@ impl RedisConnection {
     async fn buffer_reply(&mut self, client: &RedisClient, response: CommandResponse) -> io::Result<()> {
         let CommandResponse { reply, cancel_guard, was_executed, .. } = response;
         self.has_failed_command |= was_executed == Some(false);
-        if was_executed.is_some() && self.drain_guard.is_none() {
-            self.drain_guard = Some(self.server.drain.track_connection(&client.library_name));
+        if was_executed.is_some() {
+            self.drain.record_lock_use(&self.server.drain, &client.library_name);
         }
         reply.encode(client.protocol, &mut self.output);
         self.peak_buffer_bytes = self.peak_buffer_bytes.max(self.output.len());
@@ -346,7 +344,6 @@ impl RedisConnection {
         self.input.reserve(READ_BUFFER_BYTES);
         let before = self.input.len();
         let deadline = self.request_deadline;
-        let closes_when_idle = self.server.drain.closes_when_idle(&client.library_name);
         let read = async {
             match deadline {
                 Some(deadline) => timeout_at(deadline, self.stream.read_buf(&mut self.input)).await?,
@@ -356,7 +353,7 @@ impl RedisConnection {
         tokio::select! {
             () = self.stop.cancelled() => {}
             () = self.disconnect_token.cancelled() => {}
-            () = self.server.drain.wait_until_idle(), if closes_when_idle => self.stop.cancel(),
+            () = self.drain.wait_until_idle(&self.server.drain) => self.stop.cancel(),
             read = read => self.is_half_closed = read? == 0,
             // The message is flushed before the next read.
             message = client.next_message() => {

@@ -3,7 +3,12 @@
 //! Redis commands have no request id, so a connection must not close between a command and its reply. Some libraries
 //! close their connections themselves as soon as Sentinel names another master. The node therefore first stops
 //! executing their commands, in the way that each library retries, and only then withdraws from Sentinel.
+//!
+//! Redisson fails a call that is in flight when it switches, and one timer starts both the switch and its retries. The
+//! node therefore closes Redisson's connections while its threads wait for their first retry, which takes at least
+//! 0.5 s. A retry that finds no connection is repeated.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,6 +31,7 @@ const IDLE_DURATION: Duration = Duration::from_millis(10);
 const LETTUCE_DRAIN_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long clients have to disconnect. Redisson queries Sentinel once a second, and retries for at least 3.5 s.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+const UUID_BYTES: usize = 36;
 
 pub(super) const TRY_AGAIN_MESSAGE: &str = "TRYAGAIN this node is stopping: retry on another node";
 
@@ -38,8 +44,19 @@ pub(super) struct Drain {
     lock_connections: watch::Sender<()>,
     /// The same for Lettuce, whose connections are not in `lock_connections`.
     lettuce_connections: watch::Sender<()>,
+    has_closed_redisson: AtomicBool,
     /// Has a clone for each connection with unanswered commands from before the drain.
     busy_connections: Arc<()>,
+}
+
+/// What a drain needs to know about one connection.
+#[derive(Default)]
+pub(super) struct ConnectionDrain {
+    /// Set once the client has used a lock. A stopping node then waits for it to move.
+    guard: Option<watch::Receiver<()>>,
+    is_redisson: bool,
+    /// A child of [`Drain::redirected`], if the node closes the connection in the first pause after that.
+    redirected: Option<CancellationToken>,
 }
 
 /// How a draining node handles a request.
@@ -58,25 +75,9 @@ impl Drain {
         self.is_active.load(Ordering::Relaxed)
     }
 
-    /// Returns a guard that delays the node's stop.
-    pub(super) fn track_connection(&self, library: &[u8]) -> watch::Receiver<()> {
-        if library.starts_with(b"Lettuce") { &self.lettuce_connections } else { &self.lock_connections }.subscribe()
-    }
-
     /// Returns a guard that delays the withdrawal from Sentinel. redis-py needs none, and may be blocked in `BLPOP`.
     pub(super) fn track_commands(&self, library: &[u8]) -> Option<Arc<()>> {
         (!is_redis_py(library)).then(|| Arc::clone(&self.busy_connections))
-    }
-
-    /// Returns whether to close a connection after [`Self::wait_until_idle`]. redis-py moves only when it finds a
-    /// pooled connection closed, and raises an error if one closes while in use.
-    pub(super) fn closes_when_idle(&self, library: &[u8]) -> bool {
-        self.is_active() && is_redis_py(library)
-    }
-
-    pub(super) async fn wait_until_idle(&self) {
-        self.wait_until_redirected().await;
-        sleep(IDLE_DURATION).await;
     }
 
     /// Makes Sentinel name other masters. Returns immediately if there are no clients, or no nodes for them.
@@ -107,25 +108,59 @@ impl Drain {
 
     /// Waits for the redirected clients to disconnect. Some move only when their connection closes.
     pub(super) async fn wait_for_clients(&self) {
+        let others_moved = async {
+            self.lock_connections.closed().await;
+            // Nothing shows when Redisson has switched. If this node were back before that, it would reconnect.
+            if self.has_closed_redisson.load(Ordering::Relaxed) {
+                pending::<()>().await;
+            }
+        };
         let _elapsed = tokio::join!(
-            timeout(DRAIN_TIMEOUT, self.lock_connections.closed()),
+            timeout(DRAIN_TIMEOUT, others_moved),
             timeout(LETTUCE_DRAIN_TIMEOUT, self.lettuce_connections.closed())
         );
     }
 }
 
-impl DrainAction {
+impl ConnectionDrain {
+    /// Records a request before it is handled. Returns what to do with it, or `None` if the node is not draining.
     /// `library` is the name from `CLIENT SETINFO`. Redisson sends none, and is recognized by its scripts.
-    pub(super) fn for_request(library: &[u8], request: &Request) -> Self {
-        match parse(request) {
-            _ if library.starts_with(b"go-redis") || library.starts_with(b"ioredis") => Self::Disconnect,
-            Ok(Command::Eval { args, .. } | Command::EvalSha { args, .. })
-                if library.is_empty() && args.iter().any(is_redisson_owner) =>
-            {
-                Self::TryAgain
-            }
-            _ => Self::Execute,
+    pub(super) fn record_request(&mut self, drain: &Drain, library: &[u8], request: &Request) -> Option<DrainAction> {
+        let is_redisson = || library.is_empty() && is_redisson_script(request);
+        if self.redirected.is_none() && is_redisson() {
+            self.is_redisson = true;
+            self.redirected = Some(drain.redirected.child_token());
         }
+        drain.is_active().then(|| {
+            if library.starts_with(b"go-redis") || library.starts_with(b"ioredis") {
+                DrainAction::Disconnect
+            } else if is_redisson() {
+                DrainAction::TryAgain
+            } else {
+                DrainAction::Execute
+            }
+        })
+    }
+
+    /// Records that a lock command was handled.
+    pub(super) fn record_lock_use(&mut self, drain: &Drain, library: &[u8]) {
+        if self.guard.is_none() {
+            let is_lettuce = library.starts_with(b"Lettuce");
+            self.guard =
+                Some(if is_lettuce { &drain.lettuce_connections } else { &drain.lock_connections }.subscribe());
+            // redis-py moves only when it finds a pooled connection closed, and raises an error if one closes in use.
+            if is_redis_py(library) {
+                self.redirected = Some(drain.redirected.child_token());
+            }
+        }
+    }
+
+    /// Returns once the node should close the connection, unless a request arrives first.
+    pub(super) async fn wait_until_idle(&self, drain: &Drain) {
+        let Some(redirected) = &self.redirected else { return pending().await };
+        redirected.cancelled().await;
+        drain.has_closed_redisson.fetch_or(self.is_redisson, Ordering::Relaxed);
+        sleep(IDLE_DURATION).await;
     }
 }
 
@@ -133,10 +168,15 @@ fn is_redis_py(library: &[u8]) -> bool {
     library.starts_with(b"redis-py")
 }
 
+fn is_redisson_script(request: &Request) -> bool {
+    request.argv.iter().any(is_redisson_owner)
+        && matches!(parse(request), Ok(Command::Eval { args, .. } | Command::EvalSha { args, .. })
+            if args.iter().any(is_redisson_owner))
+}
+
 /// Returns whether an argument has the form `UUID:THREAD_ID`.
 fn is_redisson_owner(argument: &Bytes) -> bool {
-    let parts = std::str::from_utf8(argument).ok().and_then(|text| text.split_once(':'));
-    parts.is_some_and(|(client, thread)| {
-        client.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && thread.parse::<i64>().is_ok()
-    })
+    let Some((client, [b':', thread @ ..])) = argument.split_at_checked(UUID_BYTES) else { return false };
+    client.split(|byte| *byte == b'-').map(<[u8]>::len).eq([8, 4, 4, 4, 12])
+        && std::str::from_utf8(thread).is_ok_and(|thread| thread.parse::<i64>().is_ok())
 }

@@ -10,18 +10,23 @@ use crate::three_nodes::ThreeNodeCluster;
 const ACQUIRE: &str = "return redis.call('set', KEYS[1], ARGV[1], 'nx', 'px', 60000)";
 const REDISSON_OWNER: &str = "0b1f4c2e-7a55-4d0b-9c1e-3f6a8d2b5e70:42";
 
+/// Takes longer than 5 s: one client stays for the whole drain.
 #[tokio::test]
 async fn each_library_gets_the_reply_that_it_retries() {
     let cluster = ThreeNodeCluster::start(FrontendOptions::default()).await;
     let (server, other) = (&cluster.follower.server, &cluster.leader.server);
     let connect = || RespClient::connect_to(server);
-    let (mut redisson, mut go_redis, mut plain) = tokio::join!(connect(), connect(), connect());
+    let (mut redisson, mut go_redis, mut lettuce) = tokio::join!(connect(), connect(), connect());
+    let mut pooled_redisson = connect().await;
     assert_eq!(go_redis.call("CLIENT SETINFO LIB-NAME go-redis(,go1.24)").await, ok());
-    assert_eq!(redisson.eval(ACQUIRE, &["before"], &[REDISSON_OWNER]).await, ok());
+    assert_eq!(pooled_redisson.eval(ACQUIRE, &["before"], &[REDISSON_OWNER]).await, ok());
 
     let (mut ioredis, mut redis_py) = tokio::join!(connect(), connect());
     assert_eq!(ioredis.call("CLIENT SETINFO LIB-NAME ioredis").await, ok());
     assert_eq!(redis_py.call("CLIENT SETINFO LIB-NAME redis-py").await, ok());
+    // Lettuce gets the longest time to move, which keeps the drain going on a slow machine.
+    assert_eq!(lettuce.call("CLIENT SETINFO LIB-NAME Lettuce").await, ok());
+    assert_eq!(lettuce.call("GET a").await, Value::Nil);
 
     server.stop.cancel();
     with_timeout(Box::pin(async {
@@ -29,14 +34,15 @@ async fn each_library_gets_the_reply_that_it_retries() {
     }))
     .await;
     assert!(redisson.eval(ACQUIRE, &["a"], &[REDISSON_OWNER]).await.expect_error().starts_with("TRYAGAIN"));
+    assert!(redisson.is_closed().await && pooled_redisson.is_closed().await);
     for client in [&mut go_redis, &mut ioredis] {
         client.send(&encode_line("SET c me NX PX 60000")).await;
         assert!(client.is_closed().await);
     }
     assert_eq!(redis_py.call("GET a").await, Value::Nil);
     assert!(redis_py.is_closed().await);
-    assert_eq!(plain.eval(ACQUIRE, &["b"], &["me"]).await, ok());
-    assert!(plain.is_closed().await, "a client that stays is disconnected in the end");
+    assert_eq!(lettuce.eval(ACQUIRE, &["b"], &["me"]).await, ok());
+    assert!(lettuce.is_closed().await, "a client that stays is disconnected in the end");
     let holders = RespClient::connect_to(other).await.call("MGET a b c").await;
     assert_eq!(holders, Value::Array(vec![Value::Nil, bulk("me"), Value::Nil]));
 }
