@@ -68,6 +68,24 @@ fn cluster_serves_and_reports_faults_that_heartbeats_do_not_reveal() {
     }
 }
 
+/// Takes longer than 5 s: runs four simulations.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
+    for (fault, args) in [
+        // At distant sites, the leader's appends arrive while the followers are probing it.
+        ("deaf:leader", "--seed 123 --steps 1 --persistent any"),
+        ("deaf:leader", "--seed 1089"),
+        // One follower forwards commands on an older connection than that of its echoes.
+        ("mtu-black-hole:leader", "--seed 51 --steps 1 --persistent any"),
+        ("mtu-black-hole:leader", "--seed 101 --steps 1 --persistent any"),
+    ] {
+        let (output, summary) = run_sim(&args.split(' ').chain(["--once"]).collect::<Vec<_>>()).unwrap();
+        assert!(output.status.success(), "{args}: {}", violations_text(&summary));
+        assert_eq!(summary["cases"][format!("persistent faults/{fault}")], 1, "{args}: {summary}");
+    }
+}
+
 /// Few ordinary seeds reach this case, so this test uses more clients, and runs seeds until one does.
 #[test]
 fn request_waits_for_reservation_in_some_seed() {

@@ -55,6 +55,10 @@ impl ObservedVoter {
     fn lacks_descriptors(&self) -> bool {
         self.progress.as_ref().is_some_and(|report| report.lacks_descriptors)
     }
+
+    fn is_stopping(&self) -> bool {
+        self.progress.as_ref().is_some_and(|report| report.is_stopping)
+    }
 }
 
 /// One node's observations of all voters.
@@ -106,7 +110,9 @@ impl ClusterHealth {
         let rank = |id| (unlinked_peers(&all, id).count(), !self.is_working(&self.responding[&id]), id);
         let peers: Vec<_> =
             unlinked_peers(&all, id).filter(|peer| rank(*peer) < rank(id)).map(RaftId::number).collect();
-        if self.has_hung_disk(voter) {
+        if voter.is_stopping() {
+            Some(format!("node {node} is stopping (start it again once it has exited)"))
+        } else if self.has_hung_disk(voter) {
             Some(format!("the disk of node {node} does not complete writes ({DISK_REMEDY})"))
         } else if voter.lacks_descriptors() {
             Some(format!("node {node} is out of file descriptors ({DESCRIPTORS_REMEDY})"))
@@ -131,7 +137,8 @@ impl ClusterHealth {
     }
 
     fn can_commit(&self, voter: &ObservedVoter) -> bool {
-        !(voter.is_detached || voter.lacks_descriptors() || self.has_hung_disk(voter) || self.is_lagging(voter))
+        let is_sick = voter.lacks_descriptors() || self.has_hung_disk(voter) || self.is_lagging(voter);
+        !(is_sick || voter.is_detached || voter.is_stopping())
     }
 
     fn has_hung_disk(&self, voter: &ObservedVoter) -> bool {
@@ -165,8 +172,9 @@ mod tests {
         OldBuild(u64),
         Starved(u64),
         NoDescriptors(u64),
+        Stopping(u64),
     }
-    use Fault::{Cut, Detached, Down, HungDisk, Lagging, Lost, NoDescriptors, OldBuild, Starved};
+    use Fault::{Cut, Detached, Down, HungDisk, Lagging, Lost, NoDescriptors, OldBuild, Starved, Stopping};
 
     fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
         let voters: BTreeSet<RaftId> = (1..=size).map(RaftId).collect();
@@ -183,6 +191,7 @@ mod tests {
             | Cut(id, _)
             | OldBuild(id)
             | Starved(id)
+            | Stopping(id)
             | NoDescriptors(id)) = *fault;
             let voter = responding.get_mut(&RaftId(id)).unwrap();
             let progress = voter.progress.as_mut().unwrap();
@@ -195,6 +204,7 @@ mod tests {
                 Cut(_, to) => assert!(progress.reachable_peers.remove(&RaftId(to))),
                 Starved(_) => progress.lacks_cpu = true,
                 NoDescriptors(_) => progress.lacks_descriptors = true,
+                Stopping(_) => progress.is_stopping = true,
                 OldBuild(_) => voter.progress = None,
             }
         }
@@ -223,6 +233,7 @@ mod tests {
             (3, &[Starved(2)], Some(0), &[2], "node 2 keeps pausing"),
             (3, &[Starved(1), Starved(2)], Some(0), &[1, 2], "node 1 keeps pausing; node 2 keeps pausing"),
             (3, &[NoDescriptors(2)], Some(0), &[2], "node 2 is out of file descriptors"),
+            (3, &[Stopping(2)], Some(0), &[2], "node 2 is stopping"),
             (3, &[Lagging(2)], Some(0), &[2], "node 2 is lagging"),
             (3, &[Lagging(2), Lagging(3)], Some(0), &[], "node 2 is lagging; node 3 is lagging"),
             (3, &[Detached(1)], Some(0), &[1], "node 1 is not in contact with the leader"),

@@ -17,6 +17,9 @@ use crate::storage::log::LogStore;
 use crate::types::{RaftId, Role};
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Under load, an echo queues behind forwarded commands, whose responses then prove the link. The echoes after a
+/// failure use new connections, so if this many have failed, the load is not the cause.
+const EXCUSED_ECHOES_MAX: u32 = 2;
 
 /// Counts samples instead of reading a clock, so that a pause of this process does not look like a stall.
 #[derive(Debug, Default)]
@@ -67,16 +70,31 @@ impl PauseHistory {
 #[derive(Debug, Default)]
 struct EchoState {
     response_count: u64,
-    /// Whether an echo has been sent since the last response.
-    is_pending: bool,
+    /// The number of echoes that have been sent since the last response.
+    pending_count: u32,
+    echoes: StallTimer,
+    /// Like `echoes`, but responses to forwarded commands can shorten it.
     timer: StallTimer,
+}
+
+impl EchoState {
+    /// `forwarding_stall` is the time since the peer responded to a forwarded command, if it is the leader.
+    fn sample(&mut self, forwarding_stall: Option<Duration>) {
+        self.echoes.sample((self.pending_count > 0).then_some((self.response_count, 0)));
+        let excuse = forwarding_stall.filter(|_| self.pending_count <= EXCUSED_ECHOES_MAX);
+        self.timer.stall = self.echoes.stall.min(excuse.unwrap_or(Duration::MAX));
+    }
 }
 
 #[derive(Debug, Default)]
 struct StallTimers {
     disk: StallTimer,
     log: StallTimer,
-    leader: StallTimer,
+    forwarding: StallTimer,
+    /// Runs while an echo to the leader is pending and its heartbeats arrive.
+    leader_echoes: StallTimer,
+    /// The shorter of `leader_echoes` and the stall of that link.
+    leader_stall: Duration,
     descriptors: StallTimer,
     pauses: PauseHistory,
     lacks_cpu: bool,
@@ -88,30 +106,32 @@ pub(crate) struct StallMonitor {
     log: LogStore,
     timers: Mutex<StallTimers>,
     pub(super) is_backing_off: AtomicBool,
+    pub(crate) is_stopping: AtomicBool,
 }
 
 impl StallMonitor {
     pub(crate) fn new(leadership: Arc<Leadership>, log: LogStore) -> Arc<Self> {
-        Arc::new(Self { leadership, log, timers: Mutex::default(), is_backing_off: AtomicBool::new(false) })
+        let (timers, is_backing_off, is_stopping) = Default::default();
+        Arc::new(Self { leadership, log, timers, is_backing_off, is_stopping })
     }
 
     /// Returns the number of responses so far.
     pub(super) fn record_echo_sent(&self, peer: RaftId) -> u64 {
         let mut timers = self.timers.lock();
         let link = timers.links.entry(peer).or_default();
-        link.is_pending = true;
+        link.pending_count = link.pending_count.saturating_add(1);
         link.response_count
     }
 
     pub(super) fn record_echo_response(&self, peer: RaftId) {
         if let Some(link) = self.timers.lock().links.get_mut(&peer) {
-            (link.response_count, link.is_pending) = (link.response_count + 1, false);
-            link.timer.sample(None);
+            (link.response_count, link.pending_count) = (link.response_count + 1, 0);
+            link.sample(None);
         }
     }
 
     /// Must be called every [`SAMPLE_INTERVAL`]. `forwarded_index` grows with the leader's responses to forwarded
-    /// commands. They prove the link too, because under load an echo queues behind them.
+    /// commands.
     pub(super) fn sample(&self, forwarded_index: u64) {
         let leadership = &self.leadership;
         let (limits, term, syncs) = (leadership.stall_limits(), leadership.term(), self.log.sync_status());
@@ -133,14 +153,16 @@ impl StallMonitor {
         timers.disk.sample(syncs.is_syncing.then_some((syncs.completed_count, 0)));
         timers.log.sample((applied < target).then_some((applied, term)));
         timers.links.retain(|peer, _| members.get_node(peer).is_some());
+        timers.forwarding.sample(Some((forwarded_index, 0)));
         for (peer, link) in &mut timers.links {
-            let forwarded_index = if leader == Some(*peer) { forwarded_index } else { 0 };
-            link.timer.sample(link.is_pending.then_some((link.response_count, forwarded_index)));
+            link.sample((leader == Some(*peer)).then_some(timers.forwarding.stall));
         }
-        let leader_link = leader.and_then(|leader| timers.links.get(&leader)?.timer.position);
-        timers.leader.sample(leader_link.filter(|_| has_heartbeats).map(|(echoes, index)| (echoes + index, term)));
+        let leader_link = leader.and_then(|leader| timers.links.get(&leader)).filter(|_| has_heartbeats);
+        timers.leader_echoes.sample(leader_link.and_then(|link| link.echoes.position).map(|(count, _)| (count, term)));
+        timers.leader_stall =
+            leader_link.map_or(Duration::ZERO, |link| link.timer.stall.min(timers.leader_echoes.stall));
 
-        let is_cut_off = timers.leader.stall >= limits.failed || timers.disk.stall >= limits.sustained;
+        let is_cut_off = timers.leader_stall >= limits.failed || timers.disk.stall >= limits.sustained;
         leadership.cannot_follow.store(is_cut_off, Ordering::Relaxed);
         timers.log_changes(limits.sustained);
     }
@@ -157,11 +179,12 @@ impl StallMonitor {
             disk_stall: timers.disk.stall,
             last_sync: syncs.last_duration,
             log_stall: timers.log.stall,
-            leader_stall: timers.leader.stall,
+            leader_stall: timers.leader_stall,
             reachable_peers: links.map(|(peer, _)| *peer).collect(),
             is_backing_off: self.is_backing_off.load(Ordering::Relaxed),
             lacks_cpu: timers.lacks_cpu,
             lacks_descriptors: timers.descriptors.stall >= limits.failed,
+            is_stopping: self.is_stopping.load(Ordering::Relaxed),
         }
     }
 
@@ -212,6 +235,18 @@ mod tests {
                 is_starved = pauses.sample(now, Duration::from_millis(400));
             }
             assert_eq!(is_starved, expected, "{count} gaps of {gap_ms} ms");
+        }
+    }
+
+    #[test]
+    fn forwarded_commands_excuse_only_the_first_two_echoes() {
+        let just_now = Some(Duration::ZERO);
+        for (pending_count, forwarding_stall, samples) in
+            [(0, None, 0), (1, None, 9), (2, just_now, 0), (2, Some(4 * SAMPLE_INTERVAL), 4), (3, just_now, 9)]
+        {
+            let mut link = EchoState { pending_count, ..EchoState::default() };
+            (0..10).for_each(|_| link.sample(forwarding_stall));
+            assert_eq!(link.timer.stall, samples * SAMPLE_INTERVAL, "{pending_count} echoes, {forwarding_stall:?}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! Node shutdown.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -19,10 +20,13 @@ impl Node {
         reason.unwrap_or(StopReason::Shutdown)
     }
 
-    /// Transfers leadership if this node is the leader. Call this before [`Node::shutdown`], while the node is still
-    /// serving. Returns after a short timeout even if no other node has taken over.
+    /// Reports to the other nodes that this node is stopping, and transfers leadership if it is the leader. Call this
+    /// before [`Node::shutdown`], while the node is still serving. Returns after a short timeout even if no other node
+    /// has taken over.
     pub async fn transfer_before_shutdown(&self) {
-        transfer_before_shutdown(&self.instance().leadership).await;
+        let instance = self.instance();
+        instance.stalls.is_stopping.store(true, Ordering::Relaxed);
+        transfer_before_shutdown(&instance.leadership).await;
     }
 
     /// Stops accepting requests, writes a final checkpoint and closes the log. Each step has a timeout.

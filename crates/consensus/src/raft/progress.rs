@@ -34,6 +34,8 @@ pub(crate) struct Progress {
     pub(crate) lacks_cpu: bool,
     /// Whether it is out of file descriptors. Open connections still work, but a new leader needs new ones.
     pub(crate) lacks_descriptors: bool,
+    /// Whether it has begun to shut down. It may serve for a few more seconds, while its Redis clients move.
+    pub(crate) is_stopping: bool,
 }
 
 impl Progress {
@@ -49,7 +51,8 @@ impl Progress {
     /// Returns whether leadership may be transferred to the node, which is one of `voters`.
     pub(crate) fn can_lead(&self, voters: &BTreeSet<RaftId>, limits: StallLimits) -> bool {
         let reaches_quorum = 2 * (1 + self.reachable_peers.intersection(voters).count()) > voters.len();
-        reaches_quorum && !self.is_backing_off && !self.lacks_resources() && self.local_delay() < limits.failed
+        let is_willing = !self.is_backing_off && !self.is_stopping;
+        reaches_quorum && is_willing && !self.lacks_resources() && self.local_delay() < limits.failed
     }
 }
 
@@ -67,6 +70,7 @@ impl From<pb::Progress> for Progress {
             is_backing_off: message.is_backing_off,
             lacks_cpu: message.lacks_cpu,
             lacks_descriptors: message.lacks_descriptors,
+            is_stopping: message.is_stopping,
         }
     }
 }
@@ -85,6 +89,7 @@ impl From<Progress> for pb::Progress {
             is_backing_off: progress.is_backing_off,
             lacks_cpu: progress.lacks_cpu,
             lacks_descriptors: progress.lacks_descriptors,
+            is_stopping: progress.is_stopping,
         }
     }
 }

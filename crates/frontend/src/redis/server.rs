@@ -249,7 +249,7 @@ async fn wait_until_drained(server: &RedisServer) {
     let node = server.calls.node();
     let mut drained = pin!(async {
         server.drain.wait_for_clients().await;
-        // Its priority may have made this node the leader again.
+        // This node may have been elected again in the meantime.
         node.transfer_before_shutdown().await;
     });
     while server.drain.is_active() {

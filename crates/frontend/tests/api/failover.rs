@@ -13,7 +13,7 @@ use crate::admission::clients::{Class, Client, Request};
 use crate::admission::{all_clients, new_request, options};
 use crate::http::client::{call, call_ok};
 use crate::resp::{RespClient, Value};
-use crate::server::{Server, acquire_request, code_and_reason, eventually, http_get, with_timeout};
+use crate::server::{Server, acquire_request, code_and_reason, eventually, http_get, spawn_waiter, with_timeout};
 use crate::stream::ConnectStream;
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
@@ -41,7 +41,7 @@ async fn waits_on_node_without_leader_fail_and_keep_their_position() {
             // A long poll may time out first.
             match client.send(follower, Class::New, request).await {
                 Ok(_) => request.attempt += 1,
-                Err(error) => return error,
+                Err(error) => return (Request { attempt: request.attempt + 1, ..request }, error),
             }
         }
     }));
@@ -52,12 +52,18 @@ async fn waits_on_node_without_leader_fail_and_keep_their_position() {
         cluster.follower.link.send_replace(LinkState::Stalled);
     };
     let (errors, ()) = with_timeout(Box::pin(async { tokio::join!(replies, isolate) })).await;
-    for ((client, request), error) in waits.iter().zip(errors) {
-        assert!(error.contains("the request stays queued"), "{client:?}: {error}");
-        assert!(*client != Client::Http || error.starts_with("http/1.1 503"), "{error}");
-        assert_eq!(leader.queue_length(&request.name()), 1, "{client:?}");
-    }
     assert!(!without_id.is_finished(), "an error would cost this wait its position");
+    for (&(client, _), (retry, error)) in waits.iter().zip(errors) {
+        assert!(error.contains("the request stays queued"), "{client:?}: {error}");
+        assert!(client != Client::Http || error.starts_with("http/1.1 503"), "{error}");
+        let name = retry.name();
+        let later = spawn_waiter(leader, acquire_request(&name, Some(30_000))).await;
+        leader.release(&name, retry.holder(leader).unwrap().token.0).await;
+        let reply = client.send(leader, Class::Repeated, retry).await.unwrap();
+        assert!(reply.contains(&retry.holder(leader).unwrap().token.0.to_string()), "{client:?}: {reply}");
+        assert_eq!(leader.queue_length(&name), 1, "{client:?}: the later request still waits");
+        later.abort();
+    }
 }
 
 /// Takes longer than 5 s: the loss of the leader must outlast an election.
@@ -93,6 +99,8 @@ async fn draining_node_fails_health_check_and_serves_every_api() {
     let cluster = start_cluster().await;
     let server = &cluster.leader.server;
     let mut redis = RespClient::connect_to(server).await;
+    // Lettuce gets the longest time to move.
+    redis.call("CLIENT SETINFO LIB-NAME Lettuce").await;
     redis.call("SET held me NX PX 60000").await;
     server.stop.cancel();
     with_timeout(wait_until_stopping(server)).await;
@@ -105,4 +113,19 @@ async fn draining_node_fails_health_check_and_serves_every_api() {
     }))
     .await;
     assert_eq!(redis.call("DELEX held IFEQ me").await, Value::Integer(1));
+}
+
+#[tokio::test]
+async fn stopping_node_no_longer_counts_as_healthy() {
+    let cluster = start_cluster().await;
+    let (observer, stopping) = (&cluster.leader.server.node, &cluster.follower.server.node);
+    with_timeout(Box::pin(async { while observer.status().await.failures_tolerated != Some(1) {} })).await;
+    stopping.transfer_before_shutdown().await;
+    let status = observer.status().await;
+    assert_eq!(status.failures_tolerated, Some(0));
+    for node in status.nodes {
+        let is_stopping = node.id == stopping.id();
+        assert_eq!(node.failures_tolerated_after_stop.is_some(), is_stopping, "{node:?}");
+        assert_eq!(node.problem.as_ref().is_some_and(|text| text.contains("is stopping")), is_stopping, "{node:?}");
+    }
 }

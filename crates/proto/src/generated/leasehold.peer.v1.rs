@@ -128,6 +128,8 @@ pub struct Progress {
     pub lacks_cpu: bool,
     #[prost(bool, tag = "10")]
     pub lacks_descriptors: bool,
+    #[prost(bool, tag = "11")]
+    pub is_stopping: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EchoRequest {

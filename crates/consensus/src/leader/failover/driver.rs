@@ -64,9 +64,11 @@ impl FailoverDriver {
         let (mut failover, mut leader_gone) = (Failover::default(), self.leader_gone.subscribe());
         let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut running = Box::pin(Fuse::terminated());
+        let (mut running, mut is_probe) = (Box::pin(Fuse::terminated()), false);
         loop {
             let is_idle = running.is_terminated();
+            // The probes of a silent leader follow each other without a pause, so a campaign must interrupt them.
+            let may_campaign = is_idle || is_probe;
             let event = tokio::select! {
                 biased;
                 stop = &mut running => match stop {
@@ -75,15 +77,20 @@ impl FailoverDriver {
                 },
                 Ok(()) = leader_gone.changed() => FailoverEvent::LeaderGone,
                 () = self.stream_broken.notified(), if is_idle => FailoverEvent::StreamBroken,
-                () = self.leader_alone.notified(), if is_idle => FailoverEvent::LeaderAlone,
+                () = self.leader_alone.notified(), if may_campaign => FailoverEvent::LeaderAlone,
                 _ = ticks.tick() => {
                     self.stalls.sample(forwarder.acknowledged_index());
                     FailoverEvent::Tick
                 }
             };
             let (vote, view) = (self.vote(), self.view(options));
-            let is_due = if event == FailoverEvent::LeaderGone { *leader_gone.borrow() == Some(vote) } else { is_idle };
+            let is_due = match event {
+                FailoverEvent::LeaderGone => *leader_gone.borrow() == Some(vote),
+                FailoverEvent::LeaderAlone => may_campaign,
+                FailoverEvent::Tick | FailoverEvent::StreamBroken => is_idle,
+            };
             if is_due && let Some(action) = failover.decide(event, &view) {
+                is_probe = matches!(action, FailoverAction::ProbeLeader { .. });
                 running.set(self.perform(action, vote).fuse());
             }
             self.stalls.is_backing_off.store(failover.is_backing_off(&view), Ordering::Relaxed);
