@@ -109,6 +109,14 @@ impl Monitor {
         self.0.lock().terms.len()
     }
 
+    /// Like [`Self::term_count`], but only for the terms after that of the last entry that `node` has applied now.
+    pub(super) fn count_later_terms(&self, node: u64) -> impl Fn() -> usize + use<> {
+        // Observers are not notified of a leader's first entry, so `terms` may lack the current term.
+        let term = self.node(node).and_then(|node| Some(node.state().last_applied()?.leader.term));
+        let monitor = self.clone();
+        move || monitor.0.lock().terms.iter().filter(|later| Some(**later) > term).count()
+    }
+
     pub(super) fn record_node_started(&self, id: u64, node: Node) {
         self.0.lock().nodes.insert(id, node);
     }

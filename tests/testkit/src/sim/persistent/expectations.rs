@@ -14,6 +14,9 @@ const ROUND_TRIPS_PER_ACQUIRE: u64 = 4;
 /// The leader's lease and the election timeout after it each grow to four round trips, and a new connection takes
 /// three. The leader change and the acquire follow.
 const ROUND_TRIPS_PER_OUTAGE: u64 = 4 + 4 + 3 + ROUND_TRIPS_PER_LEADER_CHANGE + ROUND_TRIPS_PER_ACQUIRE;
+/// Before its first commit, a new leader bisects each follower's log down to 8 entries, in one round trip per step.
+/// This covers the 2,000 entries that a simulated log can have.
+const ROUND_TRIPS_PER_LOG_SEARCH: u64 = 8;
 /// An acquire can wait for the entry in flight, and both entries for a sync that has already started.
 const SYNCS_PER_ACQUIRE: u64 = 4;
 /// One election replaces a faulty leader. The second allows for two followers that campaign in close succession.
@@ -50,10 +53,16 @@ impl Scenario {
     pub(super) fn expectations(&self) -> Expectations {
         let impaired = self.impaired_nodes();
         let limit = |base_ms, round_trips| Duration::from_millis(base_ms + round_trips * self.round_trip_ms);
+        // A leader whose disk hangs keeps serving, and steps down only after the time for an outage may have passed.
+        let steps_down_late = self.injected.fault == SimFault::DiskPause && self.node == self.leader;
+        let step_down = if steps_down_late { ROUND_TRIPS_PER_LEADER_CHANGE + ROUND_TRIPS_PER_LOG_SEARCH } else { 0 };
         Expectations {
             healthy_nodes: self.voters.iter().copied().filter(|id| !impaired.contains(id)).collect(),
             outage_max: limit(OUTAGE_MS_MAX, ROUND_TRIPS_PER_OUTAGE),
-            latency_max: limit(ACQUIRE_MS_MAX + SYNCS_PER_ACQUIRE * self.slow_sync_ms, ROUND_TRIPS_PER_ACQUIRE),
+            latency_max: limit(
+                ACQUIRE_MS_MAX + SYNCS_PER_ACQUIRE * self.slow_sync_ms,
+                ROUND_TRIPS_PER_ACQUIRE + step_down,
+            ),
             leader_changes_max: if impaired.contains(&self.leader) { FAULTY_LEADER_CHANGES_MAX } else { 0 },
             detection_max: self.lowers_fault_tolerance().then(|| limit(DETECTION_MS_MAX, ROUND_TRIPS_PER_OUTAGE)),
         }

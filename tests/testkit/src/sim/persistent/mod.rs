@@ -175,7 +175,7 @@ impl PersistentFaultRun<'_, '_> {
         );
         monitor.log(format_args!("persistent fault: idle {is_idle}, {scenario:?}, {expected:?}"));
         self.probes.values().for_each(|probe| probe.measurements.lock().latencies.clear());
-        let (began_at, terms_before) = (Moment::now(), monitor.term_count());
+        let (began_at, later_terms) = (Moment::now(), monitor.count_later_terms(scenario.leader));
         let (mut loaded_at, mut leaders, mut successors) = (None, vec![scenario.leader], vec![scenario.leader]);
         let problem = loop {
             self.run.step()?;
@@ -200,8 +200,7 @@ impl PersistentFaultRun<'_, '_> {
         }
         // The terms of applied entries miss a leader that commits nothing, and `successors` misses a reelection.
         successors.dedup();
-        let (changes, allowed) =
-            ((successors.len() - 1).max(monitor.term_count() - terms_before), expected.leader_changes_max);
+        let (changes, allowed) = ((successors.len() - 1).max(later_terms()), expected.leader_changes_max);
         if changes > allowed {
             self.record_violation(&format!("{changes} leader changes exceed {allowed}: {successors:?} ({scenario:?})"));
         }
