@@ -17,7 +17,7 @@ async fn each_library_gets_the_reply_that_it_retries() {
     let (server, other) = (&cluster.follower.server, &cluster.leader.server);
     let connect = || RespClient::connect_to(server);
     let (mut redisson, mut go_redis, mut lettuce) = tokio::join!(connect(), connect(), connect());
-    let mut pooled_redisson = connect().await;
+    let (mut pooled_redisson, mut unnamed) = tokio::join!(connect(), connect());
     assert_eq!(go_redis.call("CLIENT SETINFO LIB-NAME go-redis(,go1.24)").await, ok());
     assert_eq!(pooled_redisson.eval(ACQUIRE, &["before"], &[REDISSON_OWNER]).await, ok());
 
@@ -41,7 +41,8 @@ async fn each_library_gets_the_reply_that_it_retries() {
     }
     assert_eq!(redis_py.call("GET a").await, Value::Nil);
     assert!(redis_py.is_closed().await);
-    assert_eq!(lettuce.eval(ACQUIRE, &["b"], &["me"]).await, ok());
+    assert_eq!(unnamed.eval(ACQUIRE, &["b"], &["me"]).await, ok());
+    assert_eq!(lettuce.call("GET b").await, bulk("me"));
     assert!(lettuce.is_closed().await, "a client that stays is disconnected in the end");
     let holders = RespClient::connect_to(other).await.call("MGET a b c").await;
     assert_eq!(holders, Value::Array(vec![Value::Nil, bulk("me"), Value::Nil]));
