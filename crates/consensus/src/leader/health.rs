@@ -101,8 +101,9 @@ impl ClusterHealth {
                 broken_links(&[self.observer.number()])
             } else {
                 format!(
-                    "node {node} is down or unreachable (start it or check its network; if it is gone for good, run \
-                     `leasehold cluster remove {node}`)"
+                    "node {node} is down or unreachable (start it; if it is running, check whether it is frozen or its \
+                     peer port is blocked; if it is gone for good, run `leasehold cluster remove {node}`, then start a \
+                     new node with --join)"
                 )
             });
         };

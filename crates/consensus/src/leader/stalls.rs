@@ -18,7 +18,7 @@ use crate::types::{RaftId, Role};
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Under load, an echo queues behind forwarded commands, whose responses then prove the link. The echoes after a
-/// failure use new connections, so if this many have failed, the load is not the cause.
+/// failure use new connections, so if this many have failed, that queue is not the cause.
 const EXCUSED_ECHOES_MAX: u32 = 2;
 
 /// Counts samples instead of reading a clock, so that a pause of this process does not look like a stall.
