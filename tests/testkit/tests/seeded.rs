@@ -62,9 +62,8 @@ fn every_checked_sim_fault_reveals_a_seeded_bug() {
     let patches = load_patches().unwrap();
     let covered: BTreeSet<SimFault> =
         patches.iter().flat_map(|patch| &patch.reproducers).map(|reproducer| reproducer.fault).collect();
-    // These faults test when leadership changes, which tests in `sim.rs` verify rather than the checker.
-    let exempt = [SimFault::DiskPause, SimFault::ClosedPorts, SimFault::MtuBlackHole];
-    let checked = SimFault::ALL.into_iter().filter(|fault| !exempt.contains(fault));
+    // A disk pause tests when leadership changes, which a test in `sim.rs` verifies rather than the checker.
+    let checked = SimFault::ALL.into_iter().filter(|fault| *fault != SimFault::DiskPause);
     let missing: Vec<SimFault> = checked.filter(|fault| !covered.contains(fault)).collect();
     assert!(missing.is_empty(), "no seeded bug covers {missing:?}");
 }
