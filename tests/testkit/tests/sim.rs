@@ -144,12 +144,12 @@ fn high_latency_cluster_keeps_its_leader() {
 }
 
 /// At format level 3, holds are applied as in older builds, which had the bugs listed below. The simulation includes
-/// the hold client only if it uses no access tokens, which is the case for this seed.
+/// the hold client only if it uses no access tokens, and few seeds show all of the bugs, so the test runs several.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn hold_violations_at_format_level_3_are_detected() {
-    let base_args = ["--seed", "13", "--once", "--clients", "1", "--fixed-members", "--only", "slow-disk"];
-    let (_, summary) = run_sim(&[&base_args[..], &["--steps", "15000", "--level", "3"]].concat()).unwrap();
+    let args = "--seed 13 --seeds 6 --once --clients 1 --fixed-members --only slow-disk --steps 15000 --level 3";
+    let (_, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();
     let problems = violations_text(&summary);
     for problem in ["newest TTL", "before the promised time", "an absent client", "the greatest send was ignored"] {
         assert!(problems.contains(problem), "{problem}: {problems}");
