@@ -199,7 +199,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             failpoint!("apply::entry::before")?;
             let outcomes = self.apply_entry(entry.log_id, &entry.payload)?;
             failpoint!("apply::entry::after")?;
-            self.published.applied_index.send_replace(entry.log_id.index);
+            self.published.set_applied_index(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(outcomes);
                 failpoint!("apply::answer::after", pass);
@@ -255,7 +255,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             failpoint!("install::tables::after", pass);
         };
         self.checkpointer.install_snapshot(snapshot, swap).await?;
-        self.published.applied_index.send_replace(index);
+        self.published.set_applied_index(index);
         failpoint!("install::snapshot::after")?;
         tracing::info!(log_index = index, "installed a snapshot");
         Ok(())

@@ -110,7 +110,7 @@ impl Checkpointer {
                     Ok(false) => {}
                     Err(error) => return on_fatal(format!("failed to write the checkpoint: {error}")),
                 }
-                let applied = *this.published.applied_index.borrow();
+                let applied = this.published.applied_index();
                 let started_at = this.published.clock.monotonic();
                 let has_many_changes = || this.published.state.read().changed_row_count() >= PAUSE_CHANGED_ROWS_MAX;
                 if written == Some(applied) || started_at < pause_until && !has_many_changes() {

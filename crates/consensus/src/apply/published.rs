@@ -20,8 +20,9 @@ pub(crate) struct PublishedState {
     /// Written only by the applier. Readers must hold the lock only briefly.
     pub(crate) state: RwLock<StateMachine>,
     pub(crate) log_clock: LogClock,
-    /// The index of the last applied entry. Linearizable reads wait for it.
-    pub(crate) applied_index: watch::Sender<u64>,
+    /// Private, because a borrow inside a larger expression lasts to its end. A second borrow there deadlocks with the
+    /// applier.
+    applied_index: watch::Sender<u64>,
     /// See [`Self::state_index_bound`].
     state_index_bound: AtomicU64,
     pub(super) observer: Arc<dyn ApplyObserver>,
@@ -84,6 +85,20 @@ impl PublishedState {
         if self.earliest_deadline.swap(earliest, Ordering::AcqRel) > earliest {
             self.log_clock.proposer_notify.notify_one();
         }
+    }
+
+    /// Returns the index of the last applied entry.
+    pub(crate) fn applied_index(&self) -> u64 {
+        *self.applied_index.borrow()
+    }
+
+    pub(crate) fn watch_applied_index(&self) -> watch::Receiver<u64> {
+        self.applied_index.subscribe()
+    }
+
+    /// Wakes the linearizable reads that wait for `index`.
+    pub(crate) fn set_applied_index(&self, index: u64) {
+        self.applied_index.send_replace(index);
     }
 
     /// Returns an upper bound on the index of the state's last entry, without locking the state. `applied_index` is a

@@ -32,7 +32,7 @@ pub(crate) struct SnapshotStore {
 
 impl SnapshotStore {
     pub(crate) fn new(dir: PathBuf, newest: Option<SnapshotFile>, published: &PublishedState) -> Arc<Self> {
-        let transfers = SnapshotTransfers::new(published.applied_index.subscribe());
+        let transfers = SnapshotTransfers::new(published.watch_applied_index());
         Arc::new(Self { dir, newest: Mutex::new(newest), build_request: Notify::new(), transfers })
     }
 

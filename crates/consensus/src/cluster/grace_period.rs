@@ -35,7 +35,7 @@ pub(crate) struct GracePeriodMonitor {
 impl GracePeriodMonitor {
     /// Returns once the cluster is bootstrapped and not in a grace period.
     pub(crate) async fn run(self) {
-        let mut applied = self.published.applied_index.subscribe();
+        let mut applied = self.published.watch_applied_index();
         loop {
             let _seen = *applied.borrow_and_update();
             let (is_bootstrapped, left_ms) = {

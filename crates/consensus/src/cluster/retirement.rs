@@ -24,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = call_timeout(Duration::from_millis(500), ROUN
 
 /// Notifies the nodes of replaced clusters until the future is dropped. Returns if this cluster has not replaced any.
 pub(crate) async fn notify_replaced_clusters(published: Arc<PublishedState>, transport: Arc<Transport>) {
-    let mut applied = published.applied_index.subscribe();
+    let mut applied = published.watch_applied_index();
     // The sender lives as long as `published`.
     let _ = applied.wait_for(|_| published.state.read().cluster().is_some()).await;
     let (successor, replaced) = {

@@ -236,7 +236,7 @@ impl Leadership {
 
     /// Returns the number of entries that are known to be committed but not yet applied on this node.
     pub(crate) fn apply_lag(&self) -> u64 {
-        self.commit_index().saturating_sub(*self.published.applied_index.borrow())
+        self.commit_index().saturating_sub(self.published.applied_index())
     }
 
     /// Returns the log index that a node must have applied to count as caught up, or `None` if no leader has reported a

@@ -136,7 +136,7 @@ impl StallMonitor {
         let leadership = &self.leadership;
         let (limits, term, syncs) = (leadership.stall_limits(), leadership.term(), self.log.sync_status());
         let is_leader = leadership.role() == Role::Leader;
-        let applied = *leadership.published.applied_index.borrow();
+        let applied = leadership.published.applied_index();
         let last = leadership.raft.data_metrics().borrow_watched().last_log.map_or(0, |id| id.index);
         let target = if is_leader { last } else { last.min(leadership.commit_index()) };
         let has_heartbeats = leadership.leader_contact_age().is_some_and(|age| age <= limits.report_age);
@@ -169,7 +169,7 @@ impl StallMonitor {
 
     pub(crate) fn progress(&self) -> Progress {
         let (leadership, syncs) = (&self.leadership, self.log.sync_status());
-        let durable_index = syncs.durable_index.min(*leadership.published.applied_index.borrow());
+        let durable_index = syncs.durable_index.min(leadership.published.applied_index());
         let (catch_up_index, limits) = (leadership.catch_up_index().unwrap_or(0), leadership.stall_limits());
         let timers = self.timers.lock();
         let links = timers.links.iter().filter(|(_, link)| link.response_count > 0 && link.timer.stall < limits.failed);

@@ -99,7 +99,7 @@ impl Node {
             term: instance.leadership.term(),
             voter_count: instance.voter_sets().iter().flatten().map(|id| id.number()).collect::<BTreeSet<_>>().len(),
             failures_tolerated: instance.failures_tolerated(),
-            applied_index: *instance.published.applied_index.borrow(),
+            applied_index: instance.published.applied_index(),
             apply_lag: instance.leadership.apply_lag(),
             level,
             level_max: instance.options.level_max,

@@ -163,7 +163,7 @@ impl Node {
     /// Subscribes to the index of the last entry that this node has applied.
     #[must_use]
     pub fn watch_applied(&self) -> watch::Receiver<u64> {
-        self.instance.published.applied_index.subscribe()
+        self.instance.published.watch_applied_index()
     }
 
     /// Waits until this node has applied everything that was acknowledged before the call. A subsequent read of
@@ -192,7 +192,7 @@ impl Node {
                 last => ReadError::NotReady { reason: instance.catch_up_message(last) },
             }
         };
-        let (leader, applied) = (instance.leadership.known_leader(), instance.published.applied_index.subscribe());
+        let (leader, applied) = (instance.leadership.known_leader(), instance.published.watch_applied_index());
         tokio::select! {
             biased;
             clock = read_index::wait_for_barrier(request_point, leader, applied) => Ok(clock),
@@ -264,7 +264,7 @@ impl Node {
         }
         match instance.leadership.catch_up_index() {
             None => Readiness::NotReady("this node is still synchronizing with the leader".into()),
-            Some(required_index) if *instance.published.applied_index.borrow() < required_index => {
+            Some(required_index) if instance.published.applied_index() < required_index => {
                 Readiness::NotReady(instance.catch_up_message(instance.leadership.commit_index()))
             }
             Some(_) => instance.no_grants_reason().map_or(Readiness::Ready, Readiness::NoNewGrants),
@@ -414,7 +414,7 @@ impl RaftInstance {
             address: self.options.client_address.clone(),
             peer_address: self.options.peer_address.clone(),
             role: self.leadership.role(),
-            applied: *self.published.applied_index.borrow(),
+            applied: self.published.applied_index(),
             level_max: self.options.level_max,
             hash_agreement: None,
             is_up: true,

@@ -55,7 +55,7 @@ impl RaftInstance {
 
     /// Describes this node's progress in applying the log up to index `last`.
     pub(super) fn catch_up_message(&self, last: u64) -> String {
-        format!("catching up: applied log entry {} of {last}", *self.published.applied_index.borrow())
+        format!("catching up: applied log entry {} of {last}", self.published.applied_index())
     }
 
     /// Returns the error for a command that could not be sent to any leader.

@@ -16,7 +16,7 @@ impl Node {
     #[must_use]
     pub fn has_unapplied_writes(&self) -> bool {
         let instance = self.instance();
-        instance.forwarder.acknowledged_index() > *instance.published.applied_index.borrow()
+        instance.forwarder.acknowledged_index() > instance.published.applied_index()
     }
 
     /// Waits until this node has applied the commands that it has acknowledged so far. Returns early if the node loses
@@ -24,7 +24,7 @@ impl Node {
     pub async fn wait_for_own_writes(&self, deadline: Instant) {
         let instance = self.instance();
         let index = instance.forwarder.acknowledged_index();
-        if *instance.published.applied_index.borrow() >= index {
+        if instance.published.applied_index() >= index {
             return;
         }
         instance.forwarder.request_commit_notice(index);

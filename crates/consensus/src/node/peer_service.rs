@@ -248,7 +248,7 @@ impl Peer for PeerService {
             cluster_id: own.cluster.or(pending_cluster).map(|cluster| cluster.to_string()),
             members: members.collect(),
             address: self.client_address.clone(),
-            applied: *self.published.applied_index.borrow(),
+            applied: self.published.applied_index(),
             role: convert::role_to_pb(role).into(),
             level_max: self.published.level_guard.level_max(),
             version: crate::types::build_id::full_version(),
@@ -401,7 +401,7 @@ impl Peer for PeerService {
         spawn(async move {
             while let Ok(Some(message)) = commands.message().await {
                 if message.awaited_index > 0 {
-                    let applied = *published.applied_index.borrow();
+                    let applied = published.applied_index();
                     published.urgent_commit.raise_to(message.awaited_index.min(applied));
                 }
                 if let Err(bytes) = forward::propose_forwarded(message, || published.current_level(), &proposer, &to) {
@@ -410,7 +410,7 @@ impl Peer for PeerService {
                 }
             }
         });
-        let applied = self.published.applied_index.subscribe();
+        let applied = self.published.watch_applied_index();
         let responses = async_stream::stream! {
             let mut settled = Vec::new();
             while results.recv_many(&mut settled, OUTCOMES_PER_MESSAGE_MAX).await > 0 {

@@ -13,7 +13,9 @@ use crate::types::timing::ROUND_TRIP_MAX;
 /// updates it.
 async fn simulate_lag(node: &Node) -> u64 {
     node.read_barrier(deadline_after(TEST_TIMEOUT)).await.unwrap();
-    node.instance.published.applied_index.send_replace(0)
+    let applied = node.instance.published.applied_index();
+    node.instance.published.set_applied_index(0);
+    applied
 }
 
 async fn wait_for_readiness(node: &Node, expected: impl Fn(&Readiness) -> bool) {
@@ -34,7 +36,7 @@ async fn lagging_node_is_not_ready() {
     let applied = simulate_lag(&node).await;
     let message = format!("catching up: applied log entry 0 of {applied}");
     wait_for_readiness(&node, |readiness| *readiness == Readiness::NotReady(message.clone())).await;
-    node.instance.published.applied_index.send_replace(applied);
+    node.instance.published.set_applied_index(applied);
     wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
     node.shutdown().await;
 }
@@ -51,7 +53,7 @@ async fn read_on_lagging_node_waits_until_its_deadline() {
     let mut read = std::pin::pin!(node.read_barrier(deadline_after(TEST_TIMEOUT)));
     let result = tokio::time::timeout(3 * leader_wait_max, read.as_mut()).await;
     assert!(result.is_err(), "should still wait: {result:?}");
-    node.instance.published.applied_index.send_replace(applied);
+    node.instance.published.set_applied_index(applied);
     read.await.unwrap();
     node.shutdown().await;
 }

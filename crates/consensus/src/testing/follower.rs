@@ -68,7 +68,7 @@ impl Follower {
     }
 
     pub(crate) async fn wait_until_applied(&self, index: u64) {
-        let mut applied = self.published.applied_index.subscribe();
+        let mut applied = self.published.watch_applied_index();
         let reached = tokio::time::timeout(TEST_TIMEOUT, applied.wait_for(|applied| *applied == index)).await;
         assert!(reached.is_ok(), "entry {index} should be applied");
     }

@@ -21,4 +21,5 @@ mod rollback;
 mod sick_nodes;
 mod slow_disk;
 mod slow_link;
+mod status;
 mod submissions;

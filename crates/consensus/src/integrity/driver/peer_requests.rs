@@ -98,7 +98,7 @@ mod tests {
     async fn conflict_with_snapshot_is_detected_before_its_index_is_published() {
         let follower = Follower::start().await;
         follower.raft.install_full_snapshot(vote(2), follower.snapshot_at(log_id(2, 40))).await.unwrap();
-        follower.published.applied_index.send_replace(0);
+        follower.published.set_applied_index(0);
         for (term, index, is_accepted) in [(3, 20, false), (3, 40, false), (2, 20, true), (3, 41, true)] {
             assert_eq!(accepts_append_after(&follower, log_id(term, index)), is_accepted, "{term}, {index}");
         }
