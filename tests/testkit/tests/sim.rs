@@ -68,7 +68,7 @@ fn cluster_serves_and_reports_faults_that_heartbeats_do_not_reveal() {
     }
 }
 
-/// Takes longer than 5 s: runs four simulations.
+/// Takes longer than 5 s: runs five simulations.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
@@ -79,6 +79,8 @@ fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
         // One follower forwards commands on an older connection than that of its echoes.
         ("mtu-black-hole:leader", "--seed 51 --steps 1 --persistent any"),
         ("mtu-black-hole:leader", "--seed 101 --steps 1 --persistent any"),
+        // One follower has a committed entry, but the leader has missed its acknowledgement.
+        ("mtu-black-hole:leader", "--seed 1092"),
     ] {
         let (output, summary) = run_sim(&args.split(' ').chain(["--once"]).collect::<Vec<_>>()).unwrap();
         assert!(output.status.success(), "{args}: {}", violations_text(&summary));

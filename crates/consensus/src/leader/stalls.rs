@@ -137,8 +137,13 @@ impl StallMonitor {
         let (limits, term, syncs) = (leadership.stall_limits(), leadership.term(), self.log.sync_status());
         let is_leader = leadership.role() == Role::Leader;
         let applied = leadership.published.applied_index();
-        let last = leadership.raft.data_metrics().borrow_watched().last_log.map_or(0, |id| id.index);
-        let target = if is_leader { last } else { last.min(leadership.commit_index()) };
+        let target = {
+            let metrics = leadership.raft.data_metrics();
+            let metrics = metrics.borrow_watched();
+            // A follower cannot apply a committed entry until the leader has confirmed that their logs match. That
+            // wait is the leader's stall, and must not count against the follower.
+            if is_leader { metrics.last_log } else { metrics.local_committed }.map_or(0, |id| id.index)
+        };
         let has_heartbeats = leadership.leader_contact_age().is_some_and(|age| age <= limits.report_age);
         let leader = leadership.with_current_leader(|leader, _| leader);
         let members = membership::latest(&leadership.raft);
