@@ -63,7 +63,7 @@ impl AttemptTracker {
     pub(crate) fn rejection_error(&self, Rejection { reason, error }: Rejection) -> Error {
         match &self.unknown_outcome_cause {
             Some(cause) if !DEFINITIVE_REJECTION_REASONS.contains(&reason.as_str()) => {
-                Error::FateUnknown { message: format!("{cause}; a retry was rejected ({reason}): {error}") }
+                Error::FateUnknown { message: format!("{cause}; a retry was rejected ({reason})") }
             }
             _ => error,
         }
