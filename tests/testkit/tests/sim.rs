@@ -88,6 +88,14 @@ fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
     }
 }
 
+/// At a round trip of 256 ms, a kill interrupts the first election after all nodes have restarted.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn interrupted_election_counts_as_an_outage() {
+    let (output, summary) = run_sim(&["--seed", "1519", "--once"]).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+}
+
 /// Few ordinary seeds reach this case, so this test uses more clients, and runs seeds until one does.
 #[test]
 fn request_waits_for_reservation_in_some_seed() {

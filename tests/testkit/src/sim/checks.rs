@@ -38,8 +38,17 @@ const ROUND_TRIPS_PER_ELECTION_TIMEOUT: u64 = 8;
 const TOKENS_PER_SECOND: u64 = 1 << 20;
 
 impl InjectedFault {
-    /// Returns until when a fault that was in place from `begin` to `end` counts as an outage.
-    fn outage_end(self, begin: Moment, end: Moment, round_trip_ms: u64) -> Moment {
+    /// Returns until when a fault that was in place from `begin` to `end` counts as an outage. `next_begin` is when the
+    /// next fault began.
+    fn outage_end(self, begin: Moment, end: Moment, next_begin: Option<Moment>, round_trip_ms: u64) -> Moment {
+        let restart_ms = (ROUND_TRIPS_PER_ELECTION_TIMEOUT + ROUND_TRIPS_PER_LEADER_CHANGE) * round_trip_ms;
+        if self.fault == SimFault::KillAll
+            && let Some(next_begin) =
+                next_begin.filter(|next_begin| (end..end.plus_ms(restart_ms)).contains(next_begin))
+        {
+            // The checker allows time for each new term, but an election that is interrupted may not start one.
+            return next_begin;
+        }
         let is_leader_killed = (self.fault, self.role) == (SimFault::Kill, TargetRole::Leader);
         if is_leader_killed && end < begin.plus_ms(ROUND_TRIPS_PER_EXIT_PROBE * round_trip_ms) {
             // No connection is refused, so the followers wait for their election timeout (RULES.md, M70).
@@ -95,8 +104,10 @@ impl SimRun<'_> {
 
     pub(super) fn check_invariants(&mut self, mut history: History, node_logs: Vec<NodeLog>, recovery: &Recovery) {
         let round_trip_ms = self.env.topology.round_trip_max_ms();
-        for (injected, fault) in self.injected_faults.iter().zip(&mut history.faults) {
-            fault.end = fault.end.map(|end| injected.outage_end(fault.begin, end, round_trip_ms));
+        let mut next_begin = None;
+        for (injected, fault) in self.injected_faults.iter().zip(&mut history.faults).rev() {
+            fault.end = fault.end.map(|end| injected.outage_end(fault.begin, end, next_begin, round_trip_ms));
+            next_begin = Some(fault.begin);
         }
         // Replaying a log must produce the same states that the running nodes had.
         for log in &node_logs {
@@ -186,7 +197,18 @@ mod tests {
             (TargetRole::Follower, 432, 300, 432),
         ] {
             let kill = InjectedFault { fault: SimFault::Kill, role };
-            assert_eq!(kill.outage_end(at(0), at(down_ms), round_trip_ms), at(outage_ms));
+            assert_eq!(kill.outage_end(at(0), at(down_ms), None, round_trip_ms), at(outage_ms));
+        }
+    }
+
+    #[test]
+    fn restart_of_all_nodes_lasts_until_a_fault_that_interrupts_their_election() {
+        let at = |ms| Moment::default().plus_ms(ms);
+        let kill_all = InjectedFault { fault: SimFault::KillAll, role: TargetRole::Cluster };
+        for (next_begin_ms, round_trip_ms, outage_ms) in
+            [(2_299, 100, 2_299), (2_300, 100, 1_000), (1_001, 0, 1_000), (500, 100, 1_000)]
+        {
+            assert_eq!(kill_all.outage_end(at(0), at(1_000), Some(at(next_begin_ms)), round_trip_ms), at(outage_ms));
         }
     }
 }
