@@ -119,7 +119,10 @@ impl Admission {
         use pb::join_progress::State;
         let progress =
             |state: State, reason: String| pb::JoinProgress { state: state.into(), why: reason, ..Default::default() };
-        let own_cluster = self.identity.get().cluster.map(|cluster| cluster.to_string()).unwrap_or_default();
+        // A leader whose disk was replaced asks itself, because its peers still name its address as the leader's.
+        let Some(own_cluster) = self.identity.get().cluster.map(|cluster| cluster.to_string()) else {
+            return progress(State::NotLeading, String::new());
+        };
         if own_cluster != candidate.cluster_id {
             let reason = format!("the leader belongs to cluster {own_cluster}, not {}", candidate.cluster_id);
             return progress(State::Refused, reason);
