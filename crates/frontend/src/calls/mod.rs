@@ -58,12 +58,12 @@ mod watch;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
-use leasehold_consensus::Node;
 use leasehold_consensus::clock::Clock;
+use leasehold_consensus::{Node, Readiness};
 use leasehold_platform::random;
 use leasehold_state_machine::Limits;
 use parking_lot::Mutex;
@@ -95,7 +95,7 @@ pub(crate) use self::watch::AuthorizedWatch;
 use crate::activity::trends::Trends;
 use crate::activity::{Activity, FailedTries};
 use crate::auth::PasswordRegistry;
-use crate::error::CallResult;
+use crate::error::{CallError, CallResult};
 use crate::options::FrontendOptions;
 use crate::watch::EventBus;
 
@@ -124,6 +124,8 @@ pub(crate) struct CallHandler {
     started_at: Duration,
     /// Approximate total size of the large responses that stream clients have not read yet.
     pub(crate) unread_response_bytes: AtomicUsize,
+    /// Set while this node has been without a leader for longer than an election timeout.
+    is_leaderless: AtomicBool,
 }
 
 impl CallHandler {
@@ -170,6 +172,7 @@ impl CallHandler {
             quotas,
             started_at,
             unread_response_bytes: AtomicUsize::new(0),
+            is_leaderless: AtomicBool::new(false),
         });
         calls.serve_peer_queries();
         calls.spawn_step_timer(stop.clone());
@@ -213,6 +216,21 @@ impl CallHandler {
     /// Reports the loss of the leader to all watches.
     pub(crate) fn end_watches(&self) {
         self.event_bus.notify_leader_lost();
+    }
+
+    pub(crate) fn set_leaderless(&self, is_leaderless: bool) {
+        self.is_leaderless.store(is_leaderless, Ordering::Relaxed);
+    }
+
+    /// Responds to a client's liveness check. An error makes the client send its pending requests to another node.
+    pub(crate) fn ping(&self) -> CallResult<()> {
+        if !self.is_leaderless.load(Ordering::Relaxed) && !self.health.is_lagging() {
+            return Ok(());
+        }
+        match self.health.readiness() {
+            Readiness::NotReady(reason) | Readiness::Unavailable(reason) => Err(CallError::NotReady { reason }),
+            Readiness::Ready | Readiness::NoNewGrants(_) => Ok(()),
+        }
     }
 
     /// Returns an error if the node is not accepting calls.

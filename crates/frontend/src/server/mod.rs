@@ -271,7 +271,9 @@ async fn monitor_contact(calls: Arc<CallHandler>, redis: Arc<redis::ClusterConne
             calls.end_all_waits();
         }
     };
+    let fail_pings = |contact| calls.set_leaderless(contact != Contact::Restored);
     tokio::join!(
+        monitor_leader(node.watch_leader(), || node.election_timeout(), fail_pings),
         monitor_leader(node.watch_leader(), election, end_resumable),
         monitor_lag(calls.health().clone(), end_resumable),
         monitor_leader(node.watch_leader(), || no_leader_timeout, end_others),

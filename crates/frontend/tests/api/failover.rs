@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::admission::clients::{Class, Client, Request};
 use crate::admission::{all_clients, new_request, options};
 use crate::http::client::{call, call_ok};
+use crate::http::websocket::WebSocketClient;
 use crate::resp::{RespClient, Value};
 use crate::server::{Server, acquire_request, code_and_reason, eventually, http_get, spawn_waiter, with_timeout};
 use crate::stream::ConnectStream;
@@ -86,6 +87,18 @@ async fn watches_on_node_without_leader_end() {
     assert!(redis.is_closed().await);
     let resumed = call(follower, "watch", json!({"after": revision, "wait_ms": 10_000})).await;
     assert_eq!(resumed.reason(), "WATCH_ADRIFT");
+}
+
+/// Takes longer than 5 s: the follower must lose its leader, and find it again.
+#[tokio::test]
+async fn ping_fails_while_node_has_no_leader() {
+    let cluster = start_cluster().await;
+    let mut socket = WebSocketClient::open(&cluster.follower.server).await;
+    assert_eq!(socket.call("ping", json!({})).await, json!({}));
+    for (link, reason) in [(LinkState::Stalled, json!("NOT_READY")), (LinkState::Healthy, json!(null))] {
+        cluster.follower.link.send_replace(link);
+        with_timeout(async { while socket.call("ping", json!({})).await["reason"] != reason {} }).await;
+    }
 }
 
 async fn wait_until_stopping(server: &Server) {

@@ -38,7 +38,7 @@ pub(crate) fn fuzz_messages(data: &[u8]) -> bool {
     while let Ok(message) = socket.read() {
         for request in message::parse_requests(&message.into_data()).unwrap_or_default() {
             let n = request.id;
-            match request.into_operation().1.and_then(validate_operation) {
+            match request.into_operation().map_or(Ok(()), |(_, operation)| operation.and_then(validate_operation)) {
                 Ok(()) => has_valid = true,
                 Err(error) => responses.push_error(n, &error),
             }

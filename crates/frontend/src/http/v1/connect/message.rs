@@ -29,6 +29,7 @@ pub(super) struct Request {
 enum CallName {
     Hold,
     Release,
+    Ping,
     /// A call that a newer client may send. Only that request fails, and the connection stays open.
     #[serde(other)]
     Unknown,
@@ -45,19 +46,20 @@ pub(super) fn parse_requests(message: &[u8]) -> Result<Vec<Request>, serde_json:
 }
 
 impl Request {
-    /// Parses the body. Returns the call's metric label and the operation.
-    pub(super) fn into_operation(self) -> (&'static str, Result<Operation, HttpError>) {
-        let fields = body::parse(self.body.as_deref().map_or("", RawValue::get).as_bytes());
-        match self.call {
-            CallName::Hold => match fields.and_then(|fields| Ok(parse_hold_request(fields)?)) {
+    /// Parses the body. Returns the call's metric label and the operation, or `None` for a ping.
+    pub(super) fn into_operation(self) -> Option<(&'static str, Result<Operation, HttpError>)> {
+        let fields = || body::parse(self.body.as_deref().map_or("", RawValue::get).as_bytes());
+        Some(match self.call {
+            CallName::Ping => return None,
+            CallName::Hold => match fields().and_then(|fields| Ok(parse_hold_request(fields)?)) {
                 Ok(hold) if hold.wait_ms() > 0 => ("hold_wait", Ok(Operation::Hold(hold))),
                 hold => ("hold", hold.map(Operation::Hold)),
             },
             CallName::Release => {
-                ("end_hold", fields.and_then(|fields| Ok(Operation::Release(parse_end_hold_request(fields)?))))
+                ("end_hold", fields().and_then(|fields| Ok(Operation::Release(parse_end_hold_request(fields)?))))
             }
             CallName::Unknown => ("unknown", Err(HttpError::UnknownOperation)),
-        }
+        })
     }
 }
 

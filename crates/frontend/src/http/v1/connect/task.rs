@@ -229,9 +229,12 @@ impl WebSocketTask {
             && self.has_capacity()
             && let Some(request) = self.queued_requests.next()
         {
-            self.client.count_if_anonymous();
             let id = request.id;
-            let (name, operation) = request.into_operation();
+            let Some((name, operation)) = request.into_operation() else {
+                self.respond_to_ping(id);
+                continue;
+            };
+            self.client.count_if_anonymous();
             let timer = CallTimer::with_start_time(time.started_at(), self.client.api, name);
             match operation {
                 Ok(Operation::Hold(message)) => self.start_hold(id, timer, message, time),
@@ -244,6 +247,14 @@ impl WebSocketTask {
                 },
                 Err(error) => self.fail_request(id, timer, &error),
             }
+        }
+    }
+
+    /// Pings are not counted as calls, because they would hide the rate and the latency of real ones.
+    fn respond_to_ping(&mut self, id: u64) {
+        match self.calls.ping() {
+            Ok(()) => self.responses.push(id, StatusCode::OK, &serde_json::Map::new()),
+            Err(error) => self.responses.push_error(id, &error.into()),
         }
     }
 
