@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"leasehold/internal/connection"
 )
 
 // Config holds the cluster's addresses, the credentials, and the defaults for all locks. The zero value connects to a node on localhost,
@@ -70,7 +72,7 @@ func (c Config) tlsConfig() (*tls.Config, error) {
 	if c.TLSCA == "" {
 		return nil, nil
 	}
-	pem, err := readText(c.TLSCA)
+	pem, err := connection.ReadText(c.TLSCA)
 	if err != nil {
 		return nil, fmt.Errorf("leasehold: TLSCA (LEASEHOLD_TLS_CA): %w", err)
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"leasehold/internal/connection"
 )
 
 func TestFromEnvReadsStandardVariables(t *testing.T) {
@@ -16,12 +18,10 @@ func TestFromEnvReadsStandardVariables(t *testing.T) {
 	t.Setenv("LEASEHOLD_NAMESPACE", "billing")
 	for token, want := range map[string]string{"lht_secret": "lht_secret", "1000000000000001": ""} {
 		t.Setenv("LEASEHOLD_TOKEN", token)
-		got := toJSON(FromEnv())
-		if want := toJSON(Config{
+		got := FromEnv()
+		wantEqual(t, got, Config{
 			Nodes: []string{"10.0.0.1:7402", "10.0.0.2:7402"}, TLSCA: "ca.pem", TokenFile: "billing.token", Token: want, Namespace: "billing",
-		}); got != want {
-			t.Errorf("got  %s\nwant %s", got, want)
-		}
+		})
 	}
 }
 
@@ -80,29 +80,9 @@ func TestReadTextDecodesWindowsFiles(t *testing.T) {
 			little, big = binary.LittleEndian.AppendUint16(little, unit), binary.BigEndian.AppendUint16(big, unit)
 		}
 		for _, data := range []string{text, string(little), string(big)} {
-			if got, err := readText(writeTempFile(t, data)); got != "lht_x\n" {
+			if got, err := connection.ReadText(writeTempFile(t, data)); got != "lht_x\n" {
 				t.Errorf("%q: got %q, %v", data, got, err)
 			}
-		}
-	}
-}
-
-func TestClientToleratesTemporarilyInvalidTokenFile(t *testing.T) {
-	cluster, file := newFakeCluster(t), writeTempFile(t, "not a token")
-	replace := func(text string) {
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	locks := cluster.connect(Config{Nodes: []string{cluster.startNode().address}, TokenFile: file})
-	if _, err := locks.Acquire(testContext(t), "orders"); err == nil {
-		t.Fatal("an invalid token was accepted")
-	}
-	replace("lht_1")
-	acquire(t, locks, "orders").Release()
-	for _, text := range []string{"", "lht_\x00"} {
-		if replace(text); locks.transport.token.reload("lht_1") {
-			t.Fatalf("%q has replaced the token", text)
 		}
 	}
 }

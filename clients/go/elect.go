@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"leasehold/internal/connection"
 )
 
 // campaignRetryDelay is the delay between campaigns while the cluster is unavailable.
@@ -30,11 +32,28 @@ func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) 
 // runAndRelease calls work and then releases the lock. It returns work's error and, separately, the loss error if the lock was lost.
 func (l *Lock) runAndRelease(work func(context.Context) error) (err, loss error) {
 	defer l.Release() // in case work panics
-	err = work(l.Context())
+	err = l.run(work)
 	if loss = l.Release(); !errors.Is(loss, ErrLost) {
 		loss = nil
 	}
 	return err, loss
+}
+
+// run calls work, unless the lock has ended since it was acquired. Close does not release the lock while work runs.
+func (l *Lock) run(work func(context.Context) error) error {
+	c, ctx := l.claim, l.Context()
+	c.workCount.Add(1)
+	defer func() {
+		if c.workCount.Add(-1) == 0 && c.outlivesClient.Load() {
+			c.hold.Cancel()
+		}
+	}()
+	if err := l.Err(); err == ErrReleased {
+		return ErrClosed
+	} else if err != nil {
+		return err
+	}
+	return work(ctx)
 }
 
 // Elect campaigns until this process becomes the leader, calls lead, and resigns when lead returns. If leadership was lost while lead was
@@ -48,7 +67,7 @@ func (l *Locks) Elect(ctx context.Context, name string, lead func(context.Contex
 		lock, err := l.Acquire(ctx, name, options...)
 		if errors.Is(err, ErrUnavailable) && ctx.Err() == nil {
 			l.log.Warn("cannot campaign", "election", name, "error", err)
-			sleep(ctx, campaignRetryDelay)
+			connection.Sleep(ctx, campaignRetryDelay)
 			continue
 		}
 		if err != nil {
@@ -60,15 +79,5 @@ func (l *Locks) Elect(ctx context.Context, name string, lead func(context.Contex
 			return err
 		}
 		l.log.Info("no longer leading", "election", name, "error", loss)
-	}
-}
-
-// sleep blocks until the duration has elapsed or ctx is done.
-func sleep(ctx context.Context, duration time.Duration) {
-	timer := time.NewTimer(duration)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
 	}
 }

@@ -3,9 +3,8 @@ package leasehold
 import (
 	"slices"
 	"sync"
-	"time"
 
-	"leasehold/internal/memory"
+	"leasehold/internal/fake"
 )
 
 // Fake is an in-memory cluster for unit tests. Its clients are ordinary [*Locks] that open no sockets, so the code under test needs no
@@ -13,21 +12,20 @@ import (
 //
 // Unlike a real cluster, it has one namespace, no access control and no quotas. It runs in real time, and retains all events.
 type Fake struct {
-	cluster *memory.Cluster
+	cluster *fake.Cluster
 
 	mu      sync.Mutex
 	clients []*Locks
 }
 
 // NewFake returns a fake in which all locks are free.
-func NewFake() *Fake { return &Fake{cluster: memory.New()} }
+func NewFake() *Fake { return &Fake{cluster: fake.New()} }
 
 // Client returns a new client of the fake. The config's addresses, credentials and namespace are ignored.
 func (f *Fake) Client(config Config) *Locks {
 	config.Nodes, config.TLSCA, config.TokenFile, config.Token = nil, "", "", ""
 	l := New(config)
-	a := l.transport.nodes[0].addresses[0]
-	a.http, a.isPlain, a.nextUpgradeAt = f.cluster, true, time.Now().Add(never)
+	l.transport.UseInMemory(f.cluster)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.clients = append(f.clients, l)
@@ -49,10 +47,10 @@ func (f *Fake) Lose(name string) bool {
 	return len(lostIDs) > 0
 }
 
-// Close closes all clients of the fake.
+// Close closes all clients of the fake, without waiting for their work.
 func (f *Fake) Close() {
 	for _, l := range f.allClients() {
-		_ = l.Close() // the in-memory cluster confirms every release
+		_ = l.close(false) // the in-memory cluster confirms every release
 	}
 }
 
@@ -65,14 +63,6 @@ func (f *Fake) allClients() []*Locks {
 // deliverLosses ends the given holds now, instead of at their next renewal.
 func (f *Fake) deliverLosses(ids []string) {
 	for _, l := range f.allClients() {
-		for _, h := range l.scheduler.registeredHolds() {
-			h.mu.Lock()
-			if !h.machine.isReleasing && slices.Contains(ids, h.machine.id) {
-				now := l.now()
-				h.machine.terminate(stateLost, "forced", now, false)
-				h.step(now)
-			}
-			h.unlock()
-		}
+		l.holds.Lose(ids)
 	}
 }

@@ -3,23 +3,22 @@ package leasehold
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"leasehold/internal/connection"
+	"leasehold/internal/hold"
 )
 
 // Lock is an acquired lock. It is held until it is released or lost. Its methods are safe for concurrent use.
 type Lock struct {
-	hold      *hold
+	claim     *claim
 	ctx       lockContext
 	parent    context.Context // the context passed to Acquire
-	locks     []lockRequest
+	locks     []connection.Lock
 	tokens    []int64
-	slots     map[string]int
 	grant     *reentrantGrant // nil unless acquired with a Reentrant
 	holdUntil time.Duration   // earliest release time, set by AtLeast; otherwise 0
 
@@ -42,7 +41,10 @@ const (
 //
 // Some steps must not be interrupted, such as rolling back a partial transfer. Run them with [context.WithoutCancel], and have the
 // storage check [Lock.Token], because the lock may have a new holder by then.
-func (l *Lock) Context() context.Context { return &l.ctx }
+func (l *Lock) Context() context.Context {
+	l.claim.isContextOut.Store(true)
+	return &l.ctx
+}
 
 // Token returns the fencing token, a number that increases with every grant. Send it with each write, and have the storage reject any
 // token lower than the highest it has seen. This is the only protection against a process that pauses between a check and a write.
@@ -65,18 +67,18 @@ func (l *Lock) Slot() (slot int, ok bool) { return l.SlotOf(l.locks[0].Name) }
 
 // SlotOf is like [Lock.Slot] for one of several locks acquired together.
 func (l *Lock) SlotOf(name string) (slot int, ok bool) {
-	slot, ok = l.slots[name]
+	slot, ok = l.claim.grant.Slots[name]
 	return slot, ok
 }
 
 // Err returns nil while the lock is held, and afterward a [*LostError] or [ErrReleased]. It only checks the local clock, so it is cheap
 // enough to call before each write.
 func (l *Lock) Err() error {
-	err := l.hold.err()
-	if err == nil && l.grant != nil && l.releasedBy.Load() != 0 {
+	isUsable, loss := l.claim.hold.Check()
+	if loss == nil && (!isUsable || l.grant != nil && l.releasedBy.Load() != 0) {
 		return ErrReleased
 	}
-	return err
+	return loss
 }
 
 // loss returns a [*LostError] if the lock is known to be lost, and otherwise nil.
@@ -92,7 +94,7 @@ func (l *Lock) Remaining() time.Duration {
 	if l.Err() != nil {
 		return 0
 	}
-	return l.hold.remaining()
+	return l.claim.hold.Remaining()
 }
 
 // Release cancels [Lock.Context] and releases the lock, even if the context passed to Acquire is done. It returns a [*LostError] if the
@@ -109,9 +111,9 @@ func (l *Lock) Release() error {
 		switch {
 		case l.grant == nil:
 			if remaining := l.atLeastRemaining(); remaining > 0 {
-				sleep(&l.ctx, remaining)
+				connection.Sleep(&l.ctx, remaining)
 			}
-			l.releaseErr = l.hold.releaseAndWait()
+			l.releaseErr = l.claim.hold.Release()
 		case l.grant.leave(l):
 			l.releaseErr = l.grant.lock.Release()
 		default:
@@ -134,17 +136,16 @@ func (l *Lock) ReleaseInBackground() {
 		}
 		return
 	}
-	remaining := l.atLeastRemaining()
+	h, remaining := l.claim.hold, l.atLeastRemaining()
 	if remaining <= 0 || l.ctx.Err() != nil {
-		l.hold.releaseInBackground()
+		h.ReleaseInBackground()
 		return
 	}
-	l.hold.mu.Lock()
-	l.hold.markReleased(l.hold.client.now())
-	l.hold.unlock()
+	l.claim.isContextOut.Store(false) // the work has ended, so Close need not wait for it
+	h.Stop()
 	go func() {
-		l.hold.waitUntilDone(l.parent, remaining)
-		l.hold.releaseInBackground()
+		h.WaitUntilDone(l.parent, remaining)
+		h.ReleaseInBackground()
 	}()
 }
 
@@ -153,7 +154,7 @@ func (l *Lock) atLeastRemaining() time.Duration {
 	if l.holdUntil == 0 {
 		return 0
 	}
-	return l.holdUntil - l.hold.client.now()
+	return l.holdUntil - l.claim.client.now()
 }
 
 // FromContext returns the innermost lock whose [Lock.Context] ctx derives from, or nil if there is none.
@@ -185,79 +186,19 @@ func (c *lockContext) Value(key any) any {
 }
 
 // newLock returns the Lock for a settled hold, or an error if the locks were not granted or are already lost.
-func (h *hold) newLock(ctx context.Context, spec *acquireSpec) (*Lock, error) {
-	h.mu.Lock()
-	defer h.unlock()
-	defer h.liftWriteDelay()
-	now := h.client.now()
-	if h.checkLoss(now) {
-		h.machine.release(now)
-		h.step(now)
-		return nil, h.loss
-	}
-	if h.machine.state != stateHeld {
-		return nil, h.acquireError()
-	}
-	if spec.minHold > 0 && !h.machine.hasMinHold {
-		h.machine.release(now)
-		h.step(now)
-		return nil, &RejectedError{Names: h.names, Reason: reasonLevelTooLow, Message: "the node ignored the minimum hold: " + upgradeAdvice}
-	}
-	h.reportAcquired(spec, now)
+func (l *Locks) newLock(ctx context.Context, h *hold.Hold, spec *acquireSpec) (*Lock, error) {
 	inner, cancel := context.WithCancelCause(ctx)
-	h.cancel = cancel
-	lock := &Lock{hold: h, locks: spec.locks, tokens: h.machine.tokens, slots: h.machine.slots, parent: ctx}
+	c := &claim{client: l, hold: h, cancel: cancel, startedAt: spec.startedAt}
+	if outcome := h.Claim(c, spec.MinHold > 0); outcome != nil {
+		cancel(nil)
+		return nil, acquireError(h, outcome)
+	}
+	lock := &Lock{claim: c, locks: spec.Locks, tokens: c.grant.Tokens, parent: ctx}
 	lock.ctx = lockContext{inner, lock}
 	if spec.atLeast > 0 {
-		lock.holdUntil = saturatingAdd(now, spec.atLeast)
-	}
-	if h.client.log.Enabled(ctx, slog.LevelDebug) {
-		h.log(slog.LevelDebug, "acquired lock", "names", h.names, "token", lock.Token(), "node", h.lastResponder.url.Host)
+		lock.holdUntil = hold.SaturatingAdd(c.acquiredAt, spec.atLeast)
 	}
 	return lock, nil
-}
-
-// releaseAndWait releases the locks and, unless they are lost, waits up to releaseTimeout for confirmation.
-func (h *hold) releaseAndWait() error {
-	h.mu.Lock()
-	now := h.client.now()
-	h.markReleased(now)
-	h.machine.release(now)
-	h.step(now)
-	isDone := h.loss != nil || h.waitUntilDoneLocked(context.Background(), now, now+releaseTimeout)
-	loss := h.loss // the response to the release may also report a loss
-	h.unlock()
-	if loss != nil {
-		return loss
-	}
-	if !isDone {
-		err := h.unconfirmedReleaseError()
-		h.client.log.Warn("release not confirmed", "error", err)
-		return err
-	}
-	return nil
-}
-
-// cancelAcquire cancels the wait after Acquire's context is done, and returns the error for Acquire.
-func (h *hold) cancelAcquire(cause error) error {
-	h.mu.Lock()
-	names := strings.Join(h.names, ", ")
-	err := fmt.Errorf("leasehold: waiting for %s: %w", names, cause)
-	isReachable := h.machine.worstFailure.message == ""
-	if !isReachable {
-		err = fmt.Errorf("leasehold: waiting for %s: %w: %w: %s", names, cause, ErrUnavailable, h.describeFailure())
-	}
-	h.unlock()
-	h.release()
-	if isReachable { // wait briefly, so that the request leaves the queue even if the program exits next
-		h.waitUntilDone(context.Background(), cancelTimeout)
-	}
-	return err
-}
-
-func (h *hold) unconfirmedReleaseError() error {
-	names := strings.Join(h.names, ", ")
-	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", names, ErrUnavailable, h.machine.ttl)
 }
 
 // checkReentrance returns a DeadlockError if ctx belongs to a lock that conflicts with the request. Such a wait could never succeed,
@@ -267,11 +208,11 @@ func checkReentrance(ctx context.Context, client *Locks, spec *acquireSpec) erro
 	for lock := FromContext(ctx); lock != nil; ctx, lock = lock.parent, FromContext(lock.parent) {
 		// A context that only adds values shares its parent's Done channel. Any other may have been detached by context.WithoutCancel.
 		isAttached = isAttached && lock.ctx.Done() == ctx.Done()
-		if lock.hold.client != client || lock.Err() != nil {
+		if lock.claim.client != client || lock.Err() != nil {
 			continue
 		}
-		for _, requested := range spec.locks {
-			if i := lock.indexOf(requested.Name); i < 0 || !lock.locks[i].isExclusive() && !requested.isExclusive() {
+		for _, requested := range spec.Locks {
+			if i := lock.indexOf(requested.Name); i < 0 || !isExclusive(lock.locks[i]) && !isExclusive(requested) {
 				continue
 			}
 			if isAttached {
@@ -286,7 +227,7 @@ func checkReentrance(ctx context.Context, client *Locks, spec *acquireSpec) erro
 
 // indexOf returns the position of the named lock in l.locks, or -1.
 func (l *Lock) indexOf(name string) int {
-	return slices.IndexFunc(l.locks, func(lock lockRequest) bool { return lock.Name == name })
+	return slices.IndexFunc(l.locks, func(lock connection.Lock) bool { return lock.Name == name })
 }
 
-func (r lockRequest) isExclusive() bool { return r.Mode == "" }
+func isExclusive(lock connection.Lock) bool { return lock.Mode == "" }

@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"time"
+
+	"leasehold/internal/connection"
 )
 
 // LockInfo is a snapshot of a lock. It may be out of date by the time it is returned, so it is no substitute for acquiring the lock.
@@ -119,15 +121,15 @@ type lockJSON struct {
 func (j lockJSON) isComplete() bool { return j.Holders != nil && j.Revision != "" }
 
 func (j lockJSON) info() LockInfo {
-	info := LockInfo{Name: j.Name, HolderCount: j.HolderCount, Waiters: j.WaiterCount, DelayLeft: fromMilliseconds(j.DelayLeft)}
+	info := LockInfo{Name: j.Name, HolderCount: j.HolderCount, Waiters: j.WaiterCount, DelayLeft: connection.Milliseconds(j.DelayLeft)}
 	for _, h := range j.Holders {
 		info.Holders = append(info.Holders, HolderInfo{
 			Grant: h.Grant, Value: decodeValue(h.Value, h.ValueHex), Metadata: h.Metadata,
-			MinHold: fromMilliseconds(h.MinHold), HeldFor: fromMilliseconds(h.Held), Remaining: fromMilliseconds(h.Left),
+			MinHold: connection.Milliseconds(h.MinHold), HeldFor: connection.Milliseconds(h.Held), Remaining: connection.Milliseconds(h.Left),
 		})
 	}
 	for _, r := range j.Reservations {
-		info.Reservations = append(info.Reservations, Reservation{r.Grant, fromMilliseconds(r.Left)})
+		info.Reservations = append(info.Reservations, Reservation{r.Grant, connection.Milliseconds(r.Left)})
 	}
 	return info
 }

@@ -8,44 +8,70 @@ import (
 	"log/slog"
 	"strings"
 	"time"
+
+	"leasehold/internal/connection"
+	"leasehold/internal/hold"
+	"leasehold/internal/selection"
 )
 
-// How long Release and a canceled Acquire, respectively, wait for the cluster's confirmation. Retries then continue in the background.
-const releaseTimeout, cancelTimeout = 3 * time.Second, 250 * time.Millisecond
+const (
+	never = selection.Never
+	// How long a canceled Acquire waits for the cluster's confirmation. Retries then continue in the background.
+	cancelTimeout = 250 * time.Millisecond
+)
 
 // Locks is a client for a Leasehold cluster. It is safe for concurrent use. Its locks share connections, so a program needs only one.
 type Locks struct {
 	config    Config
 	configErr error // set if the config is invalid
-	transport *transport
+	token     *connection.Token
+	transport *connection.Transport
+	holds     *hold.Client
 	now       func() time.Duration
 	log       *slog.Logger
+	reporter  *reporter // nil without Config.OnLock
 
-	reporter      *reporter // nil without Config.OnLock
-	scheduler     scheduler
-	releases      pendingReleases
-	startSlots    semaphore // limits the holds awaiting their first response
-	longPollSlots semaphore // limits long polls over plain HTTP
+	lifetime   context.Context // canceled by Close, which ends all reads and watches
+	markClosed context.CancelFunc
 }
 
 // New returns a client that connects on first use. It never fails: if the config is invalid, Acquire returns the error.
-func New(config Config) *Locks {
+func New(config Config) *Locks { return newWithClock(config, hold.SystemClock()) }
+
+func newWithClock(config Config, now func() time.Duration) *Locks {
 	if config.TTL == 0 {
 		config.TTL = defaultTTL
 	}
 	if config.Owner == "" {
 		config.Owner = defaultOwner()
 	}
-	l := &Locks{config: config, now: systemClock(), log: config.Logger}
+	l := &Locks{config: config, now: now, log: config.Logger}
 	if l.log == nil {
 		l.log = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{Level: slog.Level(127)}))
 	}
 	if config.OnLock != nil {
 		l.reporter = &reporter{hook: config.OnLock, log: l.log}
 	}
-	l.scheduler.now = func() time.Duration { return l.now() }
-	l.transport, l.configErr = newTransport(config)
+	l.lifetime, l.markClosed = context.WithCancel(context.Background())
+	l.configErr = l.setUp()
 	return l
+}
+
+func (l *Locks) setUp() error {
+	urls, err := l.config.endpoints()
+	if err != nil {
+		return err
+	}
+	tls, err := l.config.tlsConfig()
+	if err != nil {
+		return err
+	}
+	if l.token, err = connection.NewToken(l.config.TokenFile, l.config.Token); err != nil {
+		return err
+	}
+	l.transport = connection.New(urls, tls, l.token, l.now)
+	l.holds = hold.NewClient(l.transport, l.now, l.log, holdErrors{})
+	return nil
 }
 
 // Acquire blocks until it has acquired the named lock, plus any added with [And]. The lock is renewed in the background until
@@ -79,29 +105,29 @@ func (l *Locks) acquire(ctx context.Context, spec *acquireSpec) (*Lock, error) {
 				return nil, err
 			}
 		}
-		if pending := l.releases.blockersOf(spec); pending != nil {
+		if pending := l.holds.PendingReleases(spec.Locks); pending != nil {
 			if err := waitForReleases(ctx, spec, pending); err != nil {
 				return nil, err
 			}
 			now = l.now()
 		}
-		h := newHold(l, spec)
-		if !h.start(spec, now, deadline) {
+		h := l.holds.Start(spec.names(), &spec.Params, spec.maxWait != 0, now, deadline)
+		if h == nil {
 			return nil, ErrClosed
 		}
 		select {
-		case <-h.settled:
+		case <-h.Settled():
 		case <-ctx.Done():
 		}
 		if err := ctx.Err(); err != nil {
-			return nil, h.cancelAcquire(err)
+			return nil, cancelAcquire(h, err)
 		}
-		lock, err := h.newLock(ctx, spec)
+		lock, err := l.newLock(ctx, h, spec)
 		if err == nil {
 			return lock, nil
 		}
 		if rejected := (*RejectedError)(nil); errors.Is(err, ErrHeld) || errors.As(err, &rejected) {
-			h.waitUntilDone(context.Background(), cancelTimeout) // let the release finish, in case the program exits next
+			h.WaitUntilDone(context.Background(), cancelTimeout) // let the release finish, in case the program exits next
 		}
 		// The hold expired before it could be returned, for example during a suspend. Queue again with a new one.
 		if lost := (*LostError)(nil); errors.As(err, &lost) && (lost.Reason == "expired" || lost.Reason == "unknown") {
@@ -116,28 +142,34 @@ func (l *Locks) TryAcquire(ctx context.Context, name string, options ...Option) 
 	return l.Acquire(ctx, name, append(options[:len(options):len(options)], MaxWait(0))...)
 }
 
-// Close releases all locks, waits for releases started by [Lock.ReleaseInBackground], and closes all watchers and connections. If a
-// release is not confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has
-// released all its locks with [Lock.Release] may exit without calling Close.
-func (l *Locks) Close() error {
-	defer l.reporter.flush()
-	if l.configErr != nil {
-		return nil
+// cancelAcquire cancels the wait after Acquire's context is done, and returns the error for Acquire.
+func cancelAcquire(h *hold.Hold, cause error) error {
+	names := strings.Join(h.Names, ", ")
+	if failure := h.Cancel(); failure.Message != "" {
+		return fmt.Errorf("leasehold: waiting for %s: %w: %w: %s", names, cause, ErrUnavailable, failure)
 	}
-	holds := l.scheduler.close()
-	for _, h := range holds {
-		h.release()
+	h.WaitUntilDone(context.Background(), cancelTimeout) // so that the request leaves the queue even if the program exits next
+	return fmt.Errorf("leasehold: waiting for %s: %w", names, cause)
+}
+
+// waitForReleases waits for the pending releases to finish, for at most as long as the acquire would wait for a response.
+func waitForReleases(ctx context.Context, spec *acquireSpec, pending []*hold.Hold) error {
+	timeout := selection.Unreachable
+	if spec.maxWait >= 0 {
+		timeout = min(timeout, max(spec.maxWait, selection.TryLock))
 	}
-	var err error
-	deadline := time.Now().Add(releaseTimeout)
-	for _, h := range holds {
-		if !h.waitUntilDone(context.Background(), time.Until(deadline)) {
-			err = h.unconfirmedReleaseError()
-			h.abandon()
+	deadline := time.Now().Add(timeout)
+	for _, h := range pending {
+		if h.WaitUntilDone(ctx, time.Until(deadline)) {
+			continue
 		}
+		names := strings.Join(spec.names(), ", ")
+		if err := ctx.Err(); err != nil {
+			return fmt.Errorf("leasehold: waiting for %s: %w", names, err)
+		}
+		return fmt.Errorf("leasehold: %s: %w: no node has confirmed the earlier release of %s", names, ErrUnavailable, strings.Join(h.Names, ", "))
 	}
-	l.transport.close()
-	return err
+	return nil
 }
 
 // checkConfig returns an error if the config is invalid or the access token cannot be loaded.
@@ -145,12 +177,13 @@ func (l *Locks) checkConfig() error {
 	if l.configErr != nil {
 		return l.configErr
 	}
-	return l.transport.token.load()
+	return l.token.Load()
 }
 
 // newSpec returns the spec even with an error, so that the failure can be reported.
 func (l *Locks) newSpec(name string, options []Option) (*acquireSpec, error) {
-	spec := &acquireSpec{locks: []lockRequest{{Name: name}}, ttl: l.config.TTL, maxWait: -1, owner: l.config.Owner, startedAt: l.now()}
+	params := connection.Params{Locks: []connection.Lock{{Name: name}}, Namespace: l.config.Namespace, Owner: l.config.Owner, TTL: l.config.TTL}
+	spec := &acquireSpec{Params: params, maxWait: -1, startedAt: l.now()}
 	for _, option := range options {
 		option.apply(spec)
 	}

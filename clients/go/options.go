@@ -5,6 +5,10 @@ import (
 	"fmt"
 	"time"
 	"unicode/utf8"
+
+	"leasehold/internal/connection"
+	"leasehold/internal/hold"
+	"leasehold/internal/selection"
 )
 
 // Option configures how a lock is acquired.
@@ -12,22 +16,11 @@ type Option interface{ apply(*acquireSpec) }
 
 // acquireSpec holds the parameters of one acquire, with all options applied.
 type acquireSpec struct {
-	locks     []lockRequest
-	ttl       time.Duration
+	connection.Params
 	maxWait   time.Duration // negative: no limit; 0: do not wait
-	owner     string
-	metadata  string
-	lockDelay time.Duration
 	atLeast   time.Duration
-	minHold   time.Duration // whole milliseconds
-	value     string
 	reentrant *Reentrant
 	startedAt time.Duration
-}
-
-type lockRequest struct {
-	Name, Mode     string
-	Permits, Limit int
 }
 
 type optionFunc func(*acquireSpec)
@@ -37,7 +30,7 @@ func (o optionFunc) apply(spec *acquireSpec) { o(spec) }
 // TTL sets how long the lock stays held once renewals stop, as after a crash, a process pause or a network failure. The lock is renewed
 // in the background while the program runs. The TTL must be between 100 ms and 24 h. The default is the TTL in [Config], or 30 s.
 func TTL(ttl time.Duration) Option {
-	return optionFunc(func(spec *acquireSpec) { spec.ttl = ttl })
+	return optionFunc(func(spec *acquireSpec) { spec.TTL = ttl })
 }
 
 // MaxWait limits the time spent in the queue. When it elapses, the error matches [ErrHeld]. Unlike a context timeout, it limits neither
@@ -49,22 +42,22 @@ func MaxWait(wait time.Duration) Option {
 
 // Owner sets the owner name shown to other clients, overriding the one in [Config].
 func Owner(name string) Option {
-	return optionFunc(func(spec *acquireSpec) { spec.owner = name })
+	return optionFunc(func(spec *acquireSpec) { spec.Owner = name })
 }
 
 // Metadata attaches up to 1,024 bytes of text to the lock, visible to other clients.
 func Metadata(text string) Option {
-	return optionFunc(func(spec *acquireSpec) { spec.metadata = text })
+	return optionFunc(func(spec *acquireSpec) { spec.Metadata = text })
 }
 
 // LockDelay prevents the lock from being acquired for the given time after it is lost. It does not apply after a normal release.
 func LockDelay(delay time.Duration) Option {
-	return optionFunc(func(spec *acquireSpec) { spec.lockDelay = delay })
+	return optionFunc(func(spec *acquireSpec) { spec.LockDelay = delay })
 }
 
 // Value publishes up to 4 KiB of UTF-8 text with the lock, such as a leader's address. [Locks.Leader] and [Locks.Get] return it.
 func Value(text string) Option {
-	return optionFunc(func(spec *acquireSpec) { spec.value = text })
+	return optionFunc(func(spec *acquireSpec) { spec.Value = text })
 }
 
 // MinHold makes the cluster keep the lock unavailable for the given time after the grant, even to this client, and even if the lock is
@@ -75,9 +68,9 @@ func Value(text string) Option {
 // A positive duration must be at least 1ms.
 func MinHold(duration time.Duration) Option {
 	if duration >= time.Millisecond { // validate rejects a shorter one
-		duration = saturatingAdd(duration, time.Millisecond-1).Truncate(time.Millisecond)
+		duration = hold.SaturatingAdd(duration, time.Millisecond-1).Truncate(time.Millisecond)
 	}
-	return optionFunc(func(spec *acquireSpec) { spec.minHold = max(duration, 0) })
+	return optionFunc(func(spec *acquireSpec) { spec.MinHold = max(duration, 0) })
 }
 
 // AtLeast makes [Lock.Release] block until the lock has been held for the given time, unless the lock is lost or the context passed to
@@ -93,9 +86,9 @@ type Mode struct {
 }
 
 // apply implements Option. The mode applies only to the first lock, not to those added with And.
-func (m Mode) apply(spec *acquireSpec) { m.applyTo(&spec.locks[0]) }
+func (m Mode) apply(spec *acquireSpec) { m.applyTo(&spec.Locks[0]) }
 
-func (m Mode) applyTo(lock *lockRequest) {
+func (m Mode) applyTo(lock *connection.Lock) {
 	lock.Mode, lock.Permits, lock.Limit = m.name, m.permits, m.limit
 }
 
@@ -108,17 +101,17 @@ func Permits(count, limit int) Mode { return Mode{name: "permits", permits: coun
 // And adds another lock to the request. The locks are acquired atomically: either all or none.
 func And(name string, mode ...Mode) Option {
 	return optionFunc(func(spec *acquireSpec) {
-		lock := lockRequest{Name: name}
+		lock := connection.Lock{Name: name}
 		for _, m := range mode {
 			m.applyTo(&lock)
 		}
-		spec.locks = append(spec.locks, lock)
+		spec.Locks = append(spec.Locks, lock)
 	})
 }
 
 func (spec *acquireSpec) names() []string {
-	names := make([]string, len(spec.locks))
-	for i, lock := range spec.locks {
+	names := make([]string, len(spec.Locks))
+	for i, lock := range spec.Locks {
 		names[i] = lock.Name
 	}
 	return names
@@ -128,24 +121,24 @@ func (spec *acquireSpec) names() []string {
 func (spec *acquireSpec) deadline(now time.Duration) time.Duration {
 	switch {
 	case spec.maxWait == 0:
-		return now + tryLockTimeout
+		return now + selection.TryLock
 	case spec.maxWait < 0:
 		return never
 	}
-	return saturatingAdd(now, spec.maxWait)
+	return hold.SaturatingAdd(now, spec.maxWait)
 }
 
 func (spec *acquireSpec) validate() error {
-	if spec.ttl < 100*time.Millisecond || spec.ttl > 24*time.Hour {
-		return fmt.Errorf("leasehold: TTL %s is not between 100ms and 24h", spec.ttl)
+	if spec.TTL < 100*time.Millisecond || spec.TTL > 24*time.Hour {
+		return fmt.Errorf("leasehold: TTL %s is not between 100ms and 24h", spec.TTL)
 	}
-	if spec.minHold > 0 && spec.minHold < time.Millisecond {
-		return fmt.Errorf("leasehold: MinHold %s is less than 1ms: multiply it by a unit, such as time.Second", spec.minHold)
+	if spec.MinHold > 0 && spec.MinHold < time.Millisecond {
+		return fmt.Errorf("leasehold: MinHold %s is less than 1ms: multiply it by a unit, such as time.Second", spec.MinHold)
 	}
-	if !utf8.ValidString(spec.value) {
+	if !utf8.ValidString(spec.Value) {
 		return errors.New("leasehold: the value is not valid UTF-8: encode binary data, for example as base64")
 	}
-	for _, lock := range spec.locks {
+	for _, lock := range spec.Locks {
 		if lock.Name == "" {
 			return errEmptyName
 		}

@@ -101,7 +101,7 @@ func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
 	job, snippets := buildReadmePrograms(t)
 	fake := newTestFake(t)
 	locks := fake.Client(Config{})
-	t.Setenv("LEASEHOLD_HTTP", serveFake(t, fake).address)
+	t.Setenv("LEASEHOLD_HTTP", serve(t, fakeHandler(fake)))
 
 	for _, name := range []string{"first", "top-level", "nested"} {
 		startProcess(t, snippets, name).waitFor(t, "result: <nil>")

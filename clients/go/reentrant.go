@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"leasehold/internal/connection"
 )
 
 const reentrantAdvice = "to re-enter the lock, pass one leasehold.NewReentrant() handle to both acquires"
@@ -36,8 +38,7 @@ func (r *Reentrant) apply(spec *acquireSpec) { spec.reentrant = r }
 type reentrantGrant struct {
 	handle  *Reentrant
 	minHold time.Duration
-	lock    *Lock                             // never returned to the application
-	entries map[*Lock]context.CancelCauseFunc // the unreleased acquires; guarded by lock.hold.mu
+	lock    *Lock // never returned to the application
 }
 
 func (r *Reentrant) acquire(ctx context.Context, client *Locks, spec *acquireSpec) (*Lock, error) {
@@ -48,8 +49,7 @@ func (r *Reentrant) acquire(ctx context.Context, client *Locks, spec *acquireSpe
 	if err != nil {
 		return nil, err
 	}
-	g := &reentrantGrant{handle: r, minHold: spec.minHold, lock: lock, entries: map[*Lock]context.CancelCauseFunc{}}
-	g.forwardCancellation()
+	g := &reentrantGrant{handle: r, minHold: spec.MinHold, lock: lock}
 	entry := g.enter(ctx, spec)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -62,8 +62,8 @@ func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpe
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, g := range r.grants {
-		isHeld := func(requested lockRequest) bool { return g.lock.indexOf(requested.Name) >= 0 }
-		if g.lock.hold.client != client || !slices.ContainsFunc(spec.locks, isHeld) {
+		isHeld := func(requested connection.Lock) bool { return g.lock.indexOf(requested.Name) >= 0 }
+		if g.lock.claim.client != client || !slices.ContainsFunc(spec.Locks, isHeld) {
 			continue
 		}
 		if err := g.lock.Err(); errors.Is(err, ErrLost) {
@@ -78,7 +78,7 @@ func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpe
 		if err != nil {
 			return nil, fmt.Errorf("leasehold: re-entering %s: %w", strings.Join(spec.names(), ", "), err)
 		}
-		if spec.minHold > g.minHold {
+		if spec.MinHold > g.minHold {
 			names := strings.Join(spec.names(), ", ")
 			return nil, fmt.Errorf("leasehold: cannot re-enter %s with a longer minimum hold: request it in the outermost acquire", names)
 		}
@@ -88,44 +88,32 @@ func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpe
 }
 
 func (g *reentrantGrant) covers(spec *acquireSpec) bool {
-	for _, requested := range spec.locks {
+	for _, requested := range spec.Locks {
 		i := g.lock.indexOf(requested.Name)
-		if i < 0 || g.lock.locks[i] != requested && !(g.lock.locks[i].isExclusive() && requested.Mode == Shared().name) {
+		if i < 0 || g.lock.locks[i] != requested && !(isExclusive(g.lock.locks[i]) && requested.Mode == Shared().name) {
 			return false
 		}
 	}
 	return true
 }
 
-// forwardCancellation makes the end of the hold cancel the contexts of all entries. context.AfterFunc would do so asynchronously, so an
-// entry's context could report no error after a loss.
-func (g *reentrantGrant) forwardCancellation() {
-	h := g.lock.hold
-	h.mu.Lock()
-	defer h.unlock()
-	cancelLock := h.cancel
-	h.cancel = func(cause error) {
-		cancelLock(cause)
-		for _, cancel := range g.entries {
-			cancel(cause)
-		}
-	}
-}
-
 // enter adds an entry for a request that g covers.
 func (g *reentrantGrant) enter(ctx context.Context, spec *acquireSpec) *Lock {
-	h, tokens := g.lock.hold, g.lock.Tokens()
-	entry := &Lock{hold: h, parent: ctx, slots: g.lock.slots, grant: g}
-	for _, requested := range spec.locks {
+	c, tokens := g.lock.claim, g.lock.Tokens()
+	entry := &Lock{claim: c, parent: ctx, grant: g}
+	for _, requested := range spec.Locks {
 		entry.locks = append(entry.locks, g.lock.locks[g.lock.indexOf(requested.Name)])
 		entry.tokens = append(entry.tokens, tokens[requested.Name])
 	}
 	inner, cancel := context.WithCancelCause(ctx)
 	entry.ctx = lockContext{inner, entry}
-	h.mu.Lock()
-	g.entries[entry] = cancel
-	h.unlock()
-	if err := h.err(); err != nil { // the hold ended before the entry was registered
+	c.mu.Lock()
+	if c.entries == nil {
+		c.entries = map[*Lock]context.CancelCauseFunc{}
+	}
+	c.entries[entry] = cancel
+	c.mu.Unlock()
+	if err := g.lock.Err(); err != nil { // the hold ended before the entry was registered
 		cancel(err)
 	}
 	return entry
@@ -134,14 +122,14 @@ func (g *reentrantGrant) enter(ctx context.Context, spec *acquireSpec) *Lock {
 // leave removes an entry. If it was the last one, the caller must release g.lock.
 func (g *reentrantGrant) leave(entry *Lock) (wasLast bool) {
 	cause := entry.Err()
-	r, h := g.handle, g.lock.hold
+	r, c := g.handle, g.lock.claim
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	h.mu.Lock()
-	defer h.unlock()
-	g.entries[entry](cause)
-	delete(g.entries, entry)
-	if len(g.entries) > 0 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.entries[entry](cause)
+	delete(c.entries, entry)
+	if len(c.entries) > 0 {
 		return false
 	}
 	r.grants = slices.DeleteFunc(r.grants, func(other *reentrantGrant) bool { return other == g })

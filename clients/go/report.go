@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 )
@@ -28,7 +27,7 @@ type Outcome string
 // An acquire ends with one of the first four outcomes, and a held lock with one of the last two.
 const (
 	OutcomeAcquired  Outcome = "acquired"
-	OutcomeBusy      Outcome = "busy"      // ErrHeld or ErrDeadlock
+	OutcomeBusy      Outcome = "busy"      // ErrHeld
 	OutcomeCancelled Outcome = "cancelled" // the context ended, or the client was closed
 	OutcomeFailed    Outcome = "failed"    // any other error
 	OutcomeReleased  Outcome = "released"
@@ -118,44 +117,10 @@ func (l *Locks) reportFailure(spec *acquireSpec, err error) {
 	}
 	outcome := OutcomeFailed
 	switch {
-	case errors.Is(err, ErrHeld), errors.Is(err, ErrDeadlock):
+	case errors.Is(err, ErrHeld):
 		outcome = OutcomeBusy
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrClosed):
 		outcome = OutcomeCancelled
 	}
 	l.reporter.add(LockReport{Names: spec.names(), Outcome: outcome, WaitTime: l.now() - spec.startedAt})
-}
-
-// holdTiming records the times for a held lock's final report.
-type holdTiming struct{ waitTime, acquiredAt, endedAt time.Duration }
-
-// The methods below require hold.mu to be held.
-
-// stop records the release or the loss, whichever comes first. t may be nil.
-func (t *holdTiming) stop(now time.Duration) {
-	if t != nil {
-		t.endedAt = min(t.endedAt, max(now, t.acquiredAt)) // a response's timestamp is read before the mutex is locked
-	}
-}
-
-func (h *hold) reportAcquired(spec *acquireSpec, now time.Duration) {
-	if r := h.client.reporter; r != nil {
-		h.timing = &holdTiming{waitTime: now - spec.startedAt, acquiredAt: now, endedAt: never}
-		r.add(LockReport{Names: spec.names(), Outcome: OutcomeAcquired, WaitTime: h.timing.waitTime})
-	}
-}
-
-// reportEnd reports the end of a held lock, at most once. A release is reported only when it has finished, because its response may
-// reveal a loss.
-func (h *hold) reportEnd() {
-	t := h.timing
-	if t == nil {
-		return
-	}
-	h.timing = nil
-	report := LockReport{Names: slices.Clone(h.names), Outcome: OutcomeReleased, WaitTime: t.waitTime, HoldTime: t.endedAt - t.acquiredAt}
-	if h.loss != nil {
-		report.Outcome, report.LossReason = OutcomeLost, h.loss.Reason
-	}
-	h.client.reporter.add(report)
 }

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"leasehold/internal/connection"
+	"leasehold/internal/selection"
 )
 
-// watchPollWait is the duration of a watch's long poll. It is short, so that an unresponsive node is detected soon.
-const watchPollWait = 3 * time.Second
+const emptyPollIntervalMin = 50 * time.Millisecond
 
 // Watcher is a stream of changes. It resumes on another node after a failure, and retries for as long as the cluster is unavailable. It
 // ends when it is closed, its context is done, its client is closed, or the cluster rejects it. Each watcher uses one connection.
@@ -135,7 +137,7 @@ func (l *Locks) watch(ctx context.Context, q query) (*Watcher[Event], error) {
 
 // startWatcher delivers the initial changes, and then those that poll returns. A poll that fails with ErrUnavailable is repeated.
 func startWatcher[T any](parent context.Context, l *Locks, changes []T, poll func(context.Context) ([]T, error)) *Watcher[T] {
-	ctx, cancel := l.transport.untilClosed(parent)
+	ctx, cancel := l.untilClosed(parent)
 	out := make(chan T)
 	w := &Watcher[T]{C: out, cancel: cancel, done: make(chan struct{})}
 	go func() {
@@ -158,7 +160,7 @@ func startWatcher[T any](parent context.Context, l *Locks, changes []T, poll fun
 		switch {
 		case parent.Err() != nil:
 			w.err = parent.Err()
-		case l.transport.reads.Err() != nil:
+		case l.lifetime.Err() != nil:
 			w.err = ErrClosed
 		case ctx.Err() == nil:
 			w.err = err
@@ -170,9 +172,9 @@ func startWatcher[T any](parent context.Context, l *Locks, changes []T, poll fun
 // pollEvents waits for the events after a revision, and returns them with the revision to continue from.
 func (l *Locks) pollEvents(ctx context.Context, q query, after string) (events []Event, revision string, err error) {
 	longPoll, startedAt := q, time.Now()
-	longPoll.After, longPoll.WaitMs = after, watchPollWait.Milliseconds()
+	longPoll.After, longPoll.WaitMs = after, selection.WatchPoll.Milliseconds()
 	batch, err := read[eventsJSON](ctx, l, watchPath, longPoll)
-	if errors.Is(err, errRevisionGone) {
+	if errors.Is(err, connection.ErrRevisionGone) {
 		batch, err = read[eventsJSON](ctx, l, watchPath, q)
 		events = []Event{{Type: EventGap, Revision: batch.Revision}}
 	}
@@ -184,7 +186,7 @@ func (l *Locks) pollEvents(ctx context.Context, q query, after string) (events [
 		events = append(events, e.Event)
 	}
 	if len(batch.Events) == 0 {
-		sleep(ctx, retryDelayMin-time.Since(startedAt)) // avoid a busy loop if the node responded without waiting
+		connection.Sleep(ctx, emptyPollIntervalMin-time.Since(startedAt)) // avoid a busy loop if the node responded without waiting
 	}
 	return events, batch.Revision, nil
 }

@@ -1,0 +1,74 @@
+package leasehold
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"leasehold/internal/hold"
+	"leasehold/internal/selection"
+)
+
+// Close ends all waits and watchers, cancels the contexts of all locks, releases the locks, and closes the connections. It also waits for
+// releases started by [Lock.ReleaseInBackground].
+//
+// Work gets the same time to stop as after a loss (see [Lock.Context]): Close waits that long for the release of each lock whose context
+// is in use. A callback of [Locks.Do] or [Locks.Elect] that needs longer keeps its lock until it returns, and Close returns an error.
+//
+// If a release is not confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has
+// released all its locks with [Lock.Release] may exit without calling Close.
+func (l *Locks) Close() error { return l.close(true) }
+
+func (l *Locks) close(waitsForWork bool) (err error) {
+	defer l.reporter.flush()
+	if l.configErr != nil {
+		return nil
+	}
+	l.markClosed()
+	var released, running []*hold.Hold
+	var unused, inUse []*claim
+	// End the waits first, so that they are not granted the locks that this client releases.
+	for _, h := range l.holds.Close() {
+		switch c, _ := h.Stop().(*claim); {
+		case c == nil:
+			h.Cancel()
+			released = append(released, h)
+		case c.isContextOut.Load():
+			inUse = append(inUse, c)
+		default:
+			unused = append(unused, c)
+		}
+	}
+	stoppedAt := time.Now()
+	for i, c := range append(unused, inUse...) {
+		if waitsForWork && i >= len(unused) {
+			c.hold.WaitUntilDone(context.Background(), c.hold.StopMargin()-time.Since(stoppedAt))
+		}
+		if c.outlivesClient.Store(true); c.workCount.Load() > 0 {
+			running = append(running, c.hold)
+			err = fmt.Errorf("leasehold: the work under %s has not stopped: the lock stays held until it returns", strings.Join(c.hold.Names, ", "))
+		} else {
+			c.hold.Cancel()
+			released = append(released, c.hold)
+		}
+	}
+	deadline := time.Now().Add(selection.ReleaseWait)
+	for _, h := range released {
+		if !h.WaitUntilDone(context.Background(), time.Until(deadline)) {
+			err = holdErrors{}.Unconfirmed(h)
+			h.Abandon()
+		}
+	}
+	if running == nil {
+		l.transport.Close()
+		return err
+	}
+	go func() {
+		for _, h := range running {
+			h.WaitUntilDone(context.Background(), never)
+		}
+		l.transport.Close()
+	}()
+	return err
+}

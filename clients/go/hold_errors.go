@@ -1,0 +1,71 @@
+package leasehold
+
+import (
+	"fmt"
+	"strings"
+
+	"leasehold/internal/connection"
+	"leasehold/internal/hold"
+)
+
+// holdErrors turns the outcomes of holds into the errors of this package.
+type holdErrors struct{}
+
+func (holdErrors) Lost(h *hold.Hold, outcome hold.Outcome) error {
+	err := &LostError{Names: h.Names, Reason: outcome.Reason, Note: outcome.Response.Note}
+	if err.Reason == "expired" && outcome.Failure.Message != "" {
+		err.detail = outcome.Failure.String()
+	} else if err.Reason == "expired" {
+		err.detail = "this process may have been paused, or its machine suspended"
+	}
+	return err
+}
+
+func (holdErrors) Unconfirmed(h *hold.Hold) error {
+	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", strings.Join(h.Names, ", "), ErrUnavailable, h.TTL())
+}
+
+// acquireError returns the error that explains why the locks were not granted.
+func acquireError(h *hold.Hold, outcome *hold.Outcome) error {
+	response, names := &outcome.Response, strings.Join(h.Names, ", ")
+	switch state, reason := outcome.State, outcome.Reason; {
+	case state == hold.Failed && reason == "unreachable":
+		return fmt.Errorf("leasehold: %s: %w: %s", names, ErrUnavailable, outcome.Failure)
+	case state == hold.Failed && reason == hold.ReasonMinHoldIgnored:
+		return &RejectedError{Names: h.Names, Reason: reasonLevelTooLow, Message: "the node ignored the minimum hold: " + upgradeAdvice}
+	case state == hold.Failed:
+		return rejection(response, h.Names...)
+	case state == hold.Refused && reason == "deadlock":
+		err := &DeadlockError{Name: names}
+		for _, wait := range response.Cycle {
+			err.Cycle = append(err.Cycle, Wait{Owner: wait.Owner, WaitsFor: wait.WaitsFor})
+		}
+		return err
+	case state == hold.Refused && reason == "timeout":
+		return &HeldError{Name: names, Waiters: response.Ahead, isTimeout: true}
+	case state == hold.Refused:
+		err := &HeldError{
+			Name: response.Name, Waiters: response.Waiters,
+			DelayLeft: connection.Milliseconds(response.DelayLeft), MinHoldLeft: connection.Milliseconds(response.MinHoldLeft),
+		}
+		if err.Name == "" {
+			err.Name = names
+		}
+		for _, holder := range response.Holders {
+			err.Holders = append(err.Holders, Holder{Owner: holder.Owner, Metadata: holder.Metadata, Token: holder.Token})
+		}
+		return err
+	case state == hold.Lost:
+		return holdErrors{}.Lost(h, *outcome)
+	}
+	return ErrClosed
+}
+
+// rejection returns the error for a rejected request. If the cluster is too old for the request, the message includes the remedy.
+func rejection(response *connection.Response, names ...string) *RejectedError {
+	err := &RejectedError{Names: names, Reason: response.Reason, Message: response.Message}
+	if err.Reason == reasonLevelTooLow || strings.Contains(err.Message, "not a known field") {
+		err.Message += ": " + upgradeAdvice
+	}
+	return err
+}

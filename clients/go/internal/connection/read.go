@@ -1,0 +1,204 @@
+package connection
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"leasehold/internal/selection"
+)
+
+const readBytesMax = 64 << 20
+const readRetryDelayMin, readRetryDelayMax = 50 * time.Millisecond, time.Second
+
+var (
+	// ErrRevisionGone means that no node has the events after the requested revision.
+	ErrRevisionGone = errors.New("no node has the events after this revision")
+
+	errTimedOut = errors.New(TimedOut)
+)
+
+// Read is a request that any node can serve.
+type Read struct {
+	Path string
+	Body []byte
+	Wait time.Duration // how long the node may delay its response
+	// Decode receives the body of a response with status 200, and reports whether it is the result of the call.
+	Decode func(body []byte) bool
+}
+
+// ReadError is the outcome of a read that no node has served.
+type ReadError struct {
+	Rejection     *Response // set if the cluster rejected the read
+	IsUnsupported bool      // all nodes are too old
+	Failure       Failure
+}
+
+func (e *ReadError) Error() string { return e.Failure.String() }
+
+// Read tries all addresses in the pool's order until one serves or rejects the request, for up to selection.Unreachable. It shares no
+// limits with holds, so it cannot delay a renewal. The error is a *ReadError, ErrRevisionGone, or that of ctx.
+func (t *Transport) Read(ctx context.Context, read Read) error {
+	startedAt := time.Now()
+	for delay := readRetryDelayMin; ; delay = min(2*delay, readRetryDelayMax) {
+		Sleep(ctx, t.Route().NotBefore-t.now())
+		r := readRound{Transport: t, read: read}
+		isDone, err := r.run(ctx)
+		switch elapsed := time.Since(startedAt); {
+		case isDone:
+			return err
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case r.failureCount == 0 && r.goneCount == 0:
+			return &ReadError{IsUnsupported: true, Failure: r.worstFailure}
+		case r.goneCount > 0 && (r.failureCount == 0 || elapsed >= selection.GapDelay):
+			return ErrRevisionGone
+		case elapsed >= selection.Unreachable:
+			return &ReadError{Failure: r.worstFailure}
+		}
+		Sleep(ctx, delay)
+	}
+}
+
+// readRound is one pass of a read over all addresses.
+type readRound struct {
+	*Transport
+	read Read
+
+	tried                   []*Address
+	failureCount, goneCount int // a node that is too old counts as neither
+	worstFailure            Failure
+	isDelayed               bool
+}
+
+// run returns true if a node has served or rejected the read.
+func (r *readRound) run(ctx context.Context) (isDone bool, err error) {
+	if r.read.Wait == 0 {
+		select {
+		case r.readSlots <- struct{}{}:
+			defer func() { <-r.readSlots }()
+		case <-ctx.Done():
+		}
+	}
+	for !isDone && !r.isDelayed && ctx.Err() == nil {
+		a := r.nextAddress()
+		if a == nil {
+			break
+		}
+		if a.ip == "" {
+			r.awaitLookup(ctx, a)
+		} else {
+			isDone, err = r.send(ctx, a)
+		}
+	}
+	return isDone, err
+}
+
+func (r *readRound) nextAddress() *Address {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.refreshAllAddressesIfDue(r.now())
+	for _, a := range r.pool.Addresses() {
+		if !slices.Contains(r.tried, a) {
+			r.tried = append(r.tried, a)
+			return a
+		}
+	}
+	return nil
+}
+
+// awaitLookup waits until the pool has the IP addresses of an unresolved host.
+func (r *readRound) awaitLookup(ctx context.Context, a *Address) {
+	startedAt := r.now()
+	r.mu.Lock()
+	r.refreshAddresses(a.Host)
+	resolved := a.Host.resolved
+	r.mu.Unlock()
+	select {
+	case <-resolved:
+	case <-ctx.Done():
+		return
+	case <-time.After(selection.ReadTimeout):
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if a.Host.addresses[0] == a {
+		message := "the DNS lookup timed out"
+		if err := a.Host.lookupErr; err != nil {
+			message = err.Error()
+		}
+		r.onFailure(a, startedAt, r.now())
+		r.failureCount++
+		r.worstFailure.Merge(Failure{a.Host.URL, message, NoConnection})
+	}
+}
+
+func (r *readRound) send(parent context.Context, a *Address) (isDone bool, err error) {
+	ctx, cancel := context.WithCancelCause(parent)
+	defer cancel(nil)
+	defer time.AfterFunc(r.read.Wait+selection.ReadTimeout, func() { cancel(errTimedOut) }).Stop()
+	if r.read.Wait > 0 {
+		defer r.guardWatch(a, cancel)()
+	}
+	sentAt := r.now()
+	reply, err := r.postWithToken(ctx, a, r.read.Path, r.read.Body, readBytesMax)
+	isServed := err == nil && reply.status == http.StatusOK && r.read.Decode(reply.body)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch now, cause := r.now(), context.Cause(ctx); {
+	case isServed:
+		return true, nil
+	case err == nil:
+		return r.handleError(a, reply.parse(), sentAt, now)
+	case parent.Err() != nil:
+		return false, nil
+	case cause == errTimedOut:
+		r.onTimeout(a, sentAt+r.read.Wait, now)
+		r.worstFailure.Merge(Failure{a.Host.URL, TimedOut, NoResponse})
+	default:
+		if cause == nil { // otherwise the socket has already reported the failure
+			cause = err
+			r.onFailure(a, sentAt, now)
+		}
+		message, severity := Describe(cause)
+		r.worstFailure.Merge(Failure{a.Host.URL, message, severity})
+	}
+	r.failureCount++
+	return false, nil
+}
+
+// handleError requires r.mu to be held. A node that lacks the call or the events has not failed, but another node may have them.
+func (r *readRound) handleError(a *Address, response Response, sentAt, now time.Duration) (isDone bool, err error) {
+	r.worstFailure.Merge(Failure{a.Host.URL, response.Error().String(), BadResponse})
+	switch response.Reason {
+	case "REVISION_AHEAD":
+		return true, ErrRevisionGone
+	case "REVISION_GONE":
+		r.goneCount++
+	case "UNKNOWN_CALL":
+	default:
+		verdict := r.onError(a, response.Error(), selection.New, sentAt, now)
+		if verdict == selection.Final {
+			return true, &ReadError{Rejection: &response, Failure: r.worstFailure}
+		}
+		r.failureCount++
+		r.isDelayed = verdict == selection.SlowDown
+	}
+	return false, nil
+}
+
+// Sleep blocks until the duration has elapsed or ctx is done.
+func Sleep(ctx context.Context, duration time.Duration) {
+	if duration <= 0 {
+		return
+	}
+	timer := time.NewTimer(duration)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,109 @@
+package connection
+
+import (
+	"encoding/json"
+	"strconv"
+	"time"
+
+	"leasehold/internal/selection"
+)
+
+// The paths of the two calls of a hold.
+const HoldPath, ReleasePath = "/v1/hold", "/v1/release"
+
+// Request is a hold or release request. It is immutable.
+type Request struct {
+	Path   string
+	Kind   selection.Request
+	SentAt time.Duration
+
+	ID      string
+	Params  []byte // output of Params.Encode; nil for a release
+	Attempt int
+	Token   int64
+	HasWait bool
+	Wait    time.Duration // long-poll duration: how long the node may delay its response
+}
+
+// Params are the fields that all requests of a hold share.
+type Params struct {
+	Locks                             []Lock
+	Namespace, Owner, Metadata, Value string
+	TTL, MinHold, LockDelay           time.Duration
+}
+
+// Lock is one lock of a request. An empty mode means exclusive.
+type Lock struct {
+	Name, Mode     string
+	Permits, Limit int
+}
+
+// sizeBound returns an upper bound on the request's encoded size in a WebSocket message.
+func (r *Request) sizeBound() int { return len(r.Params) + 192 }
+
+// AppendBody appends the JSON body. It avoids encoding/json, whose reflection would cost more than the rest of the request.
+func (r *Request) AppendBody(b []byte) []byte {
+	b = append(append(append(b, `{"id":"`...), r.ID...), '"')
+	if r.Path == HoldPath {
+		b = append(b, r.Params...)
+		b = strconv.AppendInt(append(b, `,"send":`...), int64(r.Attempt), 10)
+	}
+	if r.Token != 0 {
+		b = append(strconv.AppendInt(append(b, `,"token":"`...), r.Token, 10), '"')
+	}
+	if r.HasWait {
+		b = strconv.AppendInt(append(b, `,"wait_ms":`...), r.Wait.Milliseconds(), 10)
+	}
+	return append(b, '}')
+}
+
+// Encode returns the JSON fields, each preceded by a comma.
+func (p *Params) Encode() []byte {
+	b := make([]byte, 0, 64+len(p.Locks[0].Name)+len(p.Namespace)+len(p.Owner)+len(p.Metadata))
+	b = append(b, `,"locks":[`...)
+	for i, lock := range p.Locks {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		if lock.Mode == "" {
+			b = appendString(b, lock.Name)
+			continue
+		}
+		b = appendString(append(b, `{"name":`...), lock.Name)
+		b = appendOptionalString(b, `,"mode":`, lock.Mode)
+		b = appendOptionalInt(b, `,"permits":`, int64(lock.Permits))
+		b = appendOptionalInt(b, `,"limit":`, int64(lock.Limit))
+		b = append(b, '}')
+	}
+	b = strconv.AppendInt(append(b, `],"ttl_ms":`...), p.TTL.Milliseconds(), 10)
+	b = appendOptionalString(b, `,"namespace":`, p.Namespace)
+	b = appendOptionalString(b, `,"owner":`, p.Owner)
+	b = appendOptionalString(b, `,"metadata":`, p.Metadata)
+	b = appendOptionalString(b, `,"value":`, p.Value)
+	b = appendOptionalInt(b, `,"min_hold_ms":`, p.MinHold.Milliseconds())
+	return appendOptionalInt(b, `,"lock_delay_ms":`, p.LockDelay.Milliseconds())
+}
+
+func appendOptionalInt(b []byte, key string, value int64) []byte {
+	if value == 0 {
+		return b
+	}
+	return strconv.AppendInt(append(b, key...), value, 10)
+}
+
+func appendOptionalString(b []byte, key, value string) []byte {
+	if value == "" {
+		return b
+	}
+	return appendString(append(b, key...), value)
+}
+
+func appendString(b []byte, text string) []byte {
+	for i := 0; i < len(text); i++ {
+		if c := text[i]; c < ' ' || c > '~' || c == '"' || c == '\\' {
+			quoted, _ := json.Marshal(text) // cannot fail for a string
+			return append(b, quoted...)
+		}
+	}
+	return append(append(append(b, '"'), text...), '"')
+}
