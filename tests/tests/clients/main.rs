@@ -7,7 +7,6 @@ mod console;
 mod contention;
 mod dapr;
 mod differential;
-mod hold_clients;
 mod pinned_versions;
 mod redis_clients;
 mod redis_differential;

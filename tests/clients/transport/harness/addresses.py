@@ -25,16 +25,28 @@ def free_port(ip: str) -> int:
         return int(probe.getsockname()[1])
 
 
+def write_hosts(directory: Path, names: dict[str, list[str]]) -> str:
+    text = "".join(f"{ip} {name}\n" for name, ips in {"localhost": ["127.0.0.1"], **names}.items() for ip in ips)
+    (directory / "hosts").write_text(text)
+    return text
+
+
+def silent_name_server(directory: Path) -> socket.socket:
+    server = socket.socket(type=socket.SOCK_DGRAM)
+    server.bind(((directory / "resolv.conf").read_text().split()[1], 53))
+    return server
+
+
 async def with_host_names(directory: Path, names: dict[str, list[str]]) -> list[str]:
     """Returns a command prefix that runs a program in its own mount namespace, where only these names resolve."""
     directory.mkdir()
-    lines = [f"{ip} {name}\n" for name, ips in {"localhost": ["127.0.0.1"], **names}.items() for ip in ips]
-    (directory / "hosts").write_text("".join(lines))
+    hosts = write_hosts(directory, names)
     (directory / "host.conf").write_text("multi on\n")
-    (directory / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files\n")
+    (directory / "nsswitch.conf").write_text("passwd: files\ngroup: files\nhosts: files dns\n")
+    (directory / "resolv.conf").write_text(f"nameserver {private_ips(1)[0]}\noptions timeout:30\n")
     prefix = ["unshare", "--mount", "sh", "-c", _MOUNT, str(directory)]
     try:
-        if shutil.which("unshare") and await output(*prefix, "cat", "/etc/hosts") == "".join(lines):
+        if shutil.which("unshare") and await output(*prefix, "cat", "/etc/hosts") == hosts:
             return prefix
     except CommandError:
         pass

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
-from typing import Awaitable, Callable, Iterator, TypeVar, Union
+from typing import Awaitable, Callable, TypeVar, Union
 
 T = TypeVar("T")
 
 # Only detects a hang. No scenario comes near it, even on a loaded machine.
 DEADLINE_S = 60.0
-# No client retries a request, or gives up a try-lock or a release, earlier than this.
-CLIENT_TIMEOUT_S = 2.0
 
 
 class Failure(Exception):
@@ -23,10 +20,6 @@ class Hang(Exception):
     """Something did not happen before the deadline."""
 
 
-class Inconclusive(Exception):
-    """The machine was too slow to show whether the client is correct."""
-
-
 class Skipped(Exception):
     """The machine lacks something that the scenario needs."""
 
@@ -34,6 +27,10 @@ class Skipped(Exception):
 def require(condition: object, problem: str) -> None:
     if not condition:
         raise Failure(problem)
+
+
+def require_equal(actual: object, expected: object) -> None:
+    require(actual == expected, f"expected {expected!r}, but got {actual!r}")
 
 
 async def bounded(what: str, work: Awaitable[T]) -> T:
@@ -52,15 +49,3 @@ async def until(what: str, condition: Callable[[], Union[object, Awaitable[objec
         if time.monotonic() > deadline:
             raise Hang(f"timed out waiting until {what}")
         await asyncio.sleep(interval_s)
-
-
-@contextlib.contextmanager
-def before_client_timeout() -> Iterator[None]:
-    """Wraps checks that are valid only while no timeout of the client expires. If one may have expired, the scenario is repeated."""
-    start = time.monotonic()
-    try:
-        yield
-    except Failure as failure:
-        if time.monotonic() - start > CLIENT_TIMEOUT_S:
-            raise Inconclusive(str(failure)) from None
-        raise

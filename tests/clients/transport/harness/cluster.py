@@ -6,14 +6,16 @@ import asyncio
 import contextlib
 import json
 import secrets
+import signal
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Iterator
 
 from . import wire
 from .addresses import free_port, private_ips
 from .checks import bounded, until
+from .links import Links
 from .processes import CommandError, Word, kill, output, start_logged
 
 # Longer than any scenario: a lock with this TTL neither expires nor needs a renewal.
@@ -41,11 +43,12 @@ class Cluster:
         self.leadership = asyncio.Lock()
         self._secret = ["--secret-file", str(directory / "secret")] if secure else []
         self._token = ""
+        self._faulty: Node | None = None
         # By HTTP address.
         self._processes: dict[tuple[str, int], tuple[asyncio.subprocess.Process, Path, list[Word]]] = {}
 
     async def start(self, size: int, cleanup: contextlib.AsyncExitStack, *extra_flags: Word, restartable: bool = False) -> None:
-        """If `restartable`, the nodes have fixed ports and the default election timeouts."""
+        """If `restartable`, the nodes have fixed ports and the default election timeouts, and can be isolated."""
         self.directory.mkdir()
         if self.secure:
             secret = Path(self._secret[1])
@@ -54,6 +57,8 @@ class Cluster:
             self.ca.write_text(await output(self.binary, "secret", "ca", secret))
         tls = ssl.create_default_context(cafile=self.ca) if self.secure else None
         peers = {number: f"{ip}:{free_port(ip)}" for number, ip in enumerate(private_ips(size), 1)}
+        self._links = Links(cleanup)
+        relays = {number: await self._links.relay(number, peer) for number, peer in peers.items()} if restartable else peers
         # Load must not cause elections.
         config = self.directory / "config.toml"
         config.write_text('[tuning]\nelection-min = "1s"\nelection-max = "2s"\n' if size > 1 and not restartable else "")
@@ -61,23 +66,43 @@ class Cluster:
             flags: list[Word] = ["--config", config, "--node-id", str(number), "--data-dir", self.directory / str(number), "--bootstrap"]
             grpc, http = (f"{ip}:{free_port(ip)}" if restartable else "127.0.0.1:0" for ip in private_ips(2))
             flags += ["--listen", grpc, "--http-listen", http, "--peer-listen", peer, "--log-format", "json"]
-            flags += ["--peers", ",".join(f"{number}={peer}" for number, peer in peers.items())]
+            flags += ["--peers", ",".join(f"{number}={peer}" for number, peer in relays.items())]
             log = self.directory / f"{number}.log"
             command: list[Word] = [self.binary, "serve", *flags, *extra_flags, *self._secret]
             process = await start_logged(log, *command)
             cleanup.push_async_callback(kill, process)
             self.nodes.append(await _started(process, log, tls))
             self._processes[self.nodes[-1].http] = process, log, command
-        for node in self.nodes:
-            await until("the node is ready", lambda: self._is_ready(node))
+        await self.until_ready()
         if self.secure:
             self._token = await self.cli("access", "grant", "harness", "--namespace", "*", "--role", "admin")
             await self.cli("access", "require", "on")
 
-    async def stop(self, node: Node) -> None:
-        process, _, _ = self._processes[node.http]
-        process.terminate()
-        await bounded("the node exits", process.wait())
+    def process(self, node: Node) -> asyncio.subprocess.Process:
+        return self._processes[node.http][0]
+
+    async def stop(self, node: Node, how: signal.Signals = signal.SIGTERM) -> None:
+        self.process(node).send_signal(how)
+        await bounded("the node exits", self.process(node).wait())
+
+    @contextlib.contextmanager
+    def fault(self, node: Node, kind: str) -> Iterator[None]:
+        """Keeps a node "frozen", or "partitioned" from its peers."""
+        if kind == "frozen":
+            self.process(node).send_signal(signal.SIGSTOP)
+        else:
+            self._links.isolate(self.nodes.index(node) + 1, self.process(node).pid)
+        self._faulty = node
+        try:
+            yield
+        finally:
+            self._faulty = None
+            self._links.heal()
+            self.process(node).send_signal(signal.SIGCONT)
+
+    async def until_ready(self) -> None:
+        for node in self.nodes:
+            await until("the node is ready", lambda: self._is_ready(node))
 
     async def restart(self, node: Node, cleanup: contextlib.AsyncExitStack) -> None:
         """Starts a stopped node, and waits until it is ready."""
@@ -109,7 +134,8 @@ class Cluster:
 
     async def call(self, name: str, /, **fields: object) -> Any:
         for _ in range(10):
-            status, reply = await self._request(self.nodes[0], f"POST /v1/{name}", json.dumps(fields).encode())
+            node = next(node for node in self.nodes if node is not self._faulty)
+            status, reply = await self._request(node, f"POST /v1/{name}", json.dumps(fields).encode())
             if status < 500:
                 break
         if status != 200:

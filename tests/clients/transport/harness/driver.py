@@ -4,64 +4,133 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextlib
+import itertools
+import json
+import re
+import signal
 from dataclasses import dataclass
+from typing import Any, AsyncIterator, Sequence, Union
 
-from .checks import Failure, Inconclusive, bounded, require
+from .checks import bounded, require, until
 from .cluster import LONG_TTL_MS
 from .processes import kill
 
+# A name, or a list of names and of pairs of a name and its mode: "shared", or "PERMITS/LIMIT".
+Locks = Union[str, Sequence[Union[str, "tuple[str, str]"]]]
 
-class Driver:
+
+def _encode(text: object) -> str:
+    return re.sub(r"[\x00-\x20%+,:=]", lambda match: f"%{ord(match[0]):02X}", str(text))
+
+
+class DriverProcess:
+    """A running driver. Its clients may belong to different trials."""
+
     def __init__(self, process: asyncio.subprocess.Process, transcript: list[str]) -> None:
         self.process = process
-        self._transcript = transcript
-        self._events: dict[str, asyncio.Queue[tuple[str, str]]] = collections.defaultdict(asyncio.Queue)
-        self._handles = 0
+        self.client = "driver"
+        self.numbers = itertools.count(1)
+        self.events: dict[str, asyncio.Queue[tuple[str, str]]] = collections.defaultdict(asyncio.Queue)
+        # By handle.
+        self.transcripts: dict[str, list[str]] = collections.defaultdict(lambda: transcript)
         self._readers = asyncio.gather(self._read_events(), self._read_errors())
 
     async def _read_events(self) -> None:
         assert self.process.stdout
         async for data in self.process.stdout:
             line = data.decode(errors="replace").strip()
-            self._transcript.append(f"< {line}")
             handle, kind, text, *_ = [*line.split(" ", 2), "", ""]
-            self._events[handle].put_nowait((kind, text))
-        for queue in self._events.values():
+            self.transcripts[handle].append(f"< {line}")
+            self.events[handle].put_nowait((kind, text))
+        for queue in self.events.values():
             queue.put_nowait(("exited", ""))
 
     async def _read_errors(self) -> None:
         assert self.process.stderr
         async for data in self.process.stderr:
-            self._transcript.append(f"! {data.decode(errors='replace').rstrip()}")
+            self.transcripts[self.client].append(f"! {data.decode(errors='replace').rstrip()}")
+
+    async def kill(self) -> None:
+        await kill(self.process)
+        await self._readers
+
+
+class Driver:
+    """One client of a driver."""
+
+    def __init__(self, host: DriverProcess, transcript: list[str], name: str = "driver", hook: str = "none", ttl_ms: int = LONG_TTL_MS):
+        self.host, self.process, self.name = host, host.process, name
+        self._transcript, self._hook, self._ttl_ms = transcript, hook, ttl_ms
+        host.transcripts[name] = host.transcripts[f"{name}-reports"] = transcript
 
     def send(self, *lines: str) -> None:
         assert self.process.stdin
+        if self.host.client != self.name:
+            self.host.client, lines = self.name, (f"client {self.name} {self._hook}", *lines)
         self._transcript.extend(f"> {line}" for line in lines)
         self.process.stdin.write("".join(f"{line}\n" for line in lines).encode())
 
     async def expect(self, handle: str, *kinds: str, has_deadline: bool = True) -> tuple[str, str]:
         """Returns the kind and the text of the handle's next event, which must be of one of these kinds."""
         expected = " or ".join(kinds)
-        event = self._events[handle].get()
+        event = self.host.events[handle].get()
         kind, text = await (bounded(f"{handle} reports {expected}", event) if has_deadline else event)
-        if kind not in kinds:
-            # A client reports `unavailable` only after a timeout, which load alone can cause.
-            problem = Inconclusive if kind == "unavailable" else Failure
-            raise problem(f"expected {handle} to report {expected}, but it reported: {kind} {text}")
+        require(kind in kinds, f"expected {handle} to report {expected}, but it reported: {kind} {text}")
         return kind, text
 
-    def start(self, lock: str, wait: str | int = "forever", ttl_ms: int = LONG_TTL_MS) -> Hold:
-        """Starts an acquire."""
-        self._handles += 1
-        hold = Hold(self, f"h{self._handles}", lock)
-        self.send(f"acquire {hold.handle} {lock} {ttl_ms} {wait}")
-        return hold
+    def command(self, verb: str, lock: str, arguments: str | None = None) -> Handle:
+        """Sends a command with a new handle. Its arguments default to the lock."""
+        handle = Handle(self, f"h{next(self.host.numbers)}", lock)
+        self.host.transcripts[handle.handle] = self._transcript
+        self.send(f"{verb} {handle.handle} {arguments or _encode(lock)}")
+        return handle
 
-    async def acquire(self, lock: str, wait: str | int = "forever", ttl_ms: int = LONG_TTL_MS) -> Hold:
-        return await self.start(lock, wait, ttl_ms).held()
+    def start(
+        self, locks: Locks, wait: str | int = "forever", ttl_ms: int | None = None, verb: str = "acquire", **options: object
+    ) -> Handle:
+        """Starts an acquire."""
+        parts = [(lock,) if isinstance(lock, str) else lock for lock in ([locks] if isinstance(locks, str) else locks)]
+        words = [",".join(":".join(map(_encode, part)) for part in parts), str(self._ttl_ms if ttl_ms is None else ttl_ms), str(wait)]
+        return self.command(verb, parts[0][0], " ".join([*words, *(f"{name}={_encode(value)}" for name, value in options.items())]))
+
+    async def acquire(self, locks: Locks, wait: str | int = "forever", ttl_ms: int | None = None, **options: object) -> Handle:
+        return await self.start(locks, wait, ttl_ms, "acquire", **options).held()
+
+    async def run(self, locks: Locks, **options: object) -> Handle:
+        """Starts work under a lock. It runs until `Handle.finish`."""
+        return await self.start(locks, "forever", None, "run", **options).held()
 
     async def cycle(self, lock: str) -> None:
         await (await self.acquire(lock)).release()
+
+    async def read(self, verb: str, subject: str) -> Any:
+        return json.loads((await self.command(verb, subject).expect("result"))[1])
+
+    async def get(self, lock: str) -> Any:
+        return await self.read("get", lock)
+
+    async def until(self, lock: str, **fields: object) -> None:
+        async def matches() -> bool:
+            return bool(fields.items() <= (await self.get(lock)).items())
+
+        await until(f"{lock} has {fields}", matches)
+
+    async def watch(self, subject: str, verb: str = "watch") -> Handle:
+        watch = self.command(verb, subject)
+        await watch.expect("started")
+        return watch
+
+    async def close(self) -> None:
+        self.send("close")
+        await self.expect(self.name, "closed")
+
+    @contextlib.asynccontextmanager
+    async def paused(self) -> AsyncIterator[None]:
+        self._transcript.append("> (paused)")
+        self.process.send_signal(signal.SIGSTOP)
+        yield
+        self.process.send_signal(signal.SIGCONT)
 
     def end_input(self) -> None:
         assert self.process.stdin
@@ -72,33 +141,42 @@ class Driver:
         status = await bounded("the driver exits", self.process.wait())
         require(status == 0, f"the driver exited with {status}")
 
-    async def kill(self) -> None:
-        await kill(self.process)
-        await self._readers
-
 
 @dataclass(eq=False)
-class Hold:
+class Handle:
+    """An acquire and its lock, a read, or a watch."""
+
     driver: Driver
     handle: str
     lock: str
     token: int = 0
+    slot: int | None = None
 
-    async def expect(self, *kinds: str) -> tuple[str, str]:
-        return await self.driver.expect(self.handle, *kinds)
+    def send(self, verb: str, argument: str = "") -> Handle:
+        self.driver.send(f"{verb} {self.handle} {argument}".strip())
+        return self
 
-    async def held(self, has_deadline: bool = True) -> Hold:
-        self.token = int((await self.driver.expect(self.handle, "held", has_deadline=has_deadline))[1])
+    async def expect(self, *kinds: str, containing: str = "") -> tuple[str, str]:
+        kind, text = await self.driver.expect(self.handle, *kinds)
+        require(containing in text, f"expected {self.handle} to mention {containing!r}, but it reported: {kind} {text}")
+        return kind, text
+
+    def require_no_event(self) -> None:
+        require(self.driver.host.events[self.handle].empty(), f"{self.handle} reported an unexpected event")
+
+    async def held(self, has_deadline: bool = True) -> Handle:
+        self.token, *slot = map(int, (await self.driver.expect(self.handle, "held", has_deadline=has_deadline))[1].split())
+        self.slot = slot[0] if slot else None
         return self
 
     async def check(self, expected: str = "valid") -> None:
-        self.driver.send(f"check {self.handle}")
-        await self.expect(expected)
+        await self.send("check").expect(expected)
 
-    async def release(self) -> None:
-        self.driver.send(f"release {self.handle}")
-        await self.expect("released")
+    async def release(self, result: str = "") -> None:
+        await self.send("release").expect("released", containing=result)
 
     async def release_in_background(self) -> None:
-        self.driver.send(f"background {self.handle}")
-        await self.expect("returned")
+        await self.send("background").expect("returned")
+
+    async def finish(self, result: str = "ok", how: str = "return") -> None:
+        await self.send("finish", how).expect("done", containing=result)

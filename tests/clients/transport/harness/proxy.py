@@ -1,7 +1,7 @@
 """A proxy in front of one node, which records requests and injects faults.
 
 It parses plaintext HTTP and WebSocket, and forwards them over TLS if the node requires that. A client's TLS or gRPC is relayed as bytes,
-and then only `delay_s`, `hung`, `drops_responses` and `cut` apply to them.
+and then only `delay_s`, `hung`, `Connection.is_hung`, `drops_responses` and `cut` apply to them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ class Connection:
     writer: asyncio.StreamWriter
     is_websocket: bool = False
     is_open: bool = True
+    is_hung: bool = False
     closed_by_node: bool = False
+    # Liveness checks of the client, and its responses to WebSocket pings.
+    pings: int = 0
     pongs: list[bytes] = field(default_factory=list)
     pending: dict[int, Request] = field(default_factory=dict)
 
@@ -47,6 +50,19 @@ class Request:
         return self.connection.is_open and not self.is_answered and bool(self.body.get("wait_ms"))
 
 
+@dataclass
+class Reply:
+    """A response in place of the node's."""
+
+    status: int
+    body: object = ""
+    headers: bytes = b""
+
+
+def node_error(status: int, reason: str, message: str = "scripted error") -> Reply:
+    return Reply(status, {"reason": reason, "message": message})
+
+
 def whole_message(payload: bytes) -> list[Frame]:
     return [Frame(wire.TEXT, payload)]
 
@@ -61,6 +77,8 @@ class Proxy:
         self.hung = False
         self.drops_responses = False
         self.drops_releases = False
+        self.drops_pings = False
+        self.intercept: Callable[[Request], Reply | None] = lambda request: None
         # Sent in response to every request, in place of the node's response.
         self.error: bytes | None = None
         # "pass", "swallow", "drop", "wrong-accept", or a response that rejects the upgrade.
@@ -100,6 +118,9 @@ class Proxy:
 
     def releases(self) -> list[Request]:
         return [request for request in self.requests if request.call == "release"]
+
+    def pings(self) -> int:
+        return sum(connection.pings for connection in self.connections)
 
     def websockets(self) -> list[Connection]:
         return [connection for connection in self.connections if connection.is_websocket and connection.is_open]
@@ -154,15 +175,19 @@ class Proxy:
             await self._write(connection, data)
 
     async def _write(self, connection: Connection, data: bytes) -> None:
-        if not self.hung and not self.drops_responses:
+        if not (self.hung or connection.is_hung or self.drops_responses):
             connection.writer.write(data)
             await connection.writer.drain()
 
     def _record(self, request: Request) -> bool:
         """Returns whether the request is forwarded."""
+        is_hung = self.hung or request.connection.is_hung
+        if request.call == "ping":
+            request.connection.pings += 1
+            return not is_hung and not self.drops_pings
         self.requests.append(request)
         self.traffic += 1
-        return not self.hung and not (self.drops_releases and request.call == "release")
+        return not is_hung and not (self.drops_releases and request.call == "release")
 
     async def _exchange(self, connection: Connection, reader: asyncio.StreamReader, head: Head, body: bytes) -> bool:
         """Handles one HTTP request. Returns whether the connection stays open."""
@@ -179,6 +204,10 @@ class Proxy:
             await reader.read()
             return False
         rejection = self.error or (self.upgrade if call == "connect" and isinstance(self.upgrade, bytes) else None)
+        if call != "connect" and (scripted := self.intercept(request)):
+            request.is_answered = True
+            text = scripted.body if isinstance(scripted.body, str) else json.dumps(scripted.body)
+            rejection = wire.response(scripted.status, text.encode(), headers=scripted.headers)
         if rejection:
             await self._send(connection, rejection)
             return True
@@ -215,8 +244,16 @@ class Proxy:
             else:
                 forwarded = []
                 for entry in json.loads(message + frame.payload):
-                    request = connection.pending[entry["n"]] = Request(connection, entry["call"], entry["body"])
-                    if self._record(request):
+                    request = connection.pending[entry["n"]] = Request(connection, entry["call"], entry.get("body", {}))
+                    if not self._record(request):
+                        continue
+                    if scripted := self.intercept(request):
+                        request.is_answered = True
+                        responses = [{"n": entry["n"], "status": scripted.status, "body": scripted.body}]
+                        await self._send(
+                            connection, Frame(wire.TEXT, json.dumps({"leader": True, "responses": responses}).encode()).encode()
+                        )
+                    else:
                         forwarded.append(entry)
                 message = b""
                 if forwarded:
@@ -247,14 +284,14 @@ class Proxy:
             data = start
             while data:
                 self.traffic += 1
-                if not self.hung:
+                if not (self.hung or connection.is_hung):
                     node_writer.write(data)
                 data = await reader.read(65536)
 
         async def to_client() -> None:
             while data := await node_reader.read(65536):
                 await self._send(connection, data)
-            if self.hung:
+            if self.hung or connection.is_hung:
                 await asyncio.Event().wait()
 
         with contextlib.closing(node_writer):

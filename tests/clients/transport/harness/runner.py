@@ -17,13 +17,10 @@ from typing import Sequence
 
 from . import checks
 from .build import ROOT, TOOLCHAINS
-from .checks import Failure, Hang, Inconclusive, Skipped
+from .checks import Failure, Hang, Skipped
 from .processes import CommandError
 from .suite import Options, Suite
-from .trial import ALL_APIS, Scenario, Trial
-
-# How often an inconclusive trial runs before it counts as failed.
-ATTEMPTS = 4
+from .trial import ALL_APIS, MIXED, Scenario, Trial
 
 
 def main(scenarios: Sequence[Scenario]) -> int:
@@ -40,6 +37,7 @@ def main(scenarios: Sequence[Scenario]) -> int:
     parser.add_argument("--rust-driver", type=path, help="the Rust driver; without it, Rust is skipped")
     parser.add_argument("--released-server", type=path, metavar="FILE", help="the binary for the scenario released-server; may be .xz")
     parser.add_argument("--released-clients", metavar="COMMIT", help="the commit for the scenario released-clients")
+    parser.add_argument("--verbose", action="store_true", help="also list the scenarios that pass")
     parser.add_argument("--jobs", type=int, default=16, help="scenarios that run at once (default: %(default)s)")
     parser.add_argument(
         "--deadline", type=float, default=checks.DEADLINE_S, help="seconds until a step counts as hung (default: %(default)s)"
@@ -65,7 +63,7 @@ def main(scenarios: Sequence[Scenario]) -> int:
     if given.jobs < 1:
         parser.error("--jobs must be at least 1")
     checks.DEADLINE_S = given.deadline
-    options = Options(binary, given.checkout, given.rust_driver, given.released_server, given.released_clients)
+    options = Options(binary, given.checkout, given.rust_driver, given.released_server, given.released_clients, given.verbose)
     try:
         return asyncio.run(_run(options, [scenario for scenario in scenarios if scenario.name in names], languages, given.jobs))
     except (KeyboardInterrupt, asyncio.CancelledError):
@@ -80,10 +78,12 @@ async def _run(options: Options, scenarios: list[Scenario], languages: list[str]
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="leasehold-transport-")))
         runner = Runner(Suite(options, directory, cleanup))
         built = dict(zip(languages, await asyncio.gather(*map(runner.build, languages))))
+        runner.suite.languages = [name for name in languages if built[name]]
         # One language after another: that mixes scenarios that wait with those that compute, and spreads TLS handshakes over time.
-        trials = [(scenario, name) for name in languages for scenario in scenarios if built[name] and name in scenario.languages]
-        await runner.run_all([trial for trial in trials if not trial[0].optional], jobs)
-        await runner.run_all([trial for trial in trials if trial[0].optional], 1)
+        names = [*MIXED, *runner.suite.languages] if runner.suite.languages else []
+        trials = [(scenario, name) for name in names for scenario in scenarios if name in scenario.languages]
+        await runner.run_all([trial for trial in trials if not trial[0].runs_alone], jobs)
+        await runner.run_all([trial for trial in trials if trial[0].runs_alone], 1)
     print(f"{runner.passed} passed, {len(runner.failed)} failed, {runner.skipped} skipped in {time.monotonic() - start:.0f} s")
     if runner.failed:
         print("failed:", ", ".join(runner.failed))
@@ -119,19 +119,15 @@ class Runner:
         return False
 
     async def run_all(self, trials: list[tuple[Scenario, str]], jobs: int) -> None:
-        for attempt in range(1, ATTEMPTS + 1):
-            slots = asyncio.Semaphore(jobs)
+        slots = asyncio.Semaphore(jobs)
 
-            async def run(trial: tuple[Scenario, str]) -> bool:
-                async with slots:
-                    return await self._run(*trial, is_last=attempt == ATTEMPTS)
+        async def run(trial: tuple[Scenario, str]) -> None:
+            async with slots:
+                await self._run(*trial)
 
-            results = await asyncio.gather(*map(run, trials))
-            trials = [trial for trial, is_decided in zip(trials, results) if not is_decided]
-            jobs = max(jobs // 4, 1)
+        await asyncio.gather(*map(run, trials))
 
-    async def _run(self, scenario: Scenario, language: str, is_last: bool) -> bool:
-        """Returns False if the trial must be repeated."""
+    async def _run(self, scenario: Scenario, language: str) -> None:
         name, start = f"{language} {scenario.name}", time.monotonic()
         async with contextlib.AsyncExitStack() as cleanup:
             trial = Trial(self.suite, language, cleanup)
@@ -141,16 +137,13 @@ class Runner:
                 checks.require(not violations, ", ".join(violations[:3]))
             except Skipped as why:
                 self._skip(name, why)
-            except (Inconclusive, Failure, Hang, CommandError) as problem:
-                if isinstance(problem, Inconclusive) and not is_last:
-                    print(f"repeat  {name}: a timeout of the client may have expired: {problem}", flush=True)
-                    return False
+            except (Failure, Hang, CommandError) as problem:
                 self._fail(name, problem, [*trial.transcript, *(line for proxy in trial.proxies for line in proxy.violations[:3])])
             except Exception:
                 self._fail(name, traceback.format_exc(), trial.transcript)
             else:
                 self.passed += 1
-                print(f"ok      {name} ({time.monotonic() - start:.1f} s) {trial.report}".rstrip(), flush=True)
+                if trial.report or self.suite.options.verbose:
+                    print(f"ok      {name} ({time.monotonic() - start:.1f} s) {trial.report}".rstrip(), flush=True)
                 for part in trial.skipped_parts:
                     self._skip(name, part)
-        return True

@@ -12,9 +12,14 @@ import tarfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from .build import ROOT, build
+from .build import DRIVERS, ROOT, build
 from .checks import Skipped
 from .cluster import Cluster
+from .driver import Driver, DriverProcess
+from .processes import environment
+
+# Its drivers also compile with all older clients.
+RELEASED_DRIVERS_COMMIT = "6b07e0d"
 
 
 @dataclass
@@ -24,13 +29,17 @@ class Options:
     rust_driver: Path | None
     released_server: Path | None
     released_clients: str | None
+    verbose: bool
 
 
 class Suite:
     def __init__(self, options: Options, directory: Path, cleanup: contextlib.AsyncExitStack) -> None:
         self.options = options
         # Starting a driver is most of a scenario's CPU time.
-        self.starting = asyncio.Semaphore(2)
+        self._starting = asyncio.Semaphore(2)
+        # Those whose drivers are built.
+        self.languages: list[str] = []
+        self._shared: dict[tuple[str, bool], asyncio.Task[DriverProcess]] = {}
         self._directory, self._cleanup = directory, cleanup
         self._numbers = itertools.count(1)
         self._commands: dict[tuple[str, bool], asyncio.Task[list[str]]] = {}
@@ -46,8 +55,34 @@ class Suite:
             return [str(self.options.rust_driver)]
         if (language, released) not in self._commands:
             checkout = self._released_checkout() if released else self.options.checkout
-            self._commands[language, released] = asyncio.create_task(build(language, checkout, self.new_path(language)))
+            drivers = (checkout if released else ROOT) / DRIVERS
+            self._commands[language, released] = asyncio.create_task(build(language, checkout, drivers, self.new_path(language)))
         return await self._commands[language, released]
+
+    async def start_driver(
+        self, command: list[str], variables: dict[str, str], transcript: list[str], cleanup: contextlib.AsyncExitStack
+    ) -> DriverProcess:
+        pipe = asyncio.subprocess.PIPE
+        async with self._starting:
+            process = await asyncio.create_subprocess_exec(
+                *command, env=environment(**variables), stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 20
+            )
+            host = DriverProcess(process, transcript)
+            cleanup.push_async_callback(host.kill)
+            await Driver(host, transcript).expect("driver", "ready")
+        return host
+
+    async def shared_driver(self, language: str, is_fake: bool) -> DriverProcess:
+        """Returns a driver whose clients use its fake, or the shared single node."""
+
+        async def start() -> DriverProcess:
+            node = (await self.cluster(1, False, False)).nodes[0]
+            variables = {"LEASEHOLD_HTTP": "{}:{}".format(*node.http), "LEASEHOLD_ENDPOINTS": "{}:{}".format(*node.grpc)}
+            return await self.start_driver(await self.command(language), {"DRIVER_FAKE": "1"} if is_fake else variables, [], self._cleanup)
+
+        if (language, is_fake) not in self._shared:
+            self._shared[language, is_fake] = asyncio.create_task(start())
+        return await self._shared[language, is_fake]
 
     async def cluster(self, size: int, secure: bool, released: bool) -> Cluster:
         async def start() -> Cluster:
@@ -63,9 +98,10 @@ class Suite:
         if self.options.released_clients is None:
             raise Skipped("--released-clients is not set")
         checkout = self.new_path("released")
-        archive = subprocess.check_output(["git", "-C", ROOT, "archive", self.options.released_clients, "clients"])
-        with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-            files.extractall(checkout)
+        for commit, path in (self.options.released_clients, "clients"), (RELEASED_DRIVERS_COMMIT, DRIVERS):
+            archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit, path])
+            with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+                files.extractall(checkout)
         return checkout
 
     def _released_binary(self) -> Path:

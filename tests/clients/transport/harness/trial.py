@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import itertools
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Awaitable, Callable, Sequence
 
-from .addresses import with_host_names
+from .addresses import silent_name_server, with_host_names, write_hosts
 from .cluster import Cluster, Node
 from .driver import Driver
-from .processes import environment
 from .proxy import Proxy
 from .suite import Suite
 
@@ -20,6 +18,8 @@ HTTP = ("go", "python", "typescript", "java")
 ALL = (*HTTP, "rust")
 # Python's two APIs share a transport, so `asyncio` runs only where the API matters.
 ALL_APIS = ("asyncio", *ALL)
+# One trial for all selected languages together: see `Trial.each_language`.
+MIXED = ("mixed",)
 
 
 @dataclass
@@ -27,8 +27,13 @@ class Scenario:
     name: str
     run: Callable[[Trial], Awaitable[None]]
     languages: Sequence[str] = HTTP
-    # Runs only if selected by name, and then alone.
+    # Runs only if selected by name.
     optional: bool = False
+
+    @property
+    def runs_alone(self) -> bool:
+        """A mixed trial starts a cluster and many drivers, whose load would expire the timeouts of other trials."""
+        return self.optional or self.languages == MIXED
 
 
 class Trial:
@@ -47,6 +52,19 @@ class Trial:
         self._numbers = itertools.count(1)
         self._prefix: list[str] = []
         self._variables: dict[str, str] = {}
+
+    def each_language(self) -> list[Trial]:
+        """Returns a trial for each language, which shares this one's transcript and ends with it."""
+        trials = [Trial(self.suite, language, self.cleanup) for language in self.suite.languages]
+        for trial in trials:
+            trial.transcript, trial.proxies = self.transcript, self.proxies
+        return trials
+
+    async def own_cluster(self) -> Cluster:
+        """Starts three nodes with default settings, which the trial may stop, freeze and isolate."""
+        cluster = Cluster(self.suite.options.binary, self.directory / "cluster", secure=False)
+        await cluster.start(3, self.cleanup, restartable=True)
+        return cluster
 
     def unique(self, name: str) -> str:
         """Returns a new name for a lock or a principal."""
@@ -72,6 +90,14 @@ class Trial:
         """Applies to drivers that start later."""
         self._prefix = await with_host_names(self.directory / "etc", names)
 
+    def change_host_names(self, names: dict[str, list[str]]) -> None:
+        write_hosts(self.directory / "etc", names)
+
+    def hang_lookups(self) -> None:
+        """Replaces the host names with a name server that never responds."""
+        self.cleanup.enter_context(silent_name_server(self.directory / "etc"))
+        self.change_host_names({})
+
     async def set_token(self, cluster: Cluster) -> tuple[str, Path]:
         """Grants a token to drivers that start later. Returns its principal and its file."""
         principal, file = self.unique("app"), self.directory / "token"
@@ -88,15 +114,7 @@ class Trial:
         command = await self.suite.command(self.language, released)
         variables = {"LEASEHOLD_HTTP" if self.uses_http else "LEASEHOLD_ENDPOINTS": nodes, **self._variables}
         self.step(f"new driver for {nodes!r}")
-        pipe = asyncio.subprocess.PIPE
-        async with self.suite.starting:
-            process = await asyncio.create_subprocess_exec(
-                *self._prefix, *command, env=environment(**variables), stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 20
-            )
-            driver = Driver(process, self.transcript)
-            self.cleanup.push_async_callback(driver.kill)
-            await driver.expect("driver", "ready")
-        return driver
+        return Driver(await self.suite.start_driver([*self._prefix, *command], variables, self.transcript, self.cleanup), self.transcript)
 
     async def new_client(self, driver: Driver | None, nodes: str) -> Driver:
         """Returns a driver with an unused client. It reuses the process where possible, which saves CPU time."""

@@ -30,8 +30,8 @@ async def read_http(reader: asyncio.StreamReader, start: bytes = b"") -> tuple[H
     return head, await reader.readexactly(int(head.header("content-length") or 0))
 
 
-def response(status: int, body: bytes, content_type: bytes = b"application/json") -> bytes:
-    return b"HTTP/1.1 %d Status\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s" % (status, content_type, len(body), body)
+def response(status: int, body: bytes, content_type: bytes = b"application/json", headers: bytes = b"") -> bytes:
+    return b"HTTP/1.1 %d Status\r\n%sContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s" % (status, headers, content_type, len(body), body)
 
 
 def _chunked(status: int, body: bytes, extension: bytes = b"", trailer: bytes = b"") -> bytes:

@@ -7,8 +7,8 @@ import collections
 import itertools
 
 from harness import wire
-from harness.checks import before_client_timeout, require, until
-from harness.driver import Hold
+from harness.checks import require, until
+from harness.driver import Handle
 from harness.trial import ALL, ALL_APIS, HTTP, Scenario, Trial
 from harness.wire import Frame
 
@@ -18,7 +18,9 @@ from .steps import one_node, require_held, until_connected, until_long_poll
 async def idle_connection(trial: Trial) -> None:
     _, proxy, driver = await one_node(trial)
     await until_connected(trial, driver, proxy)
+    pings = proxy.pings()
     await until("the idle connection is closed", lambda: not proxy.websockets(), 0.25)
+    require(proxy.pings() == pings, "the client pings an idle connection")
     require(not any(connection.closed_by_node for connection in proxy.connections), "the node had to close the idle connection")
     await until_connected(trial, driver, proxy)
     driver.end_input()
@@ -43,7 +45,7 @@ async def many_holds(trial: Trial) -> None:
 
     await until("all holds share one connection", share_a_connection)
 
-    async def take_turn(hold: Hold) -> None:
+    async def take_turn(hold: Handle) -> None:
         await (await hold.held()).release()
 
     await asyncio.gather(*(holder.release() for holder in holders), *map(take_turn, waiters))
@@ -127,11 +129,10 @@ async def fragments_and_pings(trial: Trial) -> None:
     for frames in (fragmented, padded):
         trial.step(frames.__name__)
         proxy.frames = frames
-        with before_client_timeout():
-            upgrades, lock = proxy.upgrades, trial.unique("größe-€-🔒")
-            await driver.cycle(lock)
-            is_same = proxy.upgrades == upgrades and all(request.connection.is_websocket for request in proxy.holds(lock))
-            require(is_same, "the client left the connection")
+        upgrades, lock = proxy.upgrades, trial.unique("größe-€-🔒")
+        await driver.cycle(lock)
+        is_same = proxy.upgrades == upgrades and all(request.connection.is_websocket for request in proxy.holds(lock))
+        require(is_same, "the client left the connection")
         await until("the last ping has its pong", lambda: any(pings[-1] in connection.pongs for connection in proxy.connections))
 
 

@@ -78,7 +78,7 @@ async def token_revocation(trial: Trial) -> None:
     await cluster.until_queued(lock, 1)
     await cluster.cli("access", "revoke", principal)
     # The node also cancels the wait, and either result may arrive first.
-    await waiter.expect("rejected", "error")
+    await waiter.expect("rejected", "lost")
     await driver.start(trial.unique("free")).expect("rejected")
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from harness.checks import Failure, bounded
 from harness.cluster import Cluster
-from harness.driver import Hold
+from harness.driver import Handle
 from harness.trial import ALL_APIS, Scenario, Trial
 
 LOCKS, WAITERS_PER_LOCK = 100, 100
@@ -40,7 +40,7 @@ async def crowd(trial: Trial) -> None:
     while time.monotonic() < end:
         await driver.cycle(trial.unique("warm-up"))
     holders = [await driver.acquire(trial.unique("crowd"), ttl_ms=TTL_MS) for _ in range(LOCKS)]
-    grants: asyncio.Queue[Hold | Exception] = asyncio.Queue()
+    grants: asyncio.Queue[Handle | Exception] = asyncio.Queue()
 
     async def wait(lock: str) -> None:
         try:
@@ -48,7 +48,7 @@ async def crowd(trial: Trial) -> None:
         except Exception as error:
             grants.put_nowait(error)
 
-    async def next_grant() -> Hold:
+    async def next_grant() -> Handle:
         grant = await bounded("the next waiter has the lock", grants.get())
         if isinstance(grant, Exception):
             raise grant

@@ -10,7 +10,14 @@ from harness.trial import ALL, Scenario, Trial
 
 from .steps import require_renewed, several_addresses
 
-ERRORS = {"502": wire.response(502, b"<html>bad gateway</html>", b"text/html"), "garbage": b"SSH-2.0-server\r\n\r\n"}
+ERRORS = {
+    "502": wire.response(502, b"<html>bad gateway</html>", b"text/html"),
+    "garbage": b"SSH-2.0-server\r\n\r\n",
+    "login-page": wire.response(200, b"<html>Please log in</html>", b"text/html"),
+    "no-leader": wire.response(503, b'{"reason":"NO_LEADER","message":"no quorum"}'),
+    # A lagging node may not know a new access token.
+    "token-unknown": wire.response(401, b'{"reason":"TOKEN_UNKNOWN","message":"unknown token"}'),
+}
 
 
 async def address_fails(trial: Trial, one_name: bool, fault: str = "hang", plain: bool = False, ttl_ms: int = 9000) -> None:
@@ -26,10 +33,13 @@ async def address_fails(trial: Trial, one_name: bool, fault: str = "hang", plain
     trial.step(f"{fault} at {failed.address}")
     if fault == "hang":
         failed.hung = True
+    elif fault == "crash-without-dns":
+        trial.hang_lookups()
+        await failed.close()
     else:
         failed.error = ERRORS[fault]
         failed.cut()
-    await require_renewed(trial, cluster, hold, ttl_ms)
+    await require_renewed(cluster, hold, ttl_ms)
 
     async def avoids_the_address() -> bool:
         locks = [trial.unique("new") for _ in range(5)]
@@ -56,12 +66,25 @@ async def hung_at_first_use(trial: Trial, one_name: bool) -> None:
     await hold.held()
 
 
+async def address_changes(trial: Trial) -> None:
+    cluster = await trial.cluster()
+    (old, new), nodes = await several_addresses(trial, cluster.nodes * 2, one_name=True)
+    trial.change_host_names({"locks.example.test": [old.ip]})
+    hold = await (await trial.driver(nodes)).acquire(trial.unique("kept"), ttl_ms=60_000)
+    trial.change_host_names({"locks.example.test": [new.ip]})
+    await old.close()
+    await until("the client uses the new address", lambda: new.traffic)
+    await hold.release("ok")
+
+
 SCENARIOS = [
     Scenario("hung-address", partial(address_fails, one_name=False), ALL),
     Scenario("hung-address-of-name", partial(address_fails, one_name=True), ALL),
     Scenario("hung-address-of-name-plain", partial(address_fails, one_name=True, plain=True)),
+    *(Scenario(f"{fault}-address", partial(address_fails, one_name=False, fault=fault)) for fault in ERRORS),
     Scenario("502-address-of-name", partial(address_fails, one_name=True, fault="502")),
-    Scenario("garbage-address-of-name", partial(address_fails, one_name=True, fault="garbage")),
+    Scenario("crashed-address-without-dns", partial(address_fails, one_name=True, fault="crash-without-dns")),
+    Scenario("changed-address-of-name", address_changes, ALL),
     Scenario("hung-at-first-use", partial(hung_at_first_use, one_name=False), ALL),
     Scenario("hung-at-first-use-of-name", partial(hung_at_first_use, one_name=True), ALL),
     # Load alone can make a lock with this TTL expire.

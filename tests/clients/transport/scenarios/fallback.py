@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from harness import wire
-from harness.checks import before_client_timeout, require, until
+from harness.checks import require, until
+from harness.driver import Handle
 from harness.trial import Scenario, Trial
 
 from .steps import basic_operations, one_node, until_connected
@@ -37,10 +40,9 @@ async def upgrade_refused(trial: Trial) -> None:
         proxy = await trial.proxy(cluster.nodes[0])
         proxy.upgrade = rejection
         driver = await trial.new_client(driver, proxy.address)
-        with before_client_timeout():
-            for _ in range(4):
-                await driver.cycle(trial.unique("plain"))
-            require(proxy.upgrades < 4, "the client tries to upgrade for every lock")
+        for _ in range(4):
+            await driver.cycle(trial.unique("plain"))
+        require(proxy.upgrades < 4, "the client tries to upgrade for every lock")
 
 
 async def upgrade_with_wrong_accept(trial: Trial) -> None:
@@ -59,14 +61,43 @@ async def response_framings(trial: Trial) -> None:
         for proxy.splits_writes in (False, True):
             trial.step(f"{name}, {'in pieces' if proxy.splits_writes else 'in one write'}")
             proxy.framing = framing
-            with before_client_timeout():
-                lock, releases = trial.unique("größe"), len(proxy.releases())
-                await driver.cycle(lock)
-                acquires = [request for request in proxy.holds(lock) if "token" not in request.body]
-                require(len(acquires) == 1 and len(proxy.releases()) == releases + 1, "the client repeated a request that was answered")
+            lock, releases = trial.unique("größe"), len(proxy.releases())
+            await driver.cycle(lock)
+            acquires = [request for request in proxy.holds(lock) if "token" not in request.body]
+            require(len(acquires) == 1 and len(proxy.releases()) == releases + 1, "the client repeated a request that was answered")
+
+
+async def long_polls_bounded(trial: Trial) -> None:
+    cluster, proxy, driver = await one_node(trial)
+    proxy.refuse_upgrades()
+    lock = trial.unique("crowded")
+    blocker = await cluster.hold(lock)
+    waiters = [driver.start(lock) for _ in range(130)]
+    await cluster.until_queued(lock, len(waiters))
+    await until("100 waiters poll", lambda: sum(request.is_open_long_poll for request in proxy.requests) >= 100)
+    await driver.cycle(trial.unique("other"))
+    polling = {request.body["id"] for request in proxy.holds(lock) if request.body.get("wait_ms")}
+    require(len(polling) == 100, f"{len(polling)} waiters use long polls")
+    await cluster.release(blocker)
+
+    async def take_turn(waiter: Handle) -> None:
+        await (await waiter.held()).release()
+
+    await asyncio.gather(*map(take_turn, waiters))
+
+
+async def oversized_request(trial: Trial) -> None:
+    """A request that would make the node close the WebSocket is sent on its own."""
+    _, proxy, driver = await one_node(trial)
+    await until_connected(trial, driver, proxy)
+    lock = trial.unique("large")
+    await driver.start(lock, metadata="x" * 70_000).expect("rejected", "error")
+    require(not any(request.connection.is_websocket for request in proxy.holds(lock)), "the request used the WebSocket")
 
 
 SCENARIOS = [
+    Scenario("long-polls-bounded", long_polls_bounded),
+    Scenario("oversized-request", oversized_request),
     Scenario("upgrade-retried", upgrade_retried),
     Scenario("upgrade-swallowed", upgrade_swallowed),
     Scenario("upgrade-refused", upgrade_refused),

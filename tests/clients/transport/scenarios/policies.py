@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-from harness.checks import until
 from harness.cluster import Cluster
 from harness.trial import ALL, Scenario, Trial
 
-from .steps import until_free
+from .steps import require_renewed, until_free
 
 
 async def holder_outlasts_stricter_policies(trial: Trial) -> None:
@@ -21,17 +20,7 @@ async def holder_outlasts_stricter_policies(trial: Trial) -> None:
     hold = await driver.acquire("x" * 100, ttl_ms=ttl_ms)
     await cluster.cli("limits", "set", "ttl-min=30s", "name-bytes-max=64")
     await cluster.cli("access", "require", "on")
-
-    async def held_ms() -> int:
-        await hold.check()
-        return int((await cluster.call("lock", name=hold.lock))["holders"][0]["held_ms"])
-
-    expiry_ms = await held_ms() + ttl_ms
-
-    async def is_renewed() -> bool:
-        return await held_ms() > expiry_ms
-
-    await until("the lock has outlasted its TTL", is_renewed, 0.5)
+    await require_renewed(cluster, hold, ttl_ms)
     await driver.start("new").expect("rejected")
     await hold.release()
     await until_free(cluster, hold.lock)

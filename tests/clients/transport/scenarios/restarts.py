@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 
 from harness.checks import require, until
-from harness.cluster import Cluster
 from harness.trial import ALL, Scenario, Trial
 
 from .steps import require_held
@@ -15,15 +14,9 @@ CYCLES_PER_RESTART = 40
 PAUSE_S = 0.02
 
 
-async def start(trial: Trial) -> Cluster:
-    cluster = Cluster(trial.suite.options.binary, trial.directory / "cluster", secure=False)
-    await cluster.start(3, trial.cleanup, restartable=True)
-    return cluster
-
-
 async def rolling_restarts(trial: Trial) -> None:
     """No call fails, a holder keeps its lock, a waiter keeps its position, and no lock is left over."""
-    cluster = await start(trial)
+    cluster = await trial.own_cluster()
     driver = await trial.driver(",".join(map(trial.address, cluster.nodes)))
     holder = await driver.acquire("kept", ttl_ms=10_000)
     waiter = driver.start("kept")
@@ -61,7 +54,7 @@ async def rolling_restarts(trial: Trial) -> None:
 
 async def majority_restart(trial: Trial) -> None:
     """A waiter retries the error of a node without a leader, and keeps its position."""
-    cluster = await start(trial)
+    cluster = await trial.own_cluster()
     survivor, *others = cluster.nodes
     driver = await trial.driver(trial.address(survivor))
     first = await cluster.hold("job")

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
-
 from harness.addresses import private_ips
-from harness.checks import Failure, Inconclusive, require, until
+from harness.checks import require, until
 from harness.cluster import LONG_TTL_MS, Cluster, Node
-from harness.driver import Driver, Hold
+from harness.driver import Driver, Handle
 from harness.proxy import Proxy
 from harness.trial import Trial
 
@@ -31,6 +28,13 @@ async def several_addresses(trial: Trial, nodes: list[Node], one_name: bool) -> 
     return [first, *others], f"locks.example.test:{first.port}"
 
 
+async def three_addresses(trial: Trial) -> tuple[Cluster, list[Proxy], Driver]:
+    """All three lead to the same node, so only the client's choice of address matters."""
+    cluster = await trial.cluster()
+    proxies, nodes = await several_addresses(trial, cluster.nodes * 3, one_name=False)
+    return cluster, proxies, await trial.driver(nodes)
+
+
 async def until_connected(trial: Trial, driver: Driver, proxy: Proxy) -> None:
     """Acquires and releases locks until the client uses a WebSocket, or once for gRPC."""
 
@@ -46,26 +50,24 @@ async def until_long_poll(proxy: Proxy, lock: str) -> None:
     await until(f"a long poll for {lock} is open", lambda: any(request.is_open_long_poll for request in proxy.holds(lock)))
 
 
-async def require_held(cluster: Cluster, hold: Hold) -> None:
+async def require_held(cluster: Cluster, hold: Handle) -> None:
     await hold.check()
     require(await cluster.tokens(hold.lock) == [hold.token], f"the cluster no longer has the grant of {hold.handle}")
 
 
-async def require_renewed(trial: Trial, cluster: Cluster, hold: Hold, ttl_ms: int) -> None:
-    """Checks that the lock outlives its TTL. A loss is inconclusive if the harness's own writes were slow meanwhile."""
-    now, longest_s = time.monotonic(), 0.0
-    end = now + ttl_ms / 1000
-    while now < end:
-        await cluster.hold(trial.unique("probe"))
-        longest_s = max(longest_s, time.monotonic() - now)
-        await asyncio.sleep(0.5)
-        now = time.monotonic()
-    try:
+async def require_renewed(cluster: Cluster, hold: Handle, ttl_ms: int) -> None:
+    """Checks that the lock outlives its TTL."""
+
+    async def held_ms() -> int:
         await require_held(cluster, hold)
-    except Failure as failure:
-        if longest_s > ttl_ms / 1000 / 12:
-            raise Inconclusive(f"{failure}; a write took {longest_s:.1f} s") from None
-        raise
+        return int((await cluster.call("lock", name=hold.lock))["holders"][0]["held_ms"])
+
+    expiry_ms = await held_ms() + ttl_ms
+
+    async def is_renewed() -> bool:
+        return await held_ms() > expiry_ms
+
+    await until("the lock has outlasted its TTL", is_renewed, 0.5)
 
 
 async def until_free(cluster: Cluster, lock: str) -> None:

@@ -109,16 +109,6 @@ fn find_java_programs(dir: &Path) -> Result<Option<Launcher>> {
     require_or_skip("java", &format!("the Java programs in {} are not built", dir.display()), found)
 }
 
-/// Finds Java, with this checkout's Java client and its programs on the class path. They are loaded from
-/// `LEASEHOLD_JAVA_CLIENT` or from where `tests/clients/install` built them.
-pub fn find_java_client() -> Result<Option<Launcher>> {
-    let classes =
-        std::env::var_os("LEASEHOLD_JAVA_CLIENT").map_or_else(|| tools_dir().join("java-client"), PathBuf::from);
-    let built = classes.is_dir() && command_succeeds(Command::new("java").arg("-version"));
-    let found = built.then(|| Launcher { program: "java".into(), environment: vec![("CLASSPATH", classes.into())] });
-    require_or_skip("java", "the Java client is not built", found)
-}
-
 /// Finds a PHP that has `extensions` loaded.
 pub fn find_php(extensions: &[&str]) -> Result<Option<Launcher>> {
     let loaded: Vec<String> = extensions.iter().map(|name| format!("extension_loaded('{name}')")).collect();

@@ -1,4 +1,4 @@
-//! A TCP proxy in front of a node, with which a test can partition, disconnect or delay its traffic.
+//! A TCP proxy in front of a node, with which a test can partition or delay its traffic.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,8 +22,6 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 pub struct Proxy {
     address: SocketAddr,
     cut: watch::Sender<bool>,
-    /// Signals all open connections to close. Each connection holds a receiver.
-    disconnect: watch::Sender<()>,
     accept_task: JoinHandle<()>,
 }
 
@@ -43,15 +41,12 @@ impl Proxy {
         let listener = TcpListener::bind(listen).await?;
         let address = listener.local_addr()?;
         let (cut, is_cut) = watch::channel(false);
-        let disconnect = watch::Sender::new(());
-        let disconnects = disconnect.clone();
         let accept_task = tokio::spawn(async move {
             while let Ok((downstream, _)) = listener.accept().await {
-                let disconnect = disconnects.subscribe();
-                tokio::spawn(proxy_connection(downstream, target.clone(), round_trip, is_cut.clone(), disconnect));
+                tokio::spawn(proxy_connection(downstream, target.clone(), round_trip, is_cut.clone()));
             }
         });
-        Ok(Self { address, cut, disconnect, accept_task })
+        Ok(Self { address, cut, accept_task })
     }
 
     /// Returns the address that clients should connect to instead of the target.
@@ -69,15 +64,6 @@ impl Proxy {
     pub fn heal(&self) {
         self.cut.send_replace(false);
     }
-
-    /// Closes all open connections at both ends and discards the bytes in flight. Returns the number of connections
-    /// closed.
-    #[must_use]
-    pub fn disconnect(&self) -> usize {
-        let open = self.disconnect.receiver_count();
-        self.disconnect.send_replace(());
-        open
-    }
 }
 
 impl Drop for Proxy {
@@ -86,13 +72,7 @@ impl Drop for Proxy {
     }
 }
 
-async fn proxy_connection(
-    downstream: TcpStream,
-    target: String,
-    round_trip: Duration,
-    cut: watch::Receiver<bool>,
-    mut disconnect: watch::Receiver<()>,
-) {
+async fn proxy_connection(downstream: TcpStream, target: String, round_trip: Duration, cut: watch::Receiver<bool>) {
     let mut was_cut = cut.clone();
     let forwarding = async {
         sleep_if_nonzero(round_trip).await;
@@ -118,7 +98,6 @@ async fn proxy_connection(
     tokio::select! {
         _done = forwarding => {}
         () = reset => {}
-        Ok(()) = disconnect.changed() => {}
     }
 }
 

@@ -1,4 +1,4 @@
-// The Go driver of the transport suite. ../../README.md has the protocol.
+// The Go driver of the client suite. ../../README.md has the protocol.
 package main
 
 import (
@@ -6,97 +6,145 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
+	"net/url"
 	"os"
 	"strings"
-	"sync"
-	"time"
 
 	"leasehold"
 )
 
-// handles maps each handle to its *leasehold.Lock.
-var handles sync.Map
+var fake *leasehold.Fake
 
-// watch is set by watch.go, which is left out for released clients that have no watches.
-var watch func(locks *leasehold.Locks, name string)
+// client is created at its first use.
+type client struct {
+	name   string
+	config leasehold.Config
+	locks  *leasehold.Locks
+	tasks  map[string]*leasehold.Reentrant
+}
+
+func newClient(name, hook string) *client {
+	c := &client{name: name, config: leasehold.FromEnv(), tasks: map[string]*leasehold.Reentrant{}}
+	c.config.Owner = name
+	c.config.OnLock = map[string]func(leasehold.LockReport){
+		"log":   func(r leasehold.LockReport) { report(name+"-reports", string(r.Outcome), r.Names[0]) },
+		"throw": func(leasehold.LockReport) { panic("a broken hook") },
+		"block": func(leasehold.LockReport) { select {} },
+	}[hook]
+	return c
+}
+
+func (c *client) get() *leasehold.Locks {
+	if c.locks == nil && fake != nil {
+		c.locks = fake.Client(c.config)
+	} else if c.locks == nil {
+		c.locks = leasehold.New(c.config)
+	}
+	return c.locks
+}
+
+// handle is an acquire and its lock, a read, or a watch.
+type handle struct {
+	name   string
+	ctx    context.Context
+	cancel context.CancelFunc
+	lock   *leasehold.Lock // set before "held" is reported
+	finish chan string
+}
 
 func main() {
-	config := leasehold.FromEnv()
-	var locks *leasehold.Locks
+	if os.Getenv("DRIVER_FAKE") != "" {
+		fake = leasehold.NewFake()
+	}
+	current, handles := newClient("driver", "none"), map[string]*handle{}
+	clients := map[string]*client{"driver": current}
 	report("driver", "ready", "")
-	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+	lines := bufio.NewScanner(os.Stdin)
+	for lines.Buffer(nil, 1<<20); lines.Scan(); {
 		command, rest, _ := strings.Cut(lines.Text(), " ")
-		switch command {
+		switch words := strings.Fields(rest); command {
+		case "client":
+			if clients[words[0]] == nil {
+				clients[words[0]] = newClient(words[0], words[1])
+			}
+			current = clients[words[0]]
 		case "nodes":
-			config.Nodes, locks = []string{rest}, nil
-		case "acquire":
-			if locks == nil {
-				locks = leasehold.New(config)
-			}
-			words := strings.Fields(rest)
-			go acquire(locks, words[0], words[1], words[2], words[3])
-		case "check":
-			if lockOf(rest).Err() == nil {
-				report(rest, "valid", "")
-			} else {
-				report(rest, "invalid", "")
-			}
-		case "release":
-			go func() { report(rest, "released", lockOf(rest).Release()) }()
-		case "background":
-			// The driver must also compile with released clients, which lack this method.
-			any(lockOf(rest)).(interface{ ReleaseInBackground() }).ReleaseInBackground()
-			report(rest, "returned", "")
-		case "watch":
-			go watch(locks, rest)
+			current.config.Nodes, current.locks = []string{rest}, nil
 		case "close":
-			go func(locks *leasehold.Locks) { report("driver", "closed", locks.Close()) }(locks)
+			go func(name string, locks *leasehold.Locks) { report(name, "closed", locks.Close()) }(current.name, current.get())
+		case "exit":
+			os.Exit(0)
 		default:
-			panic("unknown command " + command)
+			if handles[words[0]] == nil {
+				ctx, cancel := context.WithCancel(context.Background())
+				handles[words[0]] = &handle{name: words[0], ctx: ctx, cancel: cancel, finish: make(chan string, 1)}
+			}
+			handles[words[0]].execute(current, command, words[1:])
 		}
 	}
 }
 
-func acquire(locks *leasehold.Locks, handle, name, ttl, wait string) {
-	options := []leasehold.Option{leasehold.TTL(milliseconds(ttl))}
-	if wait == "longest" {
-		options = append(options, leasehold.MaxWait(math.MaxInt64))
-	} else if wait != "forever" {
-		options = append(options, leasehold.MaxWait(milliseconds(wait)))
-	}
-	lock, err := locks.Acquire(context.Background(), name, options...)
-	var rejected *leasehold.RejectedError
-	switch {
-	case err == nil:
-		handles.Store(handle, lock)
-		report(handle, "held", lock.Token())
-		<-lock.Context().Done()
-		if cause := context.Cause(lock.Context()); errors.Is(cause, leasehold.ErrLost) {
-			report(handle, "lost", cause)
-		}
-	case errors.Is(err, leasehold.ErrUnavailable):
-		report(handle, "unavailable", err)
-	case errors.Is(err, leasehold.ErrHeld):
-		report(handle, "busy", err)
-	case errors.As(err, &rejected):
-		report(handle, "rejected", err)
+func (h *handle) execute(c *client, command string, words []string) {
+	switch command {
+	case "acquire":
+		name, options := parseRequest(c, words)
+		go h.acquire(c.get(), name, options)
+	case "run":
+		name, options := parseRequest(c, words)
+		go h.run(c.get(), name, options)
+	case "finish":
+		h.finish <- words[0]
+	case "cancel":
+		h.cancel()
+	case "check":
+		report(h.name, map[bool]string{true: "valid", false: "invalid"}[h.lock.Err() == nil], "")
+	case "await-loss":
+		go h.reportLoss()
+	case "release":
+		go h.release()
+	case "background":
+		h.lock.ReleaseInBackground()
+		report(h.name, "returned", "")
+	case "lose":
+		fake.Lose(decode(words[0]))
+		report(h.name, "done", "")
+	case "get", "list":
+		go h.read(c.get(), command, decode(words[0]))
+	case "watch", "watch-prefix", "watch-leader":
+		go h.watch(c.get(), command, decode(words[0]))
 	default:
-		report(handle, "error", err)
+		panic("unknown command " + command)
 	}
 }
 
-func lockOf(handle string) *leasehold.Lock {
-	lock, _ := handles.Load(handle)
-	return lock.(*leasehold.Lock)
+func (h *handle) reportError(err error) {
+	event := "error"
+	switch {
+	case errors.Is(err, context.Canceled):
+		event = "cancelled"
+	case errors.Is(err, leasehold.ErrUnavailable):
+		event = "unavailable"
+	case errors.Is(err, leasehold.ErrHeld):
+		event = "busy"
+	case errors.Is(err, leasehold.ErrDeadlock):
+		event = "deadlock"
+	case errors.Is(err, leasehold.ErrLost):
+		event = "lost"
+	case errors.Is(err, leasehold.ErrClosed):
+		event = "closed"
+	case errors.As(err, new(*leasehold.RejectedError)):
+		event = "rejected"
+	}
+	report(h.name, event, err)
 }
 
-func milliseconds(text string) time.Duration {
-	duration, err := time.ParseDuration(text + "ms")
+func decode(word string) string { return must(url.PathUnescape(word)) }
+
+func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
 	}
-	return duration
+	return value
 }
 
 func report(handle, event string, text any) {

@@ -1,0 +1,430 @@
+"""The life of a lock. Each scenario runs against a node and against the client's fake. endings.py has those that need a fault."""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import Any, Awaitable, Callable, Sequence
+
+from harness.checks import require, require_equal
+from harness.driver import Driver, Handle, Locks
+from harness.trial import ALL_APIS, Scenario, Trial
+
+from . import differences
+from .differences import without
+
+HOUR_MS = 3_600_000
+SCENARIOS: list[Scenario] = []
+
+
+class World:
+    """A cluster, a client of it, a competing client, and a lock name that no other trial uses."""
+
+    locks: Driver
+    other: Driver
+
+    def __init__(self, trial: Trial, is_fake: bool) -> None:
+        self.trial, self.is_fake, self.language, self.lock = trial, is_fake, trial.language, trial.unique("lock")
+
+    async def client(self, hook: str = "none") -> Driver:
+        host = await self.trial.suite.shared_driver(self.language, self.is_fake)
+        driver = Driver(host, self.trial.transcript, self.trial.unique("client"), hook, ttl_ms=0)
+        self.trial.cleanup.callback(driver.send, "close")
+        return driver
+
+    async def force_release(self, hold: Handle) -> None:
+        if self.is_fake:
+            await self.locks.command("lose", hold.lock).expect("done")
+        else:
+            await (await self.trial.cluster()).force_release(hold.lock, hold.token)
+
+    async def require_holders(self, *holds: Handle) -> None:
+        holders = (await self.other.get(self.lock))["holders"]
+        require_equal(sorted(int(holder["token"]) for holder in holders), sorted(hold.token for hold in holds))
+
+    async def queue(self, driver: Driver, locks: Locks | None = None, **options: Any) -> Handle:
+        waiters = (await self.other.get(self.lock))["waiters"]
+        waiter = driver.start(locks or self.lock, **options)
+        await self.other.until(self.lock, waiters=waiters + 1)
+        return waiter
+
+
+Play = Callable[[World], Awaitable[None]]
+
+
+def contract(languages: Sequence[str] = ALL_APIS) -> Callable[[Play], Play]:
+    async def run(trial: Trial, play: Play, is_fake: bool) -> None:
+        world = World(trial, is_fake)
+        world.locks, world.other = await world.client(), await world.client()
+        await play(world)
+
+    def register(play: Play) -> Play:
+        for backend in ("node", "fake"):
+            name = f"contract-{play.__name__.replace('_', '-')}-{backend}"
+            SCENARIOS.append(Scenario(name, partial(run, play=play, is_fake=backend == "fake"), languages))
+        return play
+
+    return register
+
+
+# Closing
+
+
+@contract()
+async def close_while_work_runs(world: World) -> None:
+    """The lock is released only after the work has ended."""
+    work = await world.locks.run(world.lock)
+    waiter = await world.queue(world.other)
+    world.locks.send("close")
+    if world.language not in differences.STAY_USABLE_AFTER_CLOSE:
+        await work.expect("stopping")
+    await world.other.cycle(world.trial.unique("round-trip"))
+    await world.require_holders(work)
+    await work.finish("")
+    await waiter.held()
+    await world.locks.expect(world.locks.name, "closed")
+
+
+@contract()
+async def work_outlasts_close(world: World) -> None:
+    work = await world.locks.run(world.lock)
+    await world.locks.close()
+    await world.require_holders(*[] if world.language in differences.RELEASE_WORK_AFTER_GRACE else [work])
+    work.send("finish", "return")
+    await world.other.until(world.lock, is_free=True)
+
+
+@contract()
+async def use_after_close(world: World) -> None:
+    blocker = await world.other.acquire(world.lock)
+    waiter, watch = await world.queue(world.locks), await world.locks.watch(world.lock)
+    await world.locks.close()
+    await world.locks.close()
+    if world.language in differences.STAY_USABLE_AFTER_CLOSE:
+        await blocker.release()
+        await watch.expect("event")
+        await (await waiter.held()).release("ok")
+        await world.locks.cycle(world.lock)
+        return
+    await waiter.expect("closed")
+    await watch.expect("closed", "ended")
+    await world.other.until(world.lock, waiters=0)
+    await world.locks.start(world.trial.unique("free")).expect("closed")
+    await world.locks.command("get", world.lock).expect("closed")
+
+
+# Timeouts and cancellation
+
+
+@contract()
+async def timeout_while_queued(world: World) -> None:
+    holder = await world.other.acquire(world.lock, wait=50)
+    await world.locks.start(world.lock, wait=0).expect("busy", containing=world.other.name)
+    await world.locks.start(world.lock, wait=100).expect("busy")
+    await world.other.until(world.lock, waiters=0)
+    # Its own timeout has passed, too.
+    await holder.check()
+    await holder.release("ok")
+    await world.require_holders()
+
+
+@contract(without(differences.NO_CANCELLATION))
+async def cancel_while_queued(world: World) -> None:
+    holder = await world.other.acquire(world.lock)
+    for verb in ("acquire", "run"):
+        await (await world.queue(world.locks, verb=verb)).send("cancel").expect("cancelled")
+        await world.other.until(world.lock, waiters=0)
+    await holder.release()
+    await world.require_holders()
+
+
+@contract(without(differences.NO_CANCELLATION))
+async def cancel_at_grant(world: World) -> None:
+    """Whichever comes first, a lock that the application has not received is released."""
+    for _ in range(10):
+        hold = world.locks.start(world.lock).send("cancel")
+        if (await hold.expect("held", "cancelled"))[0] == "held":
+            await hold.release()
+        await world.other.until(world.lock, is_free=True)
+
+
+# Losses
+
+
+@contract()
+async def loss_during_hold(world: World) -> None:
+    hold = await world.locks.acquire(world.lock)
+    await hold.check()
+    await world.force_release(hold)
+    await hold.expect("lost", containing="force")
+    await hold.check("invalid")
+    await hold.send("await-loss").expect("lost", containing="force")
+    await hold.release("lost")
+    require((await world.locks.acquire(world.lock)).token > hold.token, "the new grant has no higher token")
+
+
+@contract()
+async def loss_during_work(world: World) -> None:
+    """Work that returns normally fails, because another holder may have done the same."""
+    work = await world.locks.run(world.lock)
+    await world.force_release(work)
+    await work.expect("lost")
+    await work.finish("lost")
+
+
+@contract()
+async def release_is_no_loss(world: World) -> None:
+    hold = await world.locks.acquire(world.lock)
+    await hold.release("ok")
+    hold.send("await-loss")
+    await world.force_release(await world.other.acquire(world.lock))
+    await hold.check("invalid")
+    await hold.release("ok")
+    hold.require_no_event()
+
+
+# Callbacks
+
+
+@contract()
+async def work_throws(world: World) -> None:
+    await (await world.locks.run(world.lock)).finish("threw", how="throw")
+    await world.other.until(world.lock, is_free=True)
+
+
+@contract()
+async def hook_reports_each_outcome_once(world: World) -> None:
+    locks = await world.client(hook="log")
+
+    async def require_report(outcome: str) -> None:
+        require_equal((await locks.expect(f"{locks.name}-reports", outcome))[1], world.lock)
+
+    hold = await locks.acquire(world.lock, task="a")
+    await require_report("acquired")
+    await (await locks.acquire(world.lock, task="a")).release()
+    await locks.start(world.lock, wait=30).expect("busy")
+    await require_report("busy")
+    await locks.start(world.lock, metadata="x" * 2000).expect("rejected", "error")
+    await require_report("failed")
+    if world.language not in differences.NO_CANCELLATION:
+        await world.other.until(world.lock, waiters=0)
+        await (await world.queue(locks)).send("cancel").expect("cancelled")
+        await require_report("cancelled")
+    await hold.release()
+    await require_report("released")
+    hold = await locks.acquire(world.lock)
+    await require_report("acquired")
+    await world.force_release(hold)
+    await require_report("lost")
+    await hold.expect("lost")
+    await hold.release("lost")
+    await locks.close()
+    require(locks.host.events[f"{locks.name}-reports"].empty(), "an outcome was reported twice")
+
+
+@contract()
+async def hook_throws_or_blocks(world: World) -> None:
+    for hook in ("throw", "block"):
+        locks = await world.client(hook)
+        await locks.cycle(world.lock)
+        hold = await locks.acquire(world.lock)
+        await world.force_release(hold)
+        await hold.expect("lost")
+        await locks.close()
+
+
+# Re-entry and deadlocks
+
+
+@contract()
+async def last_release_frees_reentrant_lock(world: World) -> None:
+    outer, inner = [await world.locks.acquire(world.lock, task="a") for _ in range(2)]
+    require_equal(inner.token, outer.token)
+    await world.locks.start(world.lock, wait=0, task="b").expect("busy")
+    await world.other.start(world.lock, wait=0, task="a").expect("busy")
+    await inner.release("ok")
+    await outer.check()
+    await world.require_holders(outer)
+    await outer.release("ok")
+    await world.require_holders()
+
+
+@contract(without(differences.REENTER_ONE_LOCK))
+async def reentry_into_part(world: World) -> None:
+    """A re-entry gets the token of its own lock. It cannot add a lock, or make a shared one exclusive."""
+    first, shared = world.trial.unique("first"), world.trial.unique("shared")
+    await world.locks.acquire([first, world.lock, (shared, "shared")], task="a")
+    for covered in ([world.lock], [(world.lock, "shared")]):
+        inner = await world.locks.acquire(covered, task="a")
+        await inner.release("ok")
+        await world.require_holders(inner)
+    for uncovered in ([shared], [world.lock, world.trial.unique("new")]):
+        await world.locks.start(uncovered, task="a").expect("deadlock", "error")
+
+
+@contract()
+async def reentry_into_lost_lock(world: World) -> None:
+    outer = await world.locks.acquire(world.lock, task="a")
+    await world.force_release(outer)
+    await outer.expect("lost")
+    await world.locks.start(world.lock, task="a").expect("lost")
+    await outer.release("lost")
+    require((await world.locks.acquire(world.lock, task="a")).token > outer.token, "the new grant has no higher token")
+
+
+@contract()
+async def reentry_with_longer_min_hold(world: World) -> None:
+    outer = await world.locks.acquire(world.lock, task="a", min_hold=60_000)
+    await world.locks.start(world.lock, task="a", min_hold=HOUR_MS).expect("error", "rejected", containing="min")
+    await (await world.locks.acquire(world.lock, task="a", min_hold=60_000)).release("ok")
+    await outer.release("ok")
+    await world.require_holders()
+
+
+@contract(without(differences.NO_DEADLOCK_DETECTION))
+async def deadlock(world: World) -> None:
+    second = world.trial.unique("second")
+    await world.locks.acquire(second, actor="a")
+    held = await world.other.acquire(world.lock, actor="b")
+    waiter = await world.queue(world.locks, actor="a")
+    await world.other.start(second, actor="b").expect("deadlock", containing=second)
+    await held.release()
+    await waiter.held()
+
+
+# Invalid requests
+
+
+@contract()
+async def invalid_requests(world: World) -> None:
+    """The fake has the default limits of a node."""
+    lock, names = world.lock, [f"{world.lock}/{number}" for number in range(65)]
+    longest = lock + "ü" * 200 + "x" * (112 - len(lock))
+    invalid: list[tuple[Locks, dict[str, Any]]] = [
+        *((locks, {}) for locks in (lock + "\n", lock + "\x7f", longest + "x", [lock, lock], names, [(lock, "3/2")], [(lock, "0/2")])),
+        *((lock, {name: value}) for name, value in [("metadata", "ü" * 513), ("value", "ü" * 2049), ("lock_delay", 60_001)]),
+        *((lock, {name: value}) for name, value in [("min_hold", 25 * HOUR_MS), ("ttl_ms", 25 * HOUR_MS), ("ttl_ms", 99)]),
+    ]
+    for locks, options in invalid:
+        await world.locks.start(locks, **options).expect("rejected", "error")
+    await world.locks.command("get", lock + "\n").expect("rejected", "error")
+    await world.locks.acquire(names[:64])
+    await world.locks.acquire(longest, metadata="ü" * 512, value="ü" * 2048, lock_delay=60_000)
+    await world.locks.acquire([(lock, "1/5")])
+    await world.locks.start([(lock, "1/6")], wait=0).expect("rejected", containing="limit")
+
+
+# Queues and modes
+
+
+@contract()
+async def waiters_are_served_in_order(world: World) -> None:
+    """A queued writer also blocks later readers."""
+    readers = [await world.locks.acquire([(world.lock, "shared")]) for _ in range(2)]
+    writers = [await world.queue(driver) for driver in (world.other, world.locks, world.other)]
+    await world.locks.start([(world.lock, "shared")], wait=0).expect("busy")
+    await readers[0].release()
+    await world.require_holders(readers[1])
+    await readers[1].release()
+    for writer in writers:
+        await (await writer.held()).release("ok")
+
+
+@contract()
+async def several_locks_are_all_or_none(world: World) -> None:
+    free = world.trial.unique("free")
+    blocker = await world.other.acquire(world.lock)
+    both = await world.queue(world.locks, [free, world.lock])
+    require_equal((await world.other.get(free))["holders"], [])
+    await blocker.release()
+    await both.held()
+    require_equal((await world.other.get(free))["holders"][0]["token"], str(both.token))
+    await both.release("ok")
+    await world.require_holders()
+
+
+@contract()
+async def permit_gets_lowest_free_slot(world: World) -> None:
+    one = [(world.lock, "1/5")]
+    first, reserved = await world.locks.acquire(one), await world.locks.acquire(one, min_hold=HOUR_MS)
+    await first.release()
+    await reserved.release()
+    require_equal((await world.other.get(world.lock))["reservations"], [{"token": str(reserved.token), "slot": 1}])
+    later = [await world.locks.acquire(locks) for locks in (one, one, [(world.lock, "2/5")])]
+    require_equal([hold.slot for hold in (first, reserved, *later)], [0, 1, 0, 2, None])
+    await world.locks.start(one, wait=0).expect("busy")
+
+
+@contract()
+async def min_hold_reserves_released_lock(world: World) -> None:
+    hold = await world.locks.acquire(world.lock, min_hold=HOUR_MS)
+    await hold.release("ok")
+    await world.other.until(world.lock, holders=[], is_free=False)
+    await world.locks.start(world.lock, wait=0).expect("busy", containing="reserved")
+    await world.force_release(hold)
+    start = time.monotonic()
+    await (await world.locks.acquire(world.lock, wait=0, min_hold=300)).release()
+    await world.other.acquire(world.lock)
+    require(time.monotonic() - start > 0.29, "the waiter was granted the lock during the minimum hold")
+
+
+@contract(without(differences.NO_AT_LEAST))
+async def at_least_delays_release(world: World) -> None:
+    start = time.monotonic()
+    await (await world.locks.run(world.lock, at_least=300)).finish("threw", how="throw")
+    await (await world.locks.acquire(world.lock, at_least=300)).release_in_background()
+    await world.other.acquire(world.lock)
+    require(time.monotonic() - start > 0.59, "the lock was released early")
+
+
+@contract()
+async def lock_delay_follows_loss(world: World) -> None:
+    await (await world.locks.acquire(world.lock, lock_delay=60_000)).release("ok")
+    await world.force_release(await world.locks.acquire(world.lock, wait=0, lock_delay=60_000))
+    await world.other.until(world.lock, holders=[], is_free=False)
+    await world.other.start(world.lock, wait=0).expect("busy")
+
+
+# Reads and watches
+
+
+@contract()
+async def get_and_list(world: World) -> None:
+    require_equal(await world.other.get(world.lock), {"holders": [], "reservations": [], "waiters": 0, "is_free": True})
+    hold = await world.locks.acquire(world.lock, value="ü:80", metadata="job 7")
+    holder = {"owner": world.locks.name, "token": str(hold.token), "mode": "exclusive", "slot": None, "value": "ü:80", "metadata": "job 7"}
+    require_equal((await world.other.get(world.lock))["holders"], [holder])
+    names = [f"{world.lock}/{number:04}" for number in range(1024)]
+    for start in range(0, len(names), 64):
+        await world.locks.acquire(names[start : start + 64], ttl_ms=HOUR_MS)
+    await world.locks.cycle(f"{world.lock}/released")
+    require(await world.other.read("list", f"{world.lock}/") == names, "the list is not complete, or not sorted")
+
+
+@contract()
+async def watch_delivers_events_in_order(world: World) -> None:
+    one, prefix = await world.other.watch(world.lock), await world.other.watch(world.lock, "watch-prefix")
+    await world.locks.cycle(f"other-{world.lock}")
+    child = await world.locks.acquire(f"{world.lock}/child")
+    await child.release()
+    hold = await world.locks.acquire(world.lock)
+    await world.force_release(hold)
+    events = [("granted", child), ("released", child), ("granted", hold), ("force_released", hold)]
+    for watch, expected in (prefix, events), (one, events[2:]):
+        for event, subject in expected:
+            require_equal((await watch.expect("event"))[1], f"{event} {subject.lock} {subject.token}")
+        await watch.send("cancel").expect("ended")
+
+
+@contract()
+async def watch_leader_delivers_each_change(world: World) -> None:
+    leaders = await world.other.watch(world.lock, "watch-leader")
+    await leaders.expect("leader", containing="none")
+    await (await world.locks.acquire([(world.lock, "shared")])).release()
+    first = await world.locks.acquire(world.lock, value="first")
+    await leaders.expect("leader", containing=f"{first.token} first")
+    second = await world.queue(world.locks, value="second")
+    await first.release()
+    await leaders.expect("leader", containing=f"{(await second.held()).token} second")
+    await second.release()
+    await leaders.expect("leader", containing="none")

@@ -1,0 +1,24 @@
+"""Where released clients differ from the contract, and why that is harmless. All other behaviour is the same in every client."""
+
+from harness.trial import ALL_APIS
+
+# `close` only waits for pending releases and reports. Locks, waits and watches continue.
+STAY_USABLE_AFTER_CLOSE = ("python", "asyncio", "typescript")
+# A guard has no callback whose end the client could wait for, so `shutdown` releases it after a grace period.
+RELEASE_WORK_AFTER_GRACE = ("rust",)
+# They run no code at exit, so the lock expires.
+KEEP_LOCKS_AT_EXIT = ("go", "rust")
+# The release returns normally and logs a warning. It is retried in the background, as in the other clients.
+HIDE_UNCONFIRMED_RELEASE: tuple[str, ...] = ()
+# A blocked Python thread cannot be cancelled. It uses a timeout.
+NO_CANCELLATION = ("python",)
+# A goroutine has no identity. The client detects only a wait for a lock that the context holds.
+NO_DEADLOCK_DETECTION = ("go",)
+# Their minimum hold is always the cluster's.
+NO_AT_LEAST = ("java", "rust")
+# A reentrant lock has one name, and is exclusive.
+REENTER_ONE_LOCK = ("java", "rust")
+
+
+def without(languages: tuple[str, ...]) -> list[str]:
+    return [language for language in ALL_APIS if language not in languages]
