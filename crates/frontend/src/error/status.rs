@@ -157,6 +157,11 @@ fn denial_parts(cause: &DenialReason) -> (Code, &'static str, String) {
 pub(crate) fn message(error: &CallError) -> String {
     match error {
         CallError::Rejected(Rejection::DeadlineExceeded { .. }) => format!("{error}; nothing was done"),
+        CallError::Rejected(Rejection::LimitReached { limit, .. })
+            if matches!(limit.as_str(), "leases_max" | "locks_per_lease_max" | "waiters_per_lock_max") =>
+        {
+            format!("{error}: retry later, or raise it with `leasehold limits set {}=N`", limit.replace('_', "-"))
+        }
         other => other.to_string(),
     }
 }
@@ -276,6 +281,8 @@ mod tests {
         let code = |rejection: Rejection| status_parts(&CallError::Rejected(rejection)).0;
         assert_eq!(code(Rejection::WrongToken { token: FencingToken(1), name: "a".into() }), Code::FailedPrecondition);
         assert_eq!(code(Rejection::LimitReached { limit: "leases_max".into(), max: 1 }), Code::ResourceExhausted);
+        let remedy = message(&CallError::Rejected(Rejection::LimitReached { limit: "leases_max".into(), max: 1 }));
+        assert!(remedy.ends_with("`leasehold limits set leases-max=N`"), "{remedy}");
         assert_eq!(code(Rejection::BodyMismatch), Code::InvalidArgument);
         assert_eq!(code(Rejection::Superseded { attempt: 1, latest_attempt: 2 }), Code::Aborted);
         assert_eq!(code(Rejection::NotBootstrapped), Code::Unavailable);
