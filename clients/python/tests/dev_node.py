@@ -2,18 +2,14 @@
 
 import atexit
 import functools
-import json
 import os
 import socket
 import subprocess
 import sys
 import unittest
-from contextlib import closing
-from http.client import HTTPConnection
 from pathlib import Path
 
 DEFAULT_BINARY = Path(__file__).resolve().parents[3] / "target/debug/leasehold"
-PASSWORD = "console-password-for-tests"
 
 
 def skip_loudly(reason):
@@ -31,16 +27,9 @@ def address():
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
         command = [binary or DEFAULT_BINARY, "dev", "--port", str(port)]
-        node = subprocess.Popen(command, env={**os.environ, "LEASEHOLD_CONSOLE_PASSWORD": PASSWORD}, stdout=subprocess.PIPE, text=True)
+        node = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         atexit.register(node.communicate)
         atexit.register(node.terminate)
         if "is ready" in node.stdout.readline():
             return f"127.0.0.1:{port + 2}"
     raise AssertionError("`leasehold dev` did not start: see its output above")
-
-
-def force_release(**fields):
-    with closing(HTTPConnection(address())) as connection:
-        connection.request("POST", "/v1/force-release", json.dumps(fields), {"Authorization": f"Bearer {PASSWORD}"})
-        response = connection.getresponse()
-        assert response.status == 200, response.read()

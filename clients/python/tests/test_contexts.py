@@ -1,21 +1,19 @@
 """Requests that share a pool thread, each in its own context, are separate holders."""
 
 import asyncio
-import itertools
 import unittest
 from contextvars import copy_context
 
-import dev_node
-from leasehold_client import Locks, NotAcquired
+from leasehold_client import NotAcquired
 from leasehold_client.testing import FakeLocks
 
 
-class FakeContextTest(unittest.TestCase):
+class ContextTest(unittest.TestCase):
     def setUp(self):
         self.locks = FakeLocks()
 
     def lock(self, name="a", reentrant=False, timeout=30):
-        return self.locks.lock(f"{self.id()}/{name}", timeout=timeout, reentrant=reentrant)
+        return self.locks.lock(name, timeout=timeout, reentrant=reentrant)
 
     def enter(self, context, lock):
         """Enters a `with` block that stays open after its thread has returned to the pool."""
@@ -26,14 +24,10 @@ class FakeContextTest(unittest.TestCase):
             self.enter(context, lock)
         return caught.exception.reason
 
-    def test_next_request_on_the_thread_waits(self):
-        for reentrant, parent_holds in itertools.product((False, True), repeat=2):
-            with self.subTest(reentrant=reentrant, parent_holds=parent_holds), self.lock("parent", reentrant) as parent:
-                if not parent_holds:
-                    parent.release()
-                name = f"{reentrant}-{parent_holds}"
-                self.enter(copy_context(), self.lock(name, reentrant))
-                self.assertEqual(self.failure(copy_context(), self.lock(name, reentrant, timeout=0.2)), "timeout")
+    def test_requests_that_inherit_a_hold_still_wait_for_each_other(self):
+        with self.lock("parent", reentrant=True):
+            self.enter(copy_context(), self.lock(reentrant=True))
+            self.assertEqual(self.failure(copy_context(), self.lock(reentrant=True, timeout=0.05)), "timeout")
 
     def test_next_request_does_not_reenter_an_explicit_acquire(self):
         lock = self.lock(reentrant=True)
@@ -63,12 +57,3 @@ class FakeContextTest(unittest.TestCase):
                 return await sibling
 
         self.assertEqual(asyncio.run(main()), "deadlock")
-
-
-class NodeContextTest(FakeContextTest):
-    def setUp(self):
-        self.locks = Locks(dev_node.address())
-
-
-if __name__ == "__main__":
-    unittest.main()

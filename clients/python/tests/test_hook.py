@@ -1,11 +1,13 @@
-"""A faulty `on_lock` hook does not affect locks."""
+"""The `on_lock` hook and its thread."""
 
+import queue
 import sys
 import threading
 import unittest
 from unittest import mock
 
 from leasehold_client.testing import FakeLocks
+from support import TIMEOUT_S, wait_until
 
 
 @mock.patch("leasehold_client._sync.RELEASE_S_MAX", 30)
@@ -17,7 +19,7 @@ class HookTest(unittest.TestCase):
             locks.close()
         self.assertEqual([record.exc_info[1].code for record in logs.records], ["acquired", "released"])
 
-    @mock.patch("leasehold_client._callbacks.BACKLOG_MAX", 2)
+    @mock.patch("leasehold_client._hold.callbacks.BACKLOG_MAX", 2)
     def test_blocked_hook_drops_reports_instead_of_blocking_locks(self):
         unblock, calls = threading.Event(), []
         locks = FakeLocks(on_lock=lambda _: calls.append(unblock.wait(30)))
@@ -29,12 +31,29 @@ class HookTest(unittest.TestCase):
         self.assertIn(calls, ([True] * 2, [True] * 3))
         self.assertIn("dropped lock reports", logs.output[0])
 
+    def test_reports_have_times_and_the_reason_of_a_loss(self):
+        reports = queue.SimpleQueue()
+        locks = FakeLocks(on_lock=reports.put)
+        locks.lock("a", "b").acquire()
+        locks.lock("a", timeout=0.05).acquire()
+        locks.lose("a")
+        acquired, busy, lost = (reports.get(timeout=TIMEOUT_S) for _ in range(3))
+        self.assertEqual((acquired.name, acquired.hold_time, lost.loss_reason), ("a,b", None, "forced"))
+        self.assertTrue(lost.hold_time >= busy.wait_time >= 0.049)
+
+    @mock.patch("leasehold_client._hold.callbacks.IDLE_THREADS_MAX", 1)
+    def test_threads_of_idle_hooks_end(self):
+        threads = []
+
+        def has_first_thread_ended():
+            locks = FakeLocks(on_lock=lambda _: threads.append(threading.current_thread()))
+            locks.lock("a")(locks.close)()
+            return not threads[0].is_alive()
+
+        wait_until(has_first_thread_ended)
+
     def test_coroutine_function_is_rejected(self):
         async def hook(_report):
             pass
 
         self.assertRaisesRegex(TypeError, "async def", FakeLocks, on_lock=hook)
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -1,82 +1,51 @@
-"""The public API, tested against in-process fake nodes."""
+"""What the Python API adds to the contract in tests/clients/transport."""
 
 import asyncio
 import json
 import pickle
-import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from unittest import mock
 
-from fake import FakeCluster, FakeNode
-from leasehold_client import AsyncLocks, LeaseholdError, LockLost, Locks, NotAcquired, Refused, Unavailable, permits, shared
+import dev_node
+from leasehold_client import AsyncLocks, LeaseholdError, LockLost, Locks, NotAcquired, Refused, Unavailable, permits
+from leasehold_client.testing import AsyncFakeLocks, FakeLocks
+from support import TIMEOUT_S, delayed_releases, wait_for_renewal, wait_until
 
 
 class BlockingLockTest(unittest.TestCase):
     def setUp(self):
-        self.cluster = FakeCluster()
-        self.node = FakeNode(self.cluster)
-        self.addCleanup(self.node.stop)
-        self.locks = Locks(self.node.address)
+        self.locks = FakeLocks()
 
-    def test_with_block_acquires_and_releases_the_lock(self):
-        with self.locks.lock("orders") as lock:
-            self.assertEqual(lock.token, 1001)
-            self.assertGreater(lock.left, 0)
-            lock.check()
-            with self.assertRaisesRegex(NotAcquired, "orders is held by .*@.*:[0-9]+"):
-                self.locks.lock("orders", timeout=0).__enter__()
-        self.assertFalse(lock.lost.is_set())
-        self.assertEqual(lock.left, 0)
-        self.assertRaisesRegex(LockLost, "lost orders: already released", lock.check)
-        self.assertIsNone(self.cluster.holder("orders"))
+    def test_lock_object_is_reusable_but_not_reentrant(self):
+        lock = self.locks.lock("orders")
+        self.assertRaisesRegex(LeaseholdError, "orders: the lock has not been acquired", lock.check)
+        for token in 1, 2:
+            with lock:
+                self.assertEqual((lock.token, lock.left > 0), (token, True))
+                self.assertRaisesRegex(LeaseholdError, "call lock.* for each use", lock.acquire)
+                self.assertRaisesRegex(LeaseholdError, "no slot", getattr, lock, "slot")
+            self.assertEqual(lock.left, 0)
+            self.assertRaisesRegex(LockLost, "lost orders: already released", lock.check)
 
-    def test_acquire_returns_whether_it_succeeded(self):
-        first, second = self.locks.lock("orders"), self.locks.lock("orders", timeout=0.5)
-        self.assertTrue(first.acquire())
-        self.assertFalse(second.acquire())
-        first.release()
-        first.release()
-        self.assertTrue(second.acquire())
-        second.release()
+    def test_release_from_another_thread_cancels_a_wait(self):
+        self.locks.make_busy("orders")
+        lock = self.locks.lock("orders")
+        with ThreadPoolExecutor() as threads:
+            acquired = threads.submit(lock.acquire)
+            wait_until(lambda: self.locks.get("orders").waiter_count)
+            lock.release()
+        self.assertFalse(acquired.result())
 
-    def test_waiter_is_granted_the_lock_after_a_release(self):
-        first, tokens = self.locks.lock("orders"), []
-        first.acquire()
-
-        def wait():
-            with self.locks.lock("orders") as lock:
-                tokens.append(lock.token)
-
-        waiter = threading.Thread(target=wait)
-        waiter.start()
-        self.cluster.wait_until(lambda: len(self.cluster.holds) == 2)
-        first.release()
-        waiter.join()
-        self.assertEqual(tokens, [1002])
-
-    def test_multiple_locks_and_modes_are_sent_in_one_request(self):
-        with self.locks.lock("a", shared("b"), permits("c", limit=5), metadata="why", lock_delay=1.5) as lock:
-            self.assertEqual(list(lock.tokens), ["a", "b", "c"])
-        request = self.cluster.request_bodies()[0]
-        self.assertEqual(request["locks"], ["a", {"name": "b", "mode": "shared"}, {"name": "c", "permits": 1, "limit": 5}])
-        self.assertEqual((request["metadata"], request["lock_delay_ms"]), ("why", 1500))
-
-    def test_decorator_acquires_the_lock_for_each_call(self):
-        @self.locks.lock("orders")
-        def work(number):
-            return number, self.cluster.holder("orders")["token"]
-
-        self.assertEqual([work(1), work(2)], [(1, 1001), (2, 1002)])
-
-    def test_decorated_coroutine_holds_the_lock_until_it_returns(self):
+    def test_decorator_holds_the_lock_during_each_call(self):
         @self.locks.lock("orders")
         async def work():
             await asyncio.sleep(0)
-            return self.cluster.holder("orders")["token"]
+            return self.locks.leader("orders").token
 
-        async def twice():
-            return sorted(await asyncio.gather(work(), work()))
-
-        self.assertEqual(asyncio.run(twice()), [1001, 1002])
+        leader = self.locks.lock("orders")(self.locks.leader)
+        self.assertEqual([leader("orders").token, asyncio.run(work()), asyncio.run(work())], [1, 2, 3])
 
     def test_decorator_rejects_generators_and_wrapped_coroutines(self):
         def rows():
@@ -85,64 +54,72 @@ class BlockingLockTest(unittest.TestCase):
         async def pages():
             yield 1
 
-        async def work():
-            pass
-
         for function in rows, pages:
-            for locks in self.locks, AsyncLocks(self.node.address):
+            for locks in self.locks, AsyncFakeLocks():
                 self.assertRaisesRegex(TypeError, f"{function.__name__} is a generator.*use `with`", locks.lock("orders"), function)
-        self.assertRaisesRegex(TypeError, "decorate the `async def` itself", self.locks.lock("orders")(lambda: work()))
+        self.assertRaisesRegex(TypeError, "decorate the `async def` itself", self.locks.lock("orders")(lambda: asyncio.sleep(0)))
 
-    def test_lock_object_is_reusable_but_not_reentrant(self):
-        lock = self.locks.lock("orders")
-        self.assertRaisesRegex(LeaseholdError, "orders: the lock has not been acquired", lock.check)
+    def test_loss_is_raised_once_and_masks_no_other_exception(self):
+        with self.locks.lock("orders") as lock:
+            self.locks.lose("orders", note="stuck")
+            with self.assertRaisesRegex(LockLost, "lost orders: force-released .*stuck") as caught:
+                lock.release_in_background()
+        self.assertEqual((caught.exception.reason, caught.exception.note), ("forced", "stuck"))
+        with self.assertRaises(ZeroDivisionError), self.locks.lock("orders"):
+            self.locks.lose("orders")
+            raise ZeroDivisionError
+
+    def test_lost_event_from_before_the_acquire_follows_its_own_lock(self):
+        lock = self.locks.lock("orders", timeout=0)
+        lost, other = lock.lost, self.locks.lock("invoices").lost
+        self.locks.make_busy("orders")
+        self.assertFalse(lock.acquire())
+        self.locks.make_free("orders")
         with lock:
-            self.assertRaisesRegex(LeaseholdError, "call lock.* for each use", lock.acquire)
-        with lock:
-            self.assertEqual(lock.token, 1002)
-
-    def test_force_release_raises_lock_lost_with_the_note(self):
-        with self.assertRaisesRegex(LockLost, "lost orders: force-released .*host-3 burnt down") as caught:
-            with self.locks.lock("orders", ttl=3) as lock:
-                self.cluster.force_release("orders", "host-3 burnt down")
-                self.assertTrue(lock.lost.wait(30))
-                self.assertRaises(LockLost, lock.check)
-        self.assertEqual((caught.exception.reason, caught.exception.note), ("forced", "host-3 burnt down"))
-
-    def test_loss_discovered_by_the_release_is_raised(self):
-        with self.assertRaises(LockLost):
-            with self.locks.lock("orders"):
-                self.cluster.force_release("orders", "")
-
-    def test_lock_lost_does_not_mask_an_exception_from_the_block(self):
-        with self.assertRaises(ZeroDivisionError):
-            with self.locks.lock("orders"):
-                self.cluster.force_release("orders", "")
-                raise ZeroDivisionError
-
-    def test_api_error_raises_refused_with_its_reason(self):
-        self.node.mode = (400, '{"reason": "INVALID_FIELD", "message": "locks[0]: has 300 bytes, at most 256"}')
-        with self.assertRaisesRegex(Refused, "has 300 bytes") as caught:
-            self.locks.lock("o" * 300).acquire()
-        self.assertEqual(caught.exception.reason, "INVALID_FIELD")
-
-    def test_deadlock_error_describes_the_cycle(self):
-        cycle = '[{"owner": "eve", "actor": "7f/thread-1", "waits_for": "a"}, {"owner": "bob", "actor": null, "waits_for": "b"}]'
-        self.node.mode = (200, f'{{"state": "refused", "reason": "deadlock", "cycle": {cycle}}}')
-        with self.assertRaisesRegex(NotAcquired, "eve in thread-1 waits for a, bob waits for b"):
-            self.locks.lock("a").acquire()
-
-    def test_actor_is_sent_only_for_with_blocks(self):
-        with self.locks.lock("a"):
             pass
-        lock = self.locks.lock("a")
-        lock.acquire()
-        threading.Thread(target=lock.release).start()
-        self.cluster.wait_until(lambda: len(self.cluster.request_bodies("/v1/release")) == 2)
-        self.assertEqual(["actor" in body for body in self.cluster.request_bodies()], [True, False])
+        after_release = lock.lost
+        with suppress(LockLost), lock:
+            self.assertFalse(lost.is_set())
+            self.locks.lose("orders")
+        self.assertEqual([event.is_set() for event in (lost, after_release, lock.lost, other)], [True, True, True, False])
+        with lock:
+            self.assertFalse(lock.lost.is_set())
+        self.assertFalse(lock.lost.is_set())
 
+    @mock.patch("leasehold_client._hold.releases.PENDING_RELEASES_MAX", 1)
+    @mock.patch("leasehold_client._hold.hold.TRY_LOCK_MS", 10)
+    def test_every_acquire_waits_while_too_many_releases_are_pending(self):
+        with delayed_releases(), self.locks.lock("orders") as lock:
+            lock.release_in_background()
+            self.assertRaisesRegex(Unavailable, "still unconfirmed", self.locks.lock("invoices", timeout=0).acquire)
 
-class ExceptionTest(unittest.TestCase):
+    def test_huge_timeouts_are_accepted(self):
+        for timeout in float("inf"), 10**400:
+            with self.locks.lock("orders", timeout=timeout) as lock:
+                lock.check()
+
+    def test_fake_controls_check_their_preconditions(self):
+        self.locks.make_busy("a", owner="carol", value="host-3")
+        self.assertEqual((self.locks.leader("a").owner, self.locks.leader("a").value), ("carol", "host-3"))
+        self.assertTrue(FakeLocks().get("a").is_free)
+        self.assertRaisesRegex(LeaseholdError, "it is not free", self.locks.make_busy, "a")
+        self.assertRaisesRegex(LeaseholdError, "it is not held", self.locks.lose, "b")
+        self.locks.lock("b", min_hold=3600)(lambda: None)()
+        self.locks.make_free("b")
+        self.assertTrue(self.locks.get("b").is_free)
+
+    @mock.patch("leasehold_client._watch.UNREAD_MAX", 2)
+    def test_slow_reader_misses_no_events(self):
+        with self.locks.watch("a") as watch:
+            self.assertRaises(TimeoutError, watch.next, 0.01)
+            for _ in range(5):
+                self.locks.lock("a")(lambda: None)()
+            self.assertEqual([watch.next(TIMEOUT_S).type for _ in range(10)], ["granted", "released"] * 5)
+
+    def test_clients_with_the_same_settings_share_connections(self):
+        first, second = (Locks(dev_node.address(), owner=owner).cluster()[1] for owner in "ab")
+        self.assertIs(first, second)
+
     def test_exceptions_survive_pickle_and_json_round_trips(self):
         for error in [
             NotAcquired("a is held by bob", "held", {"holders": [{"owner": "bob"}]}),
@@ -158,48 +135,42 @@ class ExceptionTest(unittest.TestCase):
 
 
 class AsyncLockTest(unittest.IsolatedAsyncioTestCase):
-    def setUp(self):
-        self.cluster = FakeCluster()
-        node = FakeNode(self.cluster)
-        self.addCleanup(node.stop)
-        self.locks = AsyncLocks(node.address)
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)  # Debug mode would warn about a blocked loop.
+        self.locks = AsyncFakeLocks()
 
-    async def test_lock_is_mutually_exclusive_between_tasks(self):
-        inside, tokens = 0, []
+    async def test_cancelling_the_holder_releases_the_lock(self):
+        async with self.locks.watch("orders") as events:
+            with self.assertRaises(TimeoutError):
+                await events.next(0.01)
+            entered = asyncio.Event()
 
-        async def work():
-            nonlocal inside
-            async with self.locks.lock("orders") as lock:
-                inside += 1
-                await asyncio.sleep(0)
-                self.assertEqual(inside, 1)
-                tokens.append(lock.token)
-                inside -= 1
+            @self.locks.lock("orders")
+            async def work():
+                entered.set()
+                await asyncio.Event().wait()
 
-        await asyncio.gather(*(work() for _ in range(20)))
-        self.assertEqual(tokens, list(range(1001, 1021)))
+            task = asyncio.create_task(work())
+            await entered.wait()
+            task.cancel()
+            self.assertEqual([(await events.next(TIMEOUT_S)).type for _ in range(2)], ["granted", "released"])
 
-    async def test_try_lock_on_a_held_lock_fails_immediately(self):
-        async with self.locks.lock("orders"):
-            self.assertFalse(await self.locks.lock("orders", timeout=0).acquire())
-            with self.assertRaises(NotAcquired):
-                async with self.locks.lock("orders", timeout=0):
-                    self.fail("acquired a lock that is already held")
+    async def test_lock_is_renewed_while_the_event_loop_is_blocked(self):
+        async with self.locks.lock("orders") as lock:
+            wait_for_renewal(lock)
 
-    async def test_loss_wakes_a_task_waiting_on_the_lost_event(self):
-        with self.assertRaises(LockLost):
-            async with self.locks.lock("orders", ttl=3) as lock:
-                self.cluster.force_release("orders", "")
-                await lock.lost.wait()
-                self.assertRaises(LockLost, lock.check)
+    async def test_results_are_by_name_and_in_seconds(self):
+        async with self.locks.lock("a", permits("gpu", limit=2), min_hold=60) as lock:
+            self.assertEqual((lock.tokens, lock.slots, lock.slot), ({"a": 1, "gpu": 2}, {"gpu": 0}, 0))
+            self.assertEqual((await self.locks.leader("a")).min_hold, 60)
 
-    async def test_decorated_coroutine_acquires_the_lock(self):
-        @self.locks.lock("orders")
-        async def work():
-            return self.cluster.holder("orders")["token"]
+    async def test_unserializable_request_does_not_affect_its_batch(self):
+        locks = AsyncLocks(dev_node.address(), namespace="batch")
+        uses = (locks.lock(number, metadata=text, timeout=1)(asyncio.sleep)(0) for number, text in enumerate(["a", b"b", "\ud800", "d"]))
+        results = await asyncio.gather(*uses, return_exceptions=True)
+        self.assertEqual(list(map(type, results)), [type(None), Unavailable, Refused, type(None)])
 
-        self.assertEqual(await work(), 1001)
-
-
-if __name__ == "__main__":
-    unittest.main()
+    async def test_batches_stay_within_the_size_limit_of_a_node(self):
+        locks = AsyncLocks(dev_node.address(), namespace="large", ttl=720)
+        async with locks.lock("connection"):
+            await asyncio.gather(*(locks.lock(number, value="v" * 4096)(asyncio.sleep)(0) for number in range(256)))

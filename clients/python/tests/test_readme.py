@@ -60,7 +60,3 @@ class ReadmeTest(unittest.TestCase):
             self.assertEqual(result.returncode, 0, result.stderr)
             self.assertIn(f"{directory}/installed/leasehold_client/testing/__init__.py", result.stdout)
             self.assertTrue(Path(directory, "installed/leasehold_client/py.typed").exists())
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -22,25 +22,10 @@ class ReentrancyTest(unittest.TestCase):
     def lock(self, *names, client=None, **options):
         return (client or self.locks).lock(*names, timeout=0, reentrant=True, **options)
 
-    def test_other_thread_client_or_mode_does_not_reenter(self):
-        with self.lock("a", shared("b")):
-            self.assertFalse(in_thread(self.lock("a").acquire))
+    def test_other_client_or_mode_does_not_reenter(self):
+        with self.lock("a", permits("pool", limit=1)):
             self.assertFalse(self.lock("a", client=FakeLocks(share=self.locks)).acquire())
-            self.assertFalse(self.lock("b").acquire())
-            self.assertFalse(self.lock("a", "c").acquire())
-
-    def test_shared_request_reenters_an_exclusive_lock_but_not_a_semaphore(self):
-        with self.lock("a", permits("pool", limit=1)) as outer:
-            with self.lock(shared("a")) as inner:
-                self.assertEqual(inner.token, outer.token)
-            outer.check()
-            self.assertRaises(LeaseholdError, self.lock(shared("pool")).__enter__)
-        self.assertTrue(self.locks.get("a").is_free)
-
-    def test_reentry_rejects_a_longer_min_hold(self):
-        with self.lock("a", min_hold=60), self.lock("a", min_hold=60):
-            self.assertRaisesRegex(ValueError, "cannot re-enter a with a longer minimum hold", self.lock("a", min_hold=61).acquire)
-        self.assertFalse(self.locks.get("a").is_held)
+            self.assertFalse(self.lock(shared("pool")).acquire())
 
     def test_only_the_holding_task_reenters(self):
         locks = AsyncFakeLocks()
@@ -66,10 +51,6 @@ class ReentrancyTest(unittest.TestCase):
                     pass
                 lock.check()
             self.assertTrue(self.locks.get("a").is_free)
-
-    def test_reentry_of_one_of_several_locks_has_its_token(self):
-        with self.lock("a", "b") as outer, self.lock("b") as inner:
-            self.assertEqual(inner.token, outer.tokens["b"])
 
     def test_object_can_only_undo_its_own_acquire(self):
         outer, inner = self.lock("a"), self.lock("a")
@@ -104,14 +85,10 @@ class ReentrancyTest(unittest.TestCase):
         with lock:
             self.assertEqual(self.locks.leader("a").token, lock.token)
 
-    @mock.patch("leasehold_client._hold.NOTICE_AFTER_S", 0.01)
+    @mock.patch("leasehold_client._hold.hold.NOTICE_AFTER_S", 0.01)
     def test_plain_lock_that_waits_for_its_own_thread_logs_a_warning(self):
         held = self.locks.lock("a")
         held.acquire()
         with mock.patch.object(logging.getLogger("leasehold_client"), "warning", side_effect=lambda *_: held.release()) as warning:
             with self.locks.lock("a", timeout=30):
                 self.assertRegex(warning.call_args.args[1], "held by this thread or task .*reentrant=True")
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -5,15 +5,16 @@ import copy
 import importlib.util
 import os
 import pickle
-import subprocess
 import sys
 import time
 import unittest
 from types import SimpleNamespace
 from unittest import mock
 
-from fake import FakeCluster, FakeNode
+import dev_node
 from leasehold_client import AsyncLocks, Locks, shared
+from leasehold_client.testing import AsyncFakeLocks, FakeLocks
+from support import run_program, wait_for_renewal
 
 # Forks the way uWSGI does, without running Python's fork hooks.
 FORK_WITHOUT_HOOKS_PROGRAM = """
@@ -47,33 +48,27 @@ threading.Thread(target=wait).start()
 atexit.register(work, "atexit")
 """
 BUSY_GREENLET_PROGRAM = """
-from gevent import monkey; monkey.patch_all()
-import gevent, sys, time
+import sys
+from gevent import monkey; monkey.patch_all(thread=sys.argv[2] == "True")
+import gevent, time
 from leasehold_client import Locks
 locks = Locks(sys.argv[1])
 
 def compute():
-    with locks.lock("model", ttl=1) as lock:
-        end = time.monotonic() + 2
-        while time.monotonic() < end:
-            pass
-        lock.check()
+    with locks.lock("model") as lock:
+        expiry = time.monotonic() + lock.left
+        while time.monotonic() + lock.left < expiry + 0.5:  # Computes until the lock is renewed.
+            lock.check()
         gevent.spawn_later(0.1, lock.release)
-        print(locks.lock("model", timeout=30).acquire())  # Must not block the other greenlet.
+        print(locks.lock("model", timeout=20).acquire())  # Must not block the other greenlet.
 
 gevent.spawn(compute).join()
 """
 
 
 class RuntimeTest(unittest.TestCase):
-    def setUp(self):
-        self.cluster = FakeCluster()
-        self.node = FakeNode(self.cluster)
-        self.addCleanup(self.node.stop)
-
-    def run_program(self, program, host="127.0.0.1"):
-        command = [sys.executable, "-c", program, f"{host}:{self.node.port}"]
-        return subprocess.run(command, timeout=60, check=True, stdout=subprocess.PIPE, text=True).stdout.split()
+    def run_program(self, program, *arguments, host="127.0.0.1"):
+        return run_program(program, dev_node.address().replace("127.0.0.1", host), *arguments).stdout.split()
 
     @unittest.skipUnless(hasattr(os, "fork"), "requires os.fork")
     def test_child_forked_without_hooks_can_acquire_locks(self):
@@ -81,24 +76,24 @@ class RuntimeTest(unittest.TestCase):
 
     @unittest.skipIf((3, 12) <= sys.version_info < (3, 12, 2), "this Python version cannot start threads after the main thread exits")
     def test_acquire_works_after_the_main_thread_exits(self):
-        self.assertEqual(self.run_program(MAIN_THREAD_EXIT_PROGRAM, "localhost"), ["thread", "atexit"])
+        self.assertEqual(self.run_program(MAIN_THREAD_EXIT_PROGRAM, host="localhost"), ["thread", "atexit"])
 
     def test_lock_is_renewed_while_monotonic_time_is_frozen(self):
         frozen = SimpleNamespace(**{**vars(time), "monotonic": lambda: 1.0})
-        with mock.patch("asyncio.base_events.time", frozen), Locks(self.node.address).lock("orders", ttl=3):
-            self.cluster.wait_until(lambda: len(self.cluster.request_bodies()) >= 4)
+        with mock.patch("asyncio.base_events.time", frozen), FakeLocks().lock("orders") as lock:
+            wait_for_renewal(lock)
 
-    @unittest.skipUnless(importlib.util.find_spec("gevent"), "gevent is not installed")
     def test_lock_is_renewed_while_a_greenlet_is_cpu_bound(self):
-        self.assertEqual(self.run_program(BUSY_GREENLET_PROGRAM), ["True"])
+        if not importlib.util.find_spec("gevent"):
+            dev_node.skip_loudly("the Python client is not tested with gevent: run tests/clients/install")
+        for patches_threads in "True", "False":
+            self.assertEqual(self.run_program(BUSY_GREENLET_PROGRAM, patches_threads), ["True"])
 
 
 class EventLoopTest(unittest.TestCase):
     def test_lost_event_works_across_event_loops(self):
-        cluster = FakeCluster()
-        node = FakeNode(cluster)
-        self.addCleanup(node.stop)
-        lock = AsyncLocks(node.address).lock("orders", ttl=3)
+        locks = AsyncFakeLocks()
+        lock = locks.lock("orders")
 
         async def wait():
             await asyncio.wait_for(lock.lost.wait(), 30)
@@ -106,7 +101,7 @@ class EventLoopTest(unittest.TestCase):
         asyncio.run(lock.acquire())
         with self.assertRaises(asyncio.TimeoutError):
             asyncio.run(asyncio.wait_for(lock.lost.wait(), 0.01))
-        cluster.force_release("orders", "")
+        locks.lose("orders")
         asyncio.run(wait())
         asyncio.run(wait())
 
@@ -119,28 +114,23 @@ class PicklingTest(unittest.TestCase):
     """Process pools pickle the arguments that they pass to workers."""
 
     def setUp(self):
-        self.node = FakeNode(FakeCluster())
-        self.addCleanup(self.node.stop)
+        self.address = dev_node.address()
 
     def test_client_can_be_pickled_before_and_after_use(self):
-        locks = Locks([self.node.address, "https://localhost:1"], namespace="billing", ttl=7)
+        locks = Locks([self.address, f"https://{self.address}"], namespace="billing", ttl=7)
         for is_used in False, True:
             if is_used:
-                locks.lock("orders", timeout=5).acquire()
+                locks.get("orders")
             for clone in pickle.loads(pickle.dumps(locks)), copy.deepcopy(locks):
                 with self.subTest(is_used=is_used):
-                    self.assertEqual(list(map(str, clone._nodes)), [f"http://{self.node.address}", "https://localhost:1"])
+                    self.assertEqual(list(map(str, clone._nodes)), [f"http://{self.address}", f"https://{self.address}"])
                     self.assertEqual((clone._namespace, clone.ttl), ("billing", 7))
 
     def test_lock_can_be_pickled_only_while_not_held(self):
-        locks = Locks(self.node.address)
+        locks = Locks(self.address)
         lock = locks.lock("orders", shared("prices"), timeout=0)
         with lock:
             self.assertRaisesRegex(TypeError, "orders, prices: a held lock cannot be pickled", pickle.dumps, lock)
         clone = pickle.loads(pickle.dumps(lock))
         with clone:
             self.assertEqual(list(clone.tokens), ["orders", "prices"])
-
-
-if __name__ == "__main__":
-    unittest.main()

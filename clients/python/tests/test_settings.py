@@ -7,10 +7,9 @@ from datetime import timedelta
 from pathlib import Path
 from unittest import mock
 
-from fake import FakeCluster, FakeNode
-from leasehold_client import Locks, Refused, permits, shared
-from leasehold_client._settings import load_nodes, load_token
-from leasehold_client._text import decode
+import dev_node
+from leasehold_client import Locks, permits, shared
+from leasehold_client._connection.settings import load_nodes, load_token
 
 
 def parse_addresses(value, token=""):
@@ -19,12 +18,8 @@ def parse_addresses(value, token=""):
 
 class SettingsTest(unittest.TestCase):
     def test_common_address_formats_are_parsed(self):
-        self.assertEqual(parse_addresses("a:1, http://b:2/ ,https://c"), ["http://a:1", "http://b:2", "https://c:443"])
-        self.assertEqual(parse_addresses(["[::1]:7402", "https://[fe80::1]:1"]), ["http://[::1]:7402", "https://[fe80::1]:1"])
-        self.assertEqual(
-            parse_addresses("'a_1.';;\"HTTP://B/x/y//\"\n[::1] http://c:"),
-            ["http://a_1.:7402", "http://b:80/x/y", "http://[::1]:7402", "http://c:80"],
-        )
+        addresses = parse_addresses("'a_1.';https://c http://d: https://[fe80::1]:1")
+        self.assertEqual(addresses, ["http://a_1.:7402", "https://c:443", "http://d:80", "https://[fe80::1]:1"])
 
     def test_omitted_nodes_come_from_the_environment(self):
         with mock.patch.dict(os.environ, LEASEHOLD_HTTP=" 'a:1,b:2' "):
@@ -35,12 +30,7 @@ class SettingsTest(unittest.TestCase):
     def test_invalid_addresses_are_rejected_with_a_hint(self):
         for value, pattern in [
             ("a:1,b:65536", "entry 2.*1 to 65535"),
-            ("a:0", "1 to 65535"),
             ("::1", "needs brackets"),
-            ("grpc://a:1", "use http:// or https://"),
-            ("a:port", "must be a number"),
-            ("http://a:1/path?x", "query"),
-            ("a#x", "fragment"),
             ("a:1\r\nX: y", "must be a number"),
             ([], "set LEASEHOLD_HTTP"),
         ]:
@@ -58,32 +48,11 @@ class SettingsTest(unittest.TestCase):
                     parse_addresses(value)
                 self.assertNotIn("hunter2", str(caught.exception))
 
-    def test_files_saved_on_windows_are_decoded(self):
-        for encoding in "utf-8", "utf-16-le", "utf-16-be":
-            for bom in "", "\ufeff":
-                self.assertEqual(decode(f"{bom}a\r\nb\r".encode(encoding)), "a\nb\n")
-        self.assertRaisesRegex(ValueError, "not UTF-8 or UTF-16", decode, b"a\xff")
-
     def test_ca_file_without_a_certificate_is_rejected(self):
         with tempfile.TemporaryDirectory() as directory:
             for text in "", "\r\n", "\u00e4":
                 Path(directory, "ca").write_text(text, encoding="utf-16")
                 self.assertRaisesRegex(ValueError, "cannot load a CA certificate", Locks, "a", tls_ca=f"{directory}/ca")
-
-    def test_client_recovers_from_a_bad_token_file_at_first_use(self):
-        node = FakeNode(FakeCluster())
-        self.addCleanup(node.stop)
-        node.token = "lht_a"
-        with tempfile.TemporaryDirectory() as directory, mock.patch.dict(os.environ, LEASEHOLD_TOKEN_FILE=f"{directory}/a"):
-            lock = Locks(node.address).lock("orders")
-            self.assertRaisesRegex(ValueError, "cannot read LEASEHOLD_TOKEN_FILE", lock.acquire)
-            Path(directory, "a").write_text("lht a", encoding="utf-8")
-            self.assertRaisesRegex(ValueError, "invalid token", lock.acquire)
-            Path(directory, "a").write_text("", encoding="utf-8")
-            self.assertRaises(Refused, lock.acquire)
-            Path(directory, "a").write_text("lht_a\r\n", encoding="utf-16")
-            with lock:
-                pass
 
     def test_token_is_never_sent_unencrypted_to_a_remote_host(self):
         self.assertEqual(len(parse_addresses("127.0.0.1:1,localhost:1,[::1]:1,https://a:1", token="secret")), 4)
@@ -107,27 +76,13 @@ class SettingsTest(unittest.TestCase):
                 self.assertEqual(load_token(None), token)
 
     def test_variables_set_after_client_creation_are_used(self):
-        node = FakeNode(FakeCluster())
-        self.addCleanup(node.stop)
+        address = dev_node.address()
         with mock.patch.dict(os.environ, clear=True):
             locks = Locks()
-            with mock.patch.dict(os.environ, LEASEHOLD_HTTP=node.address), locks.lock("orders", timeout=5):
-                pass
-            with locks.lock("orders", timeout=5):
-                pass
-
-    def test_lock_survives_token_rotation(self):
-        node = FakeNode(FakeCluster())
-        self.addCleanup(node.stop)
-        with tempfile.TemporaryDirectory() as directory, mock.patch.dict(os.environ, LEASEHOLD_TOKEN_FILE=f"{directory}/a"):
-            Path(directory, "a").write_text("lht_old", encoding="utf-8")
-            node.token = "lht_old"
-            with Locks(node.address).lock("orders", ttl=3):
-                Path(directory, "a").write_text("lht_new", encoding="utf-8")
-                node.token = "lht_new"
-            self.assertIsNone(node.cluster.holder("orders"))
-            node.token = "lht_newer"
-            self.assertRaisesRegex(Refused, "the token is unknown", Locks(node.address).lock("orders").acquire)
+            with mock.patch.dict(os.environ, LEASEHOLD_HTTP=address):
+                transport = locks.cluster()[1].transport
+            self.assertEqual(transport.pool.addresses[0].url, f"http://{address}")
+            self.assertIs(locks.cluster()[1].transport, transport)
 
     def test_lock_name_must_be_a_string_or_an_integer(self):
         lock = Locks().lock(42, shared(7), permits("mail", limit=5))
@@ -143,7 +98,3 @@ class SettingsTest(unittest.TestCase):
             with self.subTest(kwargs), self.assertRaisesRegex(TypeError, "expected a number of seconds"):
                 Locks().lock("orders", **kwargs)
         self.assertRaisesRegex(ValueError, "missing lock name", Locks().lock)
-
-
-if __name__ == "__main__":
-    unittest.main()

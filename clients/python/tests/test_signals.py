@@ -7,11 +7,12 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
+import dev_node
 import leasehold_client
-from fake import FakeCluster, FakeNode
 from leasehold_client import LeaseholdError, Locks
-from leasehold_client._engine import engine
+from leasehold_client._hold.engine import engine
 from leasehold_client.testing import FakeLocks
+from support import wait_until
 
 CLIENT_DIR = str(Path(leasehold_client.__file__).parent)
 
@@ -22,10 +23,7 @@ class TimeLimitExceeded(Exception):
 
 class SignalHandlerTest(unittest.TestCase):
     def setUp(self):
-        self.cluster = FakeCluster()
-        node = FakeNode(self.cluster)
-        self.addCleanup(node.stop)
-        self.locks = Locks(node.address)
+        self.locks = Locks(dev_node.address(), namespace="signals")
 
     def interrupt_at_every_line(self, work, handler):
         """Runs `work` repeatedly, calling `handler` before the first client line that it executes, then before the second, and so on."""
@@ -66,7 +64,7 @@ class SignalHandlerTest(unittest.TestCase):
                 lock.check()
 
         self.interrupt_at_every_line(work, lambda: lock and lock.release())
-        self.cluster.wait_until(lambda: not self.cluster.holder("orders"))
+        wait_until(lambda: self.locks.get("orders").is_free)
 
     def test_handler_can_acquire_another_lock(self):
         def work():
@@ -81,7 +79,7 @@ class SignalHandlerTest(unittest.TestCase):
 
     def test_handler_can_acquire_a_lock_during_engine_startup(self):
         def work():
-            with mock.patch.dict("leasehold_client._engine._engines", clear=True):
+            with mock.patch.dict("leasehold_client._hold.engine._engines", clear=True):
                 try:
                     with self.locks.lock("orders"):
                         pass
@@ -104,7 +102,7 @@ class SignalHandlerTest(unittest.TestCase):
             raise TimeLimitExceeded
 
         self.interrupt_at_every_line(work, handler)
-        self.cluster.wait_until(lambda: not self.cluster.holder("orders"))
+        wait_until(lambda: self.locks.get("orders").is_free)
 
     def test_exception_from_a_handler_does_not_leak_a_reentrant_lock(self):
         def work():
@@ -113,7 +111,3 @@ class SignalHandlerTest(unittest.TestCase):
 
         self.locks = FakeLocks()
         self.interrupt_at_every_line(work, mock.Mock(side_effect=TimeLimitExceeded))
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -4,8 +4,9 @@ import json
 import unittest
 from pathlib import Path
 
-from leasehold_client._clock import SuspendAwareClock
-from leasehold_client._state_machine import StateMachine
+from leasehold_client._common.clock import SuspendAwareClock
+from leasehold_client._connection.failure import RANK_NO_CONNECTION, RANK_NO_RESPONSE, Failure
+from leasehold_client._hold.state_machine import StateMachine
 
 VECTORS_DIR = Path(__file__).resolve().parents[3] / "tests" / "vectors"
 
@@ -32,16 +33,19 @@ class VectorRunner:
 
     def start(self, args):
         fields = {"id": "0123456789abcdef0123456789abcdef", "locks": args["locks"]}
-        self.machine = StateMachine(
-            fields, nodes=args["nodes"], ttl=args["ttl_ms"], wait=args["wait"], timeout=args["timeout_ms"], now=self.clock.now()
-        )
+        self.machine = StateMachine(fields, ttl=args["ttl_ms"], wait=args["wait"], timeout=args["timeout_ms"], now=self.clock.now())
+        self.machine.address_count = args["nodes"]
+        self.delay_ms(args.get("delay_ms", 0))
+
+    def delay_ms(self, delay):
+        self.machine.not_before = self.clock.now() + delay
 
     def expect_request(self, args):
         assert self.unchecked, "no request was sent"
         request = self.unchecked.pop(0)
         self.requests.append(request)
         self.unanswered.append(request)
-        actual = {"node": request.node, "path": request.path, "body": {field: request.body.get(field) for field in args["body"]}}
+        actual = {"path": request.path, "body": {field: request.body.get(field) for field in args["body"]}}
         assert actual == args, f"actual request: {request}"
 
     def respond(self, args):
@@ -51,7 +55,8 @@ class VectorRunner:
         request = candidates[-1]
         self.unanswered = [other for other in self.unanswered if other is not request]
         if "failed" in args:
-            self.machine.on_failure(request.number, args["failed"], self.clock.now())
+            rank = RANK_NO_RESPONSE if args["failed"] == "silence" else RANK_NO_CONNECTION
+            self.machine.on_failure(request.number, Failure("", args["failed"], rank), self.clock.now())
         else:
             self.machine.on_response(request.number, args["status"], args["body"], self.clock.now())
 
@@ -85,7 +90,3 @@ class VectorTest(unittest.TestCase):
             else:
                 with self.subTest(vector=path.name, step="end"):
                     assert not runner.unchecked, f"unexpected requests: {runner.unchecked}"
-
-
-if __name__ == "__main__":
-    unittest.main()

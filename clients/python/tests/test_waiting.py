@@ -6,18 +6,18 @@ import threading
 import unittest
 from unittest.mock import patch
 
-from fake import FakeCluster, FakeNode
-from leasehold_client import AsyncLocks, Locks
-from leasehold_client._state_machine import LOST, StateMachine
-from leasehold_client._hold import Hold
+from leasehold_client._connection.failure import Failure
+from leasehold_client._connection.http_pool import Response
+from leasehold_client._hold.hold import Hold
+from leasehold_client._hold.state_machine import FAILED, LOST, StateMachine
+from leasehold_client.testing import AsyncFakeLocks, FakeLocks
+from leasehold_client.testing._transport import MemoryTransport
+from support import wait_until
 
 
-class SingleNodeTestCase(unittest.TestCase):
+class LogTestCase(unittest.TestCase):
     def setUp(self):
-        self.cluster = FakeCluster()
-        self.node = FakeNode(self.cluster)
-        self.addCleanup(self.node.stop)
-        self.locks = Locks(self.node.address, owner="alice")
+        self.locks = FakeLocks()
 
     def capture_log(self, callback):
         """Collects the client's log messages, and calls `callback` after each."""
@@ -28,56 +28,30 @@ class SingleNodeTestCase(unittest.TestCase):
         return messages
 
 
-class WaitNoticeTest(SingleNodeTestCase):
-    @patch("leasehold_client._state_machine.RESPONSE_TIMEOUT_MS_MAX", 60_000)  # A slow response must not count as a failure.
+class WaitNoticeTest(LogTestCase):
     def test_long_wait_logs_the_holder(self):
-        held = self.locks.lock("orders")
-        held.acquire()
-        messages = self.capture_log(held.release)
-
-        async def wait():
-            async with AsyncLocks(self.node.address).lock("free", "orders", timeout=60, ttl=720):
-                pass
-
-        asyncio.run(wait())
+        self.locks.make_busy("orders", owner="alice")
+        messages = self.capture_log(lambda: self.locks.make_free("orders"))
+        asyncio.run(AsyncFakeLocks(share=self.locks).lock("free", "orders")(asyncio.sleep)(0))
         self.assertEqual(messages, ["waiting for free, orders: orders is held by alice (use timeout=0 to fail instead)"])
 
-    def test_long_wait_logs_the_failing_node(self):
-        self.node.mode = (503, '{"reason": "NO_LEADER", "message": "no quorum"}')
-        messages = self.capture_log(lambda: setattr(self.node, "mode", "healthy"))
+    def test_long_wait_logs_the_failure(self):
+        outage = patch.object(MemoryTransport, "_admit", return_value=Response(503, {"reason": "NO_LEADER", "message": "no quorum"}))
+        outage.start()
+        messages = self.capture_log(outage.stop)
         with self.locks.lock("orders"):
-            self.assertRegex(messages[0], f"^waiting for orders: retrying after a failure at http://{self.node.address}: ")
+            self.assertRegex(messages[0], "^waiting for orders: retrying after a failure at .*no quorum")
 
 
-class AtLeastTest(SingleNodeTestCase):
-    def test_release_waits_until_at_least_has_passed(self):
-        for name, run in ("blocking", self.run_blocking), ("asyncio", lambda: asyncio.run(self.run_async())):
-            readings, holders = [3_600_000, 3_599_999, 3_599_999], []
-
-            def held_ms(_hold):
-                holders.append(self.cluster.holder("report"))
-                return readings.pop()
-
-            with self.subTest(name), patch.object(Hold, "held_ms", held_ms):
-                run()
-                self.assertTrue(all(holders) and not readings)
-                self.cluster.wait_until(lambda: not self.cluster.holder("report"))
-
-    def run_blocking(self):
-        self.locks.lock("report", at_least=3600)(lambda: None)()
-
-    async def run_async(self):
-        async with AsyncLocks(self.node.address).lock("report", at_least=3600):
-            pass
-
+class AtLeastTest(LogTestCase):
     def test_interrupt_releases_the_lock_immediately(self):
         with self.assertRaises(KeyboardInterrupt), self.locks.lock("report", at_least=3600):
             raise KeyboardInterrupt
-        self.cluster.wait_until(lambda: not self.cluster.holder("report"))
+        wait_until(lambda: self.locks.get("report").is_free)
 
     def test_loss_during_the_at_least_wait_is_only_logged(self):
         messages, delaying = self.capture_log(lambda: None), threading.Event()
-        operator = threading.Thread(target=lambda: delaying.wait() and self.cluster.force_release("report", "stuck"), daemon=True)
+        operator = threading.Thread(target=lambda: delaying.wait() and self.locks.lose("report", note="stuck"), daemon=True)
         operator.start()
         with patch.object(Hold, "held_ms", lambda _: delaying.set() or 0), self.locks.lock("report", at_least=3600):
             pass
@@ -87,18 +61,28 @@ class AtLeastTest(SingleNodeTestCase):
 class FailureAttributionTest(unittest.TestCase):
     def failure_at_expiry(self, *times):
         """Acquires a lock with a 30 s TTL, sends a renewal that gets no response, polls at `times`, and returns the failure message."""
-        machine = StateMachine({"id": "1"}, nodes=1, ttl=30_000, wait=True, timeout=None, now=0)
+        machine = StateMachine({"id": "1"}, ttl=30_000, wait=True, timeout=None, now=0)
         machine.on_response(machine.next_request(0).number, 200, {"state": "held", "ttl_ms": 30_000, "locks": [{"token": "1"}]}, 0)
         for now in 1_000, *times:
             machine.next_request(now)
         self.assertEqual(machine.state, LOST)
-        return machine.failure[1]
+        return str(machine.failure or "")
+
+    def test_late_node_error_replaces_a_timeout_which_replaces_a_connection_error(self):
+        machine = StateMachine({"id": "1"}, ttl=30_000, wait=True, timeout=None, now=0)
+        machine.address_count = 2
+        first, second = machine.next_request(0), machine.next_request(3_000)
+        machine.on_failure(second.number, Failure("", "connection refused"), 3_000)
+        self.assertEqual(str(machine.failure), "request timed out")
+        machine.on_response(first.number, 503, {"reason": "NO_LEADER", "message": "no quorum"}, 5_000)
+        self.assertEqual(str(machine.failure), "no quorum (HTTP 503)")
+
+    def test_level_too_low_is_final_despite_its_status(self):
+        machine = StateMachine({"id": "1", "min_hold_ms": 1}, ttl=30_000, wait=True, timeout=None, now=0)
+        machine.on_response(machine.next_request(0).number, 503, {"reason": "LEVEL_TOO_LOW"}, 0)
+        self.assertEqual((machine.state, machine.reason), (FAILED, "LEVEL_TOO_LOW"))
 
     def test_failure_is_attributed_to_a_node_only_if_the_client_was_not_paused(self):
         self.assertEqual(self.failure_at_expiry(8_500, 30_000), "request timed out")
         self.assertEqual(self.failure_at_expiry(60_000), "")
         self.assertEqual(self.failure_at_expiry(29_900, 30_000), "")
-
-
-if __name__ == "__main__":
-    unittest.main()

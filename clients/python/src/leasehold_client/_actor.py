@@ -15,8 +15,8 @@ import weakref
 from contextvars import ContextVar
 from typing import FrozenSet, Iterable, List, Mapping, MutableMapping, Optional, Set, Tuple
 
-from ._hold import Hold
-from ._state_machine import HELD, WAITING
+from ._hold.hold import Hold
+from ._hold.state_machine import HELD, WAITING
 
 # How long an acquire waits for each of its actor's pending releases before the actor switches to a new name.
 RELEASE_WAIT_S = 0.25

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Hashable, List, Mapping, Union
 
-
 Name = Union[str, int]
 Named = Union[Name, Mapping[str, object]]
 """A lock name, or the result of `shared` or `permits`."""

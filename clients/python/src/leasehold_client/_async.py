@@ -9,14 +9,15 @@ from typing import Any, Awaitable, Callable, List, Literal, Optional, Type, Type
 
 from ._actor import RELEASE_WAIT_S, Actor, actor_of
 from ._arguments import Name, Named
-from ._async_wait import wait_until_set
-from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, is_busy, reject_generator
+from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
+from ._common.async_wait import wait_until_set
+from ._common.latch import Latch
+from ._common.log import log
+from ._hold.engine import RELEASE_S_MAX
+from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
-from ._latch import Latch
-from ._notices import log
 from ._reader import Reader
-from ._state_machine import LOST
 from ._watch import AsyncWatch
 from .errors import LeaseholdError, LockLost
 
@@ -105,14 +106,10 @@ class AsyncLock(BaseLock):
 
     @property
     def lost(self) -> asyncio.Event:
-        """An event that is set when the lock is lost, but not when it is released."""
-        hold = self._hold
-        if hold is None:
-            raise LeaseholdError(f"{self}: the lock has not been acquired")
-        if self._lost is None or self._lost.latch is not hold.lost:
-            self._lost = Loss(hold.lost)
-        if hold.is_inherited:
-            self._lost.set()
+        """An event that is set when the lock is lost, but not when it is released. It may be read before the acquire."""
+        latch = self._loss_latch()
+        if self._lost is None or self._lost.latch is not latch:
+            self._lost = Loss(latch)
         return self._lost
 
     async def acquire(self) -> bool:
@@ -138,8 +135,7 @@ class AsyncLock(BaseLock):
             return
         if hold.state() != LOST:
             await wait_until_set(hold.done, RELEASE_S_MAX)  # On timeout or cancellation, the release continues in the background.
-        if hold.state() == LOST:
-            raise hold.error()
+        self._check_release(hold)
 
     async def __aenter__(self) -> "AsyncLock":
         _check_loop()

@@ -10,18 +10,17 @@ from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, 
 from ._actor import Actor, current_actor, current_task_actor, current_thread_actor
 from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
 from ._client import BaseLocks
-from ._hold import Hold
-from ._messages import UPGRADE_HINT
-from ._notices import log
+from ._common.latch import Latch
+from ._common.log import log
+from ._hold.hold import Hold
+from ._hold.messages import UPGRADE_HINT
+from ._hold.reporter import Reporter
+from ._hold.state_machine import HELD, LOST, WAITING
 from ._reentry import Reentry, context_reentries
-from ._report import Reporter
-from ._state_machine import HELD, LOST, WAITING
 from .errors import LeaseholdError, NotAcquired
 
 LockType = TypeVar("LockType", bound="BaseLock")
 
-# How long a release waits for confirmation from a node. After that, it continues in the background.
-RELEASE_S_MAX = 3.0
 # How often a wait for `at_least` reads the clock, because timers stop while the machine is suspended.
 CLOCK_CHECK_S = 1.0
 # A longer timeout is treated as unlimited, because it may not fit in a float.
@@ -35,6 +34,8 @@ class BaseLock:
     _reentry: Optional[Reentry] = None
     _is_with_block = False
     """Whether the lock was acquired by a `with` statement."""
+    _next_loss: Optional[Latch] = None
+    """The latch of a `lost` event that was read while the lock was not held. It follows later acquires until it is set."""
 
     def __init__(
         self,
@@ -133,6 +134,17 @@ class BaseLock:
         if loss:
             raise loss
 
+    def _loss_latch(self) -> Latch:
+        hold = self._hold
+        if hold and hold.is_inherited:
+            hold.lost.is_set = True  # `set` is bypassed, because its waiters are threads of the parent.
+        if hold and hold.state() in (HELD, LOST) and (hold.was_granted or hold.is_inherited):
+            return hold.lost
+        latch: Latch = vars(self).setdefault("_next_loss", Latch())
+        if self._hold:  # Read again, because a concurrent `_attach` may have missed the latch.
+            self._hold.lost.add_callback(latch.set)
+        return latch
+
     def _reenter(self, is_with_block: bool) -> bool:
         """Joins a reentrant hold of this thread or task, and returns whether there was one. Raises LockLost if that hold is lost."""
         keys = self._reentry_keys(self._names)
@@ -184,6 +196,13 @@ class BaseLock:
             return False
         log.warning("at_least was cut short: %s", hold.error())
         return True
+
+    def _check_release(self, hold: Hold) -> None:
+        """Raises LockLost if the lock was lost before its release, and logs a release that no node has confirmed."""
+        if hold.state() == LOST:
+            raise hold.error()
+        if not hold.is_removed and hold.was_granted:
+            log.warning("the release of %s is not confirmed: the lock may stay held until its lease expires", self)
 
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
         """Releases the lock immediately if `error` is an interrupt, an exit or a cancellation."""
@@ -247,6 +266,11 @@ class BaseLock:
             reentry = Reentry(hold, self._reentry_keys(covered_locks(self._names)), self._handle, self._min_hold)
             context_reentries.set((*context_reentries.get(), reentry))
         self._reentry, self._hold, self._is_with_block = reentry, hold, is_with_block
+        if latch := self._next_loss:
+            if latch.is_set:
+                vars(self).pop("_next_loss", None)
+            else:
+                hold.lost.add_callback(latch.set)
 
 
 def reject_generator(function: Callable[..., object]) -> None:

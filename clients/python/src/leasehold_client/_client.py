@@ -8,12 +8,13 @@ import platform
 from typing import Any, Dict, Iterable, Mapping, Optional, Sequence, Tuple, Union
 
 from ._arguments import check_ttl
-from ._cluster import Cluster
-from ._engine import Engine, engine
-from ._latch import Latch
+from ._common.latch import Latch
+from ._connection.settings import TokenFileError, check_token, load_nodes, load_token, resolve_setting
+from ._connection.token import AccessToken
+from ._connection.transport import Transport
+from ._hold.cluster import Cluster
+from ._hold.engine import Engine, engine
 from ._report import Hook
-from ._settings import TokenFileError, check_token, load_nodes, load_token, resolve_setting
-from ._token import AccessToken
 
 
 class BaseLocks:
@@ -88,9 +89,8 @@ class BaseLocks:
             self._token, self._has_token = self._read_token(), True
         settings = (self._token, self._tls_ca, *map(str, self._nodes))
         if settings not in current_engine.clusters:
-            current_engine.clusters.setdefault(
-                settings, Cluster(self._nodes, AccessToken(self._token, self._read_token), current_engine.track_socket)
-            )
+            transport = Transport(self._nodes, AccessToken(self._token, self._read_token), current_engine.track_socket)
+            current_engine.clusters.setdefault(settings, Cluster(transport))
         fields: Dict[str, object] = {"owner": self._owner or default_owner()}
         if self._namespace:
             fields["namespace"] = self._namespace
@@ -105,8 +105,8 @@ class BaseLocks:
         else:
             current_engine, cluster, _ = self._connection
             released = Latch()
-            released.add_callback(lambda _: done.set() if self._on_lock is None else current_engine.callbacks.flush(done))
-            current_engine.call(lambda: cluster.releases.flush(released))
+            released.add_callback(lambda _: done.set() if self._on_lock is None else current_engine.callbacks.flush(done, self._on_lock))
+            current_engine.call(lambda: released.set_after(cluster.releases.pending))
         return done
 
 

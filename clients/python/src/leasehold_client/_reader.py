@@ -8,18 +8,18 @@ from typing import Awaitable, Callable, List, Optional, Tuple, TypeVar
 
 from ._arguments import Name, normalize_name
 from ._client import BaseLocks
+from ._common.log import log
+from ._connection.read_request import EventsGone, ReadRequest
+from ._hold.job import Job
+from ._hold.notices import claim_notice
 from ._info import Holder, Json, LockEvent, LockInfo, parse_event, parse_lock
-from ._job import Job
-from ._notices import claim_notice, log
-from ._read_request import EventsGone, ReadRequest
+from ._selection.constants import WATCH_POLL_MS
 from ._watch import Feed, Publish
 from .errors import Unavailable
 
 T = TypeVar("T")
 
 PAGE_SIZE = 1_000
-# Short enough that a watch soon leaves a hung node.
-WATCH_POLL_MS = 3_000
 QUEUE_EVENTS = ("queued", "wait_ended")
 
 
@@ -91,10 +91,10 @@ class Reader:
                 return await operation()
             except Unavailable as error:
                 if claim_notice(self._cluster):
-                    self._engine.callbacks.submit(partial(log.warning, "%s; retrying", str(error)))
+                    self._engine.callbacks.submit(log.warning, f"{error}; retrying")
 
     async def _send(self, verb: str, path: str, fields: Json, parse: Callable[[Json], T]) -> T:
-        return await ReadRequest(self._cluster, f"{verb} {self._subject}", path, {**self._selector, **fields}, parse).send()
+        return await ReadRequest(self._cluster.transport, f"{verb} {self._subject}", path, {**self._selector, **fields}, parse).send()
 
 
 def _identity(leader: Optional[Holder]) -> Optional[Tuple[int, str]]:

@@ -6,8 +6,8 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import FrozenSet, Hashable, List, Tuple
 
-from ._hold import Hold
-from ._state_machine import HELD
+from ._hold.hold import Hold
+from ._hold.state_machine import HELD
 
 # The reentrant holds that this context has acquired or inherited. The value is immutable, because copies of a context share it.
 context_reentries: ContextVar[Tuple[Reentry, ...]] = ContextVar("leasehold_reentries", default=())

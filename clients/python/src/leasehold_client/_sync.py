@@ -11,13 +11,14 @@ from typing import Any, Callable, List, Optional, Type, TypeVar, cast
 from ._actor import RELEASE_WAIT_S, Actor, current_actor
 from ._arguments import Name, Named
 from ._async import AsyncLock
-from ._base import CLOCK_CHECK_S, RELEASE_S_MAX, BaseLock, is_busy, reject_generator
+from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
+from ._common.latch import Latch
+from ._common.log import log
+from ._hold.engine import RELEASE_S_MAX
+from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
-from ._latch import Latch
-from ._notices import log
 from ._reader import Reader
-from ._state_machine import LOST
 from ._watch import Watch
 from .errors import LeaseholdError, LockLost
 
@@ -98,16 +99,14 @@ class Loss(threading.Event):
 class Lock(BaseLock):
     """A lock that is renewed in the background until it is released. Any thread may release it."""
 
-    _lost = Loss(Latch())  # A placeholder until the first acquire.
+    _lost: Optional[Loss] = None
 
     @property
     def lost(self) -> threading.Event:
-        """An event that is set when the lock is lost, but not when it is released."""
-        hold = self._hold
-        if hold and self._lost.latch is not hold.lost:
-            self._lost = Loss(hold.lost)
-        if hold and hold.is_inherited:
-            hold.lost.is_set = True  # `set` is bypassed, because its waiters are threads of the parent.
+        """An event that is set when the lock is lost, but not when it is released. It may be read before the acquire."""
+        latch = self._loss_latch()
+        if self._lost is None or self._lost.latch is not latch:
+            self._lost = Loss(latch)
         return self._lost
 
     def acquire(self) -> bool:
@@ -132,8 +131,7 @@ class Lock(BaseLock):
             return
         if hold.state() != LOST:
             hold.done.wait(RELEASE_S_MAX)  # On timeout, the release continues in the background.
-        if hold.state() == LOST:
-            raise hold.error()
+        self._check_release(hold)
 
     def __enter__(self) -> "Lock":
         actor = current_actor()

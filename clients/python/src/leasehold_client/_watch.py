@@ -6,10 +6,10 @@ from collections import deque
 from contextlib import suppress
 from typing import Awaitable, Callable, Deque, Generic, Optional, Sequence, Tuple, TypeVar, Union
 
-from ._async_wait import wait_until_set
-from ._engine import Engine
-from ._job import Job
-from ._latch import Latch
+from ._common.async_wait import wait_until_set
+from ._common.latch import Latch
+from ._hold.engine import Engine
+from ._hold.job import Job
 from .errors import LeaseholdError
 
 T = TypeVar("T")

@@ -7,13 +7,13 @@ from typing import Callable, Dict, NoReturn, Optional, Tuple
 from .._arguments import Name, normalize_name
 from .._async import AsyncLocks
 from .._client import BaseLocks, default_owner
-from .._cluster import Cluster
-from .._engine import Engine, engine
-from .._job import Job
+from .._hold.cluster import Cluster
+from .._hold.engine import Engine, engine
+from .._hold.job import Job
 from .._report import Hook
 from .._sync import Locks
 from ..errors import LeaseholdError
-from ._cluster import ADDRESS, MemoryCluster
+from ._transport import ADDRESS, MemoryTransport
 
 __all__ = ["AsyncFakeLocks", "FakeLocks"]
 
@@ -24,7 +24,8 @@ class BaseFakeLocks(BaseLocks):
     ) -> None:
         """Starts with no locks, or competes for the locks of the fake `share`. The environment is ignored."""
         super().__init__(ADDRESS, namespace="", token="", tls_ca="", owner=owner, ttl=ttl, on_lock=on_lock)
-        self._memory: MemoryCluster = share._memory if share else MemoryCluster(engine())
+        self._memory: MemoryTransport = share._memory if share else MemoryTransport(engine())
+        self._cluster: Cluster = share._cluster if share else Cluster(self._memory)
         self._connection = self.cluster()
 
     def make_busy(self, name: Name, *, owner: str = "another-client", value: str = "") -> None:
@@ -36,13 +37,13 @@ class BaseFakeLocks(BaseLocks):
         self._apply(lambda: self._memory.make_free(normalize_name(name)))
 
     def lose(self, name: Name, *, note: str = "") -> None:
-        """Force-releases the lock. Its holders have detected the loss when this returns."""
+        """Force-releases the lock and its reservations. Its holders have detected the loss when this returns."""
         self._apply(lambda: self._memory.lose(normalize_name(name), note))
 
     def cluster(self) -> Tuple[Engine, Cluster, Dict[str, object]]:
         if self._memory.engine is not engine():
             raise LeaseholdError("cannot use the fake: its locks are in the parent of this forked process; create a new one")
-        return self._memory.engine, self._memory, {"owner": self._owner or default_owner()}
+        return self._memory.engine, self._cluster, {"owner": self._owner or default_owner()}
 
     def __getstate__(self) -> NoReturn:
         raise TypeError("a fake cannot be pickled: its locks exist only in this process; test with `leasehold dev` instead")

@@ -7,7 +7,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Callable, Deque, Dict, List, Optional, Sequence
 
-from .._engine import Engine
+from .._hold.engine import Engine
 from .._info import Json
 
 QUEUED, GRANTED, RESERVED, DELAYED = "queued", "granted", "reserved", "delayed"

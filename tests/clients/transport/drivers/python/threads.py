@@ -2,79 +2,63 @@
 
 from __future__ import annotations
 
-import contextlib
-import sys
+import asyncio
 import threading
+from concurrent.futures import Future
+from queue import SimpleQueue
+from typing import Any, Callable
 
-from leasehold_client import Lock, LockLost, Locks
-from protocol import report, report_check, report_error, timeout
-
-handles: dict[str, Lock] = {}
-
-
-def acquire(locks: Locks, handle: str, name: str, ttl_ms: str, wait: str) -> None:
-    try:
-        lock = handles[handle] = locks.lock(name, ttl=int(ttl_ms) / 1000, timeout=timeout(wait))
-        if not lock.acquire():
-            return report(handle, "busy")
-    except Exception as error:
-        return report_error(handle, error)
-    report(handle, "held", lock.token)
-    lock.lost.wait()
-    report(handle, "lost")
+from driver import Driver, Work
+from leasehold_client import Lock, Locks
+from leasehold_client.testing import FakeLocks
 
 
-def release(handle: str) -> None:
-    with contextlib.suppress(LockLost):
-        handles[handle].release()
-    report(handle, "released")
+def serve(calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]], is_reused: bool) -> None:
+    while is_reused or not calls.empty():
+        function, result = calls.get()
+        try:
+            result.set_result(function())
+        except Exception as error:
+            result.set_exception(error)
 
 
-def watch(locks: Locks, name: str) -> None:
-    events = locks.watch(name)
-    threading.Thread(target=watch_leader, args=(locks, name), daemon=True).start()
-    for event in events:
-        report("events", "gap" if event.type == "gap" else "change")
+class ThreadDriver(Driver):
+    client_type, fake_type = Locks, FakeLocks
 
+    def __init__(self) -> None:
+        self._workers: dict[str, SimpleQueue[Any]] = {}
 
-def watch_leader(locks: Locks, name: str) -> None:
-    for leader in filter(None, locks.watch_leader(name)):
-        report("leaders", "leader", leader.token)
+    async def call(self, function: Callable[[], Any], worker: str = "") -> Any:
+        result: Future[Any] = Future()
+        calls = self._workers.get(worker) or SimpleQueue()
+        calls.put((function, result))
+        if worker not in self._workers:
+            # An executor would join its threads at exit.
+            threading.Thread(target=serve, args=(calls, bool(worker)), daemon=True).start()
+            if worker:
+                self._workers[worker] = calls
+        return await asyncio.wrap_future(result)
 
+    def enter(self, lock: Lock) -> Lock:
+        return lock.__enter__()
 
-def close(locks: Locks) -> None:
-    locks.close()
-    report("driver", "closed")
+    async def own(self, lock: Lock, work: Work, worker: str) -> None:
+        def run(loop: asyncio.AbstractEventLoop = asyncio.get_running_loop()) -> None:
+            with lock:
+                asyncio.run_coroutine_threadsafe(work(), loop).result()
 
+        await self.call(run, worker)
 
-def main() -> None:
-    nodes: str | None = None
-    locks: Locks | None = None
-    report("driver", "ready")
-    for line in sys.stdin:
-        command, _, rest = line.rstrip("\n").partition(" ")
-        if command == "nodes":
-            nodes, locks = rest, None
-        elif command == "acquire":
-            try:
-                locks = locks or Locks(nodes)
-                threading.Thread(target=acquire, args=(locks, *rest.split()), daemon=True).start()
-            except Exception as error:
-                report_error(rest.split()[0], error)
-        elif command == "check":
-            report_check(rest, handles[rest])
-        elif command == "release":
-            threading.Thread(target=release, args=(rest,), daemon=True).start()
-        elif command == "background":
-            handles[rest].release_in_background()
-            report(rest, "returned")
-        elif command == "watch":
-            threading.Thread(target=watch, args=(locks, rest), daemon=True).start()
-        elif command == "close":
-            threading.Thread(target=close, args=(locks,), daemon=True).start()
-        else:
-            raise ValueError(f"unknown command {command!r}")
+    async def follow(self, start: Callable[[], Any], on_start: Callable[[Any], None], on_item: Callable[[Any], None]) -> None:
+        def run() -> None:
+            with start() as watch:
+                on_start(watch)
+                for item in watch:
+                    on_item(item)
+
+        await self.call(run)
 
 
 if __name__ == "__main__":
-    main()
+    # `asyncio.run` would cancel the work under a lock, and so release the lock before the exit does.
+    asyncio.new_event_loop().run_until_complete(ThreadDriver().main())

@@ -1,0 +1,68 @@
+"""Native threads, even in programs that use gevent.
+
+gevent replaces threads with cooperative greenlets, so a CPU-bound greenlet blocks all others. A native thread keeps renewals running.
+"""
+
+from __future__ import annotations
+
+import importlib
+import queue
+import sys
+import threading
+from typing import Any, Callable, Optional, Protocol
+
+
+class WakeQueue(Protocol):
+    """A queue on which one thread blocks until another wakes it."""
+
+    def put(self, item: object) -> None: ...
+
+    def get(self, block: bool = True, timeout: Optional[float] = None) -> object: ...
+
+
+def unpatched(module: str, name: str) -> Any:
+    """Returns an attribute of an imported standard library module, bypassing gevent's monkey patching."""
+    monkey = _gevent_monkey()
+    return monkey.get_original(module, name) if monkey else getattr(sys.modules[module], name)
+
+
+def start_thread(run: Callable[[], None]) -> None:
+    """Starts a native daemon thread."""
+    if _gevent_monkey():
+        unpatched("_thread", "start_new_thread")(run, ())
+    else:
+        threading.Thread(target=run, name="leasehold", daemon=True).start()
+
+
+def new_wake_queue() -> WakeQueue:
+    """Returns a queue that is also safe to use from signal handlers."""
+    if _gevent_monkey():
+        return _GeventWakeQueue()
+    return queue.SimpleQueue()
+
+
+def _gevent_monkey() -> Any:
+    """Returns the `gevent.monkey` module if it has patched any module, and None otherwise. A program may leave `threading` out."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey if monkey and monkey.saved else None
+
+
+class _GeventWakeQueue:
+    """Blocks only the calling greenlet. gevent's own queues cannot be used from other threads."""
+
+    def __init__(self) -> None:
+        gevent = importlib.import_module("gevent")
+        self._event = importlib.import_module("gevent.event").Event()
+        self._watcher = gevent.get_hub().loop.async_()
+        self._watcher.start(self._event.set)
+
+    def put(self, item: object) -> None:
+        self._watcher.send()
+
+    def get(self, block: bool = True, timeout: Optional[float] = None) -> object:
+        try:
+            if not self._event.wait(timeout):
+                raise queue.Empty
+        finally:
+            self._watcher.stop()
+        return None

@@ -1,0 +1,96 @@
+"""Sends one read or watch request, with failover. It runs on the engine thread."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from contextlib import suppress
+from typing import Callable, Generic, Optional, Set, Tuple, TypeVar
+
+from .._common.timeouts import loop_time
+from .._info import Json
+from .._selection.constants import GAP_DELAY_MS, UNREACHABLE_MS
+from .._selection.responses import FINAL, NEW, SLOW_DOWN, ErrorResponse
+from ..errors import Refused, Unavailable
+from .endpoint import Endpoint
+from .failure import RANK_BAD_RESPONSE, Failure, describe_error
+from .transport import Transport
+
+T = TypeVar("T")
+
+BACKOFF_MS_MIN, BACKOFF_MS_MAX = 50.0, 1_000.0
+
+
+class EventsGone(Exception):
+    """No available node has the events after the requested revision."""
+
+
+class ReadRequest(Generic[T]):
+    def __init__(self, transport: Transport, action: str, path: str, body: Json, parse: Callable[[Json], T]) -> None:
+        """`action` completes "cannot ..." in error messages."""
+        self._transport, self._action, self._path, self._body, self._parse = transport, action, path, body, parse
+        self._failure = Failure("", "")
+        self._has_round_failed = False
+        """Whether a node has failed in this round in a way that may be temporary."""
+        self._gap_at = math.inf
+        """Once a node reports that events are gone, failing nodes have until then to recover, because they may still have the events."""
+
+    async def send(self) -> T:
+        """Returns the first valid response. Raises Unavailable, Refused or EventsGone."""
+        transport, deadline, backoff = self._transport, loop_time() + UNREACHABLE_MS, BACKOFF_MS_MIN
+        while True:
+            await asyncio.sleep((transport.pool.not_before - loop_time()) / 1000)
+            async with transport.watch_polls if "wait_ms" in self._body else transport.reads:
+                result = await self._try_all_endpoints()
+            if result:
+                return result[0]
+            if self._gap_at < math.inf:
+                if not self._has_round_failed or loop_time() >= self._gap_at:
+                    raise EventsGone
+            elif not self._has_round_failed:
+                cause = self._failure if self._failure.has_doubled_prefix else f"no node supports {self._path}; upgrade the nodes"
+                raise Refused(f"cannot {self._action}: {cause}", "UNKNOWN_CALL")
+            elif loop_time() >= deadline:
+                raise Unavailable(f"cannot {self._action}: no node is available ({self._failure})")
+            await asyncio.sleep(backoff / 1000)
+            backoff = min(backoff * 2, BACKOFF_MS_MAX)
+
+    async def _try_all_endpoints(self) -> Optional[Tuple[T]]:
+        self._has_round_failed = False
+        tried: Set[Endpoint] = set()
+        while endpoint := next((other for other in self._transport.pool.addresses if other not in tried), None):
+            tried.add(endpoint)
+            sent_at = loop_time()
+            try:
+                response = await self._transport.read(endpoint, self._path, self._body)
+            except Exception as error:
+                self._has_round_failed = True
+                self._record(describe_error(endpoint.url, error))
+                continue
+            if response is None:
+                continue
+            if response.status == 200 and isinstance(response.body, dict):
+                with suppress(AttributeError, KeyError, TypeError, ValueError):
+                    return (self._parse(response.body),)
+            if self._handle_error(endpoint, ErrorResponse(*response), sent_at) == SLOW_DOWN:
+                break
+        return None
+
+    def _handle_error(self, endpoint: Endpoint, error: ErrorResponse, sent_at: float) -> Optional[str]:
+        """Returns the verdict. A node that lacks the call or the events has none, because it has not failed."""
+        self._record(Failure(endpoint.url, str(error), RANK_BAD_RESPONSE))
+        if error.reason == "REVISION_AHEAD":
+            raise EventsGone
+        if error.reason == "REVISION_GONE":
+            self._gap_at = min(self._gap_at, loop_time() + GAP_DELAY_MS)
+        if error.reason in ("REVISION_GONE", "UNKNOWN_CALL"):
+            return None
+        self._has_round_failed = True
+        verdict = endpoint.record_error(error, NEW, sent_at)
+        if verdict == FINAL:
+            raise Refused(f"cannot {self._action}: {error.message} ({error.reason})", error.reason)
+        return verdict
+
+    def _record(self, failure: Failure) -> None:
+        if failure.rank >= self._failure.rank:
+            self._failure = failure

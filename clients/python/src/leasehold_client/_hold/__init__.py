@@ -1,0 +1,1 @@
+"""The life of a hold: when to send which request."""

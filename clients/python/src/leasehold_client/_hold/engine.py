@@ -1,0 +1,205 @@
+"""The engine: one background thread with an event loop that runs all holds of this process, for the blocking and asyncio APIs.
+
+Locks are therefore renewed even while application threads are busy or their event loop is blocked. A forked child creates its own engine,
+because it does not inherit the thread and must not touch the parent's state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import os
+import secrets
+import socket
+import threading
+import time
+import weakref
+from typing import Callable, Dict, Hashable, List, Protocol, Set
+
+from .._common.clock import system_clock
+from .._common.latch import Latch
+from .._common.mailbox import Mailbox
+from .._common.threads import start_thread, unpatched
+from .._common.timers import Timers
+from .._selection.constants import RELEASE_WAIT_MS
+from ..errors import LeaseholdError
+from .callbacks import Callbacks
+from .cluster import Cluster
+
+# How long a release, `close` or an exit waits for confirmation from a node.
+RELEASE_S_MAX = RELEASE_WAIT_MS / 1000
+ID_BATCH_SIZE = 32
+
+
+class ActiveHold(Protocol):
+    """The interface that the engine needs to release a hold at exit."""
+
+    done: Latch
+
+    def release(self) -> None: ...
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """An event loop whose clock includes suspend time. The clock is also unaffected by application tests that freeze time."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        super().__init__(unpatched("selectors", "DefaultSelector")())
+        self._now = now
+
+    def time(self) -> float:
+        return self._now()
+
+
+class Engine:
+    """Runs the holds. Holds, clusters and timers belong to the engine thread; other threads submit work through `call`."""
+
+    def __init__(self) -> None:
+        self.now = system_clock()
+        self.client_id = secrets.token_hex(8)
+        """Identifies this process to the cluster, for deadlock detection."""
+        self._process, self._is_inherited = os.getpid(), False
+        self.loop = _Loop(lambda: self.now() / 1000)
+        self.timers = Timers(self.loop)
+        self.callbacks = Callbacks()
+        self._mailbox = Mailbox(self.loop)
+        self._random_digits = ""
+        self.clusters: Dict[Hashable, Cluster] = {}
+        """Keyed by settings, so that a program that creates a `Locks` for each use still shares connections."""
+        self.holds: Set[ActiveHold] = set()
+        self._sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
+        self._is_ticking = False
+        self._thread_exits: List[Latch] = []
+        """One latch per started thread, set when it exits. Only the first thread runs the loop."""
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this engine was inherited from a parent process through a fork."""
+        return self._is_inherited or os.getpid() != self._process
+
+    def start(self) -> None:
+        """Starts the engine thread. Safe to call concurrently, and again after an interrupt."""
+        if not self._thread_exits:
+            start_thread(self._run)
+
+    def call(self, function: Callable[[], object]) -> None:
+        """Schedules `function` on the engine thread. Has no effect after shutdown or in a forked child."""
+        if not self.is_inherited:
+            self._mailbox.put(function)
+
+    def new_id(self) -> str:
+        """Returns a random hold id.
+
+        Random bytes are read in batches, because each read releases the GIL. Unused bytes are discarded in the next loop iteration, so that
+        processes restored from the same snapshot do not share ids.
+        """
+        if not self._random_digits:
+            self._random_digits = secrets.token_hex(16 * ID_BATCH_SIZE)
+            self.loop.call_soon(setattr, self, "_random_digits", "")
+        digits, self._random_digits = self._random_digits[:32], self._random_digits[32:]
+        return digits
+
+    def register(self, hold: ActiveHold) -> None:
+        self.holds.add(hold)
+        if not self._is_ticking:
+            self._is_ticking = True
+            self.loop.call_later(1, self._tick)
+
+    def unregister(self, hold: ActiveHold) -> None:
+        self.holds.discard(hold)
+
+    def track_socket(self, connection: socket.socket) -> None:
+        self._sockets.add(connection)
+
+    def shutdown(self) -> None:
+        """Releases all holds and stops the engine. Called at exit."""
+        holds = list(self.holds)
+        for hold in holds:
+            hold.release()
+        deadline = time.monotonic() + RELEASE_S_MAX
+        for hold in holds:
+            hold.done.wait(deadline - time.monotonic())
+        reported = Latch()
+        self.call(lambda: self.callbacks.flush(reported))
+        reported.wait(deadline - time.monotonic())
+        self.call(self._stop)
+        for exited in self._thread_exits:
+            exited.wait(RELEASE_S_MAX)
+
+    def abandon(self) -> None:
+        """Disables the engine in a forked child, and closes the inherited sockets without writing to them."""
+        self._is_inherited = True
+        for connection in list(self._sockets):
+            try:
+                os.close(connection.detach())
+            except OSError:
+                pass
+
+    def _run(self) -> None:
+        exited = Latch()
+        self._thread_exits.append(exited)
+        if self._thread_exits[0] is exited:
+            asyncio.set_event_loop(self.loop)
+            self.loop.run_forever()
+        exited.set()
+
+    def _stop(self) -> None:
+        for cluster in self.clusters.values():
+            for endpoint in cluster.transport.pool.addresses:
+                endpoint.close()
+        for task in asyncio.all_tasks(self.loop):
+            task.cancel()
+        self.loop.call_soon(self.loop.call_soon, self.loop.stop)  # A cancelled task needs two iterations to close its socket.
+
+    def _tick(self) -> None:
+        """Wakes the loop every second while there are holds, so that a lock that expired during a suspend is reported promptly."""
+        self._is_ticking = bool(self.holds)
+        if self._is_ticking:
+            self.loop.call_later(1, self._tick)
+
+
+_engines: Dict[int, Engine] = {}
+"""Engines by process id. Each is created on first use."""
+_inherited_engines: List[Engine] = []
+_is_exiting = False
+
+
+def engine() -> Engine:
+    """Returns this process's engine, starting it if necessary."""
+    if _is_exiting:
+        if threading.current_thread().daemon:
+            raise SystemExit  # Daemon threads are about to be stopped anyway, so exit without a traceback.
+        raise LeaseholdError(
+            "cannot acquire a lock: the program is exiting and has already released its locks. "
+            "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
+        )
+    process = os.getpid()
+    if process not in _engines:
+        _abandon_inherited_engines()  # Programs that embed Python, such as uWSGI, may skip its fork hooks.
+        created = Engine()
+        # Another thread or a signal handler may have created an engine first.
+        if _engines.setdefault(process, created) is not created:
+            created.loop.close()
+    current = _engines[process]
+    current.start()
+    return current
+
+
+def _abandon_inherited_engines() -> None:
+    for process, inherited in tuple(_engines.items()):
+        if process != os.getpid():
+            inherited.abandon()
+            _inherited_engines.append(inherited)
+            _engines.pop(process, None)
+
+
+def _shutdown_at_exit() -> None:
+    global _is_exiting
+    _is_exiting = True
+    current = _engines.get(os.getpid())
+    if current:
+        current.shutdown()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_abandon_inherited_engines)
+atexit.register(_shutdown_at_exit)

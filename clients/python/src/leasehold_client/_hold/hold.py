@@ -1,0 +1,371 @@
+"""Drives one hold: connects its state machine to the cluster and to the user, who may be on any thread."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import Dict, Hashable, Mapping, Optional, Sequence
+
+from .._common.latch import Latch
+from .._common.timers import Bucket
+from .._connection.call import Call, Destination
+from .._connection.failure import describe_error
+from .._selection.constants import TRY_LOCK_MS, UNREACHABLE_MS
+from ..errors import LeaseholdError
+from .cluster import Cluster
+from .engine import Engine
+from .messages import REENTRANT_HINT, hold_error, json_objects, lock_lost
+from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
+from .reporter import Reporter
+from .state_machine import FAILED, HELD, LOST, RELEASED, WAITING, StateMachine
+
+# A queued hold is lost for these reasons if the client was inactive for too long, as in a suspend. The wait then restarts.
+RESTART_REASONS = ("expired", "unknown")
+
+
+class Hold:
+    """One acquisition of a set of locks, from the first request to the release.
+
+    Only the engine thread modifies the state machine. Other threads read the published state, and set flags to request a release or report
+    an expiry. No mutex is needed; `Latch` explains why that matters.
+    """
+
+    reporter: Optional[Reporter] = None
+    acquirer = 0
+    """The `Actor.number` of the thread or task that started the acquire."""
+
+    def __init__(
+        self, engine: Engine, cluster: Cluster, fields: Dict[str, object], names: Sequence[str], ttl: float, timeout: Optional[float]
+    ) -> None:
+        """Times are in milliseconds. A `timeout` of 0 is a try-lock."""
+        self.settled = Latch()
+        """Set once the acquire has succeeded or failed."""
+        self.notice_ready = Latch()
+        """Set once `notice` is available or the hold is settled, whichever is first."""
+        self.notice = ""
+        """The reason for a long wait. The user's thread logs it, because a slow log handler must not delay renewals."""
+        self.granted_at = 0.0
+        """When the client received the grant."""
+        self.done = Latch()
+        """Set once the hold has ended and its release, if any, has finished."""
+        self.lost = Latch()
+        """Set if the locks are lost after being granted."""
+        self.is_in_use, self._is_expired = True, False
+        """Flags set by user threads: `is_in_use` is cleared on release, and `_is_expired` is set when the user observes the expiry."""
+        self.is_background_release = False
+        """Whether the user has released the locks without waiting for the confirmation."""
+        self._release_at = -math.inf
+        """The earliest time for a background release, as required by `at_least`."""
+        self._engine, self._cluster, self._fields, self._names, self._ttl = engine, cluster, fields, names, ttl
+        self._should_wait = timeout != 0
+        self._published_state = WAITING, 0.0
+        """The state and the local deadline, as published for user threads."""
+        self.created_at = engine.now()
+        self._wait_deadline = math.inf if timeout is None else self.created_at + (timeout or TRY_LOCK_MS)
+        self._calls: Dict[int, Call] = {}
+        """In-flight calls by request number."""
+        self._pool = cluster.transport.pool
+        self._responder: Optional[Destination] = None
+        """The address that sent the last response."""
+        self._is_starting = self._uses_long_polls = False
+        """Whether the hold has or is queued for a slot in `Cluster.start_slots` and `Cluster.long_polls`, respectively."""
+        self._timer: Optional[Bucket] = None
+        self._timer_at = self._notice_at = math.inf
+        self._notice_task: Optional["asyncio.Task[None]"] = None
+        self._reset_machine(self.created_at)
+
+    def start(self) -> None:
+        """Starts the acquire. The caller must store the hold first, so that it can release it if interrupted."""
+        self._engine.call(self._start)
+
+    @property
+    def tokens(self) -> Mapping[str, int]:
+        """The fencing tokens by lock name."""
+        return dict(zip(self._names, map(int, self._machine.tokens)))
+
+    @property
+    def slots(self) -> Mapping[str, int]:
+        """The slots by lock name, for the grants that have one."""
+        grants = zip(self._names, json_objects(self._machine.grants))
+        return {name: slot for name, grant in grants if isinstance(slot := grant.get("slot"), int)}
+
+    @property
+    def was_granted(self) -> bool:
+        return bool(self._machine.tokens)
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the hold was inherited from a parent process through a fork."""
+        return self._engine.is_inherited
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether the hold is known not to exist in the cluster."""
+        return self._machine.is_removed
+
+    def state(self) -> str:
+        """Returns the current state. It reads the clock, so it can detect an expiry before the engine thread does."""
+        if self._engine.is_inherited:
+            return LOST
+        now = self._engine.now()  # Read before the deadline, which a renewal may extend at any moment.
+        state, local_deadline = self._published_state
+        if state == HELD and not self.is_background_release and (self._is_expired or now >= local_deadline):
+            if not self._is_expired:
+                self._is_expired = True
+                self.lost.set()
+                self._engine.call(self.step)
+            return LOST
+        return RELEASED if state in (WAITING, HELD) and not self.is_in_use else state
+
+    def remaining_ms(self) -> float:
+        """Returns the milliseconds until the local deadline, or 0 if the locks are not held."""
+        return max(self._published_state[1] - self._engine.now(), 0.0) if self.state() == HELD else 0.0
+
+    def held_ms(self) -> float:
+        """Returns the milliseconds since the grant."""
+        return self._engine.now() - self.granted_at
+
+    def error(self) -> LeaseholdError:
+        """Returns the exception that explains why the locks are not held."""
+        if self.is_inherited:
+            return lock_lost(self._names, "forked")
+        return hold_error(self._machine, self.state(), self._names)
+
+    def acquire_error(self) -> Optional[LeaseholdError]:
+        """Returns why a settled hold was never granted, or None if it was granted."""
+        return None if self._machine.tokens else self.error()
+
+    def release(self) -> None:
+        """Releases the locks or cancels the wait. Returns immediately; `done` is set on completion."""
+        self._release_at = -math.inf
+        self.is_in_use = False
+        self._engine.call(self.step)
+
+    def release_in_background(self, at_least: float) -> None:
+        """Like `release`, but later acquires of these locks wait for it. The locks stay held until `at_least` ms after the grant."""
+        if self.is_in_use:
+            self._release_at = self.granted_at + at_least if at_least and self._published_state[0] == HELD else -math.inf
+        self.is_background_release, self.is_in_use = True, False
+        self._engine.call(self.step)
+
+    def step(self) -> None:
+        """Advances the hold. This method and all below it run on the engine thread."""
+        self._advance(self._apply_user_flags())
+
+    def wake(self, _cause: object = None) -> None:
+        self._engine.loop.call_soon(self.step)
+
+    def on_timer(self) -> None:
+        self._cancel_timer()
+        self.step()
+
+    def on_response(self, call: Call, status: int, body: object) -> None:
+        if self._remove_call(call):
+            now, self._responder = self._apply_user_flags(), call.destination
+            self._machine.on_response(call.request.number, status, body, now)
+            self._advance(now)
+
+    def on_failure(self, call: Call, error: Exception) -> None:
+        if self._remove_call(call):
+            self._machine.on_failure(call.request.number, describe_error(call.request.node, error), self._apply_user_flags())
+            self.step()
+
+    def on_interruption(self, call: Call) -> None:
+        if self._remove_call(call):
+            self._machine.on_interruption(call.request.number, self._apply_user_flags())
+            self.step()
+
+    def on_loss(self, response: Mapping[str, object]) -> None:
+        """Applies a loss without waiting for the next renewal, which makes tests with the fake deterministic."""
+        self._machine.lose(response, self._engine.now())
+        self.step()
+
+    def _remove_call(self, call: Call) -> bool:
+        """Stops tracking `call`. Returns False if it was already cancelled."""
+        if self._calls.get(call.request.number) is not call:
+            return False
+        del self._calls[call.request.number]
+        self._read_pool()
+        return True
+
+    def _read_pool(self) -> None:
+        """Runs at the start and after each request, but not at every step, so that other holds cannot keep postponing this one."""
+        self._machine.address_count, self._machine.not_before = len(self._pool.addresses), self._pool.not_before
+
+    def _reset_machine(self, now: float) -> None:
+        self._machine = StateMachine(self._fields, ttl=self._ttl, wait=self._should_wait, timeout=self._wait_deadline - now, now=now)
+        self._machine.may_start = False
+
+    def _start(self) -> None:
+        self._engine.register(self)
+        self.step()
+
+    def _apply_user_flags(self) -> float:
+        """Passes an expiry or a release from user threads to the state machine. Returns the current time."""
+        now = self._engine.now()
+        if self._is_expired:
+            self._machine.expire(now)
+        elif not self.is_in_use and now >= self._release_at:
+            self._machine.release(now)
+        return now
+
+    def _advance(self, now: float) -> None:
+        machine, cluster = self._machine, self._cluster
+        if machine.state == LOST and self.is_in_use and machine.reason in RESTART_REASONS and not machine.tokens:
+            self._reset_machine(now)
+            self._cancel_calls()
+            machine = self._machine
+        wake_at = math.inf
+        if not machine.is_done:
+            if not machine.may_start and machine.state == WAITING:
+                wake_at = self._try_start(now)
+            self._send_requests(now)
+        if self._calls.keys() != machine.in_flight.keys():
+            self._cancel_calls()
+        if self._is_starting and (machine.has_response or machine.state != WAITING):
+            self._is_starting = False
+            cluster.start_slots.release(self)
+            if machine.state == FAILED and machine.reason == "unreachable":
+                cluster.start_slots.admit_all()  # Otherwise the queued holds would fail one batch at a time.
+        if machine.is_done:
+            self._finish()
+        else:
+            if machine.state == WAITING:
+                wake_at = min(wake_at, self._check_notice(now))
+            elif self.is_background_release:
+                if machine.state == HELD:
+                    wake_at = self._release_at
+                else:
+                    cluster.releases.add(self.done, self._lock_keys())
+            self._set_timer(min(wake_at, machine.wake_at), now)
+        self._publish(now)
+
+    def _try_start(self, now: float) -> float:
+        """Allows the first request, unless the hold must wait for a slot or a pending release. Returns the latest time to check again."""
+        machine, cluster = self._machine, self._cluster
+        release = cluster.releases.find_blocking(self._lock_keys()) if cluster.releases.pending and not self._is_starting else None
+        if release:
+            limit = min(max(self._wait_deadline, self.created_at + TRY_LOCK_MS), self.created_at + UNREACHABLE_MS)
+            if now < limit:
+                release.add_callback(self.wake)
+                return limit
+            release.remove_callback(self.wake)
+            machine.fail_to_start("a background release is still unconfirmed", now)
+            return math.inf
+        self._is_starting = True
+        if cluster.start_slots.try_acquire(self):
+            machine.may_start, self._fields["id"] = True, self._engine.new_id()
+            self._read_pool()
+            if self._should_wait and not self._notice_task:
+                self._notice_at = now + NOTICE_AFTER_S * 1000
+        return math.inf
+
+    def _send_requests(self, now: float) -> None:
+        machine = self._machine
+        if machine.current:
+            overdue_call = self._calls.get(machine.current.number) if now >= machine.current.overdue_at else None
+            if overdue_call and overdue_call.abort:
+                overdue_call.destination.on_overdue(overdue_call)
+                self._read_pool()
+        elif machine.is_node_responsive and machine.state in (WAITING, HELD):
+            endpoint = self._pool.addresses[0]
+            machine.is_node_responsive = endpoint is self._responder
+            machine.may_long_poll = self._may_long_poll(endpoint.is_plain)
+        # The state machine has one current request at a time, so a single call is enough.
+        request = machine.next_request(now)
+        if request:
+            if request.wait and machine.state == HELD and self._pool.addresses[0].is_plain:
+                self._uses_long_polls = True
+                self._cluster.long_polls.try_acquire(self)
+            call = self._calls[request.number] = Call(self, request)
+            self._cluster.transport.send(call)
+
+    def _may_long_poll(self, is_plain: bool) -> bool:
+        """Returns whether the next request may be a long poll. Only plain HTTP limits them.
+
+        A queued hold keeps its slot until the grant. A held lock gets a slot per request, and only if no other hold is waiting for one.
+        """
+        if is_plain and self._machine.state == WAITING:
+            self._uses_long_polls = True
+            return self._cluster.long_polls.try_acquire(self)
+        if self._uses_long_polls:
+            self._release_long_poll_slot()
+        return not is_plain or self._cluster.long_polls.has_capacity
+
+    def _release_long_poll_slot(self) -> None:
+        self._uses_long_polls = False
+        self._cluster.long_polls.release(self)
+
+    def _cancel_calls(self) -> None:
+        """Cancels the calls that the state machine no longer tracks."""
+        for number in self._calls.keys() - self._machine.in_flight.keys():
+            call = self._calls.pop(number)
+            if call.abort:
+                call.abort(call)
+
+    def _lock_keys(self) -> Sequence[Hashable]:
+        namespace = self._fields.get("namespace", "default")
+        return [(namespace, name) for name in self._names]
+
+    def _set_timer(self, at: float, now: float) -> None:
+        """Sets the timer, unless an earlier one is pending: an extra step is harmless, and most holds end before it fires."""
+        if at < self._timer_at:
+            self._cancel_timer()
+            self._timer, self._timer_at = self._engine.timers.add(max(at, now), self), at
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.pop(self, None)
+            self._timer, self._timer_at = None, math.inf
+
+    def _check_notice(self, now: float) -> float:
+        """Starts building the notice for a long wait, if it is due. Returns when to wake up for it."""
+        if now < self._notice_at:
+            return self._notice_at
+        if (self._machine.has_response or self._machine.failure) and claim_notice(self._cluster):
+            self._notice_at = math.inf
+            self._notice_task = self._engine.loop.create_task(self._explain_wait())
+        return math.inf
+
+    async def _explain_wait(self) -> None:
+        if self._machine.failure:
+            cause = f"retrying after a failure at {self._machine.failure}"
+        elif any(isinstance(other, Hold) and self._is_nested_in(other) for other in self._engine.holds):
+            cause = f"already held by this thread or task ({REENTRANT_HINT})"
+        else:
+            cause = await describe_holders(self._cluster, self._fields.get("namespace"), self._names) or "queued"
+            cause += " (use timeout=0 to fail instead)"
+        self.notice = f"waiting for {', '.join(self._names)}: {cause}"
+        self.notice_ready.set()
+
+    def _is_nested_in(self, other: Hold) -> bool:
+        if other.acquirer != self.acquirer or other._cluster is not self._cluster or other._fields["owner"] != self._fields["owner"]:
+            return False
+        return other.state() == HELD and not set(self._lock_keys()).isdisjoint(other._lock_keys())
+
+    def _finish(self) -> None:
+        self._cancel_timer()
+        self._engine.unregister(self)
+        if self.is_background_release:
+            self._cluster.releases.remove(self.done)
+
+    def _publish(self, now: float) -> None:
+        machine = self._machine
+        state, previous = machine.state, self._published_state[0]
+        if state == HELD and previous == WAITING:
+            self.granted_at = now
+        self._published_state = state, machine.local_deadline
+        if self.reporter:
+            self.reporter.update(machine, now)
+        if state != previous:
+            if state != HELD and self._uses_long_polls:
+                self._release_long_poll_slot()
+            if state == LOST and machine.tokens:
+                self.lost.set()
+            if previous == WAITING:
+                self.settled.set()
+                self.notice_ready.set()
+                if self._notice_task:
+                    self._notice_task.cancel()
+        if machine.is_done:
+            self.done.set()

@@ -1,0 +1,318 @@
+"""The state machine of a hold. It has no sockets, threads or clocks: the caller passes in responses and the current time.
+
+The Go, Java and TypeScript clients follow the same rules, which tests/vectors/README.md specifies. All times are in milliseconds.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Dict, Mapping, Optional, Tuple
+
+from .._connection.call import HOLD_PATH, RELEASE_PATH, Request
+from .._connection.failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure
+from .._selection.constants import TRY_LOCK_MS, UNREACHABLE_MS
+from .._selection.responses import FINAL, NEW, ONGOING, RENEWAL, ErrorResponse
+
+WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
+
+# The duration of a long poll: this fraction of the TTL, up to the maximum.
+LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX = 1 / 6, 10_000.0
+# The response timeout, which is added to the long poll: this fraction of the TTL, up to the maximum.
+TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX = 1 / 12, 2_500.0
+# The upper bound on the delay before a renewal. A lock that is released within the delay needs no renewal.
+RENEWAL_DELAY_MS_MAX = 1_000.0
+BACKOFF_MS_MIN = 50.0
+# The maximum number of unanswered requests whose responses are still accepted.
+IN_FLIGHT_MAX = 4
+
+LEVEL_TOO_LOW = "LEVEL_TOO_LOW"
+# The request fields that older clusters do not support, and the options that set them.
+NEWER_FIELDS = {"min_hold_ms": "min_hold", "value": "value"}
+
+
+class StateMachine:
+    """The state of one hold, from its first request until its release completes."""
+
+    def __init__(self, fields: Mapping[str, object], *, ttl: float, wait: bool, timeout: Optional[float], now: float) -> None:
+        self.state = WAITING
+        self.started_at = now
+        """When the first request was sent."""
+        self.reason = ""
+        """Why the hold ended."""
+        self.response: Mapping[str, object] = {}
+        """The most recent response that describes the hold's queue position or why it ended."""
+        self.tokens: Tuple[str, ...] = ()
+        self.grants: object = None
+        """The `locks` field of the response that granted the hold."""
+        self.local_deadline = -math.inf
+        self.failure: Optional[Failure] = None
+        """The highest-ranked failure since the last successful response."""
+        self.address_count = 1
+        self.not_before = -math.inf
+        """Until the hold is queued, its requests are postponed to this time."""
+        self.is_done = False
+        """Whether the hold has ended and has no more requests to send."""
+        self.is_removed = False
+        """Whether the hold is known not to exist in the cluster."""
+        self.may_start = True
+        """Whether the first request may be sent. Too many concurrent first requests would time out."""
+        self.may_long_poll = True
+        """Whether requests may use long polling. Without a WebSocket, each long poll occupies a connection."""
+        self.in_flight: Dict[int, Request] = {}
+        """The requests whose responses are still accepted, by number."""
+        self._fields, self._ttl, self._should_wait = fields, ttl, wait
+        self._response_timeout = min(ttl * TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX)
+        self._wait_deadline = math.inf if timeout is None else now + timeout
+        self._path = HOLD_PATH
+        self.current: Optional[Request] = None
+        """The newest request, until it completes or times out."""
+        self._retry_at = now
+        self._last_completed: Optional[Request] = None
+        """The most recent request, if it succeeded. The next request is scheduled relative to it."""
+        self._attempt_count = self._request_count = 0
+        self._release_deadline = now
+        self.is_node_responsive = False
+        """Whether the first address has responded, and no request has failed since."""
+        self.has_response = False
+        """Whether any request has succeeded."""
+        self._was_silent = False
+        """Whether a connection has failed its liveness check since the last response. A new one may work."""
+        self._failure_count = 0
+        self._failing_since = math.inf
+
+    def next_request(self, now: float) -> Optional[Request]:
+        """Returns the request to send now, if any. Call it until it returns None."""
+        if self.current and now >= self.current.overdue_at:
+            self._record_failure(self.current, Failure(self.current.node, TIMED_OUT, RANK_NO_RESPONSE), now)
+            self._retry(now)
+        self.check_deadlines(now)
+        if self.is_done or self.current or now < self._next_send_at:
+            return None
+        return self._new_request(now)
+
+    @property
+    def wake_at(self) -> float:
+        """When to call `next_request` again, unless a response arrives first."""
+        earliest = self.current.overdue_at if self.current else self._next_send_at
+        if self.state == HELD:
+            return min(earliest, self.local_deadline)
+        if self.state == WAITING:
+            return min(earliest, self._effective_wait_deadline, self._failing_since + UNREACHABLE_MS)
+        return min(earliest, self._release_deadline)
+
+    @property
+    def _effective_wait_deadline(self) -> float:
+        """When the wait ends.
+
+        The wait limit applies to queueing. Before the first response, it cuts the first attempt short only if every address has
+        failed outright.
+        """
+        if self.has_response or (self._failure_count >= self.address_count and not self.in_flight and not self._was_silent):
+            return self._wait_deadline
+        return max(self._wait_deadline, self.started_at + TRY_LOCK_MS) if self._attempt_count else math.inf
+
+    @property
+    def _next_send_at(self) -> float:
+        """When the next request is due."""
+        if self._last_completed is None:
+            if not self.may_start:
+                return math.inf
+            if self.has_response or self.state != WAITING:
+                return self._retry_at
+            return max(self._retry_at, self.not_before if self._attempt_count else min(self.not_before, self._wait_deadline))
+        if not self.may_long_poll:
+            return self._last_completed.sent_at + min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX)
+        if self.state == HELD:
+            return self._last_completed.sent_at + min(self._ttl * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MS_MAX)
+        # The delay prevents a busy loop if the node responds to long polls immediately.
+        return self._last_completed.sent_at + (BACKOFF_MS_MIN if self._last_completed.wait else 0)
+
+    def check_deadlines(self, now: float) -> None:
+        """Applies any deadline that has passed: lease expiry, the wait limit, or the end of release retries."""
+        if self.state == HELD:
+            if now >= self.local_deadline:
+                self.expire(now)
+        elif self.state == WAITING:
+            if now >= self._wait_deadline and self.has_response and not self._failure_count:
+                self._end(REFUSED, "timeout", now)
+            elif now >= self._failing_since + UNREACHABLE_MS or (now >= self._wait_deadline and now >= self._effective_wait_deadline):
+                self._end(FAILED, "unreachable", now)
+        elif now >= self._release_deadline:
+            self._finish(is_removed=False)
+
+    def expire(self, now: float) -> None:
+        """Marks a held lock as expired. Once the user has observed the expiry, it is final, even if a renewal has succeeded since."""
+        if self.state == HELD:
+            self._end(LOST, "expired", now)
+
+    def lose(self, response: Mapping[str, object], now: float) -> None:
+        """Ends a hold that the cluster has already removed."""
+        self._end(LOST, str(response.get("reason", "unknown")), now, response, release=False)
+
+    def fail_to_start(self, message: str, now: float) -> None:
+        """Ends a hold that could not send its first request in time."""
+        self.failure = Failure("", message)
+        self._end(FAILED, "unreachable", now)
+
+    def release(self, now: float) -> None:
+        """Releases the locks, or cancels the wait for them."""
+        self.check_deadlines(now)
+        if self.state in (WAITING, HELD):
+            self._end(RELEASED, "released", now)
+
+    def on_response(self, number: int, status: int, body: object, now: float) -> None:
+        """Handles a response. `body` is the parsed JSON, or any non-dict value if there was none."""
+        request = self.in_flight.get(number)
+        if request is None:
+            return
+        response: Mapping[str, object] = body if isinstance(body, dict) else {}
+        if status == 200 and self._apply_response(request, response, now):
+            return
+        error = ErrorResponse(status, body)
+        is_unsupported = error.reason == LEVEL_TOO_LOW and not NEWER_FIELDS.keys().isdisjoint(self._fields)
+        if request is self.current and self.state != HELD and (is_unsupported or error.classify(request.kind)[0] == FINAL):
+            self._apply_final_error(error.reason, response, now)
+        else:
+            self.on_failure(number, Failure(request.node, str(error), RANK_BAD_RESPONSE), now)
+
+    def on_failure(self, number: int, failure: Failure, now: float) -> None:
+        """Handles a request that has failed and will get no usable response."""
+        request = self.in_flight.pop(number, None)
+        if request is not None:
+            self._record_failure(request, failure, now)
+            self._was_silent |= failure.rank == RANK_NO_RESPONSE
+            if request is self.current:
+                self._retry(now)
+
+    def on_interruption(self, number: int, now: float) -> None:
+        """Handles a dropped connection by retrying, without counting a failure."""
+        request = self.in_flight.pop(number, None)
+        if request is not None and request is self.current:
+            self.current, self._last_completed, self.is_node_responsive = None, None, False
+            # The delay prevents a busy loop if a proxy drops every long poll immediately.
+            self._retry_at = max(now, request.sent_at + BACKOFF_MS_MIN) if request.wait else now
+
+    def _new_request(self, now: float) -> Request:
+        self._request_count += 1
+        self.started_at = now if self._request_count == 1 else self.started_at
+        body: Dict[str, object] = {"id": self._fields.get("id")}
+        wait = 0.0
+        if self._path == HOLD_PATH:
+            self._attempt_count += 1
+            self._release_deadline = now + self._ttl
+            body = {**self._fields, "ttl_ms": round(self._ttl), "send": self._attempt_count}
+            if self.tokens:
+                body["token"] = self.tokens[0]
+            if self._should_wait or self.tokens:
+                # Long polls go only to a responsive node, so that a hung node is detected quickly.
+                wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if self.is_node_responsive and self.may_long_poll else 0.0
+                body["wait_ms"] = int(wait)
+        kind = RENEWAL if self.state == HELD else NEW if self.state == WAITING and not self.has_response else ONGOING
+        request = Request(self._request_count, kind, self._path, body, now, wait, now + wait + self._response_timeout, "")
+        self.current = self.in_flight[request.number] = request
+        if len(self.in_flight) > (IN_FLIGHT_MAX if self.may_long_poll else 1):
+            del self.in_flight[min(self.in_flight)]
+        return request
+
+    def _apply_response(self, request: Request, response: Mapping[str, object], now: float) -> bool:
+        """Applies a 200 response. Returns False if it is not a valid result."""
+        state = response.get("state")
+        if request.path == RELEASE_PATH:
+            if not isinstance(response.get("released"), bool):
+                return False
+            if self.state == RELEASED and self.tokens and not response["released"] and isinstance(response.get("reason"), str):
+                self.state, self.reason, self.response = LOST, str(response["reason"]), response
+            self._finish(is_removed=True)
+        elif state == "held":
+            return self._apply_grant(request, response, now)
+        elif state == "waiting":
+            if self.state == WAITING:
+                self.response = response
+            self._record_success(request)
+        elif state == "lost":
+            self.lose(response, now)
+        elif state == "refused" and self.state == WAITING:
+            self._end(REFUSED, str(response.get("reason", "held")), now, response, release=self._attempt_count > 1)
+        else:
+            return False
+        return True
+
+    def _apply_grant(self, request: Request, response: Mapping[str, object], now: float) -> bool:
+        ttl, tokens = response.get("ttl_ms"), _parse_tokens(response.get("locks"))
+        if not isinstance(ttl, (int, float)) or not ttl > 0 or not tokens:
+            return False
+        local_deadline = request.sent_at + min(ttl, self._ttl)
+        if self.state == WAITING and local_deadline <= now:
+            failure = Failure(request.node, "the response arrived after the lease had expired", RANK_BAD_RESPONSE)
+            self.on_failure(request.number, failure, now)
+            return True
+        if self.state == HELD and tokens != self.tokens:
+            # Different tokens mean a new grant, so the original one was lost.
+            self._end(LOST, "unknown", now)
+            return True
+        if self.state == WAITING:
+            if "min_hold_ms" in self._fields and not response.get("min_hold_ms"):
+                self._end(FAILED, LEVEL_TOO_LOW, now, {"message": "the node ignored min_hold"})
+                return True
+            self.grants = response["locks"]
+        self.state, self.tokens = HELD, tokens
+        self.local_deadline = max(self.local_deadline, local_deadline)
+        self._record_success(request)
+        return True
+
+    def _record_success(self, request: Request) -> None:
+        """Records a successful response. Earlier requests are dropped, because their responses would be stale."""
+        del self.in_flight[request.number]
+        if self.in_flight:
+            self.in_flight = {number: later for number, later in self.in_flight.items() if number > request.number}
+        self.is_node_responsive, self.has_response, self._was_silent = True, True, False
+        self.failure, self._failure_count, self._failing_since = None, 0, math.inf
+        if request is self.current:
+            self.current, self._last_completed = None, request
+
+    def _record_failure(self, request: Request, failure: Failure, now: float) -> None:
+        # If a holder detects a failure this late, the process was paused, so the node is not at fault.
+        was_paused = self.state == HELD and now >= min(self.local_deadline, request.overdue_at + RESPONSE_TIMEOUT_MS_MAX)
+        if request.path == HOLD_PATH and not was_paused and (self.failure is None or failure.rank >= self.failure.rank):
+            self.failure = failure
+
+    def _retry(self, now: float) -> None:
+        """Schedules the request after a failed one. After as many failures as there are addresses, it backs off exponentially."""
+        self.current, self._last_completed, self.is_node_responsive = None, None, False
+        self._failure_count += 1
+        self._failing_since = min(self._failing_since, now)
+        rounds, rest = divmod(self._failure_count, self.address_count)
+        self._retry_at = now if rest else now + min(BACKOFF_MS_MIN * 2.0 ** min(rounds - 1, 10), self._response_timeout)
+
+    def _apply_final_error(self, reason: str, response: Mapping[str, object], now: float) -> None:
+        """Ends the hold, or its release, after an error that every node would return."""
+        if self._path == RELEASE_PATH:
+            self._finish(is_removed=False)
+        else:
+            self._end(FAILED, reason, now, response, release=self._attempt_count > 1)
+
+    def _end(self, state: str, reason: str, now: float, response: Optional[Mapping[str, object]] = None, release: bool = True) -> None:
+        self.state, self.reason = state, reason
+        if response is not None:
+            self.response = response
+        self.in_flight.clear()
+        self._path, self.current, self._last_completed, self._retry_at, self._failure_count = RELEASE_PATH, None, None, now, 0
+        if not release or self._attempt_count == 0:
+            self._finish(is_removed=True)
+
+    def _finish(self, is_removed: bool) -> None:
+        if not self.is_done:
+            self.is_done, self.is_removed = True, is_removed
+        self.in_flight.clear()
+        self.current = None
+
+
+def _parse_tokens(locks: object) -> Tuple[str, ...]:
+    """Returns the fencing tokens of a response in request order, or an empty tuple if any is missing or invalid."""
+    tokens = []
+    for lock in locks if isinstance(locks, list) else ():
+        token = str(lock.get("token") or "") if isinstance(lock, dict) else ""
+        if not token.isdecimal():
+            return ()
+        tokens.append(token)
+    return tuple(tokens)

@@ -1,0 +1,111 @@
+"""Suspends, interrupts, exits and forks: every loss is reported, and no lock is leaked."""
+
+import os
+import signal
+import threading
+import unittest
+
+import dev_node
+from leasehold_client import LockLost, Locks
+from leasehold_client._hold.engine import engine
+from leasehold_client.testing import FakeLocks
+from support import TIMEOUT_S, run_program, wait_until
+
+LATE_ACQUIRE_PROGRAM = """
+import atexit
+atexit.register(lambda: FakeLocks().lock("orders").acquire())
+from leasehold_client.testing import FakeLocks
+"""
+FIRST_ACQUIRE_PROGRAM = """
+import sys
+from leasehold_client import Locks
+before = set(sys.modules)
+with Locks(sys.argv[1]).lock("first"):
+    print(*set(sys.modules) - before, end="")
+"""
+
+
+def simulate_suspend(seconds):
+    """Advances the engine's clock as if the machine had been suspended for `seconds`."""
+    current_engine, before = engine(), engine().now
+    current_engine.now = lambda: before() + seconds * 1000
+
+
+class SuspendAndExitTest(unittest.TestCase):
+    def setUp(self):
+        self.locks = FakeLocks()
+
+    def test_lost_event_is_set_after_a_suspend(self):
+        with self.assertRaisesRegex(LockLost, "not renewed in time .*suspended"), self.locks.lock("orders") as lock:
+            lost = lock.lost
+            simulate_suspend(3600)
+            self.assertTrue(lost.wait(TIMEOUT_S))
+
+    def test_sigint_cancels_a_wait(self):
+        # Shells start background jobs with SIGINT ignored.
+        self.addCleanup(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
+        self.locks.make_busy("orders")
+
+        def send_sigint():
+            wait_until(lambda: self.locks.get("orders").waiter_count)
+            os.kill(os.getpid(), signal.SIGINT)
+
+        threading.Thread(target=send_sigint).start()
+        self.assertRaises(KeyboardInterrupt, self.locks.lock("orders").acquire)
+        wait_until(lambda: not self.locks.get("orders").waiter_count)
+
+    def test_acquire_after_the_exit_handler_is_rejected(self):
+        self.assertIn("atexit handlers that need a lock after importing leasehold_client", run_program(LATE_ACQUIRE_PROGRAM).stderr)
+
+
+@unittest.skipUnless(hasattr(os, "fork"), "requires os.fork")
+class ForkTest(unittest.TestCase):
+    def setUp(self):
+        self.locks = Locks(dev_node.address(), namespace="fork")
+
+    def run_in_child(self, work):
+        process = os.fork()
+        if process == 0:
+            code = 1
+            try:
+                work()
+                code = 0
+            finally:
+                os._exit(code)
+        self.assertEqual(os.waitstatus_to_exitcode(os.waitpid(process, 0)[1]), 0)
+
+    def test_parent_keeps_the_lock_and_child_sees_it_as_lost(self):
+        with self.locks.lock("orders") as lock:
+
+            def child():
+                assert lock.lost.is_set() and lock.left == 0
+                self.assertRaisesRegex(LockLost, "forked", lock.check)
+                lock.release()
+                self.assertRaisesRegex(LockLost, "this process was forked", lock.__exit__, None, None, None)
+                assert not self.locks.lock("orders", timeout=0).acquire()
+                with self.locks.lock("invoices"):
+                    pass
+
+            self.run_in_child(child)
+            self.assertFalse(lock.lost.is_set())
+            self.assertEqual(self.locks.leader("orders").token, lock.token)
+
+    def test_first_acquire_imports_no_module(self):
+        """A child that is forked during an import in another thread would deadlock on that module."""
+        self.assertEqual(run_program(FIRST_ACQUIRE_PROGRAM, dev_node.address()).stdout, "")
+
+    def test_fork_during_concurrent_acquires_does_not_hang_the_child(self):
+        stopped = threading.Event()
+
+        def work(name):
+            while not stopped.is_set():
+                with self.locks.lock(name):
+                    pass
+
+        for name in "ab":
+            thread = threading.Thread(target=work, args=(name,))
+            thread.start()
+            self.addCleanup(thread.join)
+        self.addCleanup(stopped.set)
+        for _ in range(10):
+            self.run_in_child(self.locks.lock("child")(os.getpid))
