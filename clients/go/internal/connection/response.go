@@ -75,7 +75,8 @@ func ParseResponse(status int, body []byte) Response {
 }
 
 func (r *Response) isResult() bool {
-	return r.Status == http.StatusOK && (r.State != "" || r.Released != nil)
+	isHoldResult := r.State == "held" && r.Tokens != nil || r.State == "waiting" || r.State == "lost" || r.State == "refused"
+	return r.Status == http.StatusOK && (isHoldResult || r.Released != nil)
 }
 
 // Error returns the fields that matter if the response is not the result of the call.

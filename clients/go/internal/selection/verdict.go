@@ -53,7 +53,7 @@ func (e Error) Classify(request Request) (verdict Verdict, delay time.Duration) 
 	case request == Renewal:
 	case e.Reason == "" && e.Status == http.StatusTooManyRequests && request == New:
 		verdict = SlowDown
-	case e.Reason != "" && isFinalStatus(e.Status):
+	case e.Reason != "" && isFinalStatus(e.Status), e.Reason == "LEVEL_TOO_LOW":
 		return Final, 0
 	}
 	if verdict == SlowDown && delay <= 0 {

@@ -32,7 +32,7 @@ async def min_hold_on_older_cluster(trial: Trial) -> None:
     lock = trial.unique("job")
     for reply in (
         node_error(400, "INVALID_FIELD", "min_hold_ms: not a known field"),
-        node_error(409, "LEVEL_TOO_LOW", "the cluster is at level 4"),
+        node_error(503, "LEVEL_TOO_LOW", "the cluster is at level 4"),
         Reply(200, {"state": "held", "locks": [{"name": lock, "mode": "exclusive", "token": "7"}], "ttl_ms": 29_000}),
     ):
         proxy.intercept = lambda request: reply if request.call == "hold" else None

@@ -9,7 +9,7 @@ RELEASE_WORK_AFTER_GRACE = ("rust",)
 # They run no code at exit, so the lock expires.
 KEEP_LOCKS_AT_EXIT = ("go", "rust")
 # The release returns normally and logs a warning. It is retried in the background, as in the other clients.
-HIDE_UNCONFIRMED_RELEASE = ("python", "asyncio")
+HIDE_UNCONFIRMED_RELEASE = ("python", "asyncio", "java")
 # A blocked Python thread cannot be cancelled. It uses a timeout.
 NO_CANCELLATION = ("python",)
 # A goroutine has no identity. The client detects only a wait for a lock that the context holds.

@@ -57,7 +57,8 @@ async def retry_after(trial: Trial) -> None:
     """A proxy's Retry-After delays new acquires and reads, but neither renewals nor releases."""
     _, proxy, driver = await one_node(trial)
     proxy.refuse_upgrades()
-    hold, lock = await driver.acquire(trial.unique("held")), trial.unique("limited")
+    # The long polls of this TTL are shorter than the delay.
+    hold, lock = await driver.acquire(trial.unique("held"), ttl_ms=18_000), trial.unique("limited")
     limited: list[float] = []
     early: list[Request] = []
 

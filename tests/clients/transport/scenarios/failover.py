@@ -14,6 +14,7 @@ ERRORS = {
     "502": wire.response(502, b"<html>bad gateway</html>", b"text/html"),
     "garbage": b"SSH-2.0-server\r\n\r\n",
     "login-page": wire.response(200, b"<html>Please log in</html>", b"text/html"),
+    "other-server": wire.response(200, b'{"state":"ok"}'),
     "no-leader": wire.response(503, b'{"reason":"NO_LEADER","message":"no quorum"}'),
     # A lagging node may not know a new access token.
     "token-unknown": wire.response(401, b'{"reason":"TOKEN_UNKNOWN","message":"unknown token"}'),
