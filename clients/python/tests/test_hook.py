@@ -7,7 +7,7 @@ import unittest
 from unittest import mock
 
 from leasehold_client.testing import FakeLocks
-from support import TIMEOUT_S, wait_until
+from support import TIMEOUT_S
 
 
 @mock.patch("leasehold_client._sync.RELEASE_S_MAX", 30)
@@ -41,16 +41,11 @@ class HookTest(unittest.TestCase):
         self.assertEqual((acquired.name, acquired.hold_time, lost.loss_reason), ("a,b", None, "forced"))
         self.assertTrue(lost.hold_time >= busy.wait_time >= 0.049)
 
-    @mock.patch("leasehold_client._hold.callbacks.IDLE_THREADS_MAX", 1)
-    def test_threads_of_idle_hooks_end(self):
-        threads = []
-
-        def has_first_thread_ended():
-            locks = FakeLocks(on_lock=lambda _: threads.append(threading.current_thread()))
-            locks.lock("a")(locks.close)()
-            return not threads[0].is_alive()
-
-        wait_until(has_first_thread_ended)
+    def test_hooks_with_the_same_code_share_a_thread(self):
+        threads = queue.SimpleQueue()
+        for _ in range(3):
+            FakeLocks(on_lock=lambda _: threads.put(threading.get_ident())).lock("a").acquire()
+        self.assertEqual(len({threads.get(timeout=TIMEOUT_S) for _ in range(3)}), 1)
 
     def test_coroutine_function_is_rejected(self):
         async def hook(_report):

@@ -81,7 +81,7 @@ class BlockingLockTest(unittest.TestCase):
         with suppress(LockLost), lock:
             self.assertFalse(lost.is_set())
             self.locks.lose("orders")
-        self.assertEqual([event.is_set() for event in (lost, after_release, lock.lost, other)], [True, True, True, False])
+        self.assertEqual([event.is_set() for event in (lost, after_release, lock.lost, other)], [True, False, True, False])
         with lock:
             self.assertFalse(lock.lost.is_set())
         self.assertFalse(lock.lost.is_set())

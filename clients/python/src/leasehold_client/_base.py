@@ -35,7 +35,7 @@ class BaseLock:
     _is_with_block = False
     """Whether the lock was acquired by a `with` statement."""
     _next_loss: Optional[Latch] = None
-    """The latch of a `lost` event that was read while the lock was not held. It follows later acquires until it is set."""
+    """The latch of a `lost` event that was read before the lock was granted. It follows later acquires until it is set."""
 
     def __init__(
         self,
@@ -138,8 +138,8 @@ class BaseLock:
         hold = self._hold
         if hold and hold.is_inherited:
             hold.lost.is_set = True  # `set` is bypassed, because its waiters are threads of the parent.
-        if hold and hold.state() in (HELD, LOST) and (hold.was_granted or hold.is_inherited):
-            return hold.lost
+        if hold and (hold.was_granted or hold.is_inherited):
+            return hold.lost  # Also after a release: a program may set it to end the threads that wait for it.
         latch: Latch = vars(self).setdefault("_next_loss", Latch())
         if self._hold:  # Read again, because a concurrent `_attach` may have missed the latch.
             self._hold.lost.add_callback(latch.set)

@@ -33,7 +33,10 @@ class TokenReplaced(Exception):
 
 def is_result(status: int, body: object) -> bool:
     """Returns whether a response is the result of a hold or release request."""
-    return status == 200 and isinstance(body, dict) and ("state" in body or "released" in body)
+    if status != 200 or not isinstance(body, dict):
+        return False
+    state = body.get("state")
+    return "locks" in body if state == "held" else state in ("waiting", "lost", "refused") or isinstance(body.get("released"), bool)
 
 
 class ChannelOwner(Protocol):

@@ -169,8 +169,7 @@ class StateMachine:
         if status == 200 and self._apply_response(request, response, now):
             return
         error = ErrorResponse(status, body)
-        is_unsupported = error.reason == LEVEL_TOO_LOW and not NEWER_FIELDS.keys().isdisjoint(self._fields)
-        if request is self.current and self.state != HELD and (is_unsupported or error.classify(request.kind)[0] == FINAL):
+        if request is self.current and self.state != HELD and error.classify(request.kind)[0] == FINAL:
             self._apply_final_error(error.reason, response, now)
         else:
             self.on_failure(number, Failure(request.node, str(error), RANK_BAD_RESPONSE), now)

@@ -36,7 +36,7 @@ class ErrorResponse:
             return SLOW_DOWN, min(self._body_delay or SLOW_DOWN_DEFAULT_MS, SLOW_DOWN_MAX_MS)
         if not self.reason and self._status == 429 and kind == NEW:
             return SLOW_DOWN, min(self._header_delay or SLOW_DOWN_DEFAULT_MS, SLOW_DOWN_MAX_MS)
-        if self.reason and self._status in _FINAL_STATUSES and kind != RENEWAL:
+        if self.reason and (self._status in _FINAL_STATUSES or self.reason == "LEVEL_TOO_LOW") and kind != RENEWAL:
             return FINAL, 0
         return FAILED, min(self._header_delay, SLOW_DOWN_MAX_MS)
 
