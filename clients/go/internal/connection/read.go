@@ -41,21 +41,24 @@ func (e *ReadError) Error() string { return e.Failure.String() }
 // Read tries all addresses in the pool's order until one serves or rejects the request, for up to selection.Unreachable. It shares no
 // limits with holds, so it cannot delay a renewal. The error is a *ReadError, ErrRevisionGone, or that of ctx.
 func (t *Transport) Read(ctx context.Context, read Read) error {
-	startedAt := time.Now()
+	startedAt, goneAt := time.Now(), time.Time{}
 	for delay := readRetryDelayMin; ; delay = min(2*delay, readRetryDelayMax) {
 		Sleep(ctx, t.Route().NotBefore-t.now())
 		r := readRound{Transport: t, read: read}
 		isDone, err := r.run(ctx)
-		switch elapsed := time.Since(startedAt); {
+		if r.goneCount > 0 && goneAt.IsZero() {
+			goneAt = time.Now()
+		}
+		switch {
 		case isDone:
 			return err
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case r.failureCount == 0 && r.goneCount == 0:
 			return &ReadError{IsUnsupported: true, Failure: r.worstFailure}
-		case r.goneCount > 0 && (r.failureCount == 0 || elapsed >= selection.GapDelay):
+		case r.goneCount > 0 && (r.failureCount == 0 || time.Since(goneAt) >= selection.GapDelay):
 			return ErrRevisionGone
-		case elapsed >= selection.Unreachable:
+		case r.goneCount == 0 && time.Since(startedAt) >= selection.Unreachable:
 			return &ReadError{Failure: r.worstFailure}
 		}
 		Sleep(ctx, delay)

@@ -162,7 +162,7 @@ class Cluster:
         await until(f"{count} are queued for {lock}", is_queued, 0.1)
 
     async def force_release(self, lock: str, token: int) -> None:
-        await self.cli("force-release", lock, str(token), "--reason", "test")
+        await self.cli("force-release", lock, str(token), "--reason", "stuck job")
 
     async def leader(self) -> int:
         """Returns the index of the leader in `nodes`."""

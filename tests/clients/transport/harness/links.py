@@ -9,15 +9,15 @@ import socket
 from pathlib import Path
 
 
-def _owns_socket(pid: int, ip: str, port: int) -> bool:
-    address = f"{socket.inet_aton(ip)[::-1].hex()}:{port:04x}".upper()
-    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines() if address in line)
-    names = {f"socket:[{row[9]}]" for row in rows if row[1] == address}
+def _local_addresses(pid: int) -> set[tuple[str, int]]:
+    """Returns the local addresses of a process's sockets. It can take over 100 ms."""
+    names = set()
     for descriptor in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(OSError):
-            if os.readlink(descriptor) in names:
-                return True
-    return False
+            names.add(os.readlink(descriptor))
+    rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:])
+    addresses = (row[1].split(":") for row in rows if f"socket:[{row[9]}]" in names)
+    return {(socket.inet_ntoa(bytes.fromhex(ip)[::-1]), int(port, 16)) for ip, port in addresses}
 
 
 class Links:
@@ -44,24 +44,25 @@ class Links:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             source_ip, source_port = writer.get_extra_info("peername")
             key = (number, source_ip, source_port)
-            self._is_cut[key] = self._involves_isolated_node(*key)
             with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.CancelledError):
+                self._is_cut[key] = False
+                if isolated := self._isolated:
+                    is_cut = number == isolated[0] or key[1:] in await asyncio.to_thread(_local_addresses, isolated[1])
+                    self._is_cut[key] = is_cut
                 node_reader, node_writer = await asyncio.open_connection(ip, int(port))
                 await asyncio.gather(forward(key, reader, node_writer), forward(key, node_reader, writer))
-            del self._is_cut[key]
+            self._is_cut.pop(key, None)
 
         server = await asyncio.start_server(serve, ip, 0)
         self._cleanup.callback(server.close)
         return f"{ip}:{server.sockets[0].getsockname()[1]}"
 
-    def _involves_isolated_node(self, number: int, ip: str, port: int) -> bool:
-        return self._isolated is not None and (number == self._isolated[0] or _owns_socket(self._isolated[1], ip, port))
-
     def isolate(self, number: int, pid: int) -> None:
         """Silently drops everything that the node sends to its peers or receives from them."""
         self._isolated = number, pid
         self._healed.clear()
-        self._is_cut.update({key: self._involves_isolated_node(*key) for key in self._is_cut})
+        sources = _local_addresses(pid)
+        self._is_cut.update({key: key[0] == number or key[1:] in sources for key in self._is_cut})
 
     def heal(self) -> None:
         self._isolated = None

@@ -106,7 +106,7 @@ async def pushed_loss(trial: Trial) -> None:
     hold = await driver.acquire(trial.unique("forced"))
     await until_long_poll(proxy, hold.lock)
     await cluster.force_release(hold.lock, hold.token)
-    await hold.expect("lost")
+    await hold.expect("lost", containing="stuck job")
     await hold.check("invalid")
 
 

@@ -42,6 +42,9 @@ class World:
         holders = (await self.other.get(self.lock))["holders"]
         require_equal(sorted(int(holder["token"]) for holder in holders), sorted(hold.token for hold in holds))
 
+    async def require_denied(self, cause: str) -> None:
+        await self.locks.start(self.lock, wait=0).expect("busy", containing="" if self.language in differences.NO_BUSY_MESSAGE else cause)
+
     async def queue(self, driver: Driver, locks: Locks | None = None, **options: Any) -> Handle:
         waiters = (await self.other.get(self.lock))["waiters"]
         waiter = driver.start(locks or self.lock, **options)
@@ -119,7 +122,7 @@ async def use_after_close(world: World) -> None:
 @contract()
 async def timeout_while_queued(world: World) -> None:
     holder = await world.other.acquire(world.lock, wait=50)
-    await world.locks.start(world.lock, wait=0).expect("busy", containing=world.other.name)
+    await world.require_denied(world.other.name)
     await world.locks.start(world.lock, wait=100).expect("busy")
     await world.other.until(world.lock, waiters=0)
     # Its own timeout has passed, too.
@@ -360,7 +363,7 @@ async def min_hold_reserves_released_lock(world: World) -> None:
     hold = await world.locks.acquire(world.lock, min_hold=HOUR_MS)
     await hold.release("ok")
     await world.other.until(world.lock, holders=[], is_free=False)
-    await world.locks.start(world.lock, wait=0).expect("busy", containing="reserved")
+    await world.require_denied("reserved")
     await world.force_release(hold)
     start = time.monotonic()
     await (await world.locks.acquire(world.lock, wait=0, min_hold=300)).release()
@@ -392,7 +395,8 @@ async def lock_delay_follows_loss(world: World) -> None:
 async def get_and_list(world: World) -> None:
     require_equal(await world.other.get(world.lock), {"holders": [], "reservations": [], "waiters": 0, "is_free": True})
     hold = await world.locks.acquire(world.lock, value="ü:80", metadata="job 7")
-    holder = {"owner": world.locks.name, "token": str(hold.token), "mode": "exclusive", "slot": None, "value": "ü:80", "metadata": "job 7"}
+    owner = "driver" if world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER else world.locks.name
+    holder = {"owner": owner, "token": str(hold.token), "mode": "exclusive", "slot": None, "value": "ü:80", "metadata": "job 7"}
     require_equal((await world.other.get(world.lock))["holders"], [holder])
     names = [f"{world.lock}/{number:04}" for number in range(1024)]
     for start in range(0, len(names), 64):

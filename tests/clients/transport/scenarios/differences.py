@@ -6,10 +6,14 @@ from harness.trial import ALL_APIS
 STAY_USABLE_AFTER_CLOSE = ("python", "asyncio", "typescript")
 # A guard has no callback whose end the client could wait for, so `shutdown` releases it after a grace period.
 RELEASE_WORK_AFTER_GRACE = ("rust",)
-# They run no code at exit, so the lock expires.
-KEEP_LOCKS_AT_EXIT = ("go", "rust")
+# They run no code at exit, or none that can wait for a response, so the lock expires.
+KEEP_LOCKS_AT_EXIT = ("go", "rust", "typescript")
 # The release returns normally and logs a warning. It is retried in the background, as in the other clients.
-HIDE_UNCONFIRMED_RELEASE = ("python", "asyncio", "java")
+HIDE_UNCONFIRMED_RELEASE = ("python", "asyncio", "typescript", "java")
+# A denied try-lock returns `null`, as in `navigator.locks`, so it has no message.
+NO_BUSY_MESSAGE = ("typescript",)
+# A fake is one client with its own locks. The driver's clients all use it, under the owner `driver`.
+FAKE_HAS_ONE_OWNER = ("typescript",)
 # A blocked Python thread cannot be cancelled. It uses a timeout.
 NO_CANCELLATION = ("python",)
 # A goroutine has no identity. The client detects only a wait for a lock that the context holds.

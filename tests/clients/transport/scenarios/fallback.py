@@ -86,6 +86,15 @@ async def long_polls_bounded(trial: Trial) -> None:
     await asyncio.gather(*map(take_turn, waiters))
 
 
+async def many_renewals(trial: Trial) -> None:
+    """Locks beyond the limit on long polls are still renewed."""
+    _, proxy, driver = await one_node(trial)
+    proxy.refuse_upgrades()
+    holds = await asyncio.gather(*(driver.acquire(trial.unique("kept"), ttl_ms=30_000) for _ in range(105)))
+    await until("every lock is renewed", lambda: len({one.body["id"] for one in proxy.requests if "token" in one.body}) == len(holds))
+    require(sum(request.is_open_long_poll for request in proxy.requests) <= 100, "more than 100 long polls are open")
+
+
 async def oversized_request(trial: Trial) -> None:
     """A request that would make the node close the WebSocket is sent on its own."""
     _, proxy, driver = await one_node(trial)
@@ -97,6 +106,7 @@ async def oversized_request(trial: Trial) -> None:
 
 SCENARIOS = [
     Scenario("long-polls-bounded", long_polls_bounded),
+    Scenario("renewals-beyond-long-polls", many_renewals),
     Scenario("oversized-request", oversized_request),
     Scenario("upgrade-retried", upgrade_retried),
     Scenario("upgrade-swallowed", upgrade_swallowed),
