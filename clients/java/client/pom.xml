@@ -31,7 +31,7 @@
           </archive>
         </configuration>
         <executions>
-          <!-- Packages the fake cluster for the tests of the other modules. -->
+          <!-- Packages the test helpers for the tests of the other modules. -->
           <execution>
             <goals>
               <goal>test-jar</goal>

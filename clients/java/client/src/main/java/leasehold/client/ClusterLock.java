@@ -12,7 +12,7 @@ import java.util.concurrent.locks.Lock;
  * A distributed lock that implements {@link Lock}.
  *
  * <p>The lock is not reentrant (see {@link ReentrantClusterLock}) and is not bound to a thread. Any thread may unlock
- * it, except one whose own attempt to lock it failed during that hold or in the second before it. {@link #unlock}
+ * it, except one whose own attempt to lock it failed during that hold or less than a second ago. {@link #unlock}
  * throws a {@link LockLostException} if the lock was lost while it was held.
  */
 public final class ClusterLock implements Lock {
@@ -24,7 +24,7 @@ public final class ClusterLock implements Lock {
 
     /**
      * The lock can change hands between a failed attempt and its {@code finally} block, so a failure also bars the
-     * thread from holds that begin this much later. It must not bar a pooled thread forever.
+     * thread from unlocking a later hold for this long. A pooled thread has usually started another task by then.
      */
     private static final long FAILURE_MARGIN = TimeUnit.SECONDS.toNanos(1);
 
@@ -69,9 +69,10 @@ public final class ClusterLock implements Lock {
             var failedAt = failures.get(Thread.currentThread());
             if (owner.thread() != Thread.currentThread()
                     && failedAt != null
-                    && owner.acquiredAt() - failedAt < FAILURE_MARGIN) {
+                    && (failedAt - owner.acquiredAt() >= 0 || System.nanoTime() - failedAt < FAILURE_MARGIN)) {
                 throw new IllegalMonitorStateException("cannot unlock " + request
-                        + ": this thread failed to lock it; call unlock only if tryLock returned true");
+                        + ": this thread failed to lock it; call unlock only if tryLock returned true,"
+                        + " or use Locks.acquire for a lock that moves between pooled threads");
             }
             holds.remove(hold);
         }

@@ -2,12 +2,12 @@ package leasehold.client;
 
 import java.time.Duration;
 import java.util.Map;
+import leasehold.client.internal.testing.MemoryTransport;
 
 /**
  * An in-memory cluster for unit tests. Its clients are ordinary {@link Locks} that open no sockets.
  *
- * <p>It runs in real time and has a single namespace. It does not simulate lock delays, deadlock detection, access
- * control or size limits.
+ * <p>It runs in real time and has a single namespace. It does not simulate access control or quotas.
  */
 public final class FakeLocks implements AutoCloseable {
     private final MemoryTransport transport = new MemoryTransport();
@@ -29,19 +29,23 @@ public final class FakeLocks implements AutoCloseable {
     /** Gives the lock to the owner {@code another-client} until {@link #makeFree}. Its current holders lose it. */
     public void makeBusy(String name) {
         transport.modify(table -> {
-            table.forceRelease(name);
+            table.makeFree(name);
             table.occupy(name);
             return true;
         });
     }
 
-    /** Ends all grants and reservations of the lock, including that of {@link #makeBusy}. Waiters then proceed. */
+    /**
+     * Ends the lock's grants, including that of {@link #makeBusy}, its reservations and its lock delay. Waiters then
+     * proceed.
+     */
     public void makeFree(String name) {
-        transport.modify(table -> table.forceRelease(name));
+        transport.modify(table -> table.makeFree(name));
     }
 
     /**
-     * Force-releases the lock. When this method returns, {@link HeldLock#isHeld} is false for its holders.
+     * Force-releases the lock, which starts its lock delay. When this method returns, {@link HeldLock#isHeld} is false
+     * for its holders.
      *
      * @throws IllegalStateException if the lock is not held
      */
@@ -55,5 +59,6 @@ public final class FakeLocks implements AutoCloseable {
     @Override
     public void close() {
         locks.close();
+        transport.loop().run(transport.loop()::stopIdleThreads);
     }
 }

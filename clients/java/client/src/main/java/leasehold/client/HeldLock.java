@@ -8,6 +8,12 @@ import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.hold.Engine;
+import leasehold.client.internal.hold.Hold;
+import leasehold.client.internal.hold.HoldHandle;
+import leasehold.client.internal.hold.Settings;
+import leasehold.client.internal.selection.Constants;
 
 /**
  * A held lock, or several locks that were acquired together. The lock is renewed in the background until it is closed
@@ -19,18 +25,18 @@ public final class HeldLock implements AutoCloseable {
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     private final Engine engine;
-    private final HoldDriver driver;
+    private final HoldHandle handle;
     private final Map<String, Long> tokens = new LinkedHashMap<>();
     private final AtomicBoolean isClosed = new AtomicBoolean();
     /** Whether an exception has already been thrown, so that {@link #close} need not report the loss. */
     private volatile boolean isLossReported;
 
-    HeldLock(Engine engine, HoldDriver driver) {
+    HeldLock(Engine engine, HoldHandle handle) {
         this.engine = engine;
-        this.driver = driver;
-        var granted = driver.status().tokens();
+        this.handle = handle;
+        var granted = handle.status().tokens();
         for (int i = 0; i < granted.size(); i++) {
-            tokens.put(driver.names().get(i), Outcomes.parseToken(granted.get(i)));
+            tokens.put(handle.names().get(i), Long.parseUnsignedLong(granted.get(i)));
         }
     }
 
@@ -53,33 +59,33 @@ public final class HeldLock implements AutoCloseable {
      * is empty unless the (first) lock is exactly one permit, and the cluster has format level 5 or higher.
      */
     public OptionalInt slot() {
-        return slot(driver.names().get(0));
+        return slot(handle.names().get(0));
     }
 
     /** Like {@link #slot()}, for one of several locks that were acquired together. */
     public OptionalInt slot(String name) {
-        int index = driver.names().indexOf(name);
+        int index = handle.names().indexOf(name);
         if (index < 0) {
             throw new IllegalArgumentException("\"" + name + "\" is not one of the acquired locks: " + this);
         }
-        return new Fields(driver.status().grant()).objects("locks").get(index).slot();
+        return handle.status().grant().objects("locks").get(index).slot();
     }
 
     /** Returns whether the lock is currently held. This only reads the clock, so it is cheap to call. */
     public boolean isHeld() {
-        return driver.isHeld();
+        return handle.isHeld();
     }
 
     /** Throws a {@link LockLostException} unless the lock is currently held. Call this method before each write. */
     public void check() {
-        if (!driver.isHeld()) {
+        if (!handle.isHeld()) {
             throw lossException();
         }
     }
 
     /** Returns the time until the lock expires if it is not renewed again. */
     public Duration remaining() {
-        return Duration.ofNanos(driver.remaining());
+        return Duration.ofNanos(handle.remaining());
     }
 
     /**
@@ -87,7 +93,7 @@ public final class HeldLock implements AutoCloseable {
      * Dependent actions run on one of the client's threads, and may block.
      */
     public CompletableFuture<Loss> loss() {
-        return driver.loss().thenApplyAsync(loss -> loss, engine.callbacks);
+        return handle.loss().thenApplyAsync(status -> Outcomes.toLoss(handle.names(), status), engine.callbacks);
     }
 
     /** Registers an action to run on one of the client's threads when the lock is lost. */
@@ -104,7 +110,7 @@ public final class HeldLock implements AutoCloseable {
      * that thread then throws an {@link InterruptedException}.
      */
     public HeldLock interruptOnLoss() {
-        driver.interrupter().arm(Thread.currentThread());
+        handle.interrupter().arm(Thread.currentThread());
         return this;
     }
 
@@ -113,7 +119,7 @@ public final class HeldLock implements AutoCloseable {
      * releases the lock and reports it as expired, without interrupting any thread. Another call replaces the limit.
      */
     public HeldLock expireAfter(Duration limit) {
-        driver.expireAfter(Clock.clampedNanos(limit));
+        handle.expireAfter(Clock.clampedNanos(limit));
         return this;
     }
 
@@ -122,14 +128,15 @@ public final class HeldLock implements AutoCloseable {
      * the lock is renewed until it is closed or the JVM shuts down.
      */
     public HeldLock outliveClient() {
-        driver.outliveClient();
+        handle.outliveClient();
         return this;
     }
 
     /**
      * Releases the lock.
      *
-     * <p>Waits up to 3 s for a node to confirm the release, and then keeps retrying in the background.
+     * <p>Waits up to 3 s for a node to confirm the release, and then logs a warning and keeps retrying in the
+     * background.
      *
      * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
      */
@@ -147,20 +154,28 @@ public final class HeldLock implements AutoCloseable {
      */
     public void releaseInBackground() {
         if (isClosed.compareAndSet(false, true)) {
-            driver.interrupter().disarm();
-            driver.releaseInBackground();
+            handle.interrupter().disarm();
+            handle.releaseInBackground();
         }
     }
 
     /**
      * Closes this object, but keeps the lock held in the cluster for the given delay (at most one day), even if this
-     * process exits.
+     * process exits. The cluster never shortens a lease, so if the process exits during the delay, the lock also stays
+     * held for the rest of its TTL.
      *
      * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
      * @see LockRequest#minHold
      */
     public void closeAfter(Duration delay) {
         close(delay);
+    }
+
+    /** Keeps the lock through {@link Locks#close} until its task ends. Throws if it has already been lost. */
+    HeldLock beginAsyncTask() {
+        handle.markScoped();
+        check();
+        return this;
     }
 
     /**
@@ -183,24 +198,26 @@ public final class HeldLock implements AutoCloseable {
         if (!isClosed.compareAndSet(false, true)) {
             return;
         }
-        driver.interrupter().disarm();
-        driver.release(Math.min(Clock.clampedNanos(delay), Settings.TTL_MAX.toNanos()));
-        if (driver.status().state() != Hold.State.LOST) {
-            driver.awaitFinished(Engine.RELEASE_TIMEOUT);
+        handle.interrupter().disarm();
+        handle.release(Math.min(Clock.clampedNanos(delay), Settings.TTL_MAX.toNanos()));
+        if (handle.status().state() != Hold.State.LOST && !handle.awaitFinished(Constants.RELEASE_WAIT)) {
+            LOGGER.log(
+                    System.Logger.Level.WARNING,
+                    "no node has confirmed the release of " + this + ": retrying in the background");
         }
-        if (driver.status().state() == Hold.State.LOST && !isLossReported) {
+        if (handle.status().state() == Hold.State.LOST && !isLossReported) {
             throw lossException();
         }
     }
 
     private LockLostException lossException() {
         isLossReported = true;
-        return new LockLostException(driver.describeLoss());
+        return new LockLostException(Outcomes.toLoss(handle.names(), handle.lossStatus()));
     }
 
     /** Returns the comma-separated lock names. */
     @Override
     public String toString() {
-        return String.join(", ", driver.names());
+        return String.join(", ", handle.names());
     }
 }

@@ -1,5 +1,7 @@
 package leasehold.client;
 
+import leasehold.client.internal.common.Fields;
+
 /** A change to a lock. Properties that do not apply to the event's type are empty or zero. */
 public final class LockEvent {
     /** Later versions may add values. */

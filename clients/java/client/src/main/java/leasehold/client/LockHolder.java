@@ -3,6 +3,7 @@ package leasehold.client;
 import java.io.Serializable;
 import java.time.Duration;
 import java.util.OptionalInt;
+import leasehold.client.internal.common.Fields;
 
 /** A holder of a lock, as reported to other clients. */
 public final class LockHolder implements Serializable {

@@ -1,10 +1,9 @@
 package leasehold.client;
 
 import java.time.Duration;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
+import leasehold.client.internal.common.Fields;
 
 /** The state of a lock at the time of a read. */
 public final class LockInfo {
@@ -53,19 +52,7 @@ public final class LockInfo {
     }
 
     Refusal toRefusal() {
-        return Outcomes.toRefusal(List.of(name()), toRefusedResponse());
-    }
-
-    /** Returns the response that a try-lock gets if the lock is unavailable. */
-    Map<?, ?> toRefusedResponse() {
-        var refusal = new HashMap<Object, Object>(fields.map());
-        refusal.put("state", "refused");
-        refusal.put("waiters", (long) waiters());
-        reservations().stream()
-                .map(Reservation::remaining)
-                .min(Duration::compareTo)
-                .ifPresent(left -> refusal.put("min_hold_left_ms", left.toMillis()));
-        return refusal;
+        return Outcomes.toRefusal(List.of(name()), fields.toRefusedResponse());
     }
 
     /** Returns a message such as {@code orders is held by web@host-2:4711, 3 waiting}. */

@@ -7,8 +7,16 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Function;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.hold.Engine;
+import leasehold.client.internal.hold.Hold;
+import leasehold.client.internal.hold.HoldHandle;
+import leasehold.client.internal.hold.Settings;
 
 /**
  * A request for one or more locks, which are acquired together or not at all. Requests are immutable and reusable: each
@@ -30,25 +38,25 @@ public final class LockRequest {
     private static final String ACTOR = "actor";
 
     private final Engine engine;
-    private final Settings settings;
+    private final Map<ReentrantClusterLock.Key, ReentrantClusterLock.Entry> reentrantHolds;
     private final List<String> names;
     private final List<Object> locks;
     private final Map<String, Object> options;
     private final Duration ttl;
 
-    LockRequest(Engine engine, Settings settings) {
-        this(engine, settings, List.of(), List.of(), Map.of(), settings.ttl());
+    LockRequest(Engine engine) {
+        this(engine, new ConcurrentHashMap<>(), List.of(), List.of(), Map.of(), engine.settings.ttl());
     }
 
     private LockRequest(
             Engine engine,
-            Settings settings,
+            Map<ReentrantClusterLock.Key, ReentrantClusterLock.Entry> reentrantHolds,
             List<String> names,
             List<Object> locks,
             Map<String, Object> options,
             Duration ttl) {
         this.engine = engine;
-        this.settings = settings;
+        this.reentrantHolds = reentrantHolds;
         this.names = names;
         this.locks = locks;
         this.options = options;
@@ -72,7 +80,7 @@ public final class LockRequest {
 
     /** Sets how long the lock stays held after a crash, a pause or a loss of connectivity. */
     public LockRequest ttl(Duration value) {
-        return new LockRequest(engine, settings, names, locks, options, Settings.validateTtl(value));
+        return new LockRequest(engine, reentrantHolds, names, locks, options, Settings.validateTtl(value));
     }
 
     /** Returns how long the lock stays held after a crash, a pause or a loss of connectivity. */
@@ -125,7 +133,7 @@ public final class LockRequest {
 
     /** Returns a reentrant lock that acquires with this request. */
     public ReentrantClusterLock reentrantLock() {
-        return new ReentrantClusterLock(this, Set.copyOf(locks), engine.reentrantHolds);
+        return new ReentrantClusterLock(this, Set.copyOf(locks), reentrantHolds);
     }
 
     /**
@@ -166,40 +174,57 @@ public final class LockRequest {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        var driver = startHold(Hold.NEVER, Thread.currentThread());
-        driver.await();
-        return toHeldLock(driver);
+        var handle = startHold(Clock.NEVER, Thread.currentThread());
+        handle.await();
+        return toHeldLock(handle);
     }
 
     /** Like {@link #acquire}, but keeps waiting if the thread is interrupted. */
     public HeldLock acquireUninterruptibly() {
-        var driver = startHold(Hold.NEVER, Thread.currentThread());
-        driver.settled().join();
-        return toHeldLock(driver);
+        var handle = startHold(Clock.NEVER, Thread.currentThread());
+        handle.settled().join();
+        return toHeldLock(handle);
     }
 
-    /** Acquires the lock asynchronously. Cancelling the future removes the request from the queue. */
+    /**
+     * Acquires the lock asynchronously. The caller must close it; {@link #callAsync} does that itself.
+     *
+     * <p>The request leaves the queue if the future is cancelled or times out, or if that happens to all stages that
+     * depend directly on it. In the second case, reading the future or adding a stage queues again, but passing it to
+     * {@code allOf} or {@code anyOf} does not.
+     */
     public CompletableFuture<HeldLock> acquireAsync() {
-        var driver = startHold(Hold.NEVER, null);
-        var lock = new CompletableFuture<HeldLock>();
-        lock.whenComplete((held, error) -> {
-            if (error instanceof CancellationException) {
-                driver.release(0);
-            }
-        });
-        driver.settled()
-                .thenRunAsync(
-                        () -> {
-                            try {
-                                if (!lock.complete(toHeldLock(driver))) {
-                                    driver.release(0);
-                                }
-                            } catch (LeaseholdException error) {
-                                lock.completeExceptionally(error);
-                            }
-                        },
-                        engine.callbacks);
-        return lock;
+        return new AcquireFuture(this, engine.callbacks);
+    }
+
+    /**
+     * Acquires the lock asynchronously, starts the task on one of the client's threads, and releases the lock when the
+     * task's stage completes. The returned future then completes like that stage, or with a {@link LockLostException}.
+     *
+     * <p>If the returned future is cancelled or times out, the request leaves the queue. A task that has already
+     * started keeps the lock until it ends, even after {@link Locks#close}, and should stop on {@link HeldLock#loss}.
+     */
+    public <T> CompletableFuture<T> callAsync(Function<HeldLock, ? extends CompletionStage<T>> task) {
+        Objects.requireNonNull(task, "task");
+        var result = new CompletableFuture<T>();
+        var acquire = acquireAsync();
+        result.whenComplete((value, error) -> acquire.cancel(false));
+        acquire.whenCompleteAsync(
+                (lock, error) -> {
+                    if (error != null) {
+                        result.completeExceptionally(error);
+                    } else if (result.isDone()) {
+                        lock.releaseInBackground();
+                    } else {
+                        CompletableFuture.completedFuture(lock)
+                                .thenApply(HeldLock::beginAsyncTask)
+                                .thenCompose(task)
+                                .whenCompleteAsync(
+                                        (value, failure) -> finishTask(lock, value, failure, result), engine.callbacks);
+                    }
+                },
+                engine.callbacks);
+        return result;
     }
 
     /**
@@ -208,9 +233,9 @@ public final class LockRequest {
      * @throws ClusterUnavailableException if no node responds within 3 s
      */
     public Attempt tryAcquire() {
-        var driver = startHold(0, Thread.currentThread());
-        driver.settled().join();
-        return toAttempt(driver);
+        var handle = startHold(0, Thread.currentThread());
+        handle.settled().join();
+        return toAttempt(handle);
     }
 
     /**
@@ -224,30 +249,47 @@ public final class LockRequest {
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        var driver = startHold(Clock.clampedNanos(timeout), Thread.currentThread());
-        driver.await();
-        return toAttempt(driver);
+        var handle = startHold(Clock.clampedNanos(timeout), Thread.currentThread());
+        handle.await();
+        return toAttempt(handle);
     }
 
     long minHoldMs() {
         return (Long) options.getOrDefault(Hold.MIN_HOLD, 0L);
     }
 
+    private static <T> void finishTask(HeldLock lock, T value, Throwable failure, CompletableFuture<T> result) {
+        try {
+            if (failure == null) {
+                lock.close();
+                result.complete(value);
+            } else {
+                var cause = failure instanceof CompletionException && failure.getCause() != null
+                        ? failure.getCause()
+                        : failure;
+                lock.closeAfterFailure(cause);
+                result.completeExceptionally(cause);
+            }
+        } catch (LockLostException lost) {
+            result.completeExceptionally(lost);
+        }
+    }
+
     private LockRequest withLock(String name, Object lock) {
         Objects.requireNonNull(name, "name");
-        return new LockRequest(engine, settings, append(names, name), append(locks, lock), options, ttl);
+        return new LockRequest(engine, reentrantHolds, append(names, name), append(locks, lock), options, ttl);
     }
 
     private LockRequest withOption(String option, Comparable<?> value) {
         var copy = new LinkedHashMap<>(options);
         copy.put(option, Objects.requireNonNull(value, option));
-        return new LockRequest(engine, settings, names, locks, copy, ttl);
+        return new LockRequest(engine, reentrantHolds, names, locks, copy, ttl);
     }
 
     private LockRequest withoutOption(String option) {
         var copy = new LinkedHashMap<>(options);
         copy.remove(option);
-        return new LockRequest(engine, settings, names, locks, copy, ttl);
+        return new LockRequest(engine, reentrantHolds, names, locks, copy, ttl);
     }
 
     private static <T> List<T> append(List<T> list, T item) {
@@ -259,43 +301,43 @@ public final class LockRequest {
         return List.copyOf(copy);
     }
 
-    private HoldDriver startHold(long timeout, Thread holderThread) {
+    HoldHandle startHold(long timeout, Thread holderThread) {
         if (names.isEmpty()) {
             throw new IllegalStateException("at least one lock name is required");
         }
         var fields = new LinkedHashMap<String, Object>();
         fields.put("locks", locks);
-        fields.put("owner", settings.owner());
-        if (!settings.namespace().isEmpty()) {
-            fields.put("namespace", settings.namespace());
+        fields.put("owner", engine.settings.owner());
+        if (!engine.settings.namespace().isEmpty()) {
+            fields.put("namespace", engine.settings.namespace());
         }
         fields.putAll(options);
         if (!(options.get(ACTOR) instanceof String actor)) {
-            return new HoldDriver(engine, fields, names, ttl.toNanos(), timeout, holderThread);
+            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, holderThread);
         }
         return engine.actors.startHold(actor, client -> {
             fields.put("client", client);
-            return new HoldDriver(engine, fields, names, ttl.toNanos(), timeout, holderThread);
+            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, holderThread);
         });
     }
 
-    private HeldLock toHeldLock(HoldDriver driver) {
-        var status = driver.status();
+    HeldLock toHeldLock(HoldHandle handle) {
+        var status = handle.status();
         if (status.tokens().isEmpty()) {
             throw Outcomes.toException(names, status);
         }
-        return new HeldLock(engine, driver);
+        return new HeldLock(engine, handle);
     }
 
-    private Attempt toAttempt(HoldDriver driver) {
-        var status = driver.status();
+    private Attempt toAttempt(HoldHandle handle) {
+        var status = handle.status();
         if (status.state() != Hold.State.REFUSED) {
-            return new Attempt(toHeldLock(driver), null);
+            return new Attempt(toHeldLock(handle), null);
         }
         if (!status.reason().equals("timeout")) {
             return new Attempt(null, Outcomes.toRefusal(names, status.lastResponse()));
         }
-        return new Attempt(null, new Reads(engine, settings.namespace()).explainTimeout(driver));
+        return new Attempt(null, new Reads(engine).explainTimeout(handle));
     }
 
     /** Returns the comma-separated lock names. */

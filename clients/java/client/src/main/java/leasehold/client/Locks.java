@@ -10,6 +10,14 @@ import java.util.Optional;
 import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocketFactory;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.EventLoop;
+import leasehold.client.internal.connection.AccessToken;
+import leasehold.client.internal.connection.NodeAddress;
+import leasehold.client.internal.connection.Tls;
+import leasehold.client.internal.hold.Engine;
+import leasehold.client.internal.hold.InMemoryCluster;
+import leasehold.client.internal.hold.Settings;
 
 /**
  * A client for a Leasehold cluster. It is thread-safe, and an application needs only one instance.
@@ -31,10 +39,11 @@ public final class Locks implements AutoCloseable {
         this(settings, loop, null, null);
     }
 
-    private Locks(Settings settings, EventLoop loop, Consumer<LockReport> hook, MemoryTransport memory) {
-        engine = new Engine(settings, loop, hook, memory);
-        reads = new Reads(engine, settings.namespace());
-        request = new LockRequest(engine, settings);
+    private Locks(Settings settings, EventLoop loop, Consumer<LockReport> hook, InMemoryCluster memory) {
+        engine = new Engine(
+                settings, loop, hook == null ? null : report -> hook.accept(Outcomes.toReport(report)), memory);
+        reads = new Reads(engine);
+        request = new LockRequest(engine);
     }
 
     /** Returns a client configured from environment variables. See {@link Builder} for the variables. */
@@ -154,11 +163,6 @@ public final class Locks implements AutoCloseable {
         return reads.watchLeader(name);
     }
 
-    /** Returns the index of the preferred node. */
-    int node() {
-        return engine.cluster.preferredIndex();
-    }
-
     /**
      * Ends this client's waits and watches, releases its locks, and waits for background releases.
      *
@@ -175,7 +179,7 @@ public final class Locks implements AutoCloseable {
     public static final class Builder {
         private final Map<String, String> environment;
         private final List<String> nodes = new ArrayList<>();
-        private final MemoryTransport memory;
+        private final InMemoryCluster memory;
         private Consumer<LockReport> hook;
         private SSLSocketFactory tls;
         private AccessToken token;
@@ -188,7 +192,7 @@ public final class Locks implements AutoCloseable {
             this(environment, null);
         }
 
-        Builder(Map<String, String> environment, MemoryTransport memory) {
+        Builder(Map<String, String> environment, InMemoryCluster memory) {
             this.environment = environment;
             this.memory = memory;
         }
@@ -285,7 +289,7 @@ public final class Locks implements AutoCloseable {
                             owner == null ? Settings.defaultOwner(environment) : owner,
                             ttl,
                             shutdownGrace),
-                    memory == null ? new EventLoop(new Clock()) : memory.loop,
+                    memory == null ? new EventLoop(new Clock()) : memory.loop(),
                     hook,
                     memory);
         }

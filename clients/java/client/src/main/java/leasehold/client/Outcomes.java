@@ -3,24 +3,40 @@ package leasehold.client;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Collectors;
-import leasehold.client.Hold.State;
+import leasehold.client.internal.common.Fields;
+import leasehold.client.internal.connection.Query;
+import leasehold.client.internal.hold.Hold;
+import leasehold.client.internal.hold.Hold.State;
+import leasehold.client.internal.hold.HoldStatus;
+import leasehold.client.internal.hold.Reporter;
+import leasehold.client.internal.hold.SelfWaitWarning;
 
 /** Converts the status of an ended hold into public result objects and exceptions. */
 final class Outcomes {
     private static final Map<String, Loss.Reason> REASONS = Map.of(
-            "expired", Loss.Reason.EXPIRED,
-            "forced", Loss.Reason.FORCED,
-            "cancelled", Loss.Reason.CANCELLED,
-            "lease_closed", Loss.Reason.SESSION_CLOSED,
-            "released", Loss.Reason.RELEASED);
+            "expired",
+            Loss.Reason.EXPIRED,
+            HoldStatus.TIME_LIMIT,
+            Loss.Reason.EXPIRED,
+            "forced",
+            Loss.Reason.FORCED,
+            "cancelled",
+            Loss.Reason.CANCELLED,
+            "lease_closed",
+            Loss.Reason.SESSION_CLOSED,
+            "released",
+            Loss.Reason.RELEASED);
 
     private Outcomes() {}
 
     static Loss toLoss(List<String> names, HoldStatus status) {
         var reason = REASONS.getOrDefault(status.reason(), Loss.Reason.UNKNOWN);
-        var note = new Fields(status.lastResponse()).string("note");
+        var note = status.lastResponse().string("note");
         var explanation = switch (reason) {
-            case EXPIRED -> "it was not renewed in time" + inParentheses(status.error());
+            case EXPIRED ->
+                status.reason().equals(HoldStatus.TIME_LIMIT)
+                        ? "it was held past its time limit"
+                        : "it was not renewed in time" + inParentheses(status.error());
             case FORCED -> "an operator force-released it" + inParentheses(note);
             case CANCELLED -> "its request was cancelled";
             case SESSION_CLOSED -> "its session was closed";
@@ -41,7 +57,7 @@ final class Outcomes {
             return toRejection(
                     "cannot acquire " + joinedNames,
                     status.reason(),
-                    new Fields(status.lastResponse()).string("message"));
+                    status.lastResponse().string("message"));
         }
         if (status.state() == State.FAILED) {
             return new ClusterUnavailableException("cannot acquire " + joinedNames + ": "
@@ -50,8 +66,21 @@ final class Outcomes {
         return new LockLostException(toLoss(names, status));
     }
 
+    /** Returns the exception for a query that has failed with {@code cause}. */
+    static LeaseholdException toException(Query query, Throwable cause) {
+        var reason = ((Query.ReadException) cause).reason;
+        return reason.isEmpty()
+                ? new ClusterUnavailableException(query.action() + ": " + cause.getMessage())
+                : toRejection(query.action(), reason, cause.getMessage());
+    }
+
+    static LockReport toReport(Reporter.Report report) {
+        var loss = report.loss() == null ? null : toLoss(report.names(), report.loss());
+        return new LockReport(report.names(), report.outcome(), report.waitTime(), report.holdTime(), loss);
+    }
+
     /** Returns the exception for an error response. Every lack of support for a minimum hold gets the same reason. */
-    static RequestRejectedException toRejection(String action, String reason, String message) {
+    private static RequestRejectedException toRejection(String action, String reason, String message) {
         if (reason.equals(Hold.LEVEL_TOO_LOW) || message.startsWith("min_hold_ms: not a known field")) {
             reason = Hold.LEVEL_TOO_LOW;
             message =
@@ -64,11 +93,10 @@ final class Outcomes {
     }
 
     /** Parses a response that explains why a lock is unavailable. */
-    static Refusal toRefusal(List<String> names, Map<?, ?> response) {
-        var fields = new Fields(response);
+    static Refusal toRefusal(List<String> names, Fields fields) {
         var name = fields.string("name").isEmpty() ? String.join(", ", names) : fields.string("name");
         var holders = fields.objects("holders").stream().map(LockHolder::new).toList();
-        long waiters = response.get("waiters") instanceof Long count ? count : fields.number("ahead");
+        long waiters = fields.map().get("waiters") instanceof Long count ? count : fields.number("ahead");
         var delay = fields.millis("delay_left_ms");
         long minHoldLeftMs = fields.number("min_hold_left_ms");
         var cycle = fields.objects("cycle");
@@ -97,10 +125,6 @@ final class Outcomes {
                 delay,
                 minHoldLeftMs,
                 message + (waiters > 0 ? ", " + waiters + " waiting" : ""));
-    }
-
-    static long parseToken(String token) {
-        return token.isEmpty() ? 0 : Long.parseUnsignedLong(token);
     }
 
     /** Formats the actor of a step in a deadlock cycle, without the client id prefix that the cluster adds. */

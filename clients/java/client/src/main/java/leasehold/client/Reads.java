@@ -1,5 +1,6 @@
 package leasehold.client;
 
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.util.ArrayList;
@@ -8,14 +9,20 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import leasehold.client.Query.Kind;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletionException;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Fields;
+import leasehold.client.internal.connection.Query;
+import leasehold.client.internal.connection.Query.Kind;
+import leasehold.client.internal.hold.Engine;
+import leasehold.client.internal.hold.HoldHandle;
+import leasehold.client.internal.selection.Constants;
 
 /** Reads and watches the locks of one namespace. */
-record Reads(Engine engine, String namespace) {
+record Reads(Engine engine) {
     private static final long REFUSAL_LOOKUP_TIMEOUT = SECONDS.toNanos(1);
-    /** Short, so that a watch soon leaves a node that hangs. */
-    private static final long WATCH_WAIT_MS = 3_000;
-
+    private static final long WATCH_WAIT_MS = NANOSECONDS.toMillis(Constants.WATCH_POLL);
     private static final long PAGE_SIZE = 1_000;
 
     LockInfo get(String name) {
@@ -44,14 +51,13 @@ record Reads(Engine engine, String namespace) {
     }
 
     /** Describes the first held or reserved lock of a hold whose wait has timed out. */
-    Refusal explainTimeout(HoldDriver driver) {
+    Refusal explainTimeout(HoldHandle handle) {
         long deadline = System.nanoTime() + REFUSAL_LOOKUP_TIMEOUT;
         // Leave the queue first, so that this hold is not counted as a waiter.
-        driver.awaitFinished(REFUSAL_LOOKUP_TIMEOUT);
+        handle.awaitFinished(REFUSAL_LOOKUP_TIMEOUT);
         try {
-            for (var name : driver.names()) {
-                var lock = new LockInfo(start(Kind.GET, Map.of("name", name), deadline - System.nanoTime())
-                        .join());
+            for (var name : handle.names()) {
+                var lock = new LockInfo(join(start(Kind.GET, Map.of("name", name), deadline - System.nanoTime())));
                 if (lock.isHeld() || !lock.reservations().isEmpty()) {
                     return lock.toRefusal();
                 }
@@ -59,21 +65,34 @@ record Reads(Engine engine, String namespace) {
         } catch (LeaseholdException | IllegalStateException unavailable) {
             // Fall back to the hold's last response, which has fewer details.
         }
-        return Outcomes.toRefusal(driver.names(), driver.status().lastResponse());
+        return Outcomes.toRefusal(handle.names(), handle.status().lastResponse());
     }
 
     private Fields read(Kind kind, Map<String, Object> fields) {
-        return start(kind, fields, Hold.UNREACHABLE_TIMEOUT).join();
+        return join(start(kind, fields, Constants.UNREACHABLE));
+    }
+
+    private static Fields join(Query query) {
+        try {
+            return query.result.join();
+        } catch (CancellationException closed) {
+            throw new IllegalStateException(query.action() + ": this client is closed");
+        } catch (CompletionException failed) {
+            throw Outcomes.toException(query, failed.getCause());
+        }
     }
 
     private Query start(Kind kind, Map<String, Object> fields, long timeout) {
         var body = new HashMap<>(fields);
+        var namespace = engine.settings.namespace();
         body.put("namespace", namespace.isEmpty() ? "default" : namespace);
-        return new Query(engine, kind, body, timeout);
+        var query = new Query(engine.cluster, kind, body, timeout);
+        engine.start(query);
+        return query;
     }
 
     private Query poll(String selector, String target, String after) {
-        return start(Kind.WATCH, Map.of(selector, target, "after", after, "wait_ms", WATCH_WAIT_MS), Hold.NEVER);
+        return start(Kind.WATCH, Map.of(selector, target, "after", after, "wait_ms", WATCH_WAIT_MS), Clock.NEVER);
     }
 
     private final class Events implements Watch.Source<LockEvent> {
@@ -89,7 +108,7 @@ record Reads(Engine engine, String namespace) {
 
         @Override
         public Query nextQuery() {
-            return hasGap ? start(Kind.WATCH, Map.of(selector, target), Hold.NEVER) : poll(selector, target, revision);
+            return hasGap ? start(Kind.WATCH, Map.of(selector, target), Clock.NEVER) : poll(selector, target, revision);
         }
 
         @Override
@@ -121,7 +140,7 @@ record Reads(Engine engine, String namespace) {
 
         @Override
         public Query nextQuery() {
-            return needsRead ? start(Kind.GET, Map.of("name", name), Hold.NEVER) : poll("name", name, revision);
+            return needsRead ? start(Kind.GET, Map.of("name", name), Clock.NEVER) : poll("name", name, revision);
         }
 
         @Override

@@ -2,6 +2,7 @@ package leasehold.client;
 
 import java.time.Duration;
 import java.util.OptionalInt;
+import leasehold.client.internal.common.Fields;
 
 /** Keeps a lock unavailable from the end of a grant until its {@linkplain LockRequest#minHold minimum hold} ends. */
 public final class Reservation {

@@ -11,6 +11,10 @@ import java.util.Queue;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeoutException;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Fields;
+import leasehold.client.internal.connection.Query;
+import leasehold.client.internal.hold.Engine;
 
 /**
  * A stream of changes, in order and without duplicates. It resumes on another node after a failure, and retries through
@@ -58,7 +62,7 @@ public final class Watch<T> implements Iterable<T>, AutoCloseable {
             @Override
             public boolean hasNext() {
                 try {
-                    return awaitItem(Hold.NEVER);
+                    return awaitItem(Clock.NEVER);
                 } catch (InterruptedException interrupted) {
                     Thread.currentThread().interrupt();
                     return false;
@@ -86,7 +90,7 @@ public final class Watch<T> implements Iterable<T>, AutoCloseable {
         isClosed = true;
         var running = query;
         if (running != null) {
-            running.cancel();
+            running.result.cancel(false);
         }
     }
 
@@ -97,7 +101,7 @@ public final class Watch<T> implements Iterable<T>, AutoCloseable {
                 query = source.nextQuery();
             }
             if (isClosed) { // A concurrent close() may have missed this query.
-                query.cancel();
+                query.result.cancel(false);
             }
             try {
                 items.addAll(source.apply(query.result.get(deadline - System.nanoTime(), NANOSECONDS)));
@@ -105,8 +109,9 @@ public final class Watch<T> implements Iterable<T>, AutoCloseable {
             } catch (TimeoutException | CancellationException noItem) {
                 return false;
             } catch (ExecutionException rejected) {
+                var error = Outcomes.toException(query, rejected.getCause());
                 query = null;
-                throw (LeaseholdException) rejected.getCause().fillInStackTrace();
+                throw error;
             }
         }
         return !isClosed();

@@ -4,36 +4,37 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import java.time.Duration;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 
-class FakeLocksTest extends Scenarios {
+/** Tests the controls of the fake. tests/clients/transport compares its behaviour with a node's. */
+@Timeout(60)
+class FakeLocksTest {
     private final FakeLocks fake = new FakeLocks();
-
-    @Override
-    Locks.Builder builder() {
-        return fake.builder();
-    }
-
-    @Override
-    void forceRelease(String name, long token) {
-        fake.makeFree(name);
-    }
+    private final Locks locks = fake.locks();
 
     @Test
     void busyLockIsGrantedOnceFreed() throws Exception {
         fake.makeBusy("a");
-        assertEquals("a is held by another-client", alice.tryAcquire("a").toString());
-        var waiter = alice.exclusive("a").acquireAsync();
-        assertEquals(1, alice.get("a").waiters());
+        var waiter = locks.exclusive("a").acquireAsync();
+        assertEquals(
+                "a is held by another-client, 1 waiting", locks.tryAcquire("a").toString());
+        assertEquals(
+                "a is held by another-client, 1 waiting",
+                locks.tryAcquire("a", Duration.ofNanos(1)).toString());
         fake.makeFree("a");
         waiter.get().close();
     }
 
     @Test
-    void lossIsVisibleAtOnce() throws Exception {
-        var lock = alice.acquire("a");
+    void lossIsVisibleAtOnceAndMakeFreeEndsLockDelay() throws Exception {
+        var lock = locks.exclusive("a").lockDelay(Duration.ofMinutes(1)).acquire();
         fake.lose("a");
         assertFalse(lock.isHeld());
         assertThrows(IllegalStateException.class, () -> fake.lose("a"));
+        assertFalse(locks.tryAcquire("a").isAcquired());
+        fake.makeFree("a");
+        locks.tryAcquire("a").lock().close();
     }
 }

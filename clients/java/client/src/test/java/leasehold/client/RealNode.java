@@ -1,7 +1,5 @@
 package leasehold.client;
 
-import static org.junit.jupiter.api.Assertions.assertEquals;
-
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -19,7 +17,6 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     private final String binary = System.getenv().getOrDefault("LEASEHOLD_BIN", "../../../target/debug/leasehold");
     private Path directory;
     private Process process;
-    private String grpc;
     private String http;
 
     @Override
@@ -32,6 +29,7 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         }
         directory = Files.createTempDirectory("leasehold");
         var loopback = InetAddress.getByName("127.0.0.1");
+        String grpc;
         String peer;
         try (var first = new ServerSocket(0, 1, loopback);
                 var second = new ServerSocket(0, 1, loopback);
@@ -67,20 +65,12 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         }
     }
 
-    public Locks.Builder builder() {
-        return new Locks.Builder(Map.of()).nodes(http);
+    String address() {
+        return http;
     }
 
-    void forceRelease(String namespace, String name, long token) throws Exception {
-        var command = start(
-                binary,
-                "force-release",
-                "--endpoints=" + grpc,
-                "--namespace=" + namespace,
-                "--reason=test",
-                name,
-                Long.toString(token));
-        assertEquals(0, command.waitFor(), Files.readString(directory.resolve("log")));
+    public Locks.Builder builder() {
+        return new Locks.Builder(Map.of()).nodes(http);
     }
 
     private Process start(String... command) throws IOException {

@@ -1,5 +1,7 @@
 package leasehold.client;
 
+import static leasehold.client.Conditions.holderToken;
+import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -8,27 +10,29 @@ import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.List;
+import java.util.UUID;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
 
 /** Tests that JVM shutdown releases locks, but not while they are still in use. */
 @Timeout(60)
 class ShutdownTest {
-    private final FakeCluster cluster = new FakeCluster(1);
+    @RegisterExtension
+    static final RealNode NODE = new RealNode();
+
+    private final String namespace = UUID.randomUUID().toString();
+    private final Locks observer = NODE.builder().namespace(namespace).build();
     private Process program;
 
     /** The child process. Its grace period exceeds the test timeout, so a test fails if shutdown waits it out. */
     static final class Program {
         public static void main(String[] arguments) throws Exception {
-            var locks = Locks.builder()
-                    .nodes(arguments[0])
-                    .shutdownGrace(Duration.ofMinutes(10))
-                    .build();
+            var locks = Locks.builder().shutdownGrace(Duration.ofMinutes(10)).build();
             var lock = locks.acquire("orders");
             System.out.println("held");
-            switch (arguments[1]) {
+            switch (arguments[0]) {
                 case "return" -> {}
                 case "exit" -> System.exit(3);
                 case "run" -> {
@@ -49,7 +53,8 @@ class ShutdownTest {
                 }
                 case "spring" -> {
                     lock.close();
-                    var hook = new Thread(() -> locks.tryAcquire("orders").close(), "SpringContextShutdownHook");
+                    var hook = new Thread(
+                            () -> System.out.println(locks.tryAcquire("orders")), "SpringContextShutdownHook");
                     Runtime.getRuntime().addShutdownHook(hook);
                     locks.acquire("invoices");
                 }
@@ -63,38 +68,45 @@ class ShutdownTest {
     }
 
     private BufferedReader start(String scenario) throws Exception {
-        program = new ProcessBuilder(
-                        Path.of(System.getProperty("java.home"), "bin", "java").toString(),
-                        "-cp",
-                        System.getProperty("surefire.test.class.path", System.getProperty("java.class.path")),
-                        Program.class.getName(),
-                        cluster.addresses()[0],
-                        scenario)
-                .redirectErrorStream(true)
-                .start();
+        var builder = new ProcessBuilder(
+                Path.of(System.getProperty("java.home"), "bin", "java").toString(),
+                "-cp",
+                System.getProperty("surefire.test.class.path", System.getProperty("java.class.path")),
+                Program.class.getName(),
+                scenario);
+        builder.environment().keySet().removeIf(name -> name.startsWith("LEASEHOLD_"));
+        builder.environment().put("LEASEHOLD_HTTP", " '" + NODE.address() + "' ");
+        builder.environment().put("LEASEHOLD_NAMESPACE", namespace);
+        program = builder.redirectErrorStream(true).start();
         var output = new BufferedReader(new InputStreamReader(program.getInputStream(), StandardCharsets.UTF_8));
         assertEquals("held", output.readLine());
         return output;
     }
 
+    /** Returns the time from the grant until the lock expires, which grows with each renewal. */
+    private long leaseMs() {
+        var holder = observer.leader("orders").orElseThrow();
+        return holder.heldFor().plus(holder.remaining()).toMillis();
+    }
+
     @AfterEach
     void tearDown() {
         program.destroyForcibly();
-        cluster.close();
+        observer.close();
     }
 
     @Test
     void unclosedLockIsReleasedWhenMainReturns() throws Exception {
         start("return");
         assertEquals(0, program.waitFor());
-        assertEquals(0, cluster.holderToken("orders"));
+        assertEquals(0, holderToken(observer, "orders"));
     }
 
     @Test
     void shutdownDoesNotWaitForHolderInSystemExit() throws Exception {
         start("exit");
         assertEquals(3, program.waitFor());
-        assertEquals(0, cluster.holderToken("orders"));
+        assertEquals(0, holderToken(observer, "orders"));
     }
 
     @Test
@@ -103,47 +115,41 @@ class ShutdownTest {
         assertEquals("leads", output.readLine());
         program.toHandle().destroy();
         assertEquals(143, program.waitFor());
-        assertEquals(0, cluster.holderToken("orders"));
+        assertEquals(0, holderToken(observer, "orders"));
         var last = output.readLine(); // Null if the JVM halted before printing.
         assertTrue(last == null || last.startsWith("lost the lock orders: it was released"), last);
     }
 
     @Test
     void shutdownCancelsWaitSilently() throws Exception {
-        try (var locks = Locks.builder().nodes(cluster.addresses()).build();
-                var held = locks.acquire("stock")) {
+        try (var held = observer.acquire("stock")) {
             var output = start("wait");
-            cluster.waitUntil("the child is queued", () -> cluster.queueLength("stock") == 1);
+            waitUntil(() -> observer.get("stock").waiters() == 1);
             program.toHandle().destroy();
             assertEquals(143, program.waitFor());
             assertEquals(null, output.readLine());
-            assertEquals(0, cluster.queueLength("stock"));
+            assertEquals(0, observer.get("stock").waiters());
             held.check();
         }
     }
 
     @Test
     void springShutdownHookCanStillAcquireLocks() throws Exception {
-        start("spring");
+        assertEquals("acquired orders", start("spring").readLine());
         assertEquals(0, program.waitFor());
-        var holds = cluster.requests.stream()
-                .filter(request -> List.of("orders").equals(request.body().get("locks")))
-                .map(request -> request.body().get("id"))
-                .distinct();
-        assertEquals(2, holds.count());
-        assertEquals(0, cluster.holderToken("orders"));
-        assertEquals(0, cluster.holderToken("invoices"));
+        assertEquals(0, holderToken(observer, "orders"));
+        assertEquals(0, holderToken(observer, "invoices"));
     }
 
     @Test
     void holderCanFinishWorkAfterSigterm() throws Exception {
         var output = start("work");
-        long renewals = cluster.requestCount("/v1/hold");
+        long leaseMs = leaseMs();
         program.toHandle().destroy(); // Sends SIGTERM and leaves stdin open.
-        cluster.waitUntil("the lock is renewed", () -> cluster.requestCount("/v1/hold") > renewals + 1);
+        waitUntil(() -> leaseMs() > leaseMs + 500);
         program.getOutputStream().close();
         assertEquals("still held: true", output.readLine());
         assertEquals(143, program.waitFor());
-        assertEquals(0, cluster.holderToken("orders"));
+        assertEquals(0, holderToken(observer, "orders"));
     }
 }

@@ -1,14 +1,16 @@
 package leasehold.client;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static leasehold.client.Conditions.holderToken;
+import static leasehold.client.Conditions.waitUntil;
+import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
-import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.function.Supplier;
 import org.junit.jupiter.api.AfterEach;
@@ -58,6 +60,37 @@ class ThreadsTest {
     }
 
     @Test
+    void earlierFailureDoesNotBarPooledThreadFromUnlocking() throws Exception {
+        var lock = locks.lock("a");
+        fake.makeBusy("a");
+        assertFalse(lock.tryLock(1, MILLISECONDS));
+        long failedAt = System.nanoTime();
+        fake.makeFree("a");
+        CompletableFuture.runAsync(lock::lock, NEW_THREAD).get();
+        waitUntil(() -> System.nanoTime() - failedAt > SECONDS.toNanos(1));
+        lock.unlock();
+        assertTrue(observer.get("a").isFree());
+        assertThrows(IllegalMonitorStateException.class, lock::unlock);
+    }
+
+    @Test
+    void lateUnlockDoesNotReleaseNextHoldersLock() throws Exception {
+        var lock = locks.lock("a");
+        lock.lock();
+        fake.lose("a");
+        CompletableFuture.runAsync(lock::lock, NEW_THREAD).get();
+        assertThrows(LockLostException.class, lock::unlock);
+        assertEquals(lock.held().token(), holderToken(observer, "a"));
+    }
+
+    @Test
+    void onlyOwnerCanUnlockReentrantLock() {
+        var lock = locks.reentrantLock("a");
+        CompletableFuture.runAsync(lock::lock, NEW_THREAD).join();
+        assertThrows(IllegalMonitorStateException.class, lock::unlock);
+    }
+
+    @Test
     void waitingForOwnLockLogsWarning() throws Exception {
         try (var log = new CapturedLog("nested-lock")) {
             var lock = locks.lock("nested-lock");
@@ -71,18 +104,6 @@ class ThreadsTest {
             lock.unlock();
             work.get();
         }
-    }
-
-    @Test
-    void closeKeepsLockUntilInterruptedWorkEnds() throws Exception {
-        var work = startWork(() -> locks.tryAcquire("a").lock().interruptOnLoss());
-        locks.close();
-        assertTrue(observer.get("a").isHeld());
-        mayFinish.complete(null);
-        assertInstanceOf(
-                LockLostException.class,
-                assertThrows(ExecutionException.class, work::get).getCause());
-        observer.acquire("a");
     }
 
     @Test
@@ -113,24 +134,5 @@ class ThreadsTest {
         startWork(() -> locks.tryAcquire("a").lock());
         locks.close();
         assertTrue(observer.get("a").isFree());
-    }
-
-    @Test
-    void hookThatBlocksAndThrowsDoesNotAffectLocks() throws Exception {
-        var calls = new CountDownLatch(2);
-        try (var client = fake.builder()
-                .onLock(report -> {
-                    mayFinish.join();
-                    calls.countDown();
-                    if (calls.getCount() == 1) {
-                        throw new IllegalStateException("expected by the test");
-                    }
-                })
-                .build()) {
-            client.acquire("a").close();
-            assertTrue(observer.get("a").isFree());
-            mayFinish.complete(null);
-            calls.await();
-        }
     }
 }

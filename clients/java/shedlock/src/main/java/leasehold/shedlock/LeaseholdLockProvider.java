@@ -73,8 +73,8 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
             if (loggedReasons.add(rejected.reason())) {
                 LOGGER.log(
                         System.Logger.Level.WARNING,
-                        "continuing without a minimum hold, so lockAtLeastFor does not survive a crash, is rounded up to "
-                                + "the TTL, and cannot exceed ttl-max: " + rejected.getMessage());
+                        "continuing without a minimum hold, so lockAtLeastFor does not survive a crash, can last for "
+                                + "the whole TTL, and cannot exceed ttl-max: " + rejected.getMessage());
             }
             return tryLock(configuration, request, Duration.ZERO);
         }

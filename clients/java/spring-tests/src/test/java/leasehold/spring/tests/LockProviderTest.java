@@ -1,5 +1,6 @@
 package leasehold.spring.tests;
 
+import static leasehold.client.Conditions.holderToken;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -7,7 +8,6 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.CompletableFuture;
 import leasehold.client.CapturedLog;
-import leasehold.client.FakeCluster;
 import leasehold.client.FakeLocks;
 import leasehold.client.Locks;
 import leasehold.shedlock.LeaseholdLockProvider;
@@ -18,14 +18,14 @@ import org.junit.jupiter.api.Timeout;
 
 @Timeout(60)
 class LockProviderTest {
-    private final FakeCluster cluster = new FakeCluster(1);
-    private final Locks locks = Locks.builder().nodes(cluster.addresses()).build();
+    private final FakeLocks fake = new FakeLocks();
+    private final Locks locks = fake.builder().build();
     private final LeaseholdLockProvider provider = new LeaseholdLockProvider(locks);
 
     @AfterEach
     void tearDown() {
         locks.close();
-        cluster.close();
+        fake.close();
     }
 
     private static LockConfiguration reportConfiguration(Duration lockAtMostFor, Duration lockAtLeastFor) {
@@ -44,30 +44,23 @@ class LockProviderTest {
     @Test
     void longLockAtMostForDoesNotExtendTtl() {
         provider.lock(reportConfiguration(Duration.ofHours(3), Duration.ZERO)).orElseThrow();
-        assertEquals(30_000L, cluster.requests.get(0).body().get("ttl_ms"));
+        assertTrue(locks.leader("report").orElseThrow().remaining().toSeconds() <= 30);
     }
 
     @Test
     void lockAtLeastForIsMinimumHold() {
-        try (var fake = new FakeLocks()) {
-            var configuration = reportConfiguration(Duration.ofHours(3), Duration.ofMinutes(5));
-            new LeaseholdLockProvider(fake.locks())
-                    .lock(configuration)
-                    .orElseThrow()
-                    .unlock();
-            assertEquals(1, fake.locks().get("report").reservations().size());
-        }
+        provider.lock(reportConfiguration(Duration.ofHours(3), Duration.ofMinutes(5)))
+                .orElseThrow()
+                .unlock();
+        assertEquals(1, locks.get("report").reservations().size());
     }
 
     @Test
-    void lockAtLeastForFallsBackWithOneWarningOnOlderCluster() {
-        cluster.nodes.get(0).rejectsMinHold = true;
-        try (var log = new CapturedLog("raise-level")) {
-            var configuration = reportConfiguration(Duration.ofHours(3), Duration.ofMinutes(5));
+    void rejectedLockAtLeastForFallsBackWithOneWarning() {
+        try (var log = new CapturedLog("cannot acquire report")) {
+            var configuration = reportConfiguration(Duration.ofDays(3), Duration.ofDays(2));
             provider.lock(configuration).orElseThrow().unlock();
-            long ttl = (Long)
-                    cluster.requests.get(cluster.requests.size() - 1).body().get("ttl_ms");
-            assertTrue(ttl > 200_000 && ttl <= 300_000, () -> "ttl_ms: " + ttl);
+            assertTrue(locks.leader("report").orElseThrow().remaining().toHours() >= 23);
             assertTrue(provider.lock(configuration).isEmpty());
             assertEquals(1, log.messages.size());
         }
@@ -79,9 +72,9 @@ class LockProviderTest {
                 .orElseThrow();
         CompletableFuture.runAsync(locks::close, task -> new Thread(task).start())
                 .get();
-        assertTrue(cluster.holderToken("report") > 0);
+        assertTrue(holderToken(fake.locks(), "report") > 0);
         lock.unlock();
-        assertEquals(0, cluster.holderToken("report"));
+        assertEquals(0, holderToken(fake.locks(), "report"));
     }
 
     @Test
@@ -91,7 +84,7 @@ class LockProviderTest {
                 .orElseThrow();
         var next = locks.acquire("report");
         lock.unlock();
-        assertEquals(next.token(), cluster.holderToken("report"));
+        assertEquals(next.token(), holderToken(fake.locks(), "report"));
     }
 
     @Test
@@ -101,6 +94,6 @@ class LockProviderTest {
         var extended = lock.extend(Duration.ofMinutes(2), Duration.ZERO).orElseThrow();
         assertTrue(provider.lock(configuration).isEmpty());
         extended.unlock();
-        assertEquals(0, cluster.holderToken("report"));
+        assertEquals(0, holderToken(fake.locks(), "report"));
     }
 }

@@ -1,5 +1,7 @@
 package leasehold.spring.tests;
 
+import static leasehold.client.Conditions.holderToken;
+import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -13,7 +15,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
-import leasehold.client.FakeCluster;
+import leasehold.client.FakeLocks;
 import leasehold.client.LockLostException;
 import leasehold.client.Locks;
 import leasehold.spring.integration.LeaseholdLockRegistry;
@@ -27,14 +29,14 @@ import org.springframework.scheduling.concurrent.ThreadPoolTaskScheduler;
 
 @Timeout(60)
 class LockRegistryTest {
-    private final FakeCluster cluster = new FakeCluster(1);
-    private final Locks locks = Locks.builder().nodes(cluster.addresses()).build();
+    private final FakeLocks fake = new FakeLocks();
+    private final Locks locks = fake.builder().build();
     private final LeaseholdLockRegistry registry = new LeaseholdLockRegistry(locks, "app/");
 
     @AfterEach
     void tearDown() {
         locks.close();
-        cluster.close();
+        fake.close();
     }
 
     @Test
@@ -46,17 +48,18 @@ class LockRegistryTest {
         assertFalse(CompletableFuture.supplyAsync(lock::tryLock).get());
         assertFalse(locks.tryAcquire("app/group").isAcquired());
         lock.unlock();
-        assertTrue(cluster.holderToken("app/group") > 0);
+        assertTrue(holderToken(fake.locks(), "app/group") > 0);
         lock.unlock();
-        assertEquals(0, cluster.holderToken("app/group"));
+        assertEquals(0, holderToken(fake.locks(), "app/group"));
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
     }
 
     @Test
     void executeLockedHoldsLockDuringTask() throws Exception {
-        long token = registry.executeLocked("group", Duration.ofSeconds(5), () -> cluster.holderToken("app/group"));
+        long token =
+                registry.executeLocked("group", Duration.ofSeconds(5), () -> holderToken(fake.locks(), "app/group"));
         assertTrue(token > 0);
-        assertEquals(0, cluster.holderToken("app/group"));
+        assertEquals(0, holderToken(fake.locks(), "app/group"));
     }
 
     @Test
@@ -64,16 +67,16 @@ class LockRegistryTest {
         var lock = registry.obtain("group");
         lock.lock();
         var waiter = locks.exclusive("app/group").acquireAsync();
-        cluster.waitUntil("another client waits", () -> cluster.queueLength("app/group") == 1);
-        cluster.forceRelease("app/group", "");
+        waitUntil(() -> locks.get("app/group").waiters() == 1);
+        fake.lose("app/group");
         waiter.get();
         assertThrows(LockLostException.class, lock::unlock);
         lock.tryLock(0, TimeUnit.SECONDS);
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
         waiter.get().close();
         lock.lock();
-        cluster.forceRelease("app/group", "");
-        cluster.waitUntil("the loss is detected", () -> !lock.tryLock());
+        fake.lose("app/group");
+        waitUntil(() -> !lock.tryLock());
         assertThrows(LockLostException.class, lock::unlock);
     }
 
@@ -95,12 +98,11 @@ class LockRegistryTest {
         initiator.setHeartBeatMillis(50);
         initiator.setBusyWaitMillis(10);
         initiator.start();
-        cluster.waitUntil("the candidate leads", () -> events.size() == 1);
-        cluster.forceRelease("app/leader", "");
-        cluster.waitUntil("the candidate leads again", () -> events.size() == 3);
+        waitUntil(() -> events.size() == 1);
+        fake.lose("app/leader");
+        waitUntil(() -> events.size() == 3);
         initiator.stop();
-        cluster.waitUntil(
-                "the candidate has resigned", () -> events.size() == 4 && cluster.holderToken("app/leader") == 0);
+        waitUntil(() -> events.size() == 4 && holderToken(fake.locks(), "app/leader") == 0);
         assertEquals(List.of("granted", "revoked", "granted", "revoked"), events);
     }
 
@@ -109,7 +111,7 @@ class LockRegistryTest {
         registry.setConcurrentModificationOnLoss(true);
         var lock = registry.obtain("group");
         lock.lock();
-        cluster.forceRelease("app/group", "");
+        fake.lose("app/group");
         var error = assertThrows(ConcurrentModificationException.class, lock::unlock);
         assertInstanceOf(LockLostException.class, error.getCause());
         assertTrue(lock.tryLock());

@@ -65,7 +65,8 @@ class ReadmeTest {
     /** Wraps a snippet in a class and a method, so that it can be compiled. */
     private static String wrapInClass(String lines, int number) {
         var parameter = lines.contains("var locks =") ? "" : "Locks locks";
-        return "import java.time.Duration; import java.util.concurrent.locks.Lock; import leasehold.client.*;\n"
+        return "import java.time.Duration; import java.util.concurrent.*; import java.util.concurrent.locks.Lock;"
+                + " import leasehold.client.*;\n"
                 + "class Lines" + number + " { static void run(" + parameter + ") throws InterruptedException {\n"
                 + lines
                 + "}}";

@@ -1,14 +1,15 @@
 package leasehold.spring.tests;
 
+import static leasehold.client.Conditions.holderToken;
+import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
-import leasehold.client.FakeCluster;
+import leasehold.client.FakeLocks;
 import leasehold.client.Locks;
 import leasehold.shedlock.LeaseholdLockProvider;
 import net.javacrumbs.shedlock.core.LockAssert;
@@ -30,7 +31,7 @@ import org.springframework.scheduling.annotation.Scheduled;
 @Timeout(60)
 @Isolated("Spring Boot reconfigures logging, which other tests capture")
 class ScheduledTest {
-    private static final FakeCluster CLUSTER = new FakeCluster(1);
+    private static final FakeLocks FAKE = new FakeLocks();
     private static final List<String> EVENTS = new CopyOnWriteArrayList<>();
 
     @SpringBootApplication
@@ -39,7 +40,7 @@ class ScheduledTest {
     static class Application {
         @Bean
         Locks locks() {
-            return Locks.builder().nodes(CLUSTER.addresses()).build();
+            return FAKE.builder().build();
         }
 
         @Bean
@@ -72,19 +73,17 @@ class ScheduledTest {
 
     @Test
     void taskExceedingLockAtMostForDoesNotRunTwice() throws Exception {
-        CLUSTER.waitUntil("the task runs", () -> !EVENTS.isEmpty());
-        long token = CLUSTER.holderToken("report");
-        long renewals = CLUSTER.requestCount("/v1/hold");
+        waitUntil(() -> !EVENTS.isEmpty());
+        long token = holderToken(FAKE.locks(), "report");
         long end = System.nanoTime() + Duration.ofSeconds(5).toNanos();
-        CLUSTER.waitUntil("lockAtMostFor has elapsed", () -> System.nanoTime() > end);
+        waitUntil(() -> System.nanoTime() > end);
         assertEquals(List.of("begins"), EVENTS);
-        assertEquals(token, CLUSTER.holderToken("report"));
-        assertTrue(CLUSTER.requestCount("/v1/hold") > renewals);
+        assertEquals(token, holderToken(FAKE.locks(), "report"));
 
-        CLUSTER.forceRelease("report", "");
+        FAKE.lose("report");
         // These two events can occur in either order, depending on which instance is notified first.
-        CLUSTER.waitUntil("the first run is interrupted", () -> EVENTS.contains("interrupted"));
-        CLUSTER.waitUntil("a second run starts", () -> Collections.frequency(EVENTS, "begins") == 2);
-        assertNotEquals(token, CLUSTER.holderToken("report"));
+        waitUntil(() -> EVENTS.contains("interrupted"));
+        waitUntil(() -> Collections.frequency(EVENTS, "begins") == 2);
+        assertNotEquals(token, holderToken(FAKE.locks(), "report"));
     }
 }

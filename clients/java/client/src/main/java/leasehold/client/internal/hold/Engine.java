@@ -1,0 +1,198 @@
+package leasehold.client.internal.hold;
+
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Executor;
+import java.util.function.Consumer;
+import java.util.function.Predicate;
+import leasehold.client.internal.common.CallbackExecutor;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.EventLoop;
+import leasehold.client.internal.connection.Call;
+import leasehold.client.internal.connection.Cluster;
+import leasehold.client.internal.connection.Query;
+import leasehold.client.internal.selection.Constants;
+
+/**
+ * The state shared by all holds of a client: the event loop, the cluster and the concurrency limits.
+ *
+ * <p>All worker threads are daemon threads, and exit after an idle timeout or when the client is closed.
+ */
+public final class Engine {
+    private static final long TICK_INTERVAL = SECONDS.toNanos(1);
+
+    public final Settings settings;
+    public final Cluster cluster;
+    public final Executor callbacks;
+    public final Actors actors = new Actors();
+    public final GracefulShutdown shutdown;
+
+    final EventLoop loop;
+    final Clock clock;
+    /** Limits the holds that await their first response. A larger burst would delay renewals, and cause timeouts. */
+    final Permits startPermits;
+    /** Limits the long polls over plain HTTP. Each one occupies a connection and a thread. */
+    final Permits longPollPermits = new Permits(() -> Constants.LONG_POLLS_MAX);
+
+    final PendingReleases pendingReleases = new PendingReleases();
+    /** Null if the client has no hook. */
+    final Reporter reporter;
+
+    private final boolean ownsLoop;
+    private final Set<Query> queries = ConcurrentHashMap.newKeySet();
+    private final Set<HoldHandle> holds = ConcurrentHashMap.newKeySet();
+    private final EventLoop.Timer ticker;
+    private final ShutdownHook releaseOnExit;
+    /** Closes the connections on exit, because a thread that is blocked in a socket read delays JVM exit by 300 ms. */
+    private final ShutdownHook disconnectOnExit;
+
+    private volatile boolean isClosed;
+    private volatile boolean isShuttingDown;
+
+    /** {@code hook} and {@code memory} may be null. */
+    public Engine(Settings settings, EventLoop loop, Consumer<Reporter.Report> hook, InMemoryCluster memory) {
+        this.settings = settings;
+        this.loop = loop;
+        ownsLoop = memory == null;
+        clock = loop.clock;
+        Consumer<Call> inMemory = memory == null ? null : call -> memory.send(this, call);
+        cluster = new Cluster(settings.nodes(), settings.token(), loop, inMemory, longPollPermits::wakeAll);
+        callbacks = new CallbackExecutor(loop);
+        reporter = hook == null ? null : new Reporter(hook, callbacks);
+        shutdown = new GracefulShutdown(this, settings.shutdownGrace());
+        startPermits = new Permits(() -> cluster.current().hasOpenWebSocket()
+                ? Constants.STARTING_HOLDS_MAX
+                : Constants.PLAIN_STARTING_HOLDS_MAX);
+        ticker = loop.newTimer(this::tick);
+        releaseOnExit = new ShutdownHook("leasehold-shutdown", shutdown);
+        disconnectOnExit = new ShutdownHook("leasehold-disconnect", () -> loop.run(this::disconnectIfIdle));
+    }
+
+    public Set<HoldHandle> holds() {
+        return Set.copyOf(holds);
+    }
+
+    boolean anyHold(Predicate<HoldHandle> predicate) {
+        return holds.stream().anyMatch(predicate);
+    }
+
+    public boolean isClosed() {
+        return isClosed;
+    }
+
+    /** Registers a query and schedules its first request, or cancels it if this client is closed. */
+    public void start(Query query) {
+        loop.startTimerThread();
+        queries.add(query);
+        query.result.whenComplete((response, error) -> queries.remove(query));
+        if (isClosed) {
+            query.result.cancel(false);
+        }
+        loop.run(() -> {
+            query.start();
+            startTicker();
+        });
+    }
+
+    /**
+     * Registers a hold and schedules its first step. Returns false, without registering the hold, if it has no timeout
+     * and the JVM is shutting down.
+     */
+    boolean add(HoldHandle hold, boolean waitsForever, Runnable start) {
+        if (isShuttingDown && waitsForever) {
+            return false;
+        }
+        if (isClosed || isShuttingDown) {
+            throw new IllegalStateException(
+                    "cannot acquire a lock: this client is closed, or the JVM is shutting down");
+        }
+        loop.startTimerThread();
+        holds.add(hold);
+        if (isClosed) { // A concurrent close() may have missed this hold.
+            hold.abandon();
+        }
+        loop.run(() -> {
+            start.run();
+            if (!holds.isEmpty()) {
+                releaseOnExit.register();
+            }
+            startTicker();
+        });
+        return true;
+    }
+
+    /** Must be called on the event loop. */
+    void remove(HoldHandle hold) {
+        holds.remove(hold);
+        if (holds.isEmpty()) {
+            releaseOnExit.unregister();
+            if (isClosed) {
+                loop.run(this::disconnectIfIdle);
+            }
+        }
+    }
+
+    /**
+     * Rejects new holds and cancels all waits. The waiting threads stay blocked until the JVM halts, because an
+     * exception would only add noise to the log.
+     */
+    void shutDown() {
+        isShuttingDown = true;
+        holds().stream().filter(HoldHandle::isWaiting).forEach(HoldHandle::cancelSilently);
+    }
+
+    /** Rejects new holds and queries, and cancels the running queries. */
+    void rejectRequests() {
+        isClosed = true;
+        queries.forEach(query -> query.result.cancel(false));
+    }
+
+    /** Releases locks, and waits up to {@link Constants#RELEASE_WAIT} for all releases, including background ones. */
+    void releaseAllExcept(Predicate<HoldHandle> isKept) {
+        var remaining = holds.stream().filter(isKept.negate()).toList();
+        remaining.forEach(HoldHandle::abandon);
+        long deadline = System.nanoTime() + Constants.RELEASE_WAIT;
+        remaining.forEach(hold -> hold.awaitFinished(deadline - System.nanoTime()));
+        loop.run(this::disconnectIfIdle);
+        if (reporter != null) {
+            reporter.flush();
+        }
+    }
+
+    private void startTicker() {
+        if (!ticker.isSet()) {
+            ticker.setAfter(TICK_INTERVAL);
+            disconnectOnExit.register();
+        }
+    }
+
+    private void stopTicker() {
+        ticker.cancel();
+        disconnectOnExit.unregister();
+    }
+
+    private void disconnectIfIdle() {
+        if (holds.isEmpty()) {
+            cluster.disconnect();
+            if (isClosed) {
+                stopTicker();
+            }
+            if (isClosed && ownsLoop) {
+                loop.stopIdleThreads();
+            }
+        }
+    }
+
+    /**
+     * Closes idle connections. The scheduler's clock stops while the machine is suspended, so the tick also ensures
+     * that overdue timers run within a second of resuming.
+     */
+    private void tick() {
+        ticker.setAfter(TICK_INTERVAL);
+        if (!cluster.closeIdle() && holds.isEmpty() && queries.isEmpty()) {
+            stopTicker();
+        }
+    }
+}

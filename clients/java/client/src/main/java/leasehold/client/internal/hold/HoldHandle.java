@@ -1,0 +1,292 @@
+package leasehold.client.internal.hold;
+
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutionException;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Fields;
+import leasehold.client.internal.hold.Hold.State;
+import leasehold.client.internal.selection.Constants;
+
+/**
+ * The application's side of a hold, which any thread may use. It reads the status that its {@link HoldDriver} has
+ * published, and sets volatile flags that the driver's next step applies.
+ */
+public final class HoldHandle {
+    private final Engine engine;
+    private final List<String> names;
+    private final Thread holderThread;
+    private final HoldDriver driver;
+    private final CompletableFuture<Void> settled = new CompletableFuture<>();
+    private final CountDownLatch finished = new CountDownLatch(1);
+    private final CompletableFuture<HoldStatus> loss = new CompletableFuture<>();
+    private final Interrupter interrupter = new Interrupter();
+
+    private volatile HoldStatus status = HoldStatus.INITIAL;
+    private volatile boolean isLockNeeded = true;
+    private volatile boolean isExpired;
+    private volatile boolean isAbandoned;
+    private volatile boolean suppressesResult;
+    private volatile long releaseDelay;
+    private volatile boolean isReleaseConfirmed;
+    private volatile boolean outlivesClient;
+    private volatile boolean isScoped;
+    /** When the locks expire in spite of renewals. */
+    private volatile long timeLimit = Clock.NEVER;
+
+    /**
+     * Creates the hold and starts it immediately.
+     *
+     * @param fields the fields that every request shares, excluding the id
+     * @param timeout how long to wait in nanoseconds, or 0 for a try-lock
+     * @param holderThread the acquiring thread, or null for an asynchronous acquire
+     */
+    public HoldHandle(
+            Engine engine,
+            Map<String, Object> fields,
+            List<String> names,
+            long ttl,
+            long timeout,
+            Thread holderThread) {
+        this.engine = engine;
+        this.names = names;
+        this.holderThread = holderThread;
+        long deadline = Math.min(engine.clock.now() + (timeout > 0 ? timeout : Constants.TRY_LOCK), Clock.NEVER);
+        driver = new HoldDriver(engine, this, new HoldSpec(fields, ttl, timeout > 0, deadline));
+        if (!engine.add(this, timeout == Clock.NEVER, driver::start)) {
+            suppressesResult = true;
+            finished.countDown();
+        }
+    }
+
+    public List<String> names() {
+        return names;
+    }
+
+    Thread holderThread() {
+        return holderThread;
+    }
+
+    /**
+     * Returns a future that completes when the wait ends. It completes on the event loop, so dependent actions must run
+     * on another thread.
+     */
+    public CompletableFuture<Void> settled() {
+        return settled;
+    }
+
+    /** Blocks until the locks are granted or the wait fails. An interrupt cancels the request. */
+    public void await() throws InterruptedException {
+        try {
+            settled.get();
+        } catch (InterruptedException interrupted) {
+            release(0);
+            throw interrupted;
+        } catch (ExecutionException impossible) {
+            throw new AssertionError(impossible);
+        }
+    }
+
+    /**
+     * Blocks until the hold is finished, the timeout elapses, or the thread is interrupted. Returns false after a
+     * timeout.
+     */
+    public boolean awaitFinished(long timeout) {
+        try {
+            return finished.await(timeout, NANOSECONDS);
+        } catch (InterruptedException interrupted) {
+            Thread.currentThread().interrupt();
+            return true;
+        }
+    }
+
+    /** Returns a future that completes on a callback thread when the locks are lost. */
+    public CompletableFuture<HoldStatus> loss() {
+        return loss;
+    }
+
+    public Interrupter interrupter() {
+        return interrupter;
+    }
+
+    /** Returns the current status, including an expiry or release that the event loop has not processed yet. */
+    public HoldStatus status() {
+        long now = engine.clock.now(); // Read the clock first: a renewal may race with this call.
+        var snapshot = status;
+        if (snapshot.state() == State.HELD && (isExpired || now >= expiresAt(snapshot))) {
+            if (!isExpired) {
+                isExpired = true; // Expiry is final, even if a renewal succeeds later.
+                reportLoss();
+                driver.wake();
+            }
+            return snapshot.withState(State.LOST, "expired");
+        }
+        if (isAbandoned && !snapshot.tokens().isEmpty()) {
+            return snapshot.withState(State.LOST, "released");
+        }
+        return !isLockNeeded && (snapshot.state() == State.WAITING || snapshot.state() == State.HELD)
+                ? snapshot.withState(State.RELEASED, "released")
+                : snapshot;
+    }
+
+    public boolean isHeld() {
+        return status().state() == State.HELD;
+    }
+
+    /** Returns whether the application holds the locks and has neither released them nor observed their expiry. */
+    boolean isInUse() {
+        return isLockNeeded && !isExpired && status.state() == State.HELD;
+    }
+
+    boolean isWaiting() {
+        return status().state() == State.WAITING;
+    }
+
+    /** Returns whether this hold is known to have no grant or queue position in the cluster. */
+    boolean isReleaseConfirmed() {
+        return isReleaseConfirmed;
+    }
+
+    /** Returns the nanoseconds until the local deadline, or 0 if the locks are not held. */
+    public long remaining() {
+        var snapshot = status();
+        return snapshot.state() == State.HELD ? Math.max(expiresAt(snapshot) - engine.clock.now(), 0) : 0;
+    }
+
+    /**
+     * Releases the locks after {@code delay}, even if the process has exited by then, or cancels the wait. Does not
+     * block.
+     */
+    public void release(long delay) {
+        releaseDelay = delay;
+        isLockNeeded = false;
+        driver.wake();
+    }
+
+    /** Like {@code release(0)}, but later holds on the same locks wait for the release to finish. */
+    public void releaseInBackground() {
+        // Queue this before the release becomes visible, so that it precedes any hold started in reaction to the
+        // release.
+        engine.loop.run(driver::registerBackgroundRelease);
+        release(0);
+    }
+
+    /** Cancels the wait without waking the waiting thread. */
+    void cancelSilently() {
+        suppressesResult = true;
+        release(0);
+    }
+
+    public void expireAfter(long delay) {
+        if (isHeld()) {
+            timeLimit = Math.min(engine.clock.now() + delay, Clock.NEVER);
+            driver.wake();
+        }
+    }
+
+    public void outliveClient() {
+        outlivesClient = true;
+    }
+
+    boolean outlivesClient() {
+        return outlivesClient;
+    }
+
+    /** Declares that the locks belong to a task that releases them when it ends. */
+    public void markScoped() {
+        isScoped = true;
+    }
+
+    /** Returns whether running work will release the locks after it has been notified of a loss. */
+    boolean hasWork() {
+        return isScoped || interrupter.isArmed();
+    }
+
+    /** Like {@link #status}, but distinguishes the time limit from other expiries. */
+    public HoldStatus lossStatus() {
+        var snapshot = status();
+        return snapshot.reason().equals("expired") && isPastTimeLimit()
+                ? snapshot.with(snapshot.state(), HoldStatus.TIME_LIMIT)
+                : snapshot;
+    }
+
+    /** Applies a {@code lost} response without waiting for the next renewal. Must be called on the event loop. */
+    public void lose(Fields response) {
+        driver.lose(response);
+    }
+
+    /** Reports a loss to the holder, so that its work stops. The locks stay held until the holder closes them. */
+    void stopWork() {
+        if (isInUse()) {
+            isAbandoned = true;
+            reportLoss();
+        }
+    }
+
+    /** Releases the locks even if they are still in use, and reports the loss to the holder. */
+    void abandon() {
+        if (isLockNeeded) {
+            isAbandoned = true;
+            release(0);
+            if (!status.tokens().isEmpty()) {
+                reportLoss();
+            }
+        }
+    }
+
+    boolean isLockNeeded() {
+        return isLockNeeded;
+    }
+
+    long timeLimit() {
+        return timeLimit;
+    }
+
+    /** Applies any expiry or release that other threads have flagged. Returns the current time. */
+    long applyUserEvents(Hold hold) {
+        long now = engine.clock.now();
+        if (isExpired || now >= timeLimit) {
+            hold.expire(now);
+        } else if (!isLockNeeded && releaseDelay > 0) {
+            hold.releaseAfter(releaseDelay, now);
+        } else if (!isLockNeeded) {
+            hold.release(now);
+        }
+        return now;
+    }
+
+    void publish(HoldStatus newStatus, boolean confirmed) {
+        status = newStatus;
+        isReleaseConfirmed = confirmed;
+    }
+
+    /** Wakes the threads that wait for the published status. */
+    void wakeWaiters(boolean isFinished) {
+        if (status.state() != State.WAITING
+                && (!suppressesResult || !status.tokens().isEmpty())) {
+            settled.complete(null);
+        }
+        if (isFinished) {
+            finished.countDown();
+        }
+    }
+
+    void reportLoss() {
+        if (!isPastTimeLimit()) {
+            interrupter.trigger();
+        }
+        engine.callbacks.execute(() -> loss.complete(lossStatus()));
+    }
+
+    private long expiresAt(HoldStatus snapshot) {
+        return Math.min(snapshot.localDeadline(), timeLimit);
+    }
+
+    private boolean isPastTimeLimit() {
+        return timeLimit <= Math.min(engine.clock.now(), status.localDeadline());
+    }
+}

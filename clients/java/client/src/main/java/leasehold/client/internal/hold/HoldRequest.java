@@ -1,0 +1,19 @@
+package leasehold.client.internal.hold;
+
+import java.util.Map;
+import leasehold.client.internal.selection.RequestKind;
+
+/**
+ * A request that a {@link Hold} sends.
+ *
+ * @param waitTime how long the node may delay its response (long poll)
+ * @param overdueAt when to send it again if no response has arrived
+ */
+record HoldRequest(
+        int number,
+        String path,
+        RequestKind kind,
+        Map<String, Object> body,
+        long sentAt,
+        long waitTime,
+        long overdueAt) {}

@@ -1,0 +1,36 @@
+package leasehold.client.internal.hold;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import java.util.Map;
+
+/**
+ * The parameters of a hold, and the intervals that follow from its TTL. Times are in nanoseconds.
+ *
+ * @param fields the fields that every request shares
+ * @param shouldWait true to queue for the locks, false for a try-lock
+ * @param deadline when to stop waiting, or {@code Clock.NEVER}
+ */
+record HoldSpec(Map<String, Object> fields, long ttl, boolean shouldWait, long deadline) {
+    private static final long POLL_INTERVAL_MAX = SECONDS.toNanos(10);
+    private static final long RESPONSE_TIMEOUT_MAX = MILLISECONDS.toNanos(2_500);
+    private static final long RENEWAL_DELAY_MAX = SECONDS.toNanos(1);
+
+    long pollInterval() {
+        return Math.min(ttl / 6, POLL_INTERVAL_MAX);
+    }
+
+    long responseTimeout() {
+        return Math.min(ttl / 12, RESPONSE_TIMEOUT_MAX);
+    }
+
+    /** Returns the minimum time between renewals, which lets a briefly held lock avoid them altogether. */
+    long renewalDelay() {
+        return Math.min(ttl / 12, RENEWAL_DELAY_MAX);
+    }
+
+    boolean hasMinHold() {
+        return fields.containsKey(Hold.MIN_HOLD);
+    }
+}

@@ -1,0 +1,37 @@
+package leasehold.client.internal.hold;
+
+import java.util.List;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Fields;
+
+/**
+ * An immutable snapshot of a hold's state, which any thread may read.
+ *
+ * @param localDeadline when the locks expire unless they are renewed
+ * @param tokens the fencing tokens in request order, or empty if the locks have not been granted
+ * @param grant the body of the last {@code held} response
+ * @param lastResponse the body of the last response that queued or ended the hold
+ * @param error the most informative failure since the last successful response, or empty
+ */
+public record HoldStatus(
+        Hold.State state,
+        long localDeadline,
+        List<String> tokens,
+        Fields grant,
+        String reason,
+        Fields lastResponse,
+        String error) {
+    /** The reason for an expiry that {@link HoldHandle#expireAfter} has caused. */
+    public static final String TIME_LIMIT = "time_limit";
+
+    static final HoldStatus INITIAL =
+            new HoldStatus(Hold.State.WAITING, -Clock.NEVER, List.of(), Fields.EMPTY, "", Fields.EMPTY, "");
+
+    HoldStatus withState(Hold.State newState, String defaultReason) {
+        return with(newState, reason.isEmpty() ? defaultReason : reason);
+    }
+
+    HoldStatus with(Hold.State newState, String newReason) {
+        return new HoldStatus(newState, localDeadline, tokens, grant, newReason, lastResponse, error);
+    }
+}

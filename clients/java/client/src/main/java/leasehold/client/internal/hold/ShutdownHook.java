@@ -1,0 +1,36 @@
+package leasehold.client.internal.hold;
+
+/**
+ * A shutdown hook that is registered only while it is needed, so that an unused client can be unloaded. Confined to the
+ * event loop.
+ */
+final class ShutdownHook {
+    private final Thread thread;
+    private boolean isRegistered;
+
+    ShutdownHook(String name, Runnable task) {
+        thread = new Thread(null, task, name, 0, false);
+    }
+
+    void register() {
+        if (!isRegistered) {
+            try {
+                Runtime.getRuntime().addShutdownHook(thread);
+                isRegistered = true;
+            } catch (IllegalStateException shuttingDown) {
+                // Other hooks may still need locks. Any lock that they do not release expires.
+            }
+        }
+    }
+
+    void unregister() {
+        if (isRegistered) {
+            try {
+                Runtime.getRuntime().removeShutdownHook(thread);
+                isRegistered = false;
+            } catch (IllegalStateException shuttingDown) {
+                // The hook is already running.
+            }
+        }
+    }
+}

@@ -1,0 +1,2 @@
+/** Acquires, renews and releases locks. Internal: not part of the API, and may change in any release. */
+package leasehold.client.internal.hold;

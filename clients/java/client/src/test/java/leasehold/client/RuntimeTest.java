@@ -1,0 +1,87 @@
+package leasehold.client;
+
+import static java.util.concurrent.TimeUnit.HOURS;
+import static leasehold.client.Conditions.waitUntil;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.EventLoop;
+import leasehold.client.internal.connection.AccessToken;
+import leasehold.client.internal.connection.NodeAddress;
+import leasehold.client.internal.hold.Settings;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/** Tests the client's use of the JVM's clocks and threads. */
+@Timeout(60)
+class RuntimeTest {
+    @RegisterExtension
+    static final RealNode NODE = new RealNode();
+
+    private final AtomicLong suspendedNanos = new AtomicLong();
+    private final AtomicInteger threadsLeft = new AtomicInteger(Integer.MAX_VALUE);
+    private final List<Thread> threads = new CopyOnWriteArrayList<>();
+    private final Clock clock = new Clock(System::nanoTime, () -> System.nanoTime() + suspendedNanos.get());
+    private final Locks locks = new Locks(
+            new Settings(
+                    NodeAddress.parseList(NODE.address(), null),
+                    AccessToken.NONE,
+                    UUID.randomUUID().toString(),
+                    "alice",
+                    Duration.ofMinutes(1),
+                    Duration.ZERO),
+            new EventLoop(clock, this::newThread, HOURS.toNanos(1)));
+
+    private Thread newThread(Runnable task) {
+        if (threadsLeft.getAndDecrement() <= 0) {
+            throw new OutOfMemoryError("unable to create native thread");
+        }
+        var thread = new Thread(task);
+        thread.setDaemon(true);
+        threads.add(thread);
+        return thread;
+    }
+
+    @AfterEach
+    void tearDown() {
+        locks.close();
+    }
+
+    @Test
+    void lossAfterSuspendIsReportedWithoutPolling() throws Exception {
+        var lock = locks.acquire("a");
+        suspendedNanos.addAndGet(HOURS.toNanos(1));
+        assertEquals(Loss.Reason.EXPIRED, lock.loss().get().reason());
+        assertThrows(LockLostException.class, lock::close);
+    }
+
+    /** Only {@code available} threads can start. The order is scheduler, reader, writer, callback. */
+    @ParameterizedTest
+    @ValueSource(ints = {1, 2, 3})
+    void acquireRecoversFromThreadExhaustion(int available) throws Exception {
+        threadsLeft.set(available);
+        var lock = locks.exclusive("a").acquireAsync();
+        waitUntil(() -> threadsLeft.get() < 0 || lock.isDone());
+        threadsLeft.set(Integer.MAX_VALUE);
+        lock.get().close();
+    }
+
+    @Test
+    void closeEndsAllThreads() throws Exception {
+        locks.exclusive("a").acquireAsync().get();
+        locks.watch("a").poll(Duration.ZERO);
+        locks.close();
+        waitUntil(() -> threads.stream().noneMatch(Thread::isAlive));
+    }
+}

@@ -1,0 +1,68 @@
+package leasehold.client.internal.common;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Phaser;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+@Timeout(value = 60, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+class EventLoopTest {
+    private final EventLoop loop = new EventLoop(new Clock());
+
+    @Test
+    void runReturnsEvenIfLoopNeverGoesIdle() throws Exception {
+        var returned = new CompletableFuture<Void>();
+        var ended = new CompletableFuture<Void>();
+        loop.run(new Runnable() {
+            @Override
+            public void run() {
+                loop.run(returned.isDone() ? () -> ended.complete(null) : this);
+            }
+        });
+        returned.complete(null);
+        ended.get();
+    }
+
+    @Test
+    void timersFireInOrderAfterRescheduleAndCancel() throws Exception {
+        var order = new ArrayList<String>();
+        var ended = new CompletableFuture<Void>();
+        loop.run(() -> {
+            var moved = loop.newTimer(() -> order.add("moved"));
+            var cancelled = loop.newTimer(() -> order.add("cancelled"));
+            moved.setAt(Clock.NEVER / 2);
+            cancelled.setAt(0);
+            loop.newTimer(() -> ended.complete(null)).setAt(3);
+            loop.newTimer(() -> order.add("first")).setAt(1);
+            moved.setAt(2);
+            cancelled.cancel();
+        });
+        ended.get();
+        assertEquals(List.of("first", "moved"), order);
+    }
+
+    @Test
+    void boundedExecutorFreesSlotAfterFailure() {
+        var noThreads = new BoundedExecutor(1, task -> {
+            throw new OutOfMemoryError("unable to create native thread");
+        });
+        for (int attempt = 0; attempt < 2; attempt++) {
+            assertThrows(OutOfMemoryError.class, () -> noThreads.execute(() -> {}));
+        }
+    }
+
+    @Test
+    void blockingCallbacksRunConcurrently() throws Exception {
+        var callbacks = new CallbackExecutor(loop);
+        var all = new Phaser(21);
+        for (int task = 0; task < 20; task++) {
+            callbacks.execute(all::arriveAndAwaitAdvance);
+        }
+        all.awaitAdvanceInterruptibly(all.arrive());
+    }
+}

@@ -1,0 +1,151 @@
+package leasehold.client.internal.hold;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.stream.Stream;
+import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Fields;
+import leasehold.client.internal.common.Json;
+import leasehold.client.internal.selection.Response;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.TestFactory;
+
+/** Runs the test vectors that all clients share. tests/vectors/README.md explains the steps. */
+class VectorsTest {
+    @TestFactory
+    Stream<DynamicTest> holdConformsToSharedVectors() throws IOException {
+        var directory = Path.of("../../../tests/vectors");
+        List<Path> vectors;
+        try (var files = Files.list(directory)) {
+            vectors = files.filter(file -> file.toString().endsWith(".json"))
+                    .sorted()
+                    .toList();
+        }
+        assertFalse(vectors.isEmpty(), "no test vectors in " + directory);
+        return vectors.stream()
+                .map(vector -> DynamicTest.dynamicTest(vector.getFileName().toString(), () -> run(vector)));
+    }
+
+    private static void run(Path vector) throws IOException {
+        var runner = new Runner();
+        for (var step : (List<?>) asObject(Json.read(Files.readString(vector))).get("steps")) {
+            try {
+                asObject(step).forEach((stepName, arguments) -> runner.run(stepName, arguments));
+            } catch (AssertionError error) {
+                throw new AssertionError(step + ": " + error.getMessage(), error);
+            }
+        }
+        assertEquals(List.of(), runner.unmatched, "unexpected requests");
+    }
+
+    @SuppressWarnings("unchecked")
+    private static Map<String, Object> asObject(Object json) {
+        return (Map<String, Object>) json;
+    }
+
+    private static final class Runner {
+        private long monotonic = 1_000_000;
+        private long wall = 2_000_000;
+        private final Clock clock = new Clock(() -> MILLISECONDS.toNanos(monotonic), () -> MILLISECONDS.toNanos(wall));
+        private Hold hold;
+        /** Requests that no {@code sends} step has matched yet. */
+        private final List<HoldRequest> unmatched = new ArrayList<>();
+
+        private final List<HoldRequest> matched = new ArrayList<>();
+        private final List<HoldRequest> unanswered = new ArrayList<>();
+
+        void run(String stepName, Object arguments) {
+            switch (stepName) {
+                case "sends" -> {
+                    assertRequest(asObject(arguments));
+                    return;
+                }
+                case "is" -> {
+                    assertState(asObject(arguments));
+                    return;
+                }
+                default -> assertEquals(List.of(), unmatched, "unexpected requests");
+            }
+            switch (stepName) {
+                case "start" -> start(asObject(arguments));
+                case "answers" -> respond(asObject(arguments));
+                case "clock" -> {
+                    monotonic += (long) asObject(arguments).get("monotonic_ms");
+                    wall += (long) asObject(arguments).get("wall_ms");
+                }
+                case "linger" -> hold.mayLongPoll = (boolean) arguments;
+                case "delay_ms" -> hold.notBefore = clock.now() + MILLISECONDS.toNanos((long) arguments);
+                case "release" -> hold.release(clock.now());
+                default -> throw new AssertionError("unknown step");
+            }
+            long now = clock.now();
+            for (var next = hold.nextRequest(now); next != null; next = hold.nextRequest(now)) {
+                unmatched.add(next);
+            }
+        }
+
+        private void start(Map<String, Object> arguments) {
+            var timeout = arguments.get("timeout_ms");
+            long now = clock.now();
+            var spec = new HoldSpec(
+                    Map.of("id", "0123456789abcdef0123456789abcdef", "locks", arguments.get("locks")),
+                    MILLISECONDS.toNanos((long) arguments.get("ttl_ms")),
+                    (boolean) arguments.get("wait"),
+                    timeout == null ? Clock.NEVER : now + MILLISECONDS.toNanos((long) timeout));
+            hold = new Hold(spec, now);
+            hold.addressCount = Math.toIntExact((long) arguments.get("nodes"));
+            hold.notBefore = now + new Fields(arguments).millis("delay_ms").toNanos();
+        }
+
+        private void assertRequest(Map<String, Object> arguments) {
+            assertFalse(unmatched.isEmpty(), "expected a request");
+            var request = unmatched.remove(0);
+            matched.add(request);
+            unanswered.add(request);
+            var body = new HashMap<String, Object>();
+            var sentBody = asObject(Json.read(Json.write(request.body())));
+            asObject(arguments.get("body")).keySet().forEach(field -> body.put(field, sentBody.get(field)));
+            assertEquals(arguments, Map.of("path", request.path(), "body", body));
+        }
+
+        private void respond(Map<String, Object> arguments) {
+            var send = String.valueOf(arguments.get("send"));
+            var candidates = !arguments.containsKey("send")
+                    ? unanswered
+                    : matched.stream()
+                            .filter(request ->
+                                    send.equals(String.valueOf(request.body().get("send"))))
+                            .toList();
+            var request = candidates.get(candidates.size() - 1);
+            unanswered.remove(request);
+            if (arguments.get("failed") instanceof String message) {
+                hold.onFailure(request, message.equals("silence"), clock.now());
+            } else {
+                int status = Math.toIntExact((long) arguments.get("status"));
+                hold.onResponse(request, new Response(status, Fields.of(arguments.get("body")), ""), clock.now());
+            }
+        }
+
+        private void assertState(Map<String, Object> arguments) {
+            var status = hold.status("");
+            var actual = new HashMap<String, Object>();
+            actual.put("state", hold.state().name().toLowerCase(Locale.ROOT));
+            actual.put("left_ms", Math.max(0, Math.round((status.localDeadline() - clock.now()) / 1e6)));
+            actual.put(
+                    "token", status.tokens().isEmpty() ? null : status.tokens().get(0));
+            actual.put("reason", hold.reason());
+            actual.keySet().retainAll(arguments.keySet());
+            assertEquals(arguments, actual);
+        }
+    }
+}
