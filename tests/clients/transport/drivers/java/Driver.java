@@ -4,135 +4,108 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
-import java.time.Duration;
-import java.time.temporal.ChronoUnit;
+import java.net.URLDecoder;
+import java.util.HashMap;
+import java.util.Locale;
 import java.util.Map;
-import java.util.concurrent.CompletionException;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import leasehold.client.ClusterUnavailableException;
-import leasehold.client.HeldLock;
-import leasehold.client.LeaseholdException;
-import leasehold.client.LockRequest;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import leasehold.client.FakeLocks;
+import leasehold.client.LockReport;
 import leasehold.client.Locks;
-import leasehold.client.RequestRejectedException;
 
-/** The Java driver of the transport suite. ../../README.md has the protocol. */
+/** The Java driver of the client suite. ../../README.md has the protocol. */
 final class Driver {
-    private final PrintStream out = new PrintStream(System.out, true, UTF_8);
-    private final Map<String, HeldLock> handles = new ConcurrentHashMap<>();
-    final ExecutorService tasks = Executors.newCachedThreadPool(task -> {
-        var thread = new Thread(task);
-        thread.setDaemon(true);
-        return thread;
-    });
-    private String nodes;
-    Locks locks;
+    private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
+    private static final FakeLocks FAKE = System.getenv("DRIVER_FAKE") == null ? null : new FakeLocks();
 
-    public static void main(String[] arguments) throws IOException, ReflectiveOperationException {
+    /** Its {@link Locks} is created at the first use. */
+    static final class Client {
+        private final String name;
+        private final String hook;
+        /** The thread of each {@code task}, because reentrant locks belong to threads. */
+        final Map<String, Executor> tasks = new HashMap<>();
+
+        private String nodes;
+        private Locks locks;
+
+        Client(String name, String hook) {
+            this.name = name;
+            this.hook = hook;
+        }
+
+        Locks locks() {
+            if (locks == null) {
+                var builder = (FAKE == null ? Locks.builder() : FAKE.builder()).owner(name);
+                builder = nodes == null ? builder : builder.nodes(nodes);
+                locks = (hook.equals("none") ? builder : builder.onLock(this::onLock)).build();
+            }
+            return locks;
+        }
+
+        private void onLock(LockReport outcome) {
+            switch (hook) {
+                case "log" -> report(name + "-reports", lowerCase(outcome.outcome()), outcome.name());
+                case "block" -> new CompletableFuture<Void>().join();
+                default -> throw new IllegalStateException("a broken hook");
+            }
+        }
+    }
+
+    private final Map<String, Handle> handles = new HashMap<>();
+    private Client client = new Client("driver", "none");
+    private final Map<String, Client> clients = new HashMap<>(Map.of("driver", client));
+
+    public static void main(String[] arguments) throws IOException {
         var driver = new Driver();
         var lines = new BufferedReader(new InputStreamReader(System.in, UTF_8));
-        driver.report("driver", "ready", "");
+        report("driver", "ready", "");
         for (var line = lines.readLine(); line != null; line = lines.readLine()) {
-            var words = line.split(" ", 2);
-            driver.execute(words[0], words[words.length - 1]);
+            driver.execute(line, line.split(" "));
         }
     }
 
-    private void execute(String command, String rest) throws ReflectiveOperationException {
-        switch (command) {
+    private void execute(String line, String[] words) {
+        switch (words[0]) {
+            case "client" -> client = clients.computeIfAbsent(words[1], name -> new Client(name, words[2]));
             case "nodes" -> {
-                nodes = rest;
-                locks = null;
+                client.nodes = line.split(" ", 2)[1];
+                client.locks = null;
             }
-            case "acquire" -> {
-                var words = rest.split(" ");
-                acquire(words[0], words[1], Duration.ofMillis(Long.parseLong(words[2])), words[3]);
-            }
-            case "check" -> report(rest, handles.get(rest).isHeld() ? "valid" : "invalid", "");
-            case "release" -> close(handles.get(rest)::close, rest, "released");
-            case "background" -> {
-                // The driver must also compile with released clients, which lack this method.
-                HeldLock.class.getMethod("releaseInBackground").invoke(handles.get(rest));
-                report(rest, "returned", "");
-            }
-            case "watch" -> {
-                var start = Class.forName("Watches").getDeclaredMethod("start", Driver.class, String.class);
-                start.invoke(null, this, rest);
-            }
-            case "close" -> close(locks::close, "driver", "closed");
-            default -> throw new IllegalArgumentException("unknown command " + command);
-        }
-    }
-
-    private void acquire(String handle, String name, Duration ttl, String wait) {
-        try {
-            if (locks == null) {
-                locks = nodes == null
-                        ? Locks.fromEnvironment()
-                        : Locks.builder().nodes(nodes).build();
-            }
-            var request = locks.exclusive(name).ttl(ttl);
-            if (wait.equals("forever")) {
-                request.acquireAsync().whenComplete((lock, problem) -> {
-                    if (problem == null) {
-                        held(handle, lock);
-                    } else {
-                        failed(handle, problem instanceof CompletionException ? problem.getCause() : problem);
-                    }
+            case "close" -> {
+                var closing = new Handle(client.name);
+                var locks = client.locks();
+                closing.spawn(() -> {
+                    locks.close();
+                    closing.report("closed", "");
                 });
-            } else {
-                tasks.execute(() -> tryAcquire(handle, request, wait));
             }
-        } catch (RuntimeException problem) {
-            failed(handle, problem);
+            case "exit" -> System.exit(0);
+            case "lose" -> {
+                var name = decode(words[2]);
+                if (FAKE.locks().get(name).isHeld()) {
+                    FAKE.lose(name);
+                } else {
+                    FAKE.makeFree(name);
+                }
+                report(words[1], "done", "");
+            }
+            default -> {
+                var handle = handles.computeIfAbsent(words[1], Handle::new);
+                handle.reportErrors(() -> handle.execute(client, words));
+            }
         }
     }
 
-    private void tryAcquire(String handle, LockRequest request, String wait) {
-        try {
-            var attempt = switch (wait) {
-                case "0" -> request.tryAcquire();
-                case "longest" -> request.tryAcquire(ChronoUnit.FOREVER.getDuration());
-                default -> request.tryAcquire(Duration.ofMillis(Long.parseLong(wait)));
-            };
-            if (attempt.isAcquired()) {
-                held(handle, attempt.lock());
-            } else {
-                report(handle, "busy", attempt);
-            }
-        } catch (InterruptedException | RuntimeException problem) {
-            failed(handle, problem);
-        }
+    static String decode(String word) {
+        return URLDecoder.decode(word, UTF_8);
     }
 
-    private void close(Runnable action, String handle, String event) {
-        tasks.execute(() -> {
-            try {
-                action.run();
-                report(handle, event, "");
-            } catch (LeaseholdException problem) {
-                report(handle, event, problem);
-            }
-        });
+    static String lowerCase(Enum<?> constant) {
+        return constant.name().toLowerCase(Locale.ROOT);
     }
 
-    private void held(String handle, HeldLock lock) {
-        handles.put(handle, lock);
-        report(handle, "held", lock.token());
-        lock.onLoss(loss -> report(handle, "lost", loss));
-    }
-
-    private void failed(String handle, Throwable problem) {
-        if (problem instanceof ClusterUnavailableException) {
-            report(handle, "unavailable", problem);
-        } else {
-            report(handle, problem instanceof RequestRejectedException ? "rejected" : "error", problem);
-        }
-    }
-
-    void report(String handle, String event, Object text) {
-        out.println((handle + " " + event + " " + text).replace('\n', ' '));
+    static void report(String handle, String event, Object text) {
+        OUT.println((handle + " " + event + " " + text).replace('\n', ' '));
     }
 }

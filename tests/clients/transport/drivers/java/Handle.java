@@ -1,0 +1,228 @@
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.time.temporal.ChronoUnit;
+import java.util.Arrays;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Executors;
+import java.util.function.Function;
+import leasehold.client.ClusterUnavailableException;
+import leasehold.client.HeldLock;
+import leasehold.client.LockLostException;
+import leasehold.client.LockNotAcquiredException;
+import leasehold.client.LockRequest;
+import leasehold.client.Locks;
+import leasehold.client.Loss;
+import leasehold.client.ReentrantClusterLock;
+import leasehold.client.RequestRejectedException;
+import leasehold.client.Watch;
+
+/** An acquire and its lock, a read, or a watch. */
+final class Handle {
+    interface Action {
+        void run() throws Exception;
+    }
+
+    private final String name;
+    private final CompletableFuture<String> finish = new CompletableFuture<>();
+    private Executor executor = task -> newThread(task).start();
+    private volatile Runnable cancel;
+    private volatile Runnable release;
+    private volatile HeldLock lock;
+
+    Handle(String name) {
+        this.name = name;
+    }
+
+    void execute(Driver.Client client, String[] words) {
+        switch (words[0]) {
+            case "acquire", "run" -> start(client, words);
+            case "finish" -> finish.complete(words[2]);
+            case "cancel" -> cancel.run();
+            case "check" -> report(lock.isHeld() ? "valid" : "invalid", "");
+            case "await-loss" -> reportLoss();
+            case "release" -> executor.execute(() -> reportResult("released", release::run));
+            case "background" -> {
+                lock.releaseInBackground();
+                report("returned", "");
+            }
+            default -> {
+                var locks = client.locks();
+                spawn(() -> read(locks, words[0], Driver.decode(words[2])));
+            }
+        }
+    }
+
+    private void start(Driver.Client client, String[] words) {
+        var request = parseRequest(client.locks(), words);
+        var task = Arrays.stream(words)
+                .skip(5)
+                .filter(word -> word.startsWith("task="))
+                .findAny();
+        var wait = switch (words[4]) {
+            case "forever" -> null;
+            case "longest" -> ChronoUnit.FOREVER.getDuration();
+            default -> millis(words[4]);
+        };
+        if (words[0].equals("run")) {
+            spawn(() -> reportResult("done", () -> request.run(this::work)));
+        } else if (task.isPresent()) {
+            executor = client.tasks.computeIfAbsent(
+                    task.get(), key -> Executors.newSingleThreadExecutor(Handle::newThread));
+            executor.execute(() -> reportErrors(() -> reenter(request.reentrantLock(), wait)));
+        } else if (wait != null) {
+            spawn(() -> onHeld((wait.isZero() ? request.tryAcquire() : request.tryAcquire(wait)).lock()));
+        } else {
+            var future = request.acquireAsync();
+            cancel = () -> future.cancel(false);
+            future.whenComplete((held, error) -> reportErrors(() -> onHeld(future.get())));
+        }
+    }
+
+    private static LockRequest parseRequest(Locks locks, String[] words) {
+        var request = locks.exclusive();
+        for (var item : words[2].split(",")) {
+            var parts = item.split(":");
+            var lock = Driver.decode(parts[0]);
+            var mode = parts.length == 1 ? new String[0] : parts[1].split("/");
+            request = switch (mode.length) {
+                case 0 -> request.exclusive(lock);
+                case 1 -> request.shared(lock);
+                default -> request.permits(lock, Integer.parseInt(mode[0]), Integer.parseInt(mode[1]));
+            };
+        }
+        for (var option : Arrays.copyOfRange(words, 5, words.length)) {
+            var parts = option.split("=", 2);
+            var value = Driver.decode(parts[1]);
+            request = switch (parts[0]) {
+                case "min_hold" -> request.minHold(millis(value));
+                case "lock_delay" -> request.lockDelay(millis(value));
+                case "value" -> request.value(value);
+                case "metadata" -> request.metadata(value);
+                case "actor" -> request.actor(value);
+                case "task" -> request;
+                default -> throw new AssertionError("unknown option " + option);
+            };
+        }
+        return words[3].equals("0") ? request : request.ttl(millis(words[3]));
+    }
+
+    private void reenter(ReentrantClusterLock reentrant, Duration wait) throws InterruptedException {
+        if (wait == null) {
+            reentrant.lock();
+        } else if (!reentrant.tryLock(wait.toMillis(), MILLISECONDS)) {
+            report("busy", "");
+            return;
+        }
+        release = reentrant::unlock;
+        onHeld(reentrant.held());
+    }
+
+    private void work(HeldLock held) throws IOException {
+        onHeld(held);
+        if (finish.join().equals("throw")) {
+            throw new IOException("the work failed");
+        }
+    }
+
+    private void onHeld(HeldLock held) {
+        lock = held;
+        release = release == null ? held::close : release;
+        report(
+                "held",
+                held.token() + (held.slot().isPresent() ? " " + held.slot().getAsInt() : ""));
+        reportLoss();
+    }
+
+    private void reportLoss() {
+        lock.onLoss(loss -> report(loss.reason() == Loss.Reason.RELEASED ? "stopping" : "lost", loss));
+    }
+
+    private void read(Locks locks, String command, String subject) {
+        switch (command) {
+            case "get" -> report("result", Results.toJson(locks.get(subject)));
+            case "list" ->
+                report(
+                        "result",
+                        locks.list(subject).stream()
+                                .map(info -> Results.quote(info.name()))
+                                .toList());
+            case "watch" -> follow(locks.watch(subject), Results::describe);
+            case "watch-prefix" -> follow(locks.watchPrefix(subject), Results::describe);
+            case "watch-leader" -> follow(locks.watchLeader(subject), Results::describe);
+            default -> throw new AssertionError("unknown command " + command);
+        }
+    }
+
+    private <T> void follow(Watch<T> watch, Function<T, String> describe) {
+        cancel = watch::close;
+        report("started", "");
+        watch.forEach(item -> report(describe.apply(item), ""));
+        report("ended", "");
+    }
+
+    /** Runs an action on a new thread, which {@code cancel} interrupts. */
+    void spawn(Action action) {
+        var thread = newThread(() -> reportErrors(action));
+        cancel = thread::interrupt;
+        thread.start();
+    }
+
+    /** Reports how an action that releases the lock has ended. */
+    private void reportResult(String event, Action action) {
+        try {
+            action.run();
+            report(event, "ok");
+        } catch (Exception error) {
+            if (lock == null) {
+                report(kindOf(error), error);
+            } else {
+                report(
+                        event,
+                        error instanceof IOException ? "threw" : error instanceof LockLostException ? "lost" : error);
+            }
+        }
+    }
+
+    void reportErrors(Action action) {
+        try {
+            action.run();
+        } catch (Exception error) {
+            var cause = error instanceof ExecutionException ? error.getCause() : error;
+            report(kindOf(cause), cause);
+        }
+    }
+
+    private static String kindOf(Throwable error) {
+        if (error instanceof LockNotAcquiredException) {
+            return error.getMessage().contains("would deadlock") ? "deadlock" : "busy";
+        } else if (error instanceof LockLostException lost) {
+            return lost.loss().reason() == Loss.Reason.RELEASED ? "closed" : "lost";
+        } else if (error instanceof CancellationException || error instanceof InterruptedException) {
+            return "cancelled";
+        } else if (error instanceof IllegalStateException && error.getMessage().contains("is closed")) {
+            return "closed";
+        } else if (error instanceof ClusterUnavailableException) {
+            return "unavailable";
+        }
+        return error instanceof RequestRejectedException ? "rejected" : "error";
+    }
+
+    void report(String event, Object text) {
+        Driver.report(name, event, text);
+    }
+
+    private static Duration millis(String text) {
+        return Duration.ofMillis(Long.parseLong(text));
+    }
+
+    private static Thread newThread(Runnable task) {
+        var thread = new Thread(task);
+        thread.setDaemon(true);
+        return thread;
+    }
+}
