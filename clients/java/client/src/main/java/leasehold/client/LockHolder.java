@@ -12,10 +12,10 @@ public final class LockHolder implements Serializable {
     private final String owner;
     private final String metadata;
     private final long token;
-    private final Fields fields;
+    private final leasehold.client.Fields fields;
 
     LockHolder(Fields fields) {
-        this.fields = fields;
+        this.fields = new leasehold.client.Fields(fields.map());
         owner = fields.string("owner");
         metadata = fields.string("metadata");
         token = fields.token();
@@ -36,37 +36,41 @@ public final class LockHolder implements Serializable {
     }
 
     public LockMode mode() {
-        return fields.mode();
+        return json().mode();
     }
 
     /** Returns the number of semaphore permits, or 0 in other modes. */
     public int permits() {
-        return (int) fields.number("permits");
+        return (int) json().number("permits");
     }
 
     /** See {@link HeldLock#slot()}. */
     public OptionalInt slot() {
-        return fields.slot();
+        return json().slot();
     }
 
     /** Returns the {@linkplain LockRequest#value published value}. It is empty if there is none, or it is not UTF-8. */
     public String value() {
-        return fields.string("value");
+        return json().string("value");
     }
 
     /** Returns how long the lock had been held when it was read. */
     public Duration heldFor() {
-        return fields.millis("held_ms");
+        return json().millis("held_ms");
     }
 
     /** Returns the time from the read until the lock expires if it is not renewed. */
     public Duration remaining() {
-        return fields.millis("left_ms");
+        return json().millis("left_ms");
     }
 
     /** Returns the {@linkplain LockRequest#minHold minimum hold}, or zero. */
     public Duration minHold() {
-        return fields.millis("min_hold_ms");
+        return json().millis("min_hold_ms");
+    }
+
+    private Fields json() {
+        return new Fields(fields.map());
     }
 
     @Override

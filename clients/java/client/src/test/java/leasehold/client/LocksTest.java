@@ -1,5 +1,6 @@
 package leasehold.client;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -7,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.ByteArrayOutputStream;
+import java.io.ObjectOutputStream;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CountDownLatch;
@@ -68,6 +71,16 @@ class LocksTest {
         request.acquire().closeAfter(Duration.ofMillis(300));
         request.acquire(); // The actor's earlier hold must not count as a deadlock.
         assertTrue(System.nanoTime() - start >= MILLISECONDS.toNanos(300));
+    }
+
+    @Test
+    void serializedRefusalNamesNoInternalClass() throws Exception {
+        fake.makeBusy("a");
+        var bytes = new ByteArrayOutputStream();
+        new ObjectOutputStream(bytes)
+                .writeObject(locks.tryAcquire("a").refusal().orElseThrow());
+        assertTrue(bytes.toString(ISO_8859_1).contains("leasehold.client.Fields"));
+        assertFalse(bytes.toString(ISO_8859_1).contains("leasehold.client.internal"));
     }
 
     @Test

@@ -1,6 +1,5 @@
 package leasehold.client.internal.common;
 
-import java.io.Serializable;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -11,7 +10,7 @@ import java.util.OptionalInt;
 import leasehold.client.LockMode;
 
 /** Typed access to a JSON object from a node. A field that is missing or has another type reads as empty or zero. */
-public record Fields(Map<?, ?> map) implements Serializable {
+public record Fields(Map<?, ?> map) {
     public static final Fields EMPTY = new Fields(Map.of());
 
     /** Returns {@link #EMPTY} unless the parsed JSON is an object. */

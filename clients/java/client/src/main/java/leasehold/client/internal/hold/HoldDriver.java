@@ -53,7 +53,7 @@ final class HoldDriver {
     private State longPollState;
 
     private boolean isOversized;
-    private boolean mayReportLoss = true;
+    private boolean isLossReported;
     private boolean isRemoved;
     /**
      * Completes when the background releases that must precede the first request have finished. Null if there are none.
@@ -229,10 +229,8 @@ final class HoldDriver {
                 ? "no node has confirmed the background release that must precede it"
                 : worstFailure.toString();
         handle.publish(hold.status(error), hold.isReleaseConfirmed());
-        if (hold.state() == State.RELEASED) {
-            mayReportLoss = false; // A loss that the release reveals is reported by HeldLock.close.
-        } else if (hold.state() == State.LOST && hold.wasGranted() && mayReportLoss) {
-            mayReportLoss = false;
+        if (hold.state() == State.LOST && hold.wasGranted() && !isLossReported) {
+            isLossReported = true;
             handle.reportLoss();
         }
         if (tracker != null) {
