@@ -1,58 +1,53 @@
 package leasehold.client;
 
+import java.lang.ref.WeakReference;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import leasehold.client.internal.common.Clock;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicLong;
 import leasehold.client.internal.hold.HoldHandle;
 
 /**
- * The result of {@link LockRequest#acquireAsync}. It waits for the lock only while application code can receive it.
+ * The result of {@link LockRequest#acquireAsync}.
  *
- * <p>The JDK skips the action of a dependent stage that has already been completed, for example by a timeout. Once that
- * applies to all dependent stages, this future leaves the queue. The application may still have a reference to it, so
- * it stays incomplete, and queues again if it is read or gets another dependent stage.
+ * <p>The JDK skips the action of a dependent stage that is already complete, for example after a timeout. If that
+ * applies to all stages, no code receives the lock. The application may still read this future later, so only the
+ * garbage collector can prove that the lock is unused. A lock that any code has received is never released that way.
  */
 final class AcquireFuture extends CompletableFuture<HeldLock> {
-    private final LockRequest request;
-    private final Executor callbacks;
+    /** Counts the reads of this future, and its dependent stages that have not been skipped. */
+    private final AtomicLong receivers = new AtomicLong();
+
+    private final AtomicInteger skippedStages = new AtomicInteger();
     /** Completes after this future. */
     private final CompletableFuture<HeldLock> ended;
 
-    /** Guards the fields below. Application code never runs while it is locked. */
-    private final Object mutex = new Object();
-    /** Null while the request is withdrawn. */
-    private HoldHandle hold;
+    private volatile HeldLock granted;
 
-    private HeldLock delivered;
-    private int stageCount;
-    /** The application's dependent stages that are still incomplete. */
-    private int incompleteStageCount;
-    /** Whether the application can receive the lock without a dependent stage. */
-    private boolean isPinned;
-
-    AcquireFuture(LockRequest request, Executor callbacks) {
-        this.request = request;
-        this.callbacks = callbacks;
-        synchronized (mutex) {
-            start();
-            ended = whenComplete((lock, error) -> withdrawUnlessDelivered(lock));
-            incompleteStageCount = 0;
-        }
+    AcquireFuture(LockRequest request, HoldHandle handle, Executor callbacks) {
+        ended = whenComplete((lock, error) -> {
+            if (lock == null || lock != granted) {
+                handle.release(0);
+            }
+        });
+        receivers.set(0);
+        handle.settled().thenRunAsync(() -> deliver(request, handle), callbacks);
     }
 
     @Override
     public <U> CompletableFuture<U> newIncompleteFuture() {
-        synchronized (mutex) {
-            stageCount++;
-            incompleteStageCount++;
-            resume();
-        }
+        receivers.incrementAndGet();
         var stage = new CompletableFuture<U>();
-        stage.whenComplete((value, error) -> onStageCompleted());
+        stage.whenComplete((value, error) -> {
+            if (!super.isDone()) {
+                receivers.decrementAndGet();
+                skippedStages.incrementAndGet();
+            }
+        });
         return stage;
     }
 
@@ -68,44 +63,44 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
 
     @Override
     public HeldLock get() throws InterruptedException, ExecutionException {
-        pin();
+        receivers.incrementAndGet();
         return super.get();
     }
 
     @Override
     public HeldLock get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
-        pin();
+        receivers.incrementAndGet();
         return super.get(timeout, unit);
     }
 
     @Override
     public HeldLock join() {
-        pin();
+        receivers.incrementAndGet();
         return super.join();
     }
 
     @Override
     public HeldLock getNow(HeldLock valueIfAbsent) {
-        pin();
+        receivers.incrementAndGet();
         return super.getNow(valueIfAbsent);
     }
 
     @Override
     public boolean isDone() {
-        pin();
+        receivers.incrementAndGet();
         return super.isDone();
     }
 
     /** Another future calls this method before it combines itself with this one. */
     @Override
     public CompletableFuture<HeldLock> toCompletableFuture() {
-        pin();
+        receivers.incrementAndGet();
         return this;
     }
 
     @Override
     public CompletionStage<HeldLock> minimalCompletionStage() {
-        pin();
+        receivers.incrementAndGet();
         return super.minimalCompletionStage();
     }
 
@@ -116,71 +111,24 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
         return this;
     }
 
-    private void pin() {
-        synchronized (mutex) {
-            isPinned = true;
-            resume();
-        }
-    }
-
-    private void onStageCompleted() {
-        synchronized (mutex) {
-            // allOf and anyOf add dependents without calling any method of this class.
-            if (--incompleteStageCount == 0 && !isPinned && getNumberOfDependents() <= stageCount) {
-                withdraw();
-            }
-        }
-    }
-
-    private void withdrawUnlessDelivered(HeldLock result) {
-        synchronized (mutex) {
-            if (result == null || result != delivered) {
-                withdraw();
-            }
-        }
-    }
-
-    private void deliver(HoldHandle settled) {
+    private void deliver(LockRequest request, HoldHandle handle) {
         try {
-            HeldLock lock;
-            synchronized (mutex) {
-                if (settled != hold) {
-                    return;
-                }
-                isPinned = true;
-                lock = request.toHeldLock(settled);
-                delivered = lock;
-            }
-            if (!complete(lock)) {
-                settled.release(0);
-            }
+            granted = request.toHeldLock(handle);
         } catch (LeaseholdException error) {
             completeExceptionally(error);
+            return;
         }
+        // Any dependent besides `ended` and the skipped stages is a receiver. This includes allOf and anyOf, which call
+        // no method of this class.
+        int skipped = skippedStages.get();
+        if (skipped > 0 && getNumberOfDependents() <= skipped + 1) {
+            abandonIfUnused(handle, new WeakReference<>(granted), receivers);
+        }
+        complete(granted);
     }
 
-    // The methods below require the mutex.
-
-    private void start() {
-        var started = request.startHold(Clock.NEVER, null);
-        hold = started;
-        started.settled().thenRunAsync(() -> deliver(started), callbacks);
-    }
-
-    private void resume() {
-        if (hold == null && !super.isDone()) {
-            try {
-                start();
-            } catch (IllegalStateException closed) {
-                callbacks.execute(() -> completeExceptionally(closed));
-            }
-        }
-    }
-
-    private void withdraw() {
-        if (hold != null) {
-            hold.release(0);
-            hold = null;
-        }
+    /** Static, because the condition must not keep this future reachable. */
+    private static void abandonIfUnused(HoldHandle handle, WeakReference<HeldLock> lock, AtomicLong receivers) {
+        handle.abandonWhen(() -> lock.refersTo(null) && receivers.get() == 0);
     }
 }

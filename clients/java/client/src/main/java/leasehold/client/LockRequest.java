@@ -189,12 +189,12 @@ public final class LockRequest {
     /**
      * Acquires the lock asynchronously. The caller must close it; {@link #callAsync} does that itself.
      *
-     * <p>The request leaves the queue if the future is cancelled or times out, or if that happens to all stages that
-     * depend directly on it. In the second case, reading the future or adding a stage queues again, but passing it to
-     * {@code allOf} or {@code anyOf} does not.
+     * <p>The request leaves the queue if this future is cancelled or times out. If that happens only to the stages that
+     * depend on it, the lock is still acquired. Unless the future is then read, the lock is released after it has been
+     * garbage-collected, which can take long.
      */
     public CompletableFuture<HeldLock> acquireAsync() {
-        return new AcquireFuture(this, engine.callbacks);
+        return new AcquireFuture(this, startHold(Clock.NEVER, null), engine.callbacks);
     }
 
     /**
@@ -301,7 +301,7 @@ public final class LockRequest {
         return List.copyOf(copy);
     }
 
-    HoldHandle startHold(long timeout, Thread holderThread) {
+    private HoldHandle startHold(long timeout, Thread holderThread) {
         if (names.isEmpty()) {
             throw new IllegalStateException("at least one lock name is required");
         }
@@ -324,7 +324,7 @@ public final class LockRequest {
     HeldLock toHeldLock(HoldHandle handle) {
         var status = handle.status();
         if (status.tokens().isEmpty()) {
-            throw Outcomes.toException(names, status);
+            throw Outcomes.toException(names, status, minHoldMs() > 0);
         }
         return new HeldLock(engine, handle);
     }

@@ -5,11 +5,11 @@ import java.util.Map;
 import java.util.stream.Collectors;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.connection.Query;
-import leasehold.client.internal.hold.Hold;
 import leasehold.client.internal.hold.Hold.State;
 import leasehold.client.internal.hold.HoldStatus;
 import leasehold.client.internal.hold.Reporter;
 import leasehold.client.internal.hold.SelfWaitWarning;
+import leasehold.client.internal.selection.Response;
 
 /** Converts the status of an ended hold into public result objects and exceptions. */
 final class Outcomes {
@@ -48,7 +48,7 @@ final class Outcomes {
     }
 
     /** Returns the exception that explains why the locks are not held. */
-    static LeaseholdException toException(List<String> names, HoldStatus status) {
+    static LeaseholdException toException(List<String> names, HoldStatus status, boolean hasMinHold) {
         var joinedNames = String.join(", ", names);
         if (status.state() == State.REFUSED) {
             return new LockNotAcquiredException(toRefusal(names, status.lastResponse()));
@@ -57,7 +57,8 @@ final class Outcomes {
             return toRejection(
                     "cannot acquire " + joinedNames,
                     status.reason(),
-                    status.lastResponse().string("message"));
+                    status.lastResponse().string("message"),
+                    hasMinHold);
         }
         if (status.state() == State.FAILED) {
             return new ClusterUnavailableException("cannot acquire " + joinedNames + ": "
@@ -71,7 +72,7 @@ final class Outcomes {
         var reason = ((Query.ReadException) cause).reason;
         return reason.isEmpty()
                 ? new ClusterUnavailableException(query.action() + ": " + cause.getMessage())
-                : toRejection(query.action(), reason, cause.getMessage());
+                : toRejection(query.action(), reason, cause.getMessage(), false);
     }
 
     static LockReport toReport(Reporter.Report report) {
@@ -80,9 +81,11 @@ final class Outcomes {
     }
 
     /** Returns the exception for an error response. Every lack of support for a minimum hold gets the same reason. */
-    private static RequestRejectedException toRejection(String action, String reason, String message) {
-        if (reason.equals(Hold.LEVEL_TOO_LOW) || message.startsWith("min_hold_ms: not a known field")) {
-            reason = Hold.LEVEL_TOO_LOW;
+    private static RequestRejectedException toRejection(
+            String action, String reason, String message, boolean hasMinHold) {
+        if (hasMinHold && reason.equals(Response.LEVEL_TOO_LOW)
+                || message.startsWith("min_hold_ms: not a known field")) {
+            reason = Response.LEVEL_TOO_LOW;
             message =
                     "the cluster does not support a minimum hold: upgrade the nodes and run `leasehold cluster raise-level`";
         } else if (message.startsWith("value: not a known field")) {

@@ -9,9 +9,12 @@ import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
@@ -41,11 +44,6 @@ class AsyncTest {
         return Stream.of(
                 request -> request.acquireAsync().orTimeout(1, MILLISECONDS),
                 request -> request.acquireAsync().completeOnTimeout(null, 1, MILLISECONDS),
-                request -> request.acquireAsync().thenAccept(HeldLock::close).orTimeout(1, MILLISECONDS),
-                request -> request.acquireAsync()
-                        .orTimeout(1, HOURS)
-                        .thenAccept(HeldLock::close)
-                        .cancel(true),
                 request -> request.callAsync(lock -> new CompletableFuture<>()).orTimeout(1, MILLISECONDS));
     }
 
@@ -57,30 +55,41 @@ class AsyncTest {
     }
 
     @Test
-    void requestStaysQueuedForAnyRemainingReceiver() {
-        List<Consumer<CompletableFuture<HeldLock>>> receivers =
-                List.of(CompletableFuture::copy, CompletableFuture::isDone, CompletableFuture::allOf);
-        for (var addReceiver : receivers) {
-            var future = request.acquireAsync();
-            addReceiver.accept(future);
-            future.thenAccept(HeldLock::close).cancel(true);
-        }
-        assertEquals(receivers.size(), locks.get("a").waiters());
+    void futureYieldsLockAfterItsStagesWereCancelled() throws Exception {
+        var future = request.acquireAsync();
+        future.copy().cancel(true);
+        var all = CompletableFuture.allOf(future);
+        fake.makeFree("a");
+        all.get();
+        assertEquals(future.get().token(), holderToken(locks, "a"));
     }
 
     @Test
-    void futureYieldsLockAfterItsStagesWereCancelled() throws Exception {
-        var future = request.acquireAsync();
-        for (int round = 0; round < 2; round++) {
-            var copy = future.copy();
-            assertEquals(1, locks.get("a").waiters());
-            copy.cancel(true);
-            assertEquals(0, locks.get("a").waiters());
-        }
+    void onlyLockThatNoCodeCanReceiveIsReleased() throws Exception {
+        var kept = new ArrayList<CompletableFuture<HeldLock>>();
+        List<Consumer<CompletableFuture<HeldLock>>> receivers =
+                List.of(CompletableFuture::copy, CompletableFuture::isDone, CompletableFuture::allOf, kept::add);
+        var shared = locks.shared("a").ttl(Duration.ofSeconds(6));
+        receivers.forEach(addReceiver -> addReceiver.accept(skipStage(shared.acquireAsync())));
         fake.makeFree("a");
-        var lock = future.get();
-        future.thenAcceptAsync(HeldLock::close, task -> {}).cancel(true);
-        assertEquals(lock.token(), holderToken(locks, "a"));
+        // The second round gives the other holds a renewal after a collection.
+        for (int round = 0; round < 2; round++) {
+            fake.makeBusy("b");
+            skipStage(shared.exclusive("b").acquireAsync().orTimeout(1, HOURS));
+            fake.makeFree("b");
+            waitUntil(() -> {
+                LockSupport.parkNanos(MILLISECONDS.toNanos(200)); // Frequent collections would starve parallel tests.
+                System.gc();
+                return locks.get("b").isFree();
+            });
+        }
+        assertEquals(receivers.size(), locks.get("a").holders().size());
+        kept.get(0).get().close();
+    }
+
+    private static CompletableFuture<HeldLock> skipStage(CompletableFuture<HeldLock> future) {
+        future.thenAccept(HeldLock::close).cancel(true);
+        return future;
     }
 
     @Test

@@ -5,7 +5,9 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.Comparator;
+import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Assumptions;
 import org.junit.jupiter.api.extension.AfterAllCallback;
@@ -15,9 +17,15 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 /** Runs a node for a test class: the binary in {@code LEASEHOLD_BIN}, or else the checkout's debug build. */
 public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     private final String binary = System.getenv().getOrDefault("LEASEHOLD_BIN", "../../../target/debug/leasehold");
+    private final List<String> options;
     private Path directory;
     private Process process;
+    private String grpc;
     private String http;
+
+    public RealNode(String... options) {
+        this.options = List.of(options);
+    }
 
     @Override
     public void beforeAll(ExtensionContext context) throws Exception {
@@ -29,7 +37,6 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         }
         directory = Files.createTempDirectory("leasehold");
         var loopback = InetAddress.getByName("127.0.0.1");
-        String grpc;
         String peer;
         try (var first = new ServerSocket(0, 1, loopback);
                 var second = new ServerSocket(0, 1, loopback);
@@ -38,13 +45,15 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
             peer = "127.0.0.1:" + second.getLocalPort();
             http = "127.0.0.1:" + third.getLocalPort();
         }
-        process = start(
+        var command = new ArrayList<>(List.of(
                 binary,
                 "serve",
                 "--data-dir=" + directory.resolve("data"),
                 "--listen=" + grpc,
                 "--peer-listen=" + peer,
-                "--http-listen=" + http);
+                "--http-listen=" + http));
+        command.addAll(options);
+        process = start(command);
         try (var locks = builder().build()) {
             locks.acquire("ready").close();
         } catch (ClusterUnavailableException unavailable) {
@@ -73,7 +82,12 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         return new Locks.Builder(Map.of()).nodes(http);
     }
 
-    private Process start(String... command) throws IOException {
+    void forceRelease(String name, long token, String note) throws Exception {
+        start(List.of(binary, "force-release", "--endpoints=" + grpc, "--reason=" + note, name, Long.toString(token)))
+                .waitFor();
+    }
+
+    private Process start(List<String> command) throws IOException {
         var builder = new ProcessBuilder(command)
                 .redirectErrorStream(true)
                 .redirectOutput(ProcessBuilder.Redirect.appendTo(

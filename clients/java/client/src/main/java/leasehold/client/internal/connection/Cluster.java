@@ -142,10 +142,7 @@ public final class Cluster {
 
     /** Records the response to a hold or a release. */
     void onResponse(Call call, Response response) {
-        var body = response.body();
-        boolean isResult = response.status() == 200
-                && (!body.string("state").isEmpty() || body.map().get("released") instanceof Boolean);
-        if (isResult || onError(call, response) == Response.Verdict.FINAL) {
+        if (response.isResult() || onError(call, response) == Response.Verdict.FINAL) {
             pool.onSuccess(call.address, loop.clock.now());
         }
     }

@@ -31,7 +31,6 @@ public final class Hold {
     }
 
     public static final String MIN_HOLD = "min_hold_ms";
-    public static final String LEVEL_TOO_LOW = "LEVEL_TOO_LOW";
 
     private static final int IN_FLIGHT_MAX = 4;
 
@@ -212,7 +211,7 @@ public final class Hold {
             if (hasEnded() ? onReleaseResponse(response.body()) : onHoldResponse(request, response.body(), now)) {
                 return "";
             }
-        } else if (request == current && isFinal(response)) {
+        } else if (request == current && response.verdict(requestKind()) == Response.Verdict.FINAL) {
             if (hasEnded()) {
                 finish(false);
             } else {
@@ -260,14 +259,6 @@ public final class Hold {
         return state == State.HELD
                 ? RequestKind.RENEWAL
                 : hasEnded() || isQueued() ? RequestKind.ONGOING : RequestKind.NEW;
-    }
-
-    /** {@link #LEVEL_TOO_LOW} has a retryable status, but a minimum hold needs an operator to raise the level. */
-    private boolean isFinal(Response response) {
-        return response.verdict(requestKind()) == Response.Verdict.FINAL
-                || state == State.WAITING
-                        && spec.hasMinHold()
-                        && response.reason().equals(LEVEL_TOO_LOW);
     }
 
     private void checkDeadlines(long now) {
@@ -383,7 +374,7 @@ public final class Hold {
         // Cap the lease at the requested TTL, because releaseDeadline relies on that bound.
         long leaseEnd = request.sentAt() + Math.min(MILLISECONDS.toNanos(ttl.longValue()), spec.ttl());
         if (state == State.WAITING && spec.hasMinHold() && !response.map().containsKey(MIN_HOLD)) {
-            end(State.FAILED, LEVEL_TOO_LOW, now);
+            end(State.FAILED, Response.LEVEL_TOO_LOW, now);
         } else if (state == State.WAITING && leaseEnd <= now) {
             return false;
         } else if (state == State.HELD && !granted.equals(tokens)) { // The original grant was lost.

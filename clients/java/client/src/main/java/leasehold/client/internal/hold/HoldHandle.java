@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
+import java.util.function.BooleanSupplier;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.hold.Hold.State;
@@ -35,6 +36,7 @@ public final class HoldHandle {
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
     private volatile boolean isScoped;
+    private volatile BooleanSupplier shouldAbandon = () -> false;
     /** When the locks expire in spite of renewals. */
     private volatile long timeLimit = Clock.NEVER;
 
@@ -238,6 +240,11 @@ public final class HoldHandle {
         }
     }
 
+    /** Releases the locks once the condition is true. The event loop checks it before each renewal. */
+    public void abandonWhen(BooleanSupplier condition) {
+        shouldAbandon = condition;
+    }
+
     boolean isLockNeeded() {
         return isLockNeeded;
     }
@@ -248,6 +255,9 @@ public final class HoldHandle {
 
     /** Applies any expiry or release that other threads have flagged. Returns the current time. */
     long applyUserEvents(Hold hold) {
+        if (shouldAbandon.getAsBoolean()) {
+            abandon();
+        }
         long now = engine.clock.now();
         if (isExpired || now >= timeLimit) {
             hold.expire(now);

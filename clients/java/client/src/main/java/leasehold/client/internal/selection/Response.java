@@ -7,7 +7,7 @@ import java.util.Set;
 import leasehold.client.internal.common.Fields;
 
 /**
- * A response from a node or a proxy. The methods classify it as an error, so they do not apply to a call's own result.
+ * A response from a node or a proxy. The verdict, the delay and the description do not apply to a call's own result.
  *
  * @param retryAfter the {@code Retry-After} header, or an empty string
  */
@@ -21,7 +21,20 @@ public record Response(int status, Fields body, String retryAfter) {
         SLOW_DOWN
     }
 
+    /** Final despite its status 503, because only an operator can raise the level. */
+    public static final String LEVEL_TOO_LOW = "LEVEL_TOO_LOW";
+
     private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
+
+    /** Returns whether this is the result of a hold or a release, rather than an error or another server's page. */
+    public boolean isResult() {
+        boolean hasResult = switch (body.string("state")) {
+            case "held" -> !body.tokens().isEmpty();
+            case "waiting", "lost", "refused" -> true;
+            default -> body.map().get("released") instanceof Boolean;
+        };
+        return status == 200 && hasResult;
+    }
 
     /** Returns the error's reason, which is empty unless the response is from a node. */
     public String reason() {
@@ -33,8 +46,8 @@ public record Response(int status, Fields body, String retryAfter) {
         if (isOverloaded() || reason().isEmpty() && status == 429 && kind == RequestKind.NEW) {
             return Verdict.SLOW_DOWN;
         }
-        boolean isFinal = kind != RequestKind.RENEWAL && !reason().isEmpty() && FINAL_STATUSES.contains(status);
-        return isFinal ? Verdict.FINAL : Verdict.FAILED;
+        boolean isFinal = !reason().isEmpty() && FINAL_STATUSES.contains(status) || reason().equals(LEVEL_TOO_LOW);
+        return isFinal && kind != RequestKind.RENEWAL ? Verdict.FINAL : Verdict.FAILED;
     }
 
     /** Returns how long to postpone new acquires and reads. */

@@ -9,15 +9,12 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.List;
 import java.util.Map;
 import leasehold.client.internal.common.Clock;
-import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.selection.Constants;
-import leasehold.client.internal.selection.Response;
 import org.junit.jupiter.api.Test;
 
 /** Tests rules that the shared vectors do not cover. */
 class HoldTest {
-    private final Hold hold =
-            new Hold(new HoldSpec(Map.of("id", "1", Hold.MIN_HOLD, 1L), SECONDS.toNanos(30), true, Clock.NEVER), 0);
+    private final Hold hold = new Hold(new HoldSpec(Map.of("id", "1"), SECONDS.toNanos(30), true, Clock.NEVER), 0);
 
     @Test
     void waitBlockedByUnconfirmedReleaseFailsAsUnreachable() {
@@ -25,12 +22,6 @@ class HoldTest {
         assertNull(hold.nextRequest(0));
         assertNull(hold.nextRequest(hold.wakeAt()));
         assertEquals("unreachable", hold.reason());
-    }
-
-    @Test
-    void minimumHoldBelowFormatLevelFailsDespiteRetryableStatus() {
-        hold.onResponse(hold.nextRequest(0), new Response(503, new Fields(Map.of("reason", "LEVEL_TOO_LOW")), ""), 0);
-        assertEquals("LEVEL_TOO_LOW", hold.reason());
     }
 
     @Test
