@@ -10,6 +10,8 @@ RELEASE_WORK_AFTER_GRACE = ("rust",)
 KEEP_LOCKS_AT_EXIT = ("go", "rust")
 # The release returns normally and logs a warning. It is retried in the background, as in the other clients.
 HIDE_UNCONFIRMED_RELEASE = ("python", "asyncio", "java")
+# A loss that only the release reveals also runs the loss callbacks.
+NOTIFY_LOSS_FOUND_BY_RELEASE = ("java",)
 # A blocked Python thread cannot be cancelled. It uses a timeout.
 NO_CANCELLATION = ("python",)
 # A goroutine has no identity. The client detects only a wait for a lock that the context holds.

@@ -49,7 +49,11 @@ async def loss_found_by_release(trial: Trial) -> None:
     proxy.intercept = lambda request: node_error(503, "NO_LEADER") if "token" in request.body else None
     hold = await driver.acquire(trial.unique("forced"))
     await cluster.force_release(hold.lock, hold.token)
-    await hold.release("lost")
+    if trial.language in differences.NOTIFY_LOSS_FOUND_BY_RELEASE:
+        hold.send("release")
+        require_equal(dict([await hold.expect("lost", "released") for _ in range(2)]).get("released"), "lost")
+    else:
+        await hold.release("lost")
 
 
 async def exit_while_work_runs(trial: Trial) -> None:
