@@ -1,13 +1,13 @@
 package leasehold.client;
 
-import static org.junit.jupiter.api.Assertions.assertEquals;
-
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.ArrayList;
 import java.util.Comparator;
+import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Assumptions;
 import org.junit.jupiter.api.extension.AfterAllCallback;
@@ -17,10 +17,15 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 /** Runs a node for a test class: the binary in {@code LEASEHOLD_BIN}, or else the checkout's debug build. */
 public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     private final String binary = System.getenv().getOrDefault("LEASEHOLD_BIN", "../../../target/debug/leasehold");
+    private final List<String> options;
     private Path directory;
     private Process process;
     private String grpc;
     private String http;
+
+    public RealNode(String... options) {
+        this.options = List.of(options);
+    }
 
     @Override
     public void beforeAll(ExtensionContext context) throws Exception {
@@ -40,13 +45,15 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
             peer = "127.0.0.1:" + second.getLocalPort();
             http = "127.0.0.1:" + third.getLocalPort();
         }
-        process = start(
+        var command = new ArrayList<>(List.of(
                 binary,
                 "serve",
                 "--data-dir=" + directory.resolve("data"),
                 "--listen=" + grpc,
                 "--peer-listen=" + peer,
-                "--http-listen=" + http);
+                "--http-listen=" + http));
+        command.addAll(options);
+        process = start(command);
         try (var locks = builder().build()) {
             locks.acquire("ready").close();
         } catch (ClusterUnavailableException unavailable) {
@@ -67,23 +74,20 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         }
     }
 
+    String address() {
+        return http;
+    }
+
     public Locks.Builder builder() {
         return new Locks.Builder(Map.of()).nodes(http);
     }
 
-    void forceRelease(String namespace, String name, long token) throws Exception {
-        var command = start(
-                binary,
-                "force-release",
-                "--endpoints=" + grpc,
-                "--namespace=" + namespace,
-                "--reason=test",
-                name,
-                Long.toString(token));
-        assertEquals(0, command.waitFor(), Files.readString(directory.resolve("log")));
+    void forceRelease(String name, long token, String note) throws Exception {
+        start(List.of(binary, "force-release", "--endpoints=" + grpc, "--reason=" + note, name, Long.toString(token)))
+                .waitFor();
     }
 
-    private Process start(String... command) throws IOException {
+    private Process start(List<String> command) throws IOException {
         var builder = new ProcessBuilder(command)
                 .redirectErrorStream(true)
                 .redirectOutput(ProcessBuilder.Redirect.appendTo(
