@@ -2,9 +2,9 @@
 
 // The public interfaces. Unlike classes with private fields, they can be implemented by mocks.
 
+import type { Grant, Mode } from "./common/grant.js";
 import type { Holder, LockEvent, LockInfo } from "./lock-info.js";
 import type { LockOptions, WaitingOptions, Wanted } from "./lock-options.js";
-import type { Grant, Mode } from "./reply.js";
 
 /** Acquires locks: a client, or a handle from {@link LockClient.reentrant}. */
 export interface Locker {

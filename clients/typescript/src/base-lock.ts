@@ -1,6 +1,6 @@
 import type { Lock } from "./api.js";
-import { LockLostError } from "./errors.js";
-import type { Grant, Mode } from "./reply.js";
+import { LockLostError } from "./common/errors.js";
+import type { Grant, Mode } from "./common/grant.js";
 
 /** The behavior that plain and reentrant locks share. */
 export abstract class BaseLock implements Lock {

@@ -1,4 +1,4 @@
-import { importBuiltin } from "./builtin.js";
+import { importBuiltin } from "./common/builtin.js";
 
 const ID_DIGITS = 32;
 /** Random bytes are fetched in batches of this size, because each call takes microseconds. */

@@ -1,4 +1,5 @@
-import { arrayField, type Fields, type Mode, numberField, parseMode, stringField, tokenField } from "./reply.js";
+import { arrayField, type Fields, numberField, stringField, tokenField } from "./common/fields.js";
+import { type Mode, parseMode } from "./common/grant.js";
 
 /** The state of a lock at the time of a read. */
 export interface LockInfo {

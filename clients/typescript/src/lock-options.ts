@@ -1,4 +1,4 @@
-import type { HoldSpec } from "./hold.js";
+import type { HoldSpec } from "./hold/hold.js";
 
 /** The mode in which to acquire a lock. */
 export interface LockMode {
@@ -18,7 +18,7 @@ export type Wanted = string | NamedMode;
 export interface LockOptions extends LockMode {
   /**
    * Cancels the wait for the lock, and the wait for `atLeastMs`. It does not release a lock that is in use. A timeout limits only
-   * queueing: the first attempt completes, as with `ifAvailable`.
+   * queueing: the first attempt completes, as with `ifAvailable`, and so does the wait for `atLeastMs`.
    */
   readonly signal?: AbortSignal | undefined;
   /** Try-lock: if the lock is not free, you get `null` instead of waiting. */

@@ -1,8 +1,8 @@
-import { isTimeout } from "./abort.js";
-import { Clock } from "./clock.js";
-import { DeadlockError } from "./errors.js";
-import type { Renewer } from "./renewer.js";
-import type { LossReason } from "./reply.js";
+import { isTimeout } from "./common/abort.js";
+import { Clock } from "./common/clock.js";
+import { DeadlockError } from "./common/errors.js";
+import type { LossReason } from "./common/grant.js";
+import type { Renewer } from "./hold/renewer.js";
 
 /** How an acquire ended, or how a held lock ended (`released`, `lost`). `busy` is a denied try-lock, a timeout or a deadlock. */
 export type LockOutcome = "acquired" | "busy" | "cancelled" | "failed" | "released" | "lost";

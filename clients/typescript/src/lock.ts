@@ -1,12 +1,13 @@
 import { BaseLock } from "./base-lock.js";
-import type { Clock } from "./clock.js";
+import { isTimeout } from "./common/abort.js";
+import type { Clock } from "./common/clock.js";
+import type { Grant } from "./common/grant.js";
+import { sleep } from "./common/sleep.js";
+import type { PendingReleases } from "./hold/pending-releases.js";
+import type { Renewer } from "./hold/renewer.js";
+import { errorForState } from "./hold/state-error.js";
 import type { LockOptions } from "./lock-options.js";
-import type { PendingReleases } from "./pending-releases.js";
-import type { Renewer } from "./renewer.js";
-import type { Grant } from "./reply.js";
 import { createCheckingController } from "./signal.js";
-import { sleep } from "./sleep.js";
-import { errorForState } from "./state-error.js";
 
 /** How often the wait for `atLeastMs` checks the clock. Timers stop while the machine is suspended. */
 const CLOCK_CHECK_MS = 1_000;
@@ -41,11 +42,6 @@ export class HeldLock extends BaseLock {
     if (renewer.state.kind === "lost") renewer.onLoss();
   }
 
-  /** The index of the node for the next request, which is normally the one that responded last. */
-  get node(): number {
-    return this.#renewer.node;
-  }
-
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = createCheckingController(() => this.#renewer.state);
@@ -72,7 +68,9 @@ export class HeldLock extends BaseLock {
   }
 
   get #atLeastLeftMs(): number {
-    if (this.#holdUntil === 0 || this.#renewer.state.kind !== "held" || this.#cancelSignal?.aborted) return 0;
+    if (this.#holdUntil === 0 || this.#renewer.state.kind !== "held") return 0;
+    // A timeout limits only queueing.
+    if (this.#cancelSignal?.aborted && !isTimeout(this.#cancelSignal)) return 0;
     return this.#holdUntil - this.#clock.now();
   }
 

@@ -1,26 +1,26 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { isTimeout, onAbort } from "./abort.js";
-import { Actors } from "./actors.js";
 import type { Lock, LockClient, Locker, ReadOptions, Watch } from "./api.js";
 import { BaseLocker } from "./base-locker.js";
-import { Clock } from "./clock.js";
-import { Hold } from "./hold.js";
+import { isTimeout, onAbort } from "./common/abort.js";
+import { Clock } from "./common/clock.js";
+import { arrayField, stringField } from "./common/fields.js";
+import { MultiMap } from "./common/multi-map.js";
+import type { Network } from "./connection/network.js";
+import { Reader } from "./connection/reader.js";
+import { Transport } from "./connection/transport.js";
+import { Actors } from "./hold/actors.js";
+import { Hold } from "./hold/hold.js";
+import { PendingReleases } from "./hold/pending-releases.js";
+import { createStartSlots, Renewer, type RenewerContext } from "./hold/renewer.js";
+import { errorForState } from "./hold/state-error.js";
 import { createIdentity, type Identity } from "./identity.js";
 import { HeldLock } from "./lock.js";
 import { type Holder, type LockEvent, type LockInfo, parseLeader, parseLockInfo } from "./lock-info.js";
 import { type LockOptions, namesOf, toHoldSpec, type WaitingOptions, type Wanted } from "./lock-options.js";
 import { LockReporter } from "./lock-report.js";
-import { MultiMap } from "./multi-map.js";
-import type { Network } from "./network.js";
-import { PendingReleases } from "./pending-releases.js";
-import { Reader } from "./reader.js";
 import { ReentrantLocker } from "./reentrant.js";
-import { createStartSlots, Renewer, type RenewerContext } from "./renewer.js";
-import { arrayField, stringField } from "./reply.js";
 import { type LocksOptions, resolveSettings, type Settings } from "./settings.js";
-import { errorForState } from "./state-error.js";
-import { Transport } from "./transport.js";
 import { WaitReporter } from "./wait-reporter.js";
 import { watchEvents, watchLeader } from "./watch.js";
 
@@ -170,21 +170,22 @@ export class Locks extends BaseLocker implements LockClient {
 
 async function createComponents(settings: Settings, onWait: LocksOptions["onWait"], overrides: Overrides): Promise<Components> {
   const { network, held = new MultiMap<Renewer>() } = overrides;
-  const [identity, transport] = await Promise.all([createIdentity(), Transport.create(settings, network)]);
+  const clock = new Clock();
+  const [identity, transport] = await Promise.all([createIdentity(), Transport.create(settings, clock, network)]);
   const actors = new Actors(identity.client, identity.randomId);
   const waitReporter = new WaitReporter(transport, settings.namespace, onWait);
   const reader = new Reader(transport, settings.namespace);
-  return { settings, identity, actors, reader, held, transport, waitReporter, clock: new Clock(), startSlots: createStartSlots(transport) };
+  return { settings, identity, actors, reader, held, transport, waitReporter, clock, startSlots: createStartSlots(transport) };
 }
 
 function startHold(locks: Wanted | readonly Wanted[], names: readonly string[], options: LockOptions, components: Components): Renewer {
   const { identity, actors, clock } = components;
-  const { nodes, namespace, owner = identity.owner } = components.settings;
+  const { namespace, owner = identity.owner } = components.settings;
   const { actor } = options;
   const client = actor === undefined ? identity.client : actors.clientOf(actor);
   const spec = toHoldSpec(locks, options, { id: identity.randomId(), client, namespace, owner });
   const now = clock.now();
-  const renewer = new Renewer(new Hold(spec, nodes.length, now), names, components, now);
+  const renewer = new Renewer(new Hold(spec, now), names, components, now);
   if (actor !== undefined) actors.add(actor, renewer);
   return renewer;
 }

@@ -1,8 +1,8 @@
 import type { Lock, Locker } from "./api.js";
 import { BaseLock } from "./base-lock.js";
 import { BaseLocker } from "./base-locker.js";
+import type { Grant } from "./common/grant.js";
 import { type LockOptions, type NamedMode, namesOf, toNamedModes, type WaitingOptions, type Wanted } from "./lock-options.js";
-import type { Grant } from "./reply.js";
 
 /** One acquire on the cluster, and the number of its unreleased entries. */
 interface CountedLock {

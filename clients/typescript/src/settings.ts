@@ -1,5 +1,7 @@
+import { DEFAULT_PORT, parseNodes } from "./connection/node-list.js";
+import { trimQuotes } from "./connection/sources.js";
+import type { TransportSettings } from "./connection/transport.js";
 import type { LockReport } from "./lock-report.js";
-import { DEFAULT_PORT, parseNodes } from "./node-list.js";
 
 /** Connection settings. All of them are optional. */
 export interface LocksOptions {
@@ -24,23 +26,17 @@ export interface LocksOptions {
   readonly owner?: string;
   /**
    * Called when a wait has lasted a second, with a message that names the holder or the failing node. It is called at most once
-   * per wait, and at most every 10 s; waits for this client's own locks have a separate limit. Default: `console.warn`.
+   * per wait, and at most every 10 s; waits for this client's own locks have a separate limit. Its errors are logged.
+   * Default: `console.warn`.
    */
   readonly onWait?: (message: string) => void;
   /** Called when an acquire ends, and when a held lock ends. Its errors are logged, and locking does not wait for its promise. */
   readonly onLock?: (report: LockReport) => void;
 }
 
-/** A literal value, or a file that contains the value, with the environment variable that named the file. */
-export type Source = { readonly text: string } | { readonly file: string; readonly variable: string };
-
 /** The settings resolved from {@link LocksOptions} and the environment. */
-export interface Settings {
-  /** Base URLs such as `http://host:port`, optionally with a path prefix. */
-  readonly nodes: readonly string[];
+export interface Settings extends TransportSettings {
   readonly namespace: string | undefined;
-  readonly token: Source | undefined;
-  readonly ca: Source | undefined;
   readonly owner: string | undefined;
 }
 
@@ -77,10 +73,6 @@ function isSecureEndpoint(node: string): boolean {
 function pageOrigin(): string | undefined {
   const origin = (globalThis as { location?: { origin?: string } }).location?.origin;
   return origin?.startsWith("http") ? origin : undefined;
-}
-
-export function trimQuotes(text: string): string {
-  return text.replace(/^["'\s]+|["'\s]+$/g, "");
 }
 
 /** Reads an environment variable. Trims surrounding whitespace and quotes, because some launchers pass them through. */

@@ -1,17 +1,18 @@
+import { clearTimeout, monotonic, setTimeout } from "./common/runtime.js";
+import { describeFailure } from "./connection/failure.js";
+import { Request } from "./connection/request.js";
+import type { Transport } from "./connection/transport.js";
+import type { Renewer } from "./hold/renewer.js";
 import { type LockInfo, parseLockInfo } from "./lock-info.js";
-import type { Renewer } from "./renewer.js";
-import { bodyOf, type RawResponse } from "./reply.js";
-import { Request } from "./request.js";
-import { clearTimeout, monotonic, setTimeout } from "./runtime.js";
-import type { Transport } from "./transport.js";
+import { READ_TIMEOUT_MS } from "./selection/constants.js";
+import type { Response } from "./selection/verdict.js";
 
 /** Minimum interval between reports, so that many waiting tasks do not flood the log. */
 const REPORT_INTERVAL_MS = 10_000;
-const LOOKUP_MS_MAX = 10_000;
 /** Maximum number of holders to list by name. */
 const OWNERS_MAX = 3;
 
-/** Reports the cause of a long wait: the lock's holder, or a node failure. */
+/** Reports the cause of a long wait for a lock or for the confirmation of a release. */
 export class WaitReporter {
   readonly #transport: Transport;
   readonly #namespace: string | undefined;
@@ -19,6 +20,7 @@ export class WaitReporter {
   #nextReportAt = 0;
   /** Limited separately, so that ordinary waits cannot hide a deadlock. */
   #nextSelfWaitReportAt = 0;
+  #nextReleaseReportAt = 0;
 
   constructor(transport: Transport, namespace: string | undefined, output = (message: string) => console.warn(`leasehold: ${message}`)) {
     this.#transport = transport;
@@ -37,46 +39,55 @@ export class WaitReporter {
       if (now < this.#nextSelfWaitReportAt) return false;
       this.#nextSelfWaitReportAt = now + REPORT_INTERVAL_MS;
     }
-    void this.#describeWait(renewer, selfHeldName).then((detail) => {
-      if (renewer.state.kind === "waiting") this.#output(`waiting for ${renewer.names.join(", ")}: ${detail}`);
-    });
+    this.#describeWait(renewer, selfHeldName)
+      .then((detail) => renewer.state.kind === "waiting" && this.#output(`waiting for ${renewer.names.join(", ")}: ${detail}`))
+      .catch((error) => console.warn("leasehold: the onWait hook failed:", error));
     return true;
+  }
+
+  reportUnconfirmedRelease({ names }: Renewer): void {
+    if (monotonic() < this.#nextReleaseReportAt) return;
+    this.#nextReleaseReportAt = monotonic() + REPORT_INTERVAL_MS;
+    console.warn(`leasehold: no node has confirmed the release of ${names.join(", ")}: it may stay held until its TTL expires`);
   }
 
   async #describeWait(renewer: Renewer, selfHeldName: string | undefined): Promise<string> {
     if (selfHeldName !== undefined) {
       return `this client already holds ${selfHeldName}; if this request is nested in that one, it can wait forever (use locks.reentrant())`;
     }
-    if (renewer.failure) return `retrying after a failure at ${renewer.failure}`;
+    if (renewer.failure) return `retrying after a failure at ${describeFailure(renewer.failure)}`;
     return `${await this.#describeBlocker(renewer)} (use ifAvailable to skip the wait)`;
   }
 
   /** Describes the first requested lock that is held or reserved. */
   async #describeBlocker(renewer: Renewer): Promise<string> {
+    const { pool, clock } = this.#transport;
     for (const name of renewer.names) {
+      if (clock.now() < pool.notBefore) break;
       const response = await this.#lookUp(renewer, name);
       if (response === undefined) break;
-      const use = describeUse(parseLockInfo(bodyOf(response)));
+      const use = describeUse(parseLockInfo(response.body));
       if (use) return renewer.names.length === 1 ? use : `${name} is ${use}`;
     }
     return "queued";
   }
 
   /** Fetches the state of a lock. Resolves to `undefined` if the request fails or the wait ends first. */
-  #lookUp(renewer: Renewer, name: string): Promise<RawResponse | undefined> {
+  #lookUp(renewer: Renewer, name: string): Promise<Response | undefined> {
     return new Promise((resolve) => {
-      const end = (response?: RawResponse) => {
+      const end = (response?: Response) => {
         clearTimeout(timer);
         request.cancel();
         resolve(response);
       };
       const body = JSON.stringify({ namespace: this.#namespace, name });
-      const request = new Request({ responded: (_, response) => end(response), failed: () => end() }, "lock", body);
+      const spec = { call: "lock", body, kind: "new", waitMs: 0, sentAt: this.#transport.clock.now() } as const;
+      const request = new Request({ responded: (_, response) => end(response), failed: () => end() }, spec);
       // These lookups are rare, so they do not leave a connection open next to the WebSocket.
       request.pool = undefined;
-      const timer = setTimeout(() => end(), LOOKUP_MS_MAX);
+      const timer = setTimeout(() => end(), READ_TIMEOUT_MS);
       void renewer.settled.then(() => end());
-      this.#transport.hosts[renewer.node]?.send(request);
+      this.#transport.send(request);
     });
   }
 }

@@ -1,11 +1,12 @@
-import { onAbort } from "./abort.js";
 import type { Watch } from "./api.js";
-import { ClusterError } from "./errors.js";
+import { onAbort } from "./common/abort.js";
+import { ClusterError } from "./common/errors.js";
+import { arrayField } from "./common/fields.js";
+import type { Reader, Selector } from "./connection/reader.js";
 import { type Holder, type LockEvent, parseChange, parseLeader } from "./lock-info.js";
-import { GAP_REASONS, type Reader, type Selector } from "./reader.js";
-import { arrayField } from "./reply.js";
 
 const FOREVER = Number.POSITIVE_INFINITY;
+const GAP_REASONS: ReadonlySet<string> = new Set(["REVISION_GONE", "REVISION_AHEAD"]);
 
 export async function watchEvents(reader: Reader, selector: Selector, signal: AbortSignal | undefined): Promise<Watch<LockEvent>> {
   const { revision } = await reader.read("watch", selector, signal);

@@ -1,49 +1,46 @@
-// Tests for the WebSocket connection: batching, the fallback to plain HTTP, and leader discovery.
+// Tests that inspect or drop the WebSocket messages of a client on the fake's in-memory network.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import type { Network } from "../src/connection/network.js";
 import { Locks } from "../src/index.js";
-import { FakeCluster } from "./fake-cluster.js";
+import { LockTable } from "../src/testing/lock-table.js";
+import { createMemoryNetwork } from "../src/testing/memory-network.js";
 
-test("requests are batched up to 64 KiB, and larger ones use plain HTTP", async () => {
-  await using cluster = await FakeCluster.start(1);
-  const [node] = cluster.nodes;
-  assert(node);
-  const locks = new Locks(node.address);
-  const cycle = (name: string, length: number) => locks.request(name, { metadata: "€".repeat(length) }, () => {});
-  await cycle("first", 0);
-  await Promise.all(["a", "b", "c", "d"].map((name) => cycle(name, 10_000)));
-  assert(Math.max(...node.messageBytes) > 60_000 && Math.max(...node.messageBytes) <= 65_536, node.messageBytes.join());
-  assert.equal(node.plainRequests, 0);
-  await cycle("large", 22_000);
-  assert.notEqual(node.plainRequests, 0);
-});
-
-test("a name with a lone surrogate is sent over plain HTTP", async () => {
-  await using cluster = await FakeCluster.start(1);
-  await new Locks({ nodes: cluster.addresses }).request("😀".slice(0, 1), () => {});
-  assert.notEqual(cluster.nodes[0]?.plainRequests, 0);
-});
-
-for (const upgrade of ["rejects", "hangs", "drops", "has a wrong hash"] as const) {
-  test(`plain requests are used if the upgrade ${upgrade}`, async () => {
-    await using cluster = await FakeCluster.start(1);
-    const [node] = cluster.nodes;
-    assert(node);
-    node.upgrade = upgrade;
-    await new Locks(node.address).request("orders", { ttlMs: 12_000, ifAvailable: true }, (lock) => assert(lock));
-    assert.deepEqual(node.messageBytes, []);
-  });
+/** Returns a client whose messages are delivered only if `accepts` returns true. */
+function connect(accepts: (message: string) => unknown): Locks {
+  const memory = createMemoryNetwork(new LockTable());
+  const open: Network["open"] = (...parameters) => {
+    const socket = memory.open(...parameters);
+    return { ...socket, send: (message) => accepts(message) && socket.send(message) };
+  };
+  const settings = { nodes: ["http://fake.invalid"], namespace: undefined, token: undefined, ca: undefined, owner: undefined };
+  return new Locks({}, { settings, network: { ...memory, open, byteLength: (text) => Buffer.byteLength(text) } });
 }
 
-test("a held lock moves to the leader, and the other connections close", async () => {
-  await using cluster = await FakeCluster.start(3);
-  for (const node of cluster.nodes) node.isLeader = false;
-  await using lock = await new Locks({ nodes: cluster.addresses }).acquire("orders", { ttlMs: 12_000 });
-  const leader = cluster.nodes.find(({ requests }) => requests.length === 0);
-  assert(leader);
-  leader.isLeader = true;
-  await cluster.waitUntil(() => leader.requests.length > 0 && cluster.nodes.every((node) => node === leader || node.webSockets.size === 0));
-  lock.check();
+test("requests are batched up to 64 KiB", async () => {
+  const sizes: number[] = [];
+  const locks = connect((message) => sizes.push(Buffer.byteLength(message)));
+  await Promise.all(Array.from({ length: 40 }, (_, number) => locks.request(`${number}`, { value: "€".repeat(1_300) }, Boolean)));
+  assert(Math.max(...sizes) > 60_000 && Math.max(...sizes) <= 65_536, sizes.join());
+});
+
+test("an actor's acquire waits for its background release of another lock", async () => {
+  let dropsReleases = true;
+  const locks = connect((message) => !(dropsReleases && message.includes('"release"')));
+  (await locks.acquire("orders", { actor: "ann", ttlMs: 3_000 })).releaseInBackground();
+  const next = locks.request("stock", { actor: "ann" }, () => dropsReleases);
+  const other = await locks.acquire("prices", { actor: "bob" });
+  dropsReleases = false;
+  assert.equal(await next, false);
+  await other.release();
+});
+
+test("an unconfirmed release is logged, and does not make its actor deadlock with itself", async (context) => {
+  const warn = context.mock.method(console, "warn", () => {});
+  const locks = connect((message) => !message.includes('"release"'));
+  await locks.request("orders", { actor: "ann" }, Boolean);
+  assert.match(warn.mock.calls[0]?.arguments[0], /no node has confirmed the release of orders/);
+  await assert.rejects(locks.acquire("orders", { actor: "ann", signal: AbortSignal.timeout(1) }), { name: "TimeoutError" });
 });

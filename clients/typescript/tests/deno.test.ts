@@ -1,31 +1,19 @@
 // Runs the built client in Deno, if Deno is installed.
 
 import assert from "node:assert/strict";
-import { execFile, execFileSync } from "node:child_process";
+import { spawnSync } from "node:child_process";
 import { test } from "node:test";
-import { promisify } from "node:util";
 
-import { FakeCluster } from "./fake-cluster.js";
+import { CLIENT_URL, NEEDS_NODE, startRealNode } from "./real-node.js";
 
-/** The built client, relative to the compiled tests. */
-const CLIENT_URL = new URL("../../dist/esm/index.js", import.meta.url);
-const SCRIPT = `import { locks } from "${CLIENT_URL}"; await locks.request("orders", (lock) => console.log(lock.token));`;
+const SCRIPT = `import { locks } from "${CLIENT_URL}";
+const events = await locks.watch("orders");
+const [{ value }] = await Promise.all([events.next(), locks.request("orders", Boolean)]);
+console.log(value.type);`;
+const skip = spawnSync("deno", ["--version"]).status === 0 ? NEEDS_NODE.skip : "Deno is not installed";
 
-function isDenoInstalled(): boolean {
-  try {
-    return execFileSync("deno", ["--version"]).length > 0;
-  } catch {
-    return false;
-  }
-}
-
-test("a lock can be acquired from Deno", { skip: isDenoInstalled() ? false : "Deno is not installed" }, async () => {
-  await using cluster = await FakeCluster.start(1);
-  const env = { ...process.env, LEASEHOLD_HTTP: cluster.addresses.join(",") };
-  const { stdout } = await promisify(execFile)(
-    "deno",
-    ["run", "--no-prompt", "--allow-net", "--allow-env", `data:text/javascript,${encodeURIComponent(SCRIPT)}`],
-    { env },
-  );
-  assert.equal(stdout, "1n\n");
+test("Deno acquires and watches a lock, and then exits", { skip }, async () => {
+  await using node = await startRealNode();
+  const program = `data:text/javascript,${encodeURIComponent(SCRIPT)}`;
+  assert.equal(await node.run("deno", "run", "--no-prompt", "--allow-net", "--allow-env", program), "granted\n");
 });

@@ -1,9 +1,10 @@
-// Tests the controls of FakeLocks, and client behavior that needs no node.
+// Tests the controls of FakeLocks, and its validation of the requests that only JavaScript can make.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { FakeLocks } from "../src/index.js";
+import { ClusterError, FakeLocks, Locks } from "../src/index.js";
+import { NEEDS_NODE, startRealNode } from "./real-node.js";
 
 test("makeBusy blocks a lock until makeFree", async () => {
   const locks = new FakeLocks();
@@ -27,29 +28,25 @@ test("lose throws for a lock that is not held", () => {
   assert.throws(() => new FakeLocks().lose("typo"), /cannot lose typo: it is not held/);
 });
 
-test("misspellings of minHoldMs are rejected, and other unknown options are accepted", async () => {
-  const request = (key: string) => new FakeLocks().request("cron", { [key]: 60_000 }, Boolean);
-  for (const key of ["minHold", "min_hold", "min_hold_ms", "minHoldMS"]) {
-    await assert.rejects(request(key), { name: "TypeError", message: /minHoldMs/ });
+test("the fake rejects the same requests as a node", NEEDS_NODE, async () => {
+  await using node = await startRealNode();
+  const names = ["", [], "\x85", "😀".slice(0, 1), "\\ud83d", "x".repeat(513), 1.5, { name: "a", ttlMs: 1 }, { mode: "shared" }];
+  const options = [
+    ...[{ permits: 1 }, { limit: 2 }, { permits: 0, limit: 0 }, { permits: 1.5, limit: 2 }, { permits: 1, limit: 2 ** 32 }],
+    ...[{ mode: "shared", permits: 1, limit: 2 }, { mode: "read" }, { lockDelayMs: -1 }, { lockDelayMs: 0.5 }, { lockDelayMs: "5" }],
+    ...[{ actor: "x".repeat(95) }, { actor: "x".repeat(96) }, { actor: "\n" }, { metadata: "\n" }, { metadata: {} }, { other: 1 }],
+  ];
+  const calls: [string, (locks: Locks) => Promise<unknown>][] = [];
+  for (const name of names) calls.push([`request ${JSON.stringify(name)}`, (locks) => locks.request(name as string, Boolean)]);
+  for (const given of options) calls.push([JSON.stringify(given), (locks) => locks.request("a", given as object, Boolean)]);
+  for (const text of names.filter((name) => typeof name === "string")) {
+    for (const method of ["get", "list", "watchPrefix"] as const) calls.push([`${method} ${text}`, (locks) => locks[method](text)]);
   }
-  assert.equal(await request("other"), true);
-});
-
-test("a hook that throws, rejects or never resolves does not affect locking", async (context) => {
-  const warn = context.mock.method(console, "warn", () => {});
-  for (const onLock of [() => assert.fail(), async () => assert.fail(), () => new Promise(() => {})]) {
-    assert.equal(await new FakeLocks({ onLock }).request("orders", Boolean), true);
-  }
-  assert.equal(warn.mock.callCount(), 4);
-});
-
-test("a nested request warns, and other waits name their own cause", async () => {
-  const stop = new AbortController();
-  const messages: string[] = [];
-  const locks = new FakeLocks({ onWait: (message) => messages.push(message) === 2 && stop.abort() });
-  const wait = (name: string) => assert.rejects(locks.acquire(name, { signal: stop.signal }), { name: "AbortError" });
-  await locks.request("cron", { minHoldMs: 3_600_000 }, Boolean);
-  await Promise.all([wait("cron"), locks.request("orders", () => wait("orders"))]);
-  assert.match(messages.join("\n"), /^waiting for cron: reserved by a minimum hold for another \d+ s/m);
-  assert.match(messages.join("\n"), /^waiting for orders: this client already holds orders.*locks\.reentrant\(\)/m);
+  const outcomes = async (locks: Locks) => {
+    const reasons: Record<string, string> = {};
+    for (const [title, call] of calls)
+      await call(locks).catch((error) => (reasons[title] = error instanceof ClusterError ? error.reason : error));
+    return reasons;
+  };
+  assert.deepEqual(await outcomes(new FakeLocks()), await outcomes(new Locks(node.address)));
 });

@@ -1,16 +1,29 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { encodeFrame, FrameReader, PING, TEXT } from "../src/frames.js";
-import { frame, unmask } from "./websocket.js";
+import { encodeFrame, FrameReader, PING, TEXT } from "../src/connection/frames.js";
 
 const LENGTHS = [0, 1, 2, 3, 125, 126, 65_535, 65_536];
 
+/** Returns an unmasked frame. `first` is its first byte. */
+function frame(first: number, payload: string | Buffer): Buffer {
+  const bytes = Buffer.from(payload);
+  const { length } = bytes;
+  const header = Buffer.alloc(length < 126 ? 2 : length < 65_536 ? 4 : 10);
+  header.set([first, length < 126 ? length : length < 65_536 ? 126 : 127]);
+  if (header.length === 4) header.writeUInt16BE(length, 2);
+  if (header.length === 10) header.writeUInt32BE(length, 6);
+  return Buffer.concat([header, bytes]);
+}
+
 test("frames of every length class are masked", () => {
+  const mask = Buffer.from("f1e2d3c4", "hex");
   for (const length of LENGTHS) {
-    const text = "x".repeat(length);
-    const decoded = unmask(encodeFrame(TEXT, text, 0xf1e2d3c4));
-    assert.deepEqual([decoded?.first, decoded?.payload.toString(), decoded?.rest.length], [0x81, text, 0]);
+    const plain = frame(0x81, "x".repeat(length));
+    const [header, payload] = [plain.subarray(0, plain.length - length), plain.subarray(plain.length - length)];
+    header.writeUInt8(header.readUInt8(1) | 0x80, 1);
+    const masked = Buffer.concat([header, mask, payload.map((byte, at) => byte ^ mask.readUInt8(at % 4))]);
+    assert.deepEqual(encodeFrame(TEXT, "x".repeat(length), mask.readUInt32BE()), masked);
   }
 });
 
@@ -20,8 +33,8 @@ test("messages are reassembled wherever the stream is split", () => {
   const stream = Buffer.concat([...fragments, ...LENGTHS.map((length) => frame(0x81, "x".repeat(length)))]);
   for (const step of [1, 7, stream.length]) {
     const seen: [number, string][] = [];
-    const createReader = new FrameReader((opcode, payload) => seen.push([opcode, payload.toString()]));
-    for (let at = 0; at < stream.length; at += step) assert(createReader.read(stream.subarray(at, at + step)));
+    const reader = new FrameReader((opcode, payload) => seen.push([opcode, payload.toString()]));
+    for (let at = 0; at < stream.length; at += step) assert(reader.read(stream.subarray(at, at + step)));
     assert.deepEqual(seen, [[PING, "ping"], [TEXT, "ä"], ...LENGTHS.map((length) => [TEXT, "x".repeat(length)])]);
   }
 });

@@ -6,11 +6,10 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync }
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-/** The package root, relative to the compiled tests. */
-const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
+import { PACKAGE } from "./real-node.js";
+
 const NPM_SETTINGS = "export npm_config_offline=true npm_config_audit=false npm_config_fund=false";
 const USAGE_SOURCE = `import { FakeLocks, type Lock, type LockClient, Locks, locks } from "leasehold";
 export const held: Promise<Lock> = new Locks({ nodes: "127.0.0.1:7402" }).acquire("orders");

@@ -1,13 +1,20 @@
 // Runs `leasehold dev` from $LEASEHOLD_BIN, or from the checkout's debug build.
 
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
+import { createServer, type RequestListener } from "node:http";
+import type { AddressInfo } from "node:net";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
+import type { TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
 
+/** The package root and the built client, relative to the compiled tests. */
+export const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
+export const CLIENT_URL = new URL("../../dist/esm/index.js", import.meta.url);
 const BINARY = process.env.LEASEHOLD_BIN || fileURLToPath(new URL("../../../../target/debug/leasehold", import.meta.url));
 const PASSWORD = "password-for-client-tests";
 const START_ATTEMPTS_MAX = 5;
@@ -18,7 +25,10 @@ if (NEEDS_NODE.skip) console.error(`SKIPPED: ${BINARY} is not built and LEASEHOL
 
 export interface RealNode extends AsyncDisposable {
   readonly address: string;
-  forceRelease(name: string, token: bigint): Promise<void>;
+  readonly pid: number | undefined;
+  readonly password: string;
+  /** Runs a program whose clients use this node, and returns its output. */
+  run(program: string, ...args: string[]): Promise<string>;
 }
 
 export async function startRealNode(): Promise<RealNode> {
@@ -34,16 +44,24 @@ export async function startRealNode(): Promise<RealNode> {
     process.once("exit", () => child.kill());
     return {
       address,
-      async forceRelease(name, token) {
-        const headers = { authorization: `Bearer ${PASSWORD}`, "content-type": "application/json" };
-        const body = JSON.stringify({ name, token: String(token), reason: "test" });
-        const response = await fetch(`http://${address}/v1/force-release`, { method: "POST", headers, body });
-        if (!response.ok) throw new Error(await response.text());
-      },
+      pid: child.pid,
+      password: PASSWORD,
+      run: async (program, ...args) =>
+        (await promisify(execFile)(program, args, { env: { ...process.env, LEASEHOLD_HTTP: address } })).stdout,
       async [Symbol.asyncDispose]() {
+        // A test may have stopped the process.
+        child.kill("SIGCONT");
         child.kill();
         await exited;
       },
     };
   }
+}
+
+/** Serves HTTP on a free port until the test ends. */
+export async function listen(context: TestContext, listener: RequestListener) {
+  const server = createServer(listener);
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => server.close().closeAllConnections());
+  return { server, address: `127.0.0.1:${(server.address() as AddressInfo).port}` };
 }

@@ -4,15 +4,18 @@ import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { Clock } from "../src/clock.js";
-import { type Attempt, Hold } from "../src/hold.js";
+import { Clock } from "../src/common/clock.js";
+import { asFields } from "../src/common/fields.js";
+import { NO_CONNECTION, NO_RESPONSE } from "../src/connection/failure.js";
+import { type Attempt, Hold } from "../src/hold/hold.js";
 
 interface Steps {
-  start: { nodes: number; ttl_ms: number; wait: boolean; timeout_ms: number | null; locks: unknown[] };
-  sends: { node: number; path: string; body: Record<string, unknown> };
+  start: { nodes: number; ttl_ms: number; wait: boolean; timeout_ms: number | null; locks: unknown[]; delay_ms?: number };
+  sends: { path: string; body: Record<string, unknown> };
   answers: { send?: number; failed?: string; status?: number; body?: unknown };
   clock: { monotonic_ms: number; wall_ms: number };
   linger: boolean;
+  delay_ms: number;
   release: object;
   is: { state: string; left_ms?: number; token?: string; reason?: string };
 }
@@ -23,7 +26,7 @@ const VECTORS = new URL("../../../../tests/vectors/", import.meta.url);
 class VectorRunner {
   readonly #reading = { monotonic: 1_000_000, wall: 1_000_000 };
   readonly #clock = new Clock(() => ({ ...this.#reading }));
-  #hold = new Hold({ fields: { id: "" }, ttlMs: 1, shouldWait: true }, 1, 0);
+  #hold = new Hold({ fields: { id: "" }, ttlMs: 1, shouldWait: true }, 0);
   /** The wait deadline, which the public API expresses as an abort signal. */
   #deadline = Number.POSITIVE_INFINITY;
   /** Requests that no `sends` step has matched yet. */
@@ -39,6 +42,8 @@ class VectorRunner {
     } else {
       assert.equal(this.unmatched.length, 0, `unexpected requests: ${JSON.stringify(this.unmatched)}`);
       if (step.start) this.#start(step.start);
+      const delayMs = step.start?.delay_ms ?? step.delay_ms;
+      if (delayMs !== undefined) this.#hold.notBefore = this.#clock.now() + delayMs;
       if (step.answers) this.#respond(step.answers);
       if (step.linger !== undefined) this.#hold.mayLongPoll = step.linger;
       if (step.release) this.#hold.release(this.#clock.now());
@@ -50,7 +55,8 @@ class VectorRunner {
 
   #start({ nodes, ttl_ms: ttlMs, wait: shouldWait, timeout_ms: timeoutMs, locks }: Steps["start"]): void {
     const now = this.#clock.now();
-    this.#hold = new Hold({ fields: { id: "0123456789abcdef0123456789abcdef", locks }, ttlMs, shouldWait }, nodes, now);
+    this.#hold = new Hold({ fields: { id: "0123456789abcdef0123456789abcdef", locks }, ttlMs, shouldWait }, now);
+    this.#hold.addressCount = nodes;
     if (timeoutMs !== null) this.#deadline = now + timeoutMs;
   }
 
@@ -61,7 +67,7 @@ class VectorRunner {
     this.#unanswered.push(send);
     const body = JSON.parse(send.body);
     const fields = Object.keys(expected.body).map((field) => [field, body[field] ?? null]);
-    assert.deepEqual({ node: send.node, path: `/v1/${send.call}`, body: Object.fromEntries(fields) }, expected);
+    assert.deepEqual({ path: `/v1/${send.call}`, body: Object.fromEntries(fields) }, expected);
   }
 
   #respond({ send: number, failed, status = 0, body }: Steps["answers"]): void {
@@ -69,8 +75,9 @@ class VectorRunner {
     assert(send, "no request to respond to");
     this.#unanswered = this.#unanswered.filter((other) => other !== send);
     const now = this.#clock.now();
-    if (failed !== undefined) this.#hold.onFailure(send.number, failed, now);
-    else this.#hold.onResponse(send.number, { status, text: typeof body === "string" ? body : JSON.stringify(body) }, now);
+    if (failed !== undefined)
+      this.#hold.onFailure(send, { message: failed, severity: failed === "silence" ? NO_RESPONSE : NO_CONNECTION }, now);
+    else this.#hold.onResponse(send, { status, body: asFields(body) }, now);
   }
 
   #advance(by: Steps["clock"]): void {

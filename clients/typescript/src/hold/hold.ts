@@ -1,0 +1,406 @@
+import { LONG_AGO, NEVER } from "../common/clock.js";
+import { stringField } from "../common/fields.js";
+import type { Grant, LossReason } from "../common/grant.js";
+import {
+  BAD_RESPONSE,
+  type Failure,
+  failureOfResponse,
+  mergeFailures,
+  NO_RESPONSE,
+  type NodeFailure,
+  TIMED_OUT,
+} from "../connection/failure.js";
+import type { RequestSpec } from "../connection/request.js";
+import { TRY_LOCK_MS, UNREACHABLE_MS } from "../selection/constants.js";
+import { classify, type RequestKind, type Response } from "../selection/verdict.js";
+import { parseReply, type Reply } from "./reply.js";
+
+/** The parameters of a hold. */
+export interface HoldSpec {
+  /** The fields that are identical in all hold requests, including the id. */
+  readonly fields: Readonly<Record<string, unknown>> & { readonly id: string };
+  readonly ttlMs: number;
+  /** Whether to queue for the locks. False for a try-lock. */
+  readonly shouldWait: boolean;
+}
+
+/** The state of a hold. All states except `waiting` and `held` are terminal. */
+export type State =
+  | { readonly kind: "waiting" }
+  | { readonly kind: "held"; readonly deadline: number; readonly grants: readonly [Grant, ...Grant[]] }
+  | { readonly kind: "lost"; readonly reason: LossReason; readonly note: string }
+  | { readonly kind: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
+  | { readonly kind: "failed"; readonly reason: string; readonly message: string }
+  | { readonly kind: "released" };
+
+/** A request that the caller must send. */
+export interface Attempt extends RequestSpec {
+  /** The time at which the request is sent again. A later response is still accepted. */
+  readonly timeoutAt: number;
+  /** The node that the request was sent to. The caller sets it, for error messages. */
+  url: string;
+}
+
+/** The duration of a long poll, as a fraction of the TTL and as an upper bound. */
+const [LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS] = [1 / 6, 10_000];
+/** The response timeout on top of the long poll duration, as a fraction of the TTL and as an upper bound. */
+const [TIMEOUT_TTL_FRACTION, TIMEOUT_MAX_MS] = [1 / 12, 2_500];
+/** Upper bound on the delay between renewals. A lock that is released within the delay needs no renewal. */
+const RENEWAL_DELAY_MAX_MS = 1_000;
+/** The first backoff, and the minimum interval between long polls in case a node responds early. */
+const RETRY_DELAY_MS = 50;
+/** Maximum number of requests in flight. */
+const PENDING_MAX = 4;
+const WAITING: State = { kind: "waiting" };
+const RELEASED: State = { kind: "released" };
+const UNREACHABLE: State = { kind: "failed", reason: "unreachable", message: "" };
+const MIN_HOLD_UNSUPPORTED: State = {
+  kind: "failed",
+  reason: "LEVEL_TOO_LOW",
+  message: "the cluster does not support minHoldMs; upgrade the nodes and run `leasehold cluster raise-level`",
+};
+
+/**
+ * The state machine of one hold, from its first request until its release is confirmed. It does no I/O and reads no clock: the caller
+ * passes in responses and the current time in milliseconds. `tests/vectors/README.md` specifies the rules, which all clients share.
+ */
+export class Hold {
+  readonly #spec: HoldSpec;
+  /** The JSON encoding of the constant fields, without the closing brace. */
+  readonly #bodyPrefix: string;
+  readonly #responseTimeoutMs: number;
+  #state = WAITING;
+  #pending: Attempt[] = [];
+  /** The most recent request, until it completes or times out. */
+  #current: Attempt | undefined;
+  #sendAt: number;
+  /** The most recent request, if it succeeded. The next request is scheduled relative to it. */
+  #lastCompleted: Attempt | undefined;
+  #holdRequestCount = 0;
+  #token: bigint | undefined;
+  /** The time by which the hold has expired on the cluster, even if the last request was granted. */
+  #clusterExpiryAt: number;
+  #isReleasing = false;
+  /** Whether a release has been sent. At least one is sent even after the TTL, because log time stops while the cluster is unavailable. */
+  #hasAttemptedRelease = false;
+  #isFinished = false;
+  /** When the first request was sent. */
+  #startedAt = NEVER;
+  /** When the wait ended, which is at once for a try-lock. */
+  #waitDeadline: number;
+  /** Whether the address responded to the last request. Only a responsive node is sent long polls. */
+  #isResponsive = false;
+  #failureCount = 0;
+  /** The time of the first failure since the last response. */
+  #failingSince = NEVER;
+  /** Whether a connection has failed its liveness check since the last response. A new connection to the same address may work. */
+  #wasSilent = false;
+  addressCount = 1;
+  /** Until the hold is queued, its requests are postponed to this time. */
+  notBefore = LONG_AGO;
+  /** Whether a node has responded with `waiting`. */
+  isQueued = false;
+  /** Whether the hold may still exist on the cluster although it has ended locally. */
+  mayRemainOnCluster = false;
+  /** Whether the first request may be sent. Starting too many holds concurrently would cause timeouts. */
+  mayStart = true;
+  /** Whether requests may use long polling. Over plain HTTP, each long poll occupies a connection. */
+  mayLongPoll = true;
+  /** The most informative failure since the last successful response. */
+  failure: NodeFailure | undefined;
+
+  constructor(spec: HoldSpec, now: number) {
+    this.#spec = spec;
+    this.#bodyPrefix = JSON.stringify(spec.fields).slice(0, -1);
+    this.#responseTimeoutMs = Math.min(spec.ttlMs * TIMEOUT_TTL_FRACTION, TIMEOUT_MAX_MS);
+    this.#waitDeadline = spec.shouldWait ? NEVER : now;
+    this.#sendAt = now;
+    this.#clusterExpiryAt = now;
+  }
+
+  get state(): State {
+    return this.#state;
+  }
+
+  get shouldWait(): boolean {
+    return this.#spec.shouldWait;
+  }
+
+  /** Whether a request has failed since the last response. */
+  get isFailing(): boolean {
+    return this.#failingSince !== NEVER;
+  }
+
+  /** Whether the state is terminal and no release remains to be sent or confirmed. */
+  get isFinished(): boolean {
+    return this.#isFinished;
+  }
+
+  /** The time at which {@link next} must be called, unless a response arrives earlier. */
+  get wakeAt(): number {
+    if (this.#isFinished) return NEVER;
+    const soonest = this.#current?.timeoutAt ?? this.#dueAt;
+    if (this.#state.kind === "held") return Math.min(soonest, this.#state.deadline);
+    return this.#state.kind === "waiting" ? Math.min(soonest, this.#unreachableAt) : soonest;
+  }
+
+  /** Returns the current request if it has timed out. The following call to {@link next} retries it. */
+  overdueRequest(now: number): Attempt | undefined {
+    return this.#current && now >= this.#current.timeoutAt ? this.#current : undefined;
+  }
+
+  /** Records that the next request goes to an address other than the one that responded last. */
+  onAddressChange(): void {
+    if (!this.#current) this.#isResponsive = false;
+  }
+
+  /** Returns the next request to send. Call it repeatedly until it returns `undefined`. */
+  next(now: number): Attempt | undefined {
+    if (this.#current && now >= this.#current.timeoutAt) {
+      this.#recordFailure(this.#current, TIMED_OUT, now);
+      this.#retry(now);
+    }
+    this.checkDeadlines(now);
+    return this.#isFinished || this.#current || now < this.#dueAt ? undefined : this.#startAttempt(now);
+  }
+
+  /** Applies the state transitions that are due at `now`. */
+  checkDeadlines(now: number): void {
+    if (this.#state.kind === "held") {
+      if (now >= this.#state.deadline) this.#end({ kind: "lost", reason: "expired", note: "" }, now);
+    } else if (this.#state.kind === "waiting") {
+      if (now >= this.#waitDeadline && this.isQueued && !this.isFailing) this.#end(RELEASED, now);
+      else if (now >= this.#unreachableAt) this.#end(UNREACHABLE, now);
+    } else if (now >= this.#clusterExpiryAt && this.#hasAttemptedRelease && !this.#current) {
+      this.#finish();
+    }
+  }
+
+  /** Releases the locks, or cancels the wait for them. */
+  release(now: number): void {
+    this.checkDeadlines(now);
+    if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end(RELEASED, now);
+  }
+
+  /**
+   * Handles the wait timeout. It only limits queueing, so a first attempt continues. If no node responds, the hold fails as unreachable.
+   */
+  timeOut(now: number): void {
+    this.#waitDeadline = Math.min(this.#waitDeadline, now);
+    this.checkDeadlines(now);
+  }
+
+  /** Releases the locks and reports them as lost, because the application can no longer use them. */
+  abandon(now: number, note: string, reason: LossReason = "released"): void {
+    this.checkDeadlines(now);
+    if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end({ kind: "lost", reason, note }, now);
+  }
+
+  /** Returns whether a response to this request would still be applied. */
+  isPending(request: Attempt): boolean {
+    return this.#pending.includes(request);
+  }
+
+  onResponse(request: Attempt, response: Response, now: number): void {
+    this.checkDeadlines(now);
+    if (!this.isPending(request)) return;
+    const reply = response.status === 200 ? parseReply(response.body) : undefined;
+    if (reply === undefined) {
+      this.#applyError(request, response, now);
+      return;
+    }
+    const message = request.call === "release" ? this.#applyReleaseReply(reply) : this.#applyHoldReply(request, reply, now);
+    if (message !== undefined) this.onFailure(request, { message, severity: BAD_RESPONSE }, now);
+  }
+
+  /** Handles a dropped connection by retrying, without counting a failure. */
+  onInterruption(request: Attempt, now: number): void {
+    this.#pending = this.#pending.filter((other) => other !== request);
+    if (request !== this.#current) return;
+    // The delay avoids a busy loop if a proxy drops every long poll at once.
+    this.#sendAgainAt(request.waitMs > 0 ? Math.max(now, request.sentAt + RETRY_DELAY_MS) : now);
+  }
+
+  /** Handles a request that ended without a usable response. */
+  onFailure(request: Attempt, failure: Failure, now: number): void {
+    if (!this.isPending(request)) return;
+    this.#pending = this.#pending.filter((other) => other !== request);
+    this.#recordFailure(request, failure, now);
+    this.#wasSilent ||= failure.severity === NO_RESPONSE;
+    if (request === this.#current) this.#retry(now);
+  }
+
+  get #kind(): RequestKind {
+    if (this.#state.kind === "held") return "renewal";
+    return this.#state.kind === "waiting" && !this.isQueued ? "new" : "ongoing";
+  }
+
+  /** The time at which a waiting hold fails. Its deadline only limits queueing, so it lasts at least as long as a try-lock. */
+  get #unreachableAt(): number {
+    if (!this.isFailing) return NEVER;
+    const haveAllFailed = this.#failureCount >= this.addressCount && this.#pending.length === 0 && !this.#wasSilent;
+    // The second term is later only if the event loop was blocked, so that the first failure was noticed late.
+    const tryLockEndsAt = Math.max(this.#startedAt + TRY_LOCK_MS, this.#failingSince + TRY_LOCK_MS - TIMEOUT_MAX_MS);
+    const endsWithWait = this.isQueued || (haveAllFailed && this.shouldWait);
+    return Math.min(endsWithWait ? this.#waitDeadline : Math.max(this.#waitDeadline, tryLockEndsAt), this.#failingSince + UNREACHABLE_MS);
+  }
+
+  /** The time at which the next request is due. */
+  get #dueAt(): number {
+    if (this.#lastCompleted === undefined) {
+      if (!this.mayStart) return NEVER;
+      if (this.#kind !== "new") return this.#sendAt;
+      return Math.max(this.#sendAt, this.#holdRequestCount === 0 ? Math.min(this.notBefore, this.#waitDeadline) : this.notBefore);
+    }
+    const { sentAt, waitMs } = this.#lastCompleted;
+    const { ttlMs } = this.#spec;
+    if (!this.mayLongPoll) return sentAt + Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS);
+    if (this.#state.kind === "held") return sentAt + Math.min(ttlMs * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MAX_MS);
+    return sentAt + (waitMs > 0 ? RETRY_DELAY_MS : 0);
+  }
+
+  #startAttempt(now: number): Attempt {
+    this.#startedAt = Math.min(this.#startedAt, now);
+    this.#hasAttemptedRelease = this.#isReleasing;
+    const call = this.#isReleasing ? "release" : "hold";
+    const waitMs = this.#isReleasing ? undefined : this.#waitMs;
+    const body = this.#isReleasing ? `{"id":"${this.#spec.fields.id}"}` : this.#nextHoldBody(now, waitMs);
+    const timeoutAt = now + (waitMs ?? 0) + this.#responseTimeoutMs;
+    this.#current = { call, body, kind: this.#kind, waitMs: waitMs ?? 0, sentAt: now, timeoutAt, url: "" };
+    this.#pending =
+      this.#pending.length === 0 || !this.mayLongPoll ? [this.#current] : [...this.#pending, this.#current].slice(-PENDING_MAX);
+    return this.#current;
+  }
+
+  /** The `wait_ms` of the next hold request. It is 0 until the node has responded, so that a hung node is detected quickly. */
+  get #waitMs(): number | undefined {
+    const { ttlMs, shouldWait } = this.#spec;
+    if (!shouldWait && this.#token === undefined) return undefined;
+    return this.#isResponsive && this.mayLongPoll ? Math.floor(Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS)) : 0;
+  }
+
+  #nextHoldBody(now: number, waitMs: number | undefined): string {
+    const { ttlMs } = this.#spec;
+    this.#holdRequestCount += 1;
+    this.#clusterExpiryAt = now + ttlMs;
+    const token = this.#token === undefined ? "" : `,"token":"${this.#token}"`;
+    return `${this.#bodyPrefix},"ttl_ms":${ttlMs},"send":${this.#holdRequestCount}${token}${waitMs === undefined ? "" : `,"wait_ms":${waitMs}`}}`;
+  }
+
+  #applyError(request: Attempt, response: Response, now: number): void {
+    const [reason, message] = [stringField(response.body, "reason"), stringField(response.body, "message")];
+    if (this.#awaitsMinHold && (reason === "LEVEL_TOO_LOW" || message.includes("min_hold_ms: not a known field"))) {
+      this.#end(MIN_HOLD_UNSUPPORTED, now, this.#holdRequestCount > 1);
+    } else if (request !== this.#current || classify(response, this.#kind).verdict !== "final") {
+      this.onFailure(request, failureOfResponse(response), now);
+    } else if (this.#isReleasing) {
+      this.#finish();
+    } else {
+      this.#end({ kind: "failed", reason, message: message || reason }, now, this.#holdRequestCount > 1);
+    }
+  }
+
+  get #awaitsMinHold(): boolean {
+    return this.#spec.fields.min_hold_ms !== undefined && this.#state.kind === "waiting";
+  }
+
+  /** Applies the reply to a hold request. Returns a failure message if the reply cannot be used. */
+  #applyHoldReply(request: Attempt, reply: Reply, now: number): string | undefined {
+    switch (reply.state) {
+      case "held":
+        if (reply.hasMinHold || !this.#awaitsMinHold) return this.#applyGrant(request, reply, now);
+        this.#end(MIN_HOLD_UNSUPPORTED, now);
+        return undefined;
+      case "waiting":
+        this.isQueued = true;
+        this.#recordSuccess(request);
+        return undefined;
+      case "lost":
+        this.#end({ kind: "lost", reason: reply.reason, note: reply.note }, now, false);
+        return undefined;
+      case "refused":
+        if (this.#state.kind !== "waiting") return "unexpected rejection while renewing a held lock";
+        this.#end({ kind: "refused", reason: reply.reason, cycle: reply.cycle }, now, this.#holdRequestCount > 1);
+        return undefined;
+      case "ended":
+        return "unexpected response";
+    }
+  }
+
+  #applyGrant(request: Attempt, { ttlMs, grants }: Reply & { state: "held" }, now: number): string | undefined {
+    // Cap the lease at the requested TTL, because `#clusterExpiryAt` relies on that bound.
+    const deadline = request.sentAt + Math.min(ttlMs, this.#spec.ttlMs);
+    const previous = this.#state.kind === "held" ? this.#state : undefined;
+    if (previous === undefined && deadline <= now) return "the response arrived after the lease had expired";
+    if (previous?.grants.some(({ token }, index) => token !== grants[index]?.token)) {
+      // Different fencing tokens mean a new grant, so the original one was lost.
+      this.#end({ kind: "lost", reason: "unknown", note: "" }, now);
+      return undefined;
+    }
+    this.#token = grants[0].token;
+    this.#state = { kind: "held", grants, deadline: Math.max(deadline, previous?.deadline ?? deadline) };
+    this.#recordSuccess(request);
+    return undefined;
+  }
+
+  #applyReleaseReply(reply: Reply): string | undefined {
+    if (reply.state !== "ended") return "unexpected response";
+    // Cancelling a wait is not a loss.
+    const wasHeld = this.#state.kind === "released" && this.#token !== undefined;
+    if (reply.reason !== undefined && wasHeld) this.#state = { kind: "lost", reason: reply.reason, note: "" };
+    this.mayRemainOnCluster = false;
+    this.#finish();
+    return undefined;
+  }
+
+  /** Records a successful response. Responses to earlier requests are stale from now on. */
+  #recordSuccess(request: Attempt): void {
+    this.#pending = this.#pending.slice(this.#pending.indexOf(request) + 1);
+    this.#isResponsive = true;
+    this.#wasSilent = false;
+    this.#failureCount = 0;
+    this.#failingSince = NEVER;
+    this.failure = undefined;
+    if (request !== this.#current) return;
+    this.#current = undefined;
+    this.#lastCompleted = request;
+  }
+
+  #recordFailure({ url, call, timeoutAt }: Attempt, failure: Failure, now: number): void {
+    // A failure noticed this late means that the process was paused, so the node is not at fault.
+    if (this.#state.kind === "held" && now >= Math.min(this.#state.deadline, timeoutAt + TIMEOUT_MAX_MS)) return;
+    if (call === "hold") this.failure = mergeFailures(this.failure, url, failure);
+  }
+
+  /** Schedules the request after a failed one. After as many failures as there are addresses, it backs off exponentially. */
+  #retry(now: number): void {
+    this.#failingSince = Math.min(this.#failingSince, now);
+    this.#failureCount += 1;
+    const rounds = this.#failureCount / this.addressCount;
+    this.#sendAgainAt(now + (Number.isInteger(rounds) ? Math.min(RETRY_DELAY_MS * 2 ** (rounds - 1), this.#responseTimeoutMs) : 0));
+  }
+
+  #sendAgainAt(time: number): void {
+    this.#current = undefined;
+    this.#lastCompleted = undefined;
+    this.#isResponsive = false;
+    this.#sendAt = time;
+  }
+
+  #end(state: State, now: number, needsRelease = true): void {
+    this.#state = state;
+    this.#pending = [];
+    this.#sendAgainAt(now);
+    this.mayStart = true;
+    this.#isReleasing = true;
+    this.#failureCount = 0;
+    this.mayRemainOnCluster = needsRelease && this.#holdRequestCount > 0;
+    if (!this.mayRemainOnCluster) this.#finish();
+  }
+
+  #finish(): void {
+    this.#isFinished = true;
+    this.#pending = [];
+    this.#current = undefined;
+  }
+}
