@@ -18,7 +18,13 @@ const NAMES = {
   timers: "node:timers",
 };
 
-/** Imports a Node.js built-in module. The specifier is computed so that browser bundlers do not try to resolve it. */
-export function importBuiltin<K extends keyof Modules>(name: K): Promise<Modules[K]> {
-  return import(/* webpackIgnore: true */ /* @vite-ignore */ NAMES[name]);
+/**
+ * Imports a Node.js built-in module. The specifier is computed so that browser bundlers do not try to resolve it.
+ *
+ * The CommonJS build turns `import()` into a computed `require`, which bundlers replace with a stub that throws. The `module` condition in
+ * package.json therefore directs bundlers to the ES module build. `getBuiltinModule` (Node.js 20.16) covers those that ignore it.
+ */
+export async function importBuiltin<K extends keyof Modules>(name: K): Promise<Modules[K]> {
+  const builtin = globalThis.process?.getBuiltinModule?.(NAMES[name]) as Modules[K] | undefined;
+  return builtin ?? import(/* webpackIgnore: true */ /* @vite-ignore */ NAMES[name]);
 }

@@ -1,0 +1,48 @@
+// Bundles programs that use the built package, as for a serverless function or a web page.
+
+import assert from "node:assert/strict";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { promisify } from "node:util";
+
+import { NEEDS_NODE, PACKAGE, startRealNode } from "./real-node.js";
+
+type Webpack = (config: object) => Promise<{ compilation: Record<"errors" | "warnings", Error[]> }>;
+
+const USAGE = `locks.request("orders", () => "held").then(console.log);`;
+
+test("a webpack bundle takes a lock", NEEDS_NODE, async (context) => {
+  const webpack: Webpack = promisify(createRequire(import.meta.url)("webpack"));
+  const directory = mkdtempSync(join(tmpdir(), "leasehold-webpack-"));
+  context.after(() => rmSync(directory, { recursive: true }));
+  mkdirSync(join(directory, "node_modules"));
+  symlinkSync(PACKAGE, join(directory, "node_modules/leasehold"));
+  writeFileSync(join(directory, "program.cjs"), `const { locks } = require("leasehold"); ${USAGE}`);
+  writeFileSync(join(directory, "program.mjs"), `import { locks } from "leasehold"; ${USAGE}`);
+  const bundle = async (config: object) => {
+    const { compilation } = await webpack({ context: directory, entry: "./program.cjs", target: "node", mode: "none", ...config });
+    return [...compilation.errors, ...compilation.warnings].map(({ message }) => message);
+  };
+  await using node = await startRealNode();
+  const requireHeld = async () => assert.equal(await node.run(process.execPath, join(directory, "dist/main.js")), "held\n");
+  const output = { path: join(directory, "dist") };
+
+  for (const entry of ["./program.cjs", "./program.mjs"]) {
+    await context.test(`${entry} builds for browsers without Node.js modules`, async () => {
+      assert.deepEqual(await bundle({ entry, output, target: "web" }), []);
+    });
+    for (const mode of ["development", "production"]) {
+      await context.test(`${entry} in ${mode} mode`, async () => {
+        assert.deepEqual(await bundle({ entry, output, mode }), []);
+        await requireHeld();
+      });
+    }
+  }
+  await context.test("without the `module` condition", { skip: !process.getBuiltinModule }, async () => {
+    await bundle({ output, resolve: { conditionNames: ["require", "node"] } });
+    await requireHeld();
+  });
+});
