@@ -14,7 +14,8 @@ if (!existsSync("node_modules/typescript")) {
 }
 const tsc = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")), "bin/tsc");
 
-rmSync("dist", { recursive: true, force: true });
+// The compiler does not remove the output of a deleted source, and `npm test` runs every test in build/.
+for (const output of ["dist", "build"]) rmSync(output, { recursive: true, force: true });
 for (const project of ["tsconfig.json", "tsconfig.cjs.json"]) {
   execFileSync(process.execPath, [tsc, "-p", project], { stdio: "inherit" });
 }
