@@ -2,7 +2,7 @@ import type { Clock } from "../common/clock.js";
 import { IS_NODE } from "../common/runtime.js";
 import { LOOKUP_INTERVAL_MAX_MS } from "../selection/constants.js";
 import { Pool } from "../selection/pool.js";
-import { classify, type Response, type Verdict } from "../selection/verdict.js";
+import { classify, isResult, type Response, type Verdict } from "../selection/verdict.js";
 import { AccessToken } from "./access-token.js";
 import type { Address, AddressContext } from "./address.js";
 import type { Connection } from "./connection.js";
@@ -79,9 +79,7 @@ export class Transport implements AddressContext {
   }
 
   responded(address: Address, { spec }: Request, response: Response, now: number): void {
-    const { status, body } = response;
-    const isResult = status === 200 && (typeof body.state === "string" || typeof body.released === "boolean");
-    if (isResult || this.recordError(address, spec, response, now) === "final") this.pool.onSuccess(address, now);
+    if (isResult(response) || this.recordError(address, spec, response, now) === "final") this.pool.onSuccess(address, now);
   }
 
   failed(address: Address, since: number, now: number): void {

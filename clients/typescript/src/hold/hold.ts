@@ -288,15 +288,15 @@ export class Hold {
   }
 
   #applyError(request: Attempt, response: Response, now: number): void {
-    const [reason, message] = [stringField(response.body, "reason"), stringField(response.body, "message")];
-    if (this.#awaitsMinHold && (reason === "LEVEL_TOO_LOW" || message.includes("min_hold_ms: not a known field"))) {
-      this.#end(MIN_HOLD_UNSUPPORTED, now, this.#holdRequestCount > 1);
-    } else if (request !== this.#current || classify(response, this.#kind).verdict !== "final") {
+    if (request !== this.#current || classify(response, this.#kind).verdict !== "final") {
       this.onFailure(request, failureOfResponse(response), now);
     } else if (this.#isReleasing) {
       this.#finish();
     } else {
-      this.#end({ kind: "failed", reason, message: message || reason }, now, this.#holdRequestCount > 1);
+      const [reason, message] = [stringField(response.body, "reason"), stringField(response.body, "message")];
+      const lacksMinHold = this.#awaitsMinHold && (reason === "LEVEL_TOO_LOW" || message.includes("min_hold_ms: not a known field"));
+      const state: State = lacksMinHold ? MIN_HOLD_UNSUPPORTED : { kind: "failed", reason, message: message || reason };
+      this.#end(state, now, this.#holdRequestCount > 1);
     }
   }
 

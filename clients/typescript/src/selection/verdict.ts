@@ -17,6 +17,13 @@ export type Verdict = "final" | "failed" | "slow-down";
 
 const FINAL_STATUSES: ReadonlySet<number> = new Set([400, 401, 403, 405, 409, 413, 415, 429]);
 
+/** Returns whether a response is the result of a hold or a release. Another server may also respond with status 200 and a `state`. */
+export function isResult({ status, body: { state, locks, released } }: Response): boolean {
+  if (status !== 200) return false;
+  if (state === "held") return Array.isArray(locks) && locks.length > 0;
+  return typeof released === "boolean" || state === "waiting" || state === "lost" || state === "refused";
+}
+
 /**
  * Classifies a response other than the result of the call. `delayMs` postpones new acquires and reads. No error is final for a renewal: a
  * lagging node may reject an access token that the others accept.
@@ -27,7 +34,8 @@ export function classify({ status, body, retryAfter }: Response, kind: RequestKi
   const headerMs = /^\s*\d+\s*$/.test(retryAfter ?? "") ? Number(retryAfter) * 1_000 : 0;
   if (reason === "RATE_LIMITED" || reason === "BUSY") return slowDown(numberField(body, "retry_after_ms") ?? 0);
   if (!reason && status === 429 && kind === "new") return slowDown(headerMs);
-  if (reason && FINAL_STATUSES.has(status) && kind !== "renewal") return { verdict: "final", delayMs: 0 };
+  const isFinal = reason === "LEVEL_TOO_LOW" || (reason !== "" && FINAL_STATUSES.has(status));
+  if (isFinal && kind !== "renewal") return { verdict: "final", delayMs: 0 };
   return { verdict: "failed", delayMs: Math.min(headerMs, SLOW_DOWN_MAX_MS) };
 }
 
