@@ -4,19 +4,20 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import type { Network } from "../src/connection/network.js";
-import { Locks } from "../src/index.js";
+import { Locks, type LocksOptions } from "../src/index.js";
 import { LockTable } from "../src/testing/lock-table.js";
 import { createMemoryNetwork } from "../src/testing/memory-network.js";
 
+const settings = { nodes: ["http://fake.invalid"], namespace: undefined, token: undefined, ca: undefined, owner: undefined };
+
 /** Returns a client whose messages are delivered only if `accepts` returns true. */
-function connect(accepts: (message: string) => unknown): Locks {
+function connect(accepts: (message: string) => unknown, options: LocksOptions = {}): Locks {
   const memory = createMemoryNetwork(new LockTable());
   const open: Network["open"] = (...parameters) => {
     const socket = memory.open(...parameters);
     return { ...socket, send: (message) => accepts(message) && socket.send(message) };
   };
-  const settings = { nodes: ["http://fake.invalid"], namespace: undefined, token: undefined, ca: undefined, owner: undefined };
-  return new Locks({}, { settings, network: { ...memory, open, byteLength: (text) => Buffer.byteLength(text) } });
+  return new Locks(options, { settings, network: { ...memory, open, byteLength: (text) => Buffer.byteLength(text) } });
 }
 
 test("requests are batched up to 64 KiB", async () => {
@@ -43,4 +44,25 @@ test("an unconfirmed release is logged, and does not make its actor deadlock wit
   await locks.request("orders", { actor: "ann" }, Boolean);
   assert.match(warn.mock.calls[0]?.arguments[0], /no node has confirmed the release of orders/);
   await assert.rejects(locks.acquire("orders", { actor: "ann", signal: AbortSignal.timeout(1) }), { name: "TimeoutError" });
+});
+
+test("the wait message names the failing node", async () => {
+  const stop = new AbortController();
+  const locks = connect(() => false, { onWait: (message) => stop.abort(new Error(message)) });
+  const message = /^waiting for orders: retrying after a failure at http:\/\/fake\.invalid: /;
+  await assert.rejects(locks.acquire("orders", { signal: stop.signal }), { message });
+});
+
+test("the first acquire tries the second address of a name without a backoff", async () => {
+  const memory = createMemoryNetwork(new LockTable());
+  const events: string[] = [];
+  const open: Network["open"] = (target, token, listener) => {
+    events.push(`${target.ip}`);
+    if (target.ip !== "::1") return memory.open(target, token, listener);
+    queueMicrotask(() => listener.closed("closed"));
+    setImmediate(() => events.push("next turn"));
+    return { send() {}, keepProcessAlive() {}, close() {} };
+  };
+  await new Locks({}, { settings, network: { ...memory, open, resolve: async () => ["::1", "127.0.0.1"] } }).request("orders", Boolean);
+  assert.deepEqual(events.slice(0, 2), ["::1", "127.0.0.1"]);
 });

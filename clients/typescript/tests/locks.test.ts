@@ -77,6 +77,16 @@ test("a loss during the wait for atLeastMs does not fail the work", async () => 
   await locks.request("report", { atLeastMs: HOUR_MS }, () => void setImmediate(() => locks.lose("report")));
 });
 
+test("only the last background release frees a reentrant lock", async () => {
+  const locks = new FakeLocks();
+  const task = locks.reentrant();
+  const [outer, inner] = [await task.acquire("orders"), await task.acquire("orders")];
+  inner.releaseInBackground();
+  assert.equal(await locks.acquire("orders", { ifAvailable: true }), null);
+  outer.releaseInBackground();
+  assert(await locks.request("orders", { ifAvailable: true }, Boolean));
+});
+
 test("onLock reports the durations and the reason of a loss", async () => {
   const reports: LockReport[] = [];
   const locks = new FakeLocks({ onLock: (report) => reports.push(report) });

@@ -1,6 +1,11 @@
 import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 
+import { Locks } from "../src/index.js";
 import { type LocksOptions, resolveSettings } from "../src/settings.js";
 
 const read = (options: LocksOptions, variables: Record<string, string> = {}) => resolveSettings(options, (name) => variables[name]);
@@ -62,4 +67,20 @@ test("a fencing token in LEASEHOLD_TOKEN is ignored", () => {
   assert.deepEqual(read({}, { LEASEHOLD_TOKEN: "lht_t" }).token, { text: "lht_t" });
   const both = read({}, { LEASEHOLD_TOKEN: "lht_t", LEASEHOLD_TOKEN_FILE: "a-file" });
   assert.deepEqual(both.token, { file: "a-file", variable: "LEASEHOLD_TOKEN_FILE" });
+});
+
+test("the ca and token options apply to the upgrade and to plain requests", async (context) => {
+  const command = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -keyout - -subj /CN=node";
+  const { error, stdout: pem } = spawnSync("openssl", [...command.split(" "), "-addext", "subjectAltName=IP:127.0.0.1"]);
+  if (error) return context.skip("OpenSSL is not installed");
+  const requests: string[] = [];
+  const server = createServer({ key: pem, cert: pem }, ({ url, headers }, response) => {
+    requests.push(`${url} ${headers.authorization}`);
+    response.writeHead(403).end('{"reason":"ACCESS_DENIED"}');
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  context.after(() => server.close().closeAllConnections());
+  const locks = new Locks({ nodes: `127.0.0.1:${(server.address() as AddressInfo).port}`, ca: `${pem}`, token: "t" });
+  await assert.rejects(locks.acquire("orders"), { reason: "ACCESS_DENIED" });
+  for (const call of ["connect", "hold"]) assert(requests.includes(`/v1/${call} Bearer t`), requests.join());
 });

@@ -99,7 +99,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
       this.#onPageHide = () => this.#releaseOnPageHide();
       page.addEventListener("pagehide", this.#onPageHide);
     }
-    hold.notBefore = context.transport.pool.notBefore;
+    this.#readPool();
     this.#step(now);
   }
 
@@ -210,21 +210,27 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   responded({ spec, address }: Request<Attempt>, response: Response): void {
     const now = this.#context.clock.now();
     this.#responder = address;
+    this.#readPool();
     this.#hold.onResponse(spec, response, now);
-    this.#stepAfterRequest(now);
+    this.#step(now);
   }
 
   failed({ spec }: Request<Attempt>, failure: Failure | undefined): void {
     const now = this.#context.clock.now();
+    this.#readPool();
     if (failure === undefined) this.#hold.onInterruption(spec, now);
     else this.#hold.onFailure(spec, failure, now);
-    this.#stepAfterRequest(now);
+    this.#step(now);
   }
 
-  /** The delay is not read at every step, so that the requests of other holds cannot keep postponing this one. */
-  #stepAfterRequest(now: number): void {
-    this.#hold.notBefore = this.#context.transport.pool.notBefore;
-    this.#step(now);
+  /**
+   * Must precede the outcome of a request, whose DNS lookup may have added addresses. The delay is not read at every step, so that the
+   * requests of other holds cannot keep postponing this one.
+   */
+  #readPool(): void {
+    const { pool } = this.#context.transport;
+    this.#hold.addressCount = pool.size;
+    this.#hold.notBefore = pool.notBefore;
   }
 
   /**
