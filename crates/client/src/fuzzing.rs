@@ -10,15 +10,14 @@ use prost::Message;
 use tokio::sync::mpsc;
 
 use crate::api::client::Client;
+use crate::connection::Connection;
+use crate::connection::stream::Stream;
 use crate::error::Error;
+use crate::hold::inner::ClientInner;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::inner::ClientInner;
 use crate::options::ClientOptions;
 use crate::runtime::with_timeout;
 use crate::types::Convert;
-use crate::wire::connection::Connection;
-use crate::wire::endpoints::Endpoints;
-use crate::wire::stream::Stream;
 use crate::{Wait, WatchTarget};
 
 /// A fuzz target: its name, a function that runs one input and returns whether it was accepted, and a function that
@@ -46,12 +45,10 @@ fn fuzz_responses(data: &[u8]) -> bool {
         .build()
         .expect("a runtime");
     runtime.block_on(async {
-        let (stream, sent) = Stream::new(0, None);
+        let (stream, sent) = Stream::new(0, String::new(), None);
         let stream = Arc::new(stream);
         let options = ClientOptions { call_timeout: CALL_TIMEOUT, ..ClientOptions::new(["127.0.0.1:1"]) };
-        let client = Client::from_inner(ClientInner::new(Connection::with_endpoints(options, |_, _, _| {
-            Endpoints::from_stream(stream.clone())
-        })));
+        let client = Client::from_inner(ClientInner::new(Connection::with_stream(options, stream.clone())));
         let responding = deliver_responses(&stream, sent, message.answers);
         let call_succeeded = async {
             tokio::select! {

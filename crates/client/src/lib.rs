@@ -44,7 +44,7 @@
 //! - **Unit tests without a cluster:** [`Fake`].
 //! - **Encryption:** [`ClientOptions::with_secret_file`] or [`ClientOptions::with_authority_file`].
 //! - **Authentication:** [`ClientOptions::with_token_file`].
-//! - **Graceful shutdown:** [`Client::shutdown`] releases all locks immediately.
+//! - **Graceful shutdown:** [`Client::shutdown`] signals the work to stop, and then releases all locks.
 //! - **Low-level calls by token or id:** [`Client::raw`], [`Client::release`], [`Client::renew`] and the like.
 //!
 //! # What to know
@@ -60,19 +60,18 @@
 //! - The client does not infer the holder from the current thread or task. You specify the [`Actor`]. A task that waits
 //!   for a lock that it acquired itself only logs a warning, through `tracing`.
 
-// Dependencies run in one direction: `api`, `acquire`, `lease`, `wire`. Of the other top-level modules, only `fake` and
-// `fuzzing` depend on these four.
-mod acquire;
+// Dependencies run in one direction: `testing`, `api`, `hold`, `connection`, `selection`, and then the modules that are
+// single files, other than `fuzzing`. `tests/scripts/client-rooms` checks this.
 mod actor;
 mod api;
 pub mod clock;
+mod connection;
 mod error;
-mod fake;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod hold;
 mod ids;
-mod lease;
 mod loss;
 mod mode;
 mod observer;
@@ -80,10 +79,10 @@ mod options;
 mod process;
 mod report;
 mod runtime;
+mod selection;
+mod testing;
 mod types;
-mod wire;
 
-pub use acquire::request::Wait;
 pub use actor::Actor;
 pub use api::access::{access, change_access, principal_locks};
 pub use api::activity::{top, tracked_locks};
@@ -105,8 +104,10 @@ pub use api::reentrant::{ReentrantGuard, ReentrantLock};
 pub use api::session::Session;
 pub use api::session_builder::SessionBuilder;
 pub use api::watch::{Watch, WatchTarget};
+pub use connection::request_ids::ACQUIRES_MAX;
+pub use connection::resumable_watch::WatchItem;
 pub use error::{Deadlock, Error};
-pub use fake::Fake;
+pub use hold::acquire::request::Wait;
 pub use ids::{LeaseId, SessionId, Token};
 /// How a grant was lost, as recorded by the cluster.
 pub use leasehold_proto::v1::Loss as LossInfo;
@@ -132,12 +133,11 @@ pub use observer::Observer;
 pub use options::{ClientOptions, ENDPOINTS_MAX, TTL_DEFAULT};
 pub use process::default_owner;
 pub use report::{LockOutcome, LockReport};
+pub use testing::Fake;
 pub use tokio_util::sync::CancellationToken;
 pub use types::{
     Acquired, Acquisition, Convert, HeldInfo, LeaseClosed, LockInfoExt, Released, ReleasedLock, Renewed, ValueSet,
 };
-pub use wire::request_ids::ACQUIRES_MAX;
-pub use wire::resumable_watch::WatchItem;
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -4,12 +4,12 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use crate::acquire::builder::AcquireBuilder;
-use crate::acquire::request::Wait;
 use crate::actor::Actor;
 use crate::api::guard::{Guard, TryAcquire};
 use crate::api::raw::acquire_raw;
 use crate::error::Error;
+use crate::hold::acquire::builder::AcquireBuilder;
+use crate::hold::acquire::request::Wait;
 use crate::mode::{Exclusive, InSession, LockMode, OwnLease, Permits, Shared};
 use crate::types::Acquisition;
 

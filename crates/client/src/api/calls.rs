@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 
-use crate::acquire::request::{AcquireSpec, LeaseSpec, Wait};
 use crate::api::client::Client;
 use crate::api::raw::acquire_raw;
 use crate::clock::Moment;
+use crate::connection::call::ceil_millis;
 use crate::error::Error;
+use crate::hold::acquire::request::{AcquireSpec, LeaseSpec, Wait};
+use crate::hold::inner::{RenewalOutcome, release_outcome};
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::inner::{RenewalOutcome, release_outcome};
 use crate::loss::reason_if_known;
 use crate::mode::{LockMode, LockSpec};
 use crate::types::{Acquisition, Convert, LeaseClosed, Released, ReleasedLock, Renewed, ValueSet};
-use crate::wire::call::ceil_millis;
 
 const PAGE_SIZE: u32 = 1_000;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use leasehold_proto::v1::Revision;
 
-use crate::acquire::builder::{AcquireBuilder, LeaseSource};
 use crate::actor::Actor;
 use crate::api::builder::LockBuilder;
 use crate::api::election::Election;
@@ -17,17 +16,19 @@ use crate::api::reentrant::{ReentrantLock, ReentrantLockTable};
 use crate::api::session::Session;
 use crate::api::session_builder::SessionBuilder;
 use crate::api::watch::{Watch, WatchTarget};
+use crate::connection::Connection;
+use crate::connection::resumable_watch::ResumableWatch;
 use crate::error::Error;
+use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};
+use crate::hold::client_core::ClientCore;
+use crate::hold::inner::ClientInner;
+use crate::hold::session::SessionCore;
 use crate::ids::SessionId;
-use crate::lease::client_core::ClientCore;
-use crate::lease::inner::ClientInner;
-use crate::lease::session::SessionCore;
 use crate::mode::LockSpec;
 use crate::options::ClientOptions;
 use crate::report::{Hook, LockReport};
 use crate::runtime::with_timeout;
-use crate::wire::connection::Connection;
-use crate::wire::resumable_watch::ResumableWatch;
+use crate::selection::constants::RELEASE_WAIT;
 
 /// A connection to a cluster, with a default session for all locks that do not specify another.
 ///
@@ -46,7 +47,7 @@ impl Client {
         let timeout = options.call_timeout;
         let inner = ClientInner::new(Connection::start(options));
         // A single attempt may use the whole timeout. Wait slightly longer, so that the error can include its cause.
-        if inner.endpoints.wait_for_stream(None, timeout.saturating_add(Duration::from_millis(50))).await.is_none() {
+        if inner.endpoints.wait_for_stream(timeout.saturating_add(Duration::from_millis(50))).await.is_none() {
             let advice = if inner.options.has_default_endpoints() {
                 ": start a node with `leasehold dev`, or set LEASEHOLD_ENDPOINTS"
             } else {
@@ -184,15 +185,23 @@ impl Client {
     /// Shuts the client down gracefully and releases all its locks. Returns whether everything was acknowledged within
     /// `timeout`.
     ///
-    /// The client closes the sessions that it opened and all per-lock leases, and releases the locks that it holds
-    /// under other clients' sessions. It then waits for background work, and closes.
+    /// Waits and watches end, and every guard is lost ([`Loss::Closed`](crate::Loss::Closed)). The locks stay held until
+    /// their guards are dropped or released, so that their work can stop, but for at most 3 s or half of `timeout`. Drop
+    /// your own guards first to avoid that delay.
     ///
-    /// Every guard is lost ([`Loss::Closed`](crate::Loss::Closed)) before its lock is released.
+    /// The client then closes the sessions that it opened and all per-lock leases, and releases the locks that it holds
+    /// under other clients' sessions. Finally, it waits for background work, and closes.
     pub async fn shutdown(&self, timeout: Duration) -> bool {
         let inner = self.inner();
         let deadline = inner.clock.now().after(timeout);
         self.core.default_session.shut_down();
-        inner.shutdown_gate.close_and_drain(timeout).await;
+        inner.watch_stop_token.cancel();
+        let stop_work = async {
+            inner.task_locks.close(&inner.clock);
+            let dropped = inner.stop_token.run_until_cancelled(inner.task_locks.wait_until_dropped());
+            with_timeout(RELEASE_WAIT.min(timeout / 2), dropped).await;
+        };
+        join(inner.shutdown_gate.close_and_drain(timeout), stop_work).await;
         let attached = self.core.take_attached_sessions();
         attached.iter().filter_map(Weak::upgrade).for_each(|core| core.detach());
         let sessions = self.core.take_opened_sessions();

@@ -14,11 +14,11 @@ use leasehold_proto::v1::{
 };
 use tonic::Code;
 
+use crate::connection::attempts::{AttemptTracker, Rejection};
+use crate::connection::transport::{self, RpcResult};
 use crate::error::Error;
 use crate::options::ClientOptions;
 use crate::runtime::with_timeout;
-use crate::wire::attempts::{AttemptTracker, Rejection};
-use crate::wire::transport::{self, RpcResult};
 
 /// How long to wait for a response that reports a leader, after one node has responded without one.
 const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);

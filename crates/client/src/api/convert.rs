@@ -9,22 +9,22 @@ use std::sync::Arc;
 use leasehold_proto::v1;
 use tokio::sync::watch;
 
-use crate::acquire::execute::{deadline_for_wait, execute_acquire};
-use crate::acquire::request::{
-    AcquireOutcome, AcquireSpec, CancelOutcome, CancelState, CancelStateSender, LeaseSpec, Wait,
-};
 use crate::api::guard::Guard;
 use crate::clock::Clock;
+use crate::connection::backoff::Backoff;
 use crate::error::{Deadlock, Error};
+use crate::hold::acquire::execute::{deadline_for_wait, execute_acquire};
+use crate::hold::acquire::request::{
+    AcquireOutcome, AcquireSpec, CancelOutcome, CancelState, CancelStateSender, LeaseSpec, Wait,
+};
+use crate::hold::guard_core::GuardCore;
+use crate::hold::held_lease::ParentLease;
+use crate::hold::session::InFlightRequest;
 use crate::ids::Token;
-use crate::lease::guard_core::GuardCore;
-use crate::lease::held_lease::ParentLease;
-use crate::lease::session::InFlightRequest;
 use crate::loss::{Loss, reason_if_known};
 use crate::mode::{Exclusive, GrantInfo, LockMode, LockSpec, Shared};
 use crate::runtime::sleep;
 use crate::types::HeldInfo;
-use crate::wire::backoff::Backoff;
 
 /// Why a lock was not upgraded.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::acquire::builder::TryLockOutcome;
-use crate::acquire::request::Wait;
 use crate::api::convert::{NotDowngraded, NotUpgraded, Upgrade};
 use crate::error::Error;
+use crate::hold::acquire::builder::TryLockOutcome;
+use crate::hold::acquire::request::Wait;
+use crate::hold::guard_core::GuardCore;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::guard_core::GuardCore;
 use crate::loss::Loss;
 use crate::mode::{Exclusive, LockMode, Permits, Shared};
 use crate::runtime::wait_until_near_expiry;

@@ -4,13 +4,13 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use crate::acquire::builder::AcquireBuilder;
-use crate::acquire::request::Wait;
 use crate::actor::Actor;
 use crate::api::guard::TryAcquire;
 use crate::api::multi_guard::MultiGuard;
 use crate::api::raw::acquire_raw;
 use crate::error::Error;
+use crate::hold::acquire::builder::AcquireBuilder;
+use crate::hold::acquire::request::Wait;
 use crate::mode::{InSession, LockSpec, OwnLease};
 use crate::types::Acquisition;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
+use crate::hold::guard_core::GuardCore;
 use crate::ids::{LeaseId, SessionId, Token};
-use crate::lease::guard_core::GuardCore;
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
 use crate::runtime::wait_until_near_expiry;

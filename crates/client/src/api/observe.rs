@@ -11,11 +11,11 @@ use leasehold_proto::v1::EventType;
 use crate::api::client::Client;
 use crate::api::election::Leader;
 use crate::api::watch::WatchTarget;
+use crate::connection::backoff::Backoff;
+use crate::connection::resumable_watch::{ResumableWatch, WatchItem};
 use crate::error::Error;
-use crate::lease::inner::ClientInner;
+use crate::hold::inner::ClientInner;
 use crate::runtime::sleep;
-use crate::wire::backoff::Backoff;
-use crate::wire::resumable_watch::{ResumableWatch, WatchItem};
 
 /// A stream of [`Leader`]s; see [`Election::observe`](crate::Election::observe). It ends when you drop it or close the
 /// client. An error is its last item.

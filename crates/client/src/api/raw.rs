@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::acquire::builder::{AcquireBuilder, LeaseSource};
-use crate::acquire::execute::{deadline_for_wait, execute_acquire};
-use crate::acquire::request::{AcquireOutcome, AcquireSpec, LeaseSpec, Wait};
 use crate::actor::Actor;
 use crate::error::Error;
+use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};
+use crate::hold::acquire::execute::{deadline_for_wait, execute_acquire};
+use crate::hold::acquire::request::{AcquireOutcome, AcquireSpec, LeaseSpec, Wait};
+use crate::hold::client_core::ClientCore;
+use crate::hold::held_lease::ParentLease;
+use crate::hold::inner::ClientInner;
 use crate::ids::SessionId;
-use crate::lease::client_core::ClientCore;
-use crate::lease::held_lease::ParentLease;
-use crate::lease::inner::ClientInner;
 use crate::loss::reason_if_known;
 use crate::mode::LockSpec;
 use crate::options::TTL_DEFAULT;

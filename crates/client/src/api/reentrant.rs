@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::acquire::execute::deadline_for_wait;
-use crate::acquire::request::Wait;
 use crate::actor::Actor;
 use crate::api::builder::LockBuilder;
 use crate::api::client::Client;
 use crate::api::guard::{Guard, TryAcquire};
 use crate::error::Error;
+use crate::hold::acquire::execute::deadline_for_wait;
+use crate::hold::acquire::request::Wait;
 use crate::loss::Loss;
 use crate::runtime::with_timeout;
 use crate::types::{HeldInfo, Released};

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::acquire::builder::{AcquireBuilder, LeaseSource};
 use crate::api::builder::LockBuilder;
 use crate::api::lock_set_builder::LockSetBuilder;
 use crate::error::Error;
+use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};
+use crate::hold::client_core::ClientCore;
+use crate::hold::session::SessionCore;
 use crate::ids::SessionId;
-use crate::lease::client_core::ClientCore;
-use crate::lease::session::SessionCore;
 use crate::loss::Loss;
 use crate::mode::LockSpec;
 use crate::runtime::wait_until_near_expiry;

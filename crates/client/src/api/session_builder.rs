@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::api::session::Session;
 use crate::error::Error;
+use crate::hold::client_core::ClientCore;
+use crate::hold::session::SessionOptions;
 use crate::ids::SessionId;
-use crate::lease::client_core::ClientCore;
-use crate::lease::session::SessionOptions;
 
 /// A builder for a session; see [`Client::session`](crate::Client::session).
 #[derive(Debug, Clone)]

@@ -8,9 +8,9 @@ use futures_util::stream::{BoxStream, StreamExt, unfold};
 use leasehold_proto::v1::Revision;
 use leasehold_proto::v1::watch_request::Target;
 
+use crate::connection::resumable_watch::{ResumableWatch, WatchItem};
 use crate::error::Error;
 use crate::ids::SessionId;
-use crate::wire::resumable_watch::{ResumableWatch, WatchItem};
 
 /// What to watch.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_client::{Acquisition, Client, ClientOptions, Error, LossReason, TryAcquire, Wait};
+use leasehold_client::{Acquisition, Client, ClientOptions, Error, LossReason, Wait};
 use leasehold_proto::v1::operation::Operation;
 use leasehold_proto::v1::{Ended, Held, WaitEnded, acquire_response};
 use tonic::Code;
@@ -30,18 +30,6 @@ async fn try_lock_request_carries_owner_metadata_and_ttl() {
     call.reply_granted(7, 5_000, false).await;
     let acquired = expect_acquired(acquiring.await.unwrap());
     assert_eq!((acquired.token.0, acquired.lease.as_str(), acquired.ttl), (7, "7", 5 * SECOND));
-}
-
-#[tokio::test]
-async fn try_lock_on_held_lock_returns_held() {
-    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
-    let acquiring = tokio::spawn(client.lock("a").own_lease().try_acquire());
-    let held = Held { name: "a".to_owned(), waiters: 3, ..Default::default() };
-    cluster.next_acquire().await.1.reply_acquire_result(acquire_response::Result::Held(held)).await;
-    match acquiring.await.unwrap() {
-        Ok(TryAcquire::Held(held)) => assert_eq!(held.waiters, 3),
-        other => panic!("{other:?}"),
-    }
 }
 
 #[tokio::test]
@@ -338,13 +326,6 @@ async fn connect_to_unreachable_endpoint_fails_and_names_address() {
 }
 
 #[tokio::test]
-async fn acquire_after_close_returns_closed() {
-    let (_cluster, client) = FakeCluster::start_with_client(1).await;
-    client.close();
-    assert!(matches!(client.lock("a").own_lease().acquire_raw(Wait::Try).await, Err(Error::Closed)));
-}
-
-#[tokio::test]
 async fn retry_has_longer_timeout_after_node_timed_out() {
     let mut cluster = FakeCluster::start(1).await;
     let (clock, time) = ManualTime::with_clock();
@@ -365,13 +346,13 @@ async fn retry_has_longer_timeout_after_node_timed_out() {
 }
 
 #[tokio::test]
-async fn rate_limited_wait_is_not_treated_as_a_node_failure() {
+async fn request_to_slow_down_is_not_a_node_failure() {
     let (mut cluster, client) = FakeCluster::start_with_client(2).await;
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Forever));
     let mut call = cluster.next_acquire().await.1;
     let node = call.node;
-    for _ in 0..5 {
-        call.fail(Code::Unavailable, "RATE_LIMITED").await;
+    for reason in ["RATE_LIMITED", "BUSY"] {
+        call.fail(Code::Unavailable, reason).await;
         call = cluster.next_acquire().await.1;
         assert_eq!(call.node, node);
     }

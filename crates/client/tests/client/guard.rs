@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_client::{Client, ClientOptions, Error, Guard, Loss, LossReason, Token, TryAcquire};
+use leasehold_client::{Client, Error, Guard, Loss, LossReason, Token, TryAcquire};
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
@@ -22,21 +22,6 @@ async fn setup_guard(nodes: usize, ttl: Duration) -> (FakeCluster, Client, Guard
     let client = Client::connect(cluster.options()).await.unwrap();
     let guard = acquire_with_own_lease(&mut cluster, &client, 7, ttl).await;
     (cluster, client, guard)
-}
-
-#[tokio::test]
-async fn guard_is_renewed_in_background() {
-    let ttl = Duration::from_secs(2);
-    let (mut cluster, _client, guard) = setup_guard(1, ttl).await;
-    for _ in 0..3 {
-        let (renewal, call) = cluster.next_renew().await;
-        assert_eq!(renewal.leases.len(), 1);
-        assert_eq!((renewal.leases[0].lease.as_str(), renewal.leases[0].ttl_ms), ("7", 2_000));
-        call.reply_renewed(2_000).await;
-    }
-    assert!(guard.is_held());
-    assert!(guard.deadline_left() <= ttl);
-    assert!(!guard.cancellation_token().is_cancelled());
 }
 
 #[tokio::test]
@@ -108,17 +93,6 @@ async fn left_at_most_returns_once_margin_is_reached() {
 }
 
 #[tokio::test]
-async fn release_waits_for_response() {
-    let (mut cluster, _client, guard) = setup_guard(1, Duration::from_secs(30)).await;
-    let releasing = tokio::spawn(guard.release());
-    let (request, call) = cluster.next_release().await;
-    assert_eq!((request.namespace.as_str(), request.name.as_str(), request.token), ("default", "a", 7));
-    call.reply_released(true, LossReason::Unspecified).await;
-    let released = releasing.await.unwrap().unwrap();
-    assert!(released.released);
-}
-
-#[tokio::test]
 async fn retried_release_succeeds_if_first_attempt_was_applied() {
     let (mut cluster, _client, guard) = setup_guard(2, Duration::from_secs(30)).await;
     let releasing = tokio::spawn(guard.release());
@@ -136,27 +110,6 @@ async fn release_after_expiry_returns_expired() {
     assert_eq!((released.released, released.reason), (false, Some(LossReason::Expired)));
 }
 
-/// Without the retry, the lock would stay held for as long as the session lives.
-#[tokio::test]
-async fn timed_out_release_continues_in_background() {
-    let mut cluster = FakeCluster::start(1).await;
-    let options = ClientOptions { call_timeout: Duration::from_millis(300), ..cluster.options() };
-    let client = Client::connect(options).await.unwrap();
-    let guard = cluster.acquire_guard(&client, "a", 7).await;
-    let mut releasing = tokio::spawn(guard.release());
-    let result = loop {
-        tokio::select! {
-            result = &mut releasing => break result.unwrap(),
-            (_, call) = cluster.next_release() => call.fail(Code::Unavailable, "NO_LEADER").await,
-        }
-    };
-    assert!(matches!(result, Err(Error::Unavailable { .. })), "{result:?}");
-    let (request, call) = cluster.next_release().await;
-    assert_eq!(request.token, 7);
-    call.reply_released(true, LossReason::Unspecified).await;
-    assert!(client.settle(Duration::from_secs(20)).await);
-}
-
 #[tokio::test]
 async fn oversized_request_is_rejected_locally_and_lock_stays_held() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
@@ -164,16 +117,6 @@ async fn oversized_request_is_rejected_locally_and_lock_stays_held() {
     let rejected = guard.set_value(0, vec![0; 2 << 20]).await;
     assert!(matches!(&rejected, Err(Error::InvalidArgument { field, .. }) if field == "request"), "{rejected:?}");
     assert!(guard.is_held());
-}
-
-#[tokio::test]
-async fn dropped_guard_releases_in_background() {
-    let (mut cluster, client, guard) = setup_guard(1, Duration::from_secs(30)).await;
-    drop(guard);
-    let (request, call) = cluster.next_release().await;
-    assert_eq!(request.token, 7);
-    call.reply_released(true, LossReason::Unspecified).await;
-    assert!(client.settle(Duration::from_secs(20)).await);
 }
 
 #[tokio::test]

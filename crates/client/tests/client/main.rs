@@ -3,13 +3,13 @@
 
 mod access;
 mod acquire;
-mod background_release;
 mod convert;
 mod discovery;
 mod dns;
 mod fake;
 mod grant_loss;
 mod guard;
+mod liveness;
 mod older_nodes;
 mod session;
 mod shutdown;

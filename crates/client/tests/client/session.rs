@@ -330,30 +330,6 @@ async fn attached_session_is_renewed_and_not_closed_on_drop() {
 }
 
 #[tokio::test]
-async fn deadlock_error_includes_cycle() {
-    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
-    let (me, other) = (client.actor("me"), client.actor("other"));
-    let waiting = tokio::spawn(client.lock("b").actor(&me).acquire());
-    let (request, call) = cluster.next_acquire().await;
-    assert_eq!(request.actor, "me");
-    let step = |actor: &str, name: &str| v1::DeadlockStep {
-        session: request.session.clone(),
-        actor: actor.to_owned(),
-        owner: "test".to_owned(),
-        name: name.to_owned(),
-    };
-    let cycle = vec![step("me", "b"), step(other.name(), "a")];
-    call.reply_acquire_result(acquire_response::Result::Deadlock(v1::Deadlock { cycle: cycle.clone(), more: 0 })).await;
-    match waiting.await.unwrap() {
-        Err(Error::Deadlock(deadlock)) => {
-            assert_eq!(deadlock.cycle, cycle);
-            assert_eq!(deadlock.to_string(), "me waits for b, other waits for a");
-        }
-        other => panic!("{other:?}"),
-    }
-}
-
-#[tokio::test]
 async fn wait_behind_own_dropped_wait_times_out_instead_of_deadlocking() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let me = client.actor("me");

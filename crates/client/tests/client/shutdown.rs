@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use leasehold_client::{Error, Loss, LossReason};
+use leasehold_client::{Error, Fake, LockInfoExt, Loss, LossReason};
 use leasehold_proto::v1::operation::Operation;
 
 use crate::support::FakeCluster;
@@ -50,6 +50,27 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
     assert!(matches!(client.lock("c").acquire().await, Err(Error::Closed)));
     assert!(closed.contains(&a.lease().to_string()) && closed.contains(&extra.id().to_string()));
     assert_eq!(a.loss(), Some(Loss::Closed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_keeps_locks_until_guards_are_dropped_or_grace_period_ends() {
+    let ms = Duration::from_millis;
+    // The TTL is shorter than the grace period, so the lock must also be renewed.
+    for (timeout, work, held_for) in [(20_000, 1_000, 1_000), (20_000, 60_000, 3_000), (4_000, 60_000, 2_000)] {
+        let fake = Fake::new();
+        let (client, other) = (fake.client("a"), fake.client("b"));
+        let guard = client.lock("x").own_lease().ttl(ms(600)).acquire().await.unwrap();
+        tokio::spawn(async move {
+            assert_eq!(guard.lost().await, Loss::Closed);
+            tokio::time::sleep(ms(work)).await;
+        });
+        let closing = tokio::spawn(async move { client.shutdown(ms(timeout)).await });
+        for (pause, is_held) in [(held_for - 50, true), (100, false)] {
+            tokio::time::sleep(ms(pause)).await;
+            assert_eq!(other.get("x").await.unwrap().is_held(), is_held, "{timeout} {work}");
+        }
+        assert!(closing.await.unwrap());
+    }
 }
 
 /// Otherwise a restarted service would have to wait for the session to expire.

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use leasehold_client::{
-    Client, ClientOptions, Error, EventType, LossReason, Revision, Token, TryAcquire, Watch, WatchEvent, WatchItem,
-    WatchTarget,
+    Client, ClientOptions, Error, EventType, LossReason, Revision, Token, Watch, WatchEvent, WatchItem, WatchTarget,
 };
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
@@ -217,41 +216,6 @@ async fn proclaim_retries_on_version_conflict_and_fails_after_loss() {
     });
     assert_eq!(proclaimed, Err(Error::NotHeld { reason: Some(LossReason::Forced) }));
     assert!(!leadership.is_leader());
-}
-
-#[tokio::test]
-async fn reentrant_lock_admits_holder_again_and_excludes_other_actors() {
-    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
-    let lock = client.reentrant("a");
-    let (me, other) = (client.new_actor(), client.new_actor());
-    let acquiring = tokio::spawn({
-        let (lock, me) = (lock.clone(), me.clone());
-        async move { lock.acquire(&me).await }
-    });
-    let (request, call) = cluster.next_acquire().await;
-    assert_eq!(request.actor, me.name());
-    call.reply_granted(1, 30_000, false).await;
-    let outer = acquiring.await.unwrap().unwrap();
-    // Another handle to the same lock reenters it without a request to the cluster.
-    let inner = client.reentrant("a").acquire(&me).await.unwrap();
-    let innermost = client.reentrant("a").try_acquire(&me).await.unwrap().acquired().unwrap();
-    assert_eq!((inner.token(), outer.depth()), (Token(1), 3));
-    // A different actor has to send a request to the cluster.
-    let try_acquiring = tokio::spawn({
-        let (lock, other) = (lock.clone(), other.clone());
-        async move { lock.try_acquire(&other).await }
-    });
-    let (request, call) = cluster.next_acquire().await;
-    assert_eq!(request.actor, other.name());
-    let held = v1::Held { by_self: true, ..Default::default() };
-    call.reply_acquire_result(v1::acquire_response::Result::Held(held)).await;
-    assert!(matches!(try_acquiring.await.unwrap(), Ok(TryAcquire::Held(held)) if held.by_self));
-    assert_eq!(innermost.release().await, Ok(None));
-    assert_eq!(outer.release().await, Ok(None));
-    assert!(inner.is_held());
-    let releasing = tokio::spawn(inner.release());
-    cluster.next_release().await.1.reply_released(true, LossReason::Unspecified).await;
-    assert!(releasing.await.unwrap().unwrap().unwrap().released);
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 use serde_json::json;
+use tonic::Code;
 
 use crate::admission::clients::{Class, Client, Request};
 use crate::admission::{all_clients, new_request, options};
@@ -98,6 +99,27 @@ async fn ping_fails_while_node_has_no_leader() {
     for (link, reason) in [(LinkState::Stalled, json!("NOT_READY")), (LinkState::Healthy, json!(null))] {
         cluster.follower.link.send_replace(link);
         with_timeout(async { while socket.call("ping", json!({})).await["reason"] != reason {} }).await;
+    }
+}
+
+/// Takes longer than 5 s: the follower must lose its leader, and find it again.
+#[tokio::test]
+async fn stream_ping_fails_while_node_has_no_leader() {
+    let cluster = start_cluster().await;
+    let mut stream = ConnectStream::open(&cluster.follower.server).await;
+    let mut ping = async || {
+        stream.send(vec![(0, Operation::Ping(v1::PingRequest {}))]).await;
+        match stream.next_response(0).await {
+            Answer::Ping(_) => None,
+            Answer::Error(error) => Some((Code::from(error.code), error.reason)),
+            other => panic!("not a response to a ping: {other:?}"),
+        }
+    };
+    assert_eq!(ping().await, None);
+    let not_ready = Some((Code::Unavailable, "NOT_READY".to_owned()));
+    for (link, error) in [(LinkState::Stalled, not_ready), (LinkState::Healthy, None)] {
+        cluster.follower.link.send_replace(link);
+        with_timeout(async { while ping().await != error {} }).await;
     }
 }
 

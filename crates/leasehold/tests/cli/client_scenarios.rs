@@ -1,11 +1,12 @@
-//! Scenarios for the Rust client. Each runs against both the fake and a real node, so that they cannot drift apart.
+//! Features that only the Rust client has, or that the contract in `tests/clients/transport` cannot reach. Each
+//! scenario runs against both the fake and a real node, so that they cannot drift apart.
 
 use std::time::Duration;
 
 use leasehold_client::clock::Clock;
 use leasehold_client::{
-    Client, ClientOptions, Error, EventType, Fake, LockInfoExt, LockOutcome, LockSpec, Loss, LossReason, Revision,
-    TryAcquire, Wait, WatchItem, WatchTarget,
+    Client, ClientOptions, Error, EventType, Fake, LockInfoExt, LockOutcome, Revision, TryAcquire, Wait, WatchItem,
+    WatchTarget,
 };
 use tokio::time::{sleep, timeout};
 
@@ -36,13 +37,11 @@ macro_rules! scenarios {
 }
 
 scenarios! {
-    requests_are_granted_in_queue_order,
-    single_permit_gets_lowest_free_slot,
-    min_hold_reserves_lock_and_slot,
-    invalid_requests_are_rejected,
+    upgrade_goes_ahead_of_the_queue,
+    min_hold_outlasts_expired_lease,
+    grant_with_min_hold_cannot_be_converted,
     watch_delivers_events_after_a_read,
     leader_can_be_read_and_followed,
-    reentry_needs_same_actor_and_fails_after_loss,
     cycle_of_actors_is_a_deadlock,
     hook_reports_each_outcome_once,
 }
@@ -58,7 +57,7 @@ async fn wait_for_waiters(client: &Client, name: &str, count: u32) {
     }
 }
 
-async fn requests_are_granted_in_queue_order(a: Client, b: Client) {
+async fn upgrade_goes_ahead_of_the_queue(a: Client, b: Client) {
     let reader = a.lock("x").shared().acquire().await.unwrap();
     let other_reader = b.lock("x").shared().acquire().await.unwrap();
     let writer = tokio::spawn(b.locks(["x", "y"]).acquire());
@@ -72,40 +71,12 @@ async fn requests_are_granted_in_queue_order(a: Client, b: Client) {
     let upgraded_token = upgrading.await.unwrap().unwrap().token();
     let writer = writer.await.unwrap().unwrap();
     assert!(writer.token_of("x") > Some(upgraded_token));
+    drop(writer);
     assert!(b.shutdown(TIMEOUT).await);
     assert!(a.get("x").await.unwrap().is_free());
 }
 
-async fn single_permit_gets_lowest_free_slot(a: Client, b: Client) {
-    let first = a.lock("x").permits(1, 4).acquire().await.unwrap();
-    let second = b.lock("x").permits(1, 4).own_lease().acquire().await.unwrap();
-    let pair = b.lock("x").permits(2, 4).acquire().await.unwrap();
-    assert_eq!((first.slot(), second.slot(), pair.slot()), (Some(0), Some(1), None));
-    let waiting = tokio::spawn(a.locks([LockSpec::exclusive("y"), LockSpec::permits("x", 1, 4)]).acquire());
-    wait_for_waiters(&a, "x", 1).await;
-    drop(second);
-    let both = waiting.await.unwrap().unwrap();
-    assert_eq!((both.slot_of("x"), both.slot_of("y")), (Some(1), None));
-    let slots: Vec<_> = b.get("x").await.unwrap().holders.iter().map(|holder| holder.slot).collect();
-    assert_eq!(slots, [Some(0), None, Some(1)]);
-}
-
-async fn min_hold_reserves_lock_and_slot(a: Client, b: Client) {
-    let guard = a.lock("x").permits(1, 2).min_hold(HOUR).acquire().await.unwrap();
-    let token = guard.token();
-    assert!(guard.release().await.unwrap().released);
-    let lock = b.list("x").await.unwrap().remove(0);
-    assert!(!lock.is_held() && !lock.is_free());
-    assert_eq!((lock.reservations[0].token, lock.reservations[0].slot), (token.0, Some(0)));
-    let other = a.lock("x").permits(1, 2).min_hold(HOUR).acquire().await.unwrap();
-    assert_eq!(other.slot(), Some(1));
-    assert!(a.lock("x").permits(1, 2).try_acquire().await.unwrap().acquired().is_none());
-    for token in [token, other.token()] {
-        assert!(b.force_release("x", token, "test").await.unwrap().released);
-    }
-    assert!(b.get("x").await.unwrap().is_free());
-
-    // The minimum also outlasts an expired lease.
+async fn min_hold_outlasts_expired_lease(a: Client, b: Client) {
     let clock = Clock::system();
     let start = clock.now();
     a.raw(["y"]).ttl(2 * SHORT).min_hold(4 * SHORT).run(Wait::Try).await.unwrap();
@@ -113,18 +84,9 @@ async fn min_hold_reserves_lock_and_slot(a: Client, b: Client) {
     assert!(clock.now().since(start) >= 4 * SHORT);
 }
 
-async fn invalid_requests_are_rejected(a: Client, b: Client) {
-    let errors = [
-        a.lock("").acquire().await.unwrap_err(),
-        a.locks(["x", "x"]).acquire().await.unwrap_err(),
-        a.lock("x").permits(3, 2).acquire().await.unwrap_err(),
-        a.lock("x").min_hold(25 * HOUR).acquire().await.unwrap_err(),
-        a.lock("y").min_hold(HOUR).acquire().await.unwrap().downgrade().await.unwrap_err().error,
-    ];
-    assert!(errors.iter().all(|error| matches!(error, Error::InvalidArgument { .. })), "{errors:?}");
-    let _permit = a.lock("x").permits(1, 2).acquire().await.unwrap();
-    let error = b.lock("x").permits(1, 3).acquire().await.unwrap_err();
-    assert!(matches!(&error, Error::Refused { reason, .. } if reason == "LIMIT_CONFLICT"), "{error:?}");
+async fn grant_with_min_hold_cannot_be_converted(a: Client, _: Client) {
+    let error = a.lock("y").min_hold(HOUR).acquire().await.unwrap().downgrade().await.unwrap_err().error;
+    assert!(matches!(error, Error::InvalidArgument { .. }), "{error:?}");
 }
 
 async fn watch_delivers_events_after_a_read(a: Client, b: Client) {
@@ -159,21 +121,8 @@ async fn leader_can_be_read_and_followed(a: Client, b: Client) {
     leadership.proclaim("two").await.unwrap();
     assert_eq!(next_value().await.unwrap(), b"two");
     assert_eq!(b.election("x").leader().await.unwrap().unwrap().token, leadership.token());
-    a.shutdown(TIMEOUT).await;
+    drop(leadership);
     assert_eq!(next_value().await, None);
-}
-
-async fn reentry_needs_same_actor_and_fails_after_loss(a: Client, b: Client) {
-    let (lock, actor) = (a.reentrant("x").fail_if_lost(), a.new_actor());
-    let outer = lock.acquire(&actor).await.unwrap();
-    assert_eq!(a.reentrant("x").acquire(&actor).await.unwrap().token(), outer.token());
-    assert!(lock.try_acquire(&a.new_actor()).await.unwrap().acquired().is_none());
-    b.force_release("x", outer.token(), "test").await.unwrap();
-    let reason = Some(LossReason::Forced);
-    assert_eq!(outer.lost().await, Loss::Ended { reason, note: "test".to_owned() });
-    assert_eq!(lock.acquire(&actor).await.unwrap_err(), Error::NotHeld { reason });
-    drop(outer);
-    assert!(lock.acquire(&actor).await.unwrap().is_held());
 }
 
 async fn cycle_of_actors_is_a_deadlock(a: Client, b: Client) {

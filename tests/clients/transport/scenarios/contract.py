@@ -275,7 +275,7 @@ async def reentry_into_lost_lock(world: World) -> None:
     require((await world.locks.acquire(world.lock, task="a")).token > outer.token, "the new grant has no higher token")
 
 
-@contract()
+@contract(without(differences.NO_REENTRANT_OPTIONS))
 async def reentry_with_longer_min_hold(world: World) -> None:
     outer = await world.locks.acquire(world.lock, task="a", min_hold=60_000)
     await world.locks.start(world.lock, task="a", min_hold=HOUR_MS).expect("error", "rejected", containing="min")

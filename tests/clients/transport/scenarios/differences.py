@@ -24,6 +24,8 @@ NO_DEADLOCK_DETECTION = ("go",)
 NO_AT_LEAST = ("java", "rust")
 # A reentrant lock has one name, and is exclusive.
 REENTER_ONE_LOCK = ("java", "rust")
+# A reentrant lock has no options, such as a minimum hold.
+NO_REENTRANT_OPTIONS = ("rust",)
 
 
 def without(languages: tuple[str, ...]) -> list[str]:

@@ -163,7 +163,8 @@ impl WireRecorder {
             | Operation::GetSession(_)
             | Operation::ListSessions(_)
             | Operation::Watch(_)
-            | Operation::StopWatch(_) => {}
+            | Operation::StopWatch(_)
+            | Operation::Ping(_) => {}
         }
     }
 }

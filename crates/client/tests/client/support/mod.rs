@@ -1,10 +1,10 @@
 //! Scripted fake nodes. The test receives each operation and chooses the response.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod node;
 mod status;
 
-use std::collections::VecDeque;
-use std::pin::Pin;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use leasehold_client::clock::{Clock, TimeSource};
 use leasehold_client::{Client, ClientOptions, Guard, SessionId};
+use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::cluster_service_server::ClusterServiceServer;
-use leasehold_proto::v1::lock_service_server::{LockService, LockServiceServer};
+use leasehold_proto::v1::lock_service_server::LockServiceServer;
 use leasehold_proto::v1::operation::Operation;
-use leasehold_proto::{CLUSTER_HEADER, v1};
 use tokio::net::TcpListener;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
-use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
-use tonic::{Request, Response, Status, Streaming};
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::Status;
 
 /// Long enough for a busy machine. A test that reaches this timeout fails.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,6 +47,10 @@ struct FakeState {
     grants: Mutex<Vec<v1::Grant>>,
     watches: Mutex<VecDeque<ActiveWatch>>,
     watch_added: Notify,
+    /// The nodes that respond to pings with an error.
+    ping_errors: Mutex<BTreeMap<usize, v1::Error>>,
+    /// The number of pings that all nodes have handled.
+    ping_count: watch::Sender<usize>,
 }
 
 impl FakeState {
@@ -153,7 +157,7 @@ impl FakeCluster {
             let cluster_status: Arc<Mutex<v1::StatusResponse>> = Arc::default();
             cluster.cluster_status.push(cluster_status.clone());
             let (calls_tx, state) = (calls_tx.clone(), state.clone());
-            let service = LockServiceServer::new(FakeNode {
+            let service = LockServiceServer::new(node::FakeNode {
                 index,
                 is_muted,
                 cluster_status: cluster_status.clone(),
@@ -176,6 +180,15 @@ impl FakeCluster {
     /// Makes this node unresponsive. It silently discards all further operations.
     pub(crate) fn mute_node(&self, node: usize) {
         self.mute_flags[node].store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn fail_pings(&self, node: usize, code: tonic::Code, reason: &str) {
+        self.state.ping_errors.lock().unwrap().insert(node, wire_error(code, reason));
+    }
+
+    pub(crate) async fn wait_for_pings(&self, total: usize) {
+        let mut count = self.state.ping_count.subscribe();
+        timeout(TEST_TIMEOUT, count.wait_for(|count| *count >= total)).await.expect("no ping in time").unwrap();
     }
 
     /// Makes the test responsible for replying to session operations too: open, get, watch and close.
@@ -273,6 +286,10 @@ impl FakeCluster {
 }
 
 impl ReceivedCall {
+    pub(crate) fn is_on_stream_of(&self, other: &Self) -> bool {
+        self.reply_tx.same_channel(&other.reply_tx)
+    }
+
     pub(crate) async fn reply(self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
         // The client may have disconnected.
@@ -369,7 +386,11 @@ impl ReceivedCall {
     async fn try_auto_reply(self) -> Option<Self> {
         let grants = self.state.grants.lock().unwrap().clone();
         let answer = match &self.operation {
-            Operation::Get(get) if get.stale => Answer::Get(v1::GetResponse::default()),
+            Operation::Ping(_) => {
+                let error = self.state.ping_errors.lock().unwrap().get(&self.node).cloned();
+                self.state.ping_count.send_modify(|count| *count += 1);
+                error.map_or(Answer::Ping(v1::PingResponse {}), Answer::Error)
+            }
             _ if self.state.auto_replies_disabled.load(Ordering::Relaxed) => return Some(self),
             Operation::OpenSession(open) => Answer::OpenSession(v1::OpenSessionResponse { ttl_ms: open.ttl_ms }),
             Operation::CloseLease(_) => Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 0 }),
@@ -403,93 +424,6 @@ impl ReceivedCall {
 fn wire_error(code: tonic::Code, reason: &str) -> v1::Error {
     let message = format!("{reason} in words");
     v1::Error { code: code.into(), message, reason: reason.to_owned(), ..Default::default() }
-}
-
-struct FakeNode {
-    index: usize,
-    is_muted: Arc<AtomicBool>,
-    cluster_status: Arc<Mutex<v1::StatusResponse>>,
-    calls_tx: mpsc::UnboundedSender<ReceivedCall>,
-    state: Arc<FakeState>,
-}
-
-/// Implements `LockService` with stubs for everything except `Connect`, the only RPC that these tests need.
-macro_rules! impl_lock_service {
-    ($($call:ident($request:ty) -> $response:ty),* $(,)?) => {
-        #[tonic::async_trait]
-        impl LockService for FakeNode {
-            type ConnectStream = Pin<Box<ReceiverStream<Result<v1::ConnectResponse, Status>>>>;
-            type WatchStream = Pin<Box<ReceiverStream<Result<v1::WatchResponse, Status>>>>;
-
-            async fn connect(
-                &self,
-                request: Request<Streaming<v1::ConnectRequest>>,
-            ) -> Result<Response<Self::ConnectStream>, Status> {
-                let header = request.metadata().get("authorization").map(|value| value.to_str().unwrap().to_owned());
-                let token = header.map(|header| header.strip_prefix("Bearer ").unwrap().to_owned());
-                let mut response: Response<Self::ConnectStream> =
-                    Response::new(Box::pin(self.serve(request.into_inner(), token)));
-                let cluster = self.cluster_status.lock().unwrap().cluster_id.clone();
-                if !cluster.is_empty() {
-                    response.metadata_mut().insert(CLUSTER_HEADER, cluster.parse().unwrap());
-                }
-                Ok(response)
-            }
-
-            async fn watch(&self, _: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
-                Err(Status::unimplemented("the client uses Connect only"))
-            }
-
-            $(async fn $call(&self, _: Request<$request>) -> Result<Response<$response>, Status> {
-                Err(Status::unimplemented("the client uses Connect only"))
-            })*
-        }
-    };
-}
-
-impl_lock_service! {
-    acquire(v1::AcquireRequest) -> v1::AcquireResponse,
-    cancel_acquire(v1::CancelAcquireRequest) -> v1::CancelAcquireResponse,
-    release(v1::ReleaseRequest) -> v1::ReleaseResponse,
-    renew(v1::RenewRequest) -> v1::RenewResponse,
-    close_lease(v1::CloseLeaseRequest) -> v1::CloseLeaseResponse,
-    open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse,
-    set_value(v1::SetValueRequest) -> v1::SetValueResponse,
-    force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse,
-    get(v1::GetRequest) -> v1::GetResponse,
-    history(v1::HistoryRequest) -> v1::HistoryResponse,
-    list(v1::ListRequest) -> v1::ListResponse,
-    check_token(v1::CheckTokenRequest) -> v1::CheckTokenResponse,
-    get_session(v1::GetSessionRequest) -> v1::GetSessionResponse,
-    list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse,
-}
-
-impl FakeNode {
-    fn serve(
-        &self,
-        mut frames: Streaming<v1::ConnectRequest>,
-        access_token: Option<String>,
-    ) -> ReceiverStream<Result<v1::ConnectResponse, Status>> {
-        let (reply_tx, responses) = mpsc::channel(1_000);
-        let (node, muted, calls_tx, state) =
-            (self.index, self.is_muted.clone(), self.calls_tx.clone(), self.state.clone());
-        tokio::spawn(async move {
-            while let Ok(Some(frame)) = frames.message().await {
-                for v1::Operation { id, operation, timeout_ms } in frame.operations {
-                    let Some(operation) = operation else { continue };
-                    let (access_token, reply_tx, state) = (access_token.clone(), reply_tx.clone(), state.clone());
-                    let call = ReceivedCall { node, operation, timeout_ms, access_token, id, reply_tx, state };
-                    if muted.load(Ordering::Relaxed) {
-                        continue;
-                    }
-                    if let Some(call) = call.try_auto_reply().await {
-                        let _ = calls_tx.send(call);
-                    }
-                }
-            }
-        });
-        ReceiverStream::new(responses)
-    }
 }
 
 /// A time source that advances only when the test moves it.

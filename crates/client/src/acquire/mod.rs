@@ -1,9 +1,0 @@
-//! Lock acquisition. All attempts of a request share one request id, and a dropped request is cancelled.
-//!
-//! This module turns a request into a `GuardCore`, which every guard wraps. It may depend on `lease`, `wire` and the
-//! small top-level modules.
-
-pub(crate) mod builder;
-pub(crate) mod call;
-pub(crate) mod execute;
-pub(crate) mod request;
