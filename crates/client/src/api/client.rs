@@ -187,7 +187,7 @@ impl Client {
     ///
     /// Waits and watches end, and every guard is lost ([`Loss::Closed`](crate::Loss::Closed)). The locks stay held until
     /// their guards are dropped or released, so that their work can stop, but for at most 3 s or half of `timeout`. Drop
-    /// your own guards first to avoid that delay.
+    /// your own guards first to avoid that delay. A session reports its own loss only afterward, so watch the guard.
     ///
     /// The client then closes the sessions that it opened and all per-lock leases, and releases the locks that it holds
     /// under other clients' sessions. Finally, it waits for background work, and closes.

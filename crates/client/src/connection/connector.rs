@@ -1,4 +1,4 @@
-//! Opens the stream to an endpoint, and replaces it when it is retired.
+//! Opens the stream to an endpoint, and replaces it when it fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,25 +80,31 @@ impl Connector {
         loop {
             let (stream, operations) = Stream::new(id, address.clone(), options.observer.clone());
             let started_at = options.clock.now();
-            let (inbound, channel) = match Box::pin(open(operations)).await {
-                Ok(opened) => opened,
+            let stream = match Box::pin(open(operations)).await {
+                Ok((inbound, channel)) => {
+                    let stream = Arc::new(stream);
+                    let task = StreamTask::new(endpoints.clone(), stream.clone(), options, started_at);
+                    endpoints.update(|table, _| table.record_connected(stream.clone(), Some(channel)));
+                    // A separate task, because a replaced stream still delivers its pending responses.
+                    spawner.spawn(task.run(inbound, stop_token.clone()));
+                    stream
+                }
                 Err(problem) => {
                     tracing::debug!(endpoint = address, problem, "cannot open a stream");
-                    endpoints.update(|table, now| table.record_disconnected(id, problem, now));
-                    return false;
+                    let Some(previous) = endpoints.update(|table, _| table.restore_previous(id)) else {
+                        endpoints.update(|table, now| table.record_disconnected(id, problem, now));
+                        return false;
+                    };
+                    previous
                 }
             };
-            let stream = Arc::new(stream);
-            let task = StreamTask::new(endpoints.clone(), stream.clone(), options, started_at);
-            endpoints.update(|table, _| table.record_connected(stream.clone(), Some(channel)));
-            // A separate task, because a retired stream delivers its pending responses while the next one is opened.
-            spawner.spawn(task.run(inbound, stop_token.clone()));
-            while is_on_demand && with_timeout(IDLE_CHECK_INTERVAL, stream.wait_until_retired()).await.is_none() {
+            let is_unused = || endpoints.wait_until(|table| !table.contains(&stream));
+            while is_on_demand && with_timeout(IDLE_CHECK_INTERVAL, is_unused()).await.is_none() {
                 if endpoints.read(|table| table.pool.current() != id) {
                     stream.close_if_idle();
                 }
             }
-            endpoints.wait_until(|table| !table.contains(&stream)).await;
+            is_unused().await;
             if !endpoints.read(|table| table.is_reconnecting(id)) {
                 return true;
             }

@@ -47,8 +47,10 @@ struct Endpoint {
     stream: Option<Arc<Stream>>,
     /// The stream's connection. `None` without a network: in the fake, and in tests.
     channel: Option<AuthChannel>,
-    /// Set from when the stream is retired until the next connection attempt ends.
+    /// Set from when the stream fails until the next connection attempt ends.
     is_reconnecting: bool,
+    /// The stream that is being replaced, and its connection. It is used again if no new one can be opened.
+    previous: Option<(Arc<Stream>, Option<AuthChannel>)>,
     /// Set by a failure, and cleared when the node works again. A new stream alone does not show that.
     has_failed: bool,
     /// The reason why there is no stream.
@@ -140,9 +142,8 @@ impl EndpointTable {
     /// Removes a discovered or pinned endpoint, and closes its stream.
     pub(super) fn remove(&mut self, id: EndpointId) {
         self.pool.replace(&[id], &[]);
-        if let Some(stream) = self.endpoints.remove(&id).and_then(|endpoint| endpoint.stream) {
-            stream.close();
-        }
+        let Some(Endpoint { stream, previous, .. }) = self.endpoints.remove(&id) else { return };
+        stream.into_iter().chain(previous.map(|(stream, _)| stream)).for_each(|stream| stream.close());
     }
 
     /// Returns all endpoints in the pool's order.
@@ -157,7 +158,9 @@ impl EndpointTable {
 
     /// Moves the endpoint that requests should use to the front of the pool. Must be called after every change.
     pub(super) fn select(&mut self) {
-        let best = self.connected().min_by_key(|(_, endpoint)| (endpoint.has_failed, endpoint.is_discovered()));
+        // Among failed endpoints, only the pool's order counts. Otherwise a broken configured one would always win.
+        let rank = |endpoint: &Endpoint| (endpoint.has_failed, !endpoint.has_failed && endpoint.is_discovered());
+        let best = self.connected().min_by_key(|(_, endpoint)| rank(endpoint));
         if let Some((id, _)) = best {
             self.pool.skip_to(id);
         }
@@ -180,6 +183,24 @@ impl EndpointTable {
         let Some(endpoint) = self.endpoints.get_mut(&stream.endpoint) else { return };
         (endpoint.stream, endpoint.channel) = (Some(stream), channel);
         (endpoint.is_reconnecting, endpoint.last_error, endpoint.permanent_failures) = (false, None, 0);
+        if let Some((previous, _)) = endpoint.previous.take() {
+            previous.retire();
+        }
+    }
+
+    /// Goes back to the stream that could not be replaced, if it is still open.
+    pub(super) fn restore_previous(&mut self, id: EndpointId) -> Option<Arc<Stream>> {
+        let (stream, channel) = self.endpoints.get_mut(&id)?.previous.take()?;
+        self.record_connected(stream.clone(), channel);
+        Some(stream)
+    }
+
+    pub(super) fn record_stream_end(&mut self, stream: &Stream, problem: String, now: Moment) {
+        if self.contains(stream) {
+            self.record_disconnected(stream.endpoint, problem, now);
+        } else if let Some(endpoint) = self.endpoints.get_mut(&stream.endpoint) {
+            endpoint.previous.take_if(|(previous, _)| std::ptr::eq(&**previous, stream));
+        }
     }
 
     /// Records that the endpoint's stream has ended, or could not be opened.
@@ -188,12 +209,16 @@ impl EndpointTable {
         // Once a node has responded, the addresses are known to be right, and another response is a proxy's.
         let is_permanent = !self.has_connected && error_messages::is_permanent_error(&problem);
         endpoint.permanent_failures = if is_permanent { endpoint.permanent_failures + 1 } else { 0 };
-        endpoint.has_failed |= endpoint.stream.take().is_some() && id == self.pool.current();
+        let (had_stream, is_current) = (endpoint.stream.take().is_some(), id == self.pool.current());
+        endpoint.has_failed |= had_stream && is_current;
         (endpoint.channel, endpoint.is_reconnecting, endpoint.last_error) = (None, false, Some(problem));
-        self.pool.on_failure(id, now, now);
+        // Another endpoint's stream may only have been idle.
+        if is_current || !had_stream {
+            self.pool.on_failure(id, now, now);
+        }
     }
 
-    /// Records the failure of a request that was sent at `since`, and retires the stream if the pool decides so.
+    /// Records the failure of a request that was sent at `since`, and replaces the stream if the pool decides so.
     pub(super) fn record_failure(&mut self, id: EndpointId, since: Moment, now: Moment) {
         let Some(endpoint) = self.endpoints.get_mut(&id) else { return };
         endpoint.has_failed = true;
@@ -201,8 +226,7 @@ impl EndpointTable {
             && !self.keeps_streams
             && let Some(stream) = endpoint.stream.take()
         {
-            (endpoint.channel, endpoint.is_reconnecting) = (None, true);
-            stream.retire();
+            (endpoint.previous, endpoint.is_reconnecting) = (Some((stream, endpoint.channel.take())), true);
         }
     }
 
@@ -338,6 +362,33 @@ mod tests {
         assert_eq!(selected(&mut table), Some(1));
         table.record_recovery(0);
         assert_eq!(selected(&mut table), Some(0));
+    }
+
+    #[test]
+    fn failed_endpoints_take_turns_whatever_their_origin() {
+        let mut table = table_of(&["a:1"]);
+        discover(&mut table, &["d:1"]);
+        (0..2).for_each(|id| connect(&mut table, id));
+        for (failed, next) in [(0, 1), (1, 0), (0, 1)] {
+            fail(&mut table, failed);
+            connect(&mut table, failed);
+            assert_eq!(selected(&mut table), Some(next));
+        }
+    }
+
+    #[test]
+    fn stream_that_cannot_be_replaced_is_used_again_unless_it_has_ended() {
+        for has_ended in [false, true] {
+            let mut table = table_of(&["a:1"]);
+            connect(&mut table, 0);
+            let stream = table.streams().next().unwrap().clone();
+            fail(&mut table, 0);
+            if has_ended {
+                table.record_stream_end(&stream, String::new(), Clock::system().now());
+            }
+            table.restore_previous(0);
+            assert_eq!(table.contains(&stream), !has_ended);
+        }
     }
 
     #[test]

@@ -60,11 +60,7 @@ impl StreamTask {
         tracing::debug!(endpoint = stream.address, problem, "stream ended");
         stream.set_problem(&problem);
         // Update the pool first, so that the pending calls retry on another endpoint.
-        endpoints.update(|table, now| {
-            if table.contains(&stream) {
-                table.record_disconnected(stream.endpoint, problem, now);
-            }
-        });
+        endpoints.update(|table, now| table.record_stream_end(&stream, problem, now));
         stream.close();
     }
 
