@@ -51,9 +51,9 @@ func Describe(err error) (string, Severity) {
 		return "connection refused: is the node running? (set LEASEHOLD_HTTP to the nodes' HTTP addresses)", NoConnection
 	case errors.As(err, &certErr):
 		return err.Error() + " (set LEASEHOLD_TLS_CA to a file with the output of `leasehold secret ca`)", BadResponse
-	case errors.Is(err, errSilent), errors.As(err, new(pingError)):
+	case errors.Is(err, errSilent):
 		return err.Error(), NoResponse
-	case errors.Is(err, errMalformed):
+	case errors.Is(err, errMalformed), errors.As(err, new(pingError)):
 		return err.Error(), BadResponse
 	case strings.Contains(err.Error(), "malformed HTTP response"):
 		return "this port does not serve HTTP (nodes serve HTTP on 7402 by default, and gRPC on 7400)", BadResponse

@@ -134,7 +134,7 @@ export class Connection implements SocketListener {
       } else if (n === PING_NUMBER) {
         roundTripMs = Math.min(roundTripMs, now - this.#pingedAt);
         // An older node responds with 404, which shows that it is alive.
-        if (status === SERVICE_UNAVAILABLE) this.#failPing({ message: describeResponse(response), severity: NO_RESPONSE }, now);
+        if (status === SERVICE_UNAVAILABLE) this.#failPing({ message: describeResponse(response), severity: BAD_RESPONSE }, now);
       }
     }
     liveness.onMessage(now, roundTripMs);

@@ -228,7 +228,9 @@ impl CallHandler {
             return Ok(());
         }
         match self.health.readiness() {
-            Readiness::NotReady(reason) | Readiness::Unavailable(reason) => Err(CallError::NotReady { reason }),
+            Readiness::NotReady(reason) | Readiness::Unavailable(reason) => Err(CallError::NotReady {
+                reason: format!("{reason} (`leasehold cluster health` shows whether the cluster has a quorum)"),
+            }),
             Readiness::Ready | Readiness::NoNewGrants(_) => Ok(()),
         }
     }

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import signal
 import time
 
 from harness import wire
 from harness.addresses import free_port, private_ips
 from harness.checks import require, until
 from harness.proxy import Reply, Request, node_error
-from harness.trial import ALL, Scenario, Trial
+from harness.trial import ALL, MIXED, Scenario, Trial
 
 from .steps import one_node, three_addresses
 
@@ -38,6 +39,16 @@ async def unavailable_messages(trial: Trial) -> None:
     for attempt, (nodes, cause) in zip(tries, causes.items()):
         _, message = await attempt.expect("unavailable", containing=cause)
         require(nodes.split(",")[0] in message, f"the error does not name the address: {message}")
+
+
+async def no_quorum(trial: Trial) -> None:
+    """The one node that is running explains the outage, and not the timeouts of the others."""
+    cluster = await trial.own_cluster()
+    drivers = [await one.driver(",".join(map(one.address, cluster.nodes))) for one in trial.each_language() if one.uses_http]
+    for node in cluster.nodes[1:]:
+        cluster.process(node).send_signal(signal.SIGSTOP)
+    for waiter in [driver.start("orders") for driver in drivers]:
+        await waiter.expect("unavailable", containing="quorum")
 
 
 async def gateway_without_nodes(trial: Trial) -> None:
@@ -119,6 +130,7 @@ async def unknown_host(trial: Trial) -> None:
 
 SCENARIOS = [
     Scenario("gateway-without-nodes", gateway_without_nodes),
+    Scenario("no-quorum", no_quorum, MIXED),
     Scenario("retry-after", retry_after),
     Scenario("unavailable-messages", unavailable_messages),
     Scenario("unknown-host", unknown_host, ALL),

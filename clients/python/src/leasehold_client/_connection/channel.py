@@ -12,7 +12,7 @@ from .._selection.liveness import DEAD, PING, Liveness
 from .._selection.responses import FINAL, ErrorResponse
 from .call import HOLD_PATH, Call
 from .dialer import Dialer
-from .failure import ProtocolError, Unresponsive
+from .failure import PingFailed, ProtocolError, Unresponsive
 from .frames import CLOSE, NORMAL_CLOSURE, TEXT, Closed, frame, is_accepted, new_key, read_message, upgrade_headers
 from .http import read_head, request_head
 from .token import AccessToken
@@ -224,7 +224,7 @@ class Channel:
                 if number == PING_NUMBER:
                     last_sent_at = max(last_sent_at, self._pinged_at)
                     # An older node responds with 404, which shows that it is alive.
-                    ping_error = Unresponsive(str(ErrorResponse(status, body))) if status == 503 else None
+                    ping_error = PingFailed(str(ErrorResponse(status, body))) if status == 503 else None
                 continue
             request = call.request
             if request.sent_at > last_sent_at:

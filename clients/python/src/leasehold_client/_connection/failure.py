@@ -19,6 +19,10 @@ class Unresponsive(Exception):
     """A read timed out, or a connection failed its liveness check."""
 
 
+class PingFailed(Unresponsive):
+    """The node is running, but cannot serve requests."""
+
+
 class Failure(NamedTuple):
     node: str
     message: str
@@ -46,5 +50,5 @@ def describe_error(node: str, error: Exception) -> Failure:
     elif isinstance(error, ssl.SSLError):
         message = f"{error.reason or error} (if this node does not use TLS, use an http:// address)"
     elif isinstance(error, (ProtocolError, Unresponsive)):
-        rank = RANK_BAD_RESPONSE if isinstance(error, ProtocolError) else RANK_NO_RESPONSE
+        rank = RANK_BAD_RESPONSE if isinstance(error, (ProtocolError, PingFailed)) else RANK_NO_RESPONSE
     return Failure(node, message, rank)

@@ -241,7 +241,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
             socket.ping();
         } else if (action == Liveness.Action.DEAD) {
             cluster.onTimeout(address, pingedAt);
-            fail("the node stopped responding");
+            fail(address.failure("the node stopped responding", Failure.Severity.NO_RESPONSE));
         }
         if (liveness.dueAt() != Clock.NEVER) {
             livenessTimer.setAt(liveness.dueAt());
@@ -252,16 +252,16 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     private void onPingResponse(Response response) {
         if (response.status() == 503) {
             cluster.onFailure(address, pingedAt);
-            fail(response.describe());
+            fail(address.failure(response.describe(), Failure.Severity.BAD_RESPONSE));
         }
     }
 
     /** Closes the connection, and makes everything that depends on it retry now. */
-    private void fail(String message) {
+    private void fail(Failure failure) {
         close();
         var dependents = drainCalls();
         dependents.addAll(guardedPolls);
-        dependents.forEach(call -> call.fail(address.failure(message, Failure.Severity.NO_RESPONSE)));
+        dependents.forEach(call -> call.fail(failure));
     }
 
     /**
