@@ -56,6 +56,16 @@ async def healthy_node(trial: Trial, oddity: str) -> None:
     await require_stays(proxy)
 
 
+async def distant_grpc_node(trial: Trial) -> None:
+    _, proxy, driver = await one_node(trial)
+    proxy.delay_s = 0.3
+    await driver.acquire(trial.unique("held"), ttl_ms=0)
+    await driver.watch(trial.unique("idle"))
+    traffic = proxy.traffic
+    await until("the client has pinged several times", lambda: proxy.traffic > traffic + 5)
+    require(len(proxy.connections) == 1, "the client left a healthy node")
+
+
 async def paused_client(trial: Trial) -> None:
     """The response to a ping arrives during a pause that is longer than the whole check."""
     _, proxy, driver = await one_node(trial)
@@ -100,5 +110,6 @@ SCENARIOS = [
         for activity in ("holder", "waiter", "watch")
     ),
     *(Scenario(f"ping-{oddity}-node", partial(healthy_node, oddity=oddity)) for oddity in ("distant", "older")),
+    Scenario("ping-distant-node", distant_grpc_node, ("rust",)),
     Scenario("ping-paused-client", paused_client),
 ]
