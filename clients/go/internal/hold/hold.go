@@ -269,7 +269,8 @@ func (h *Hold) followRoute() {
 		m.mayStart = client.startSlots.acquire(h, &h.startTicket, h.startSlotLimit())
 	}
 	switch {
-	case !route.IsPlain, m.state == Waiting && !m.mayQueue:
+	// A hold takes a slot only once it is queued, so that the slots go to the front of the queue.
+	case !route.IsPlain, m.state == Waiting && !m.isQueued():
 		client.longPollSlots.release(&h.longPollTicket, selection.LongPollsMax)
 		m.mayLongPoll = true
 	case m.state == Waiting:

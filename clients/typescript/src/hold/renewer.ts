@@ -324,8 +324,9 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   }
 
   #acquireLongPoll(): boolean {
-    const { state } = this.#hold;
-    if ((state.kind === "waiting" || state.kind === "held") && this.#context.transport.pool.current.isPlain) {
+    const { state, isQueued } = this.#hold;
+    // A hold takes a slot only once it is queued, so that the slots go to the front of the queue.
+    if (((state.kind === "waiting" && isQueued) || state.kind === "held") && this.#context.transport.pool.current.isPlain) {
       this.#usesLongPolls = true;
       // Waiters have priority: without a long poll a waiter leaves a granted lock idle, whereas a holder only detects a loss later.
       return state.kind === "held" ? longPolls.acquireSpare(this) : longPolls.acquire(this);
