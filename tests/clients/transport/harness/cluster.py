@@ -113,9 +113,6 @@ class Cluster:
         await _started(process, log, node.tls)
         await until("the node is ready", lambda: self._is_ready(node))
 
-    async def has_metric_label(self, node: Node, value: str) -> bool:
-        return f'="{value}"'.encode() in (await self._request(node, "GET /metrics", b""))[1]
-
     async def cli(self, *words: str) -> str:
         endpoints = ",".join(f"{ip}:{port}" for ip, port in (node.grpc for node in self.nodes))
         return (await output(self.binary, *words, "--endpoints", endpoints, "--timeout", "50s", *self._secret)).strip()

@@ -11,6 +11,7 @@ import contextlib
 import json
 import socket
 import struct
+import time
 from dataclasses import dataclass, field
 from typing import Any, Awaitable, Callable
 
@@ -170,7 +171,8 @@ class Proxy:
             cuts = [*range(min(4, len(data))), *range(4, len(data), len(data) // 12 + 1), len(data)]
             for start, end in zip(cuts, cuts[1:]):
                 await self._write(connection, data[start:end])
-                await asyncio.sleep(0.001)
+                # Blocks, because a turn of the busy event loop for each piece would add up to a client's timeout.
+                time.sleep(0.001)
         else:
             await self._write(connection, data)
 

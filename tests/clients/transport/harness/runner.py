@@ -38,7 +38,7 @@ def main(scenarios: Sequence[Scenario]) -> int:
     parser.add_argument("--released-server", type=path, metavar="FILE", help="the binary for the scenario released-server; may be .xz")
     parser.add_argument("--released-clients", metavar="COMMIT", help="the commit for the scenario released-clients")
     parser.add_argument("--verbose", action="store_true", help="also list the scenarios that pass")
-    parser.add_argument("--jobs", type=int, default=16, help="scenarios that run at once (default: %(default)s)")
+    parser.add_argument("--jobs", type=int, default=10, help="scenarios that run at once (default: %(default)s)")
     parser.add_argument(
         "--deadline", type=float, default=checks.DEADLINE_S, help="seconds until a step counts as hung (default: %(default)s)"
     )

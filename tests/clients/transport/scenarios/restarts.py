@@ -56,14 +56,16 @@ async def majority_restart(trial: Trial) -> None:
     """A waiter retries the error of a node without a leader, and keeps its position."""
     cluster = await trial.own_cluster()
     survivor, *others = cluster.nodes
-    driver = await trial.driver(trial.address(survivor))
+    proxy = await trial.proxy(survivor)
+    driver = await trial.driver(proxy.address)
     first = await cluster.hold("job")
     waiter = driver.start("job")
     await cluster.until_queued("job", 1)
     await cluster.hold("job")
+    connections = len(proxy.connections)
     for node in others:
         await cluster.stop(node)
-    await until("the node has ended the wait", lambda: cluster.has_metric_label(survivor, "WAIT_ADRIFT"), 0.2)
+    await until("the client has noticed the outage, and reconnects", lambda: len(proxy.connections) > connections)
     await cluster.restart(others[0], trial.cleanup)
     await cluster.release(first)
     await waiter.held()
