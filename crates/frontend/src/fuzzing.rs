@@ -264,10 +264,10 @@ fn request_seeds() -> Vec<Vec<u8>> {
         }),
         Request::CloseLease(v1::CloseLeaseRequest { lease: SESSION_ID.into() }),
         Request::StopWatch(9),
-        Request::Ping(v1::PingRequest {}),
     ];
     let operation = |(id, operation)| v1::Operation { id, timeout_ms: 5, operation: Some(operation) };
-    let operations: Vec<v1::Operation> = (1..).zip(operations).map(operation).collect();
+    let ping = v1::Operation::default();
+    let operations: Vec<v1::Operation> = (1..).zip(operations).map(operation).chain([ping]).collect();
     let message = |operations| v1::ConnectRequest { operations }.encode_to_vec();
     operations.iter().cloned().map(|one| message(vec![one])).chain([message(operations.clone())]).collect()
 }

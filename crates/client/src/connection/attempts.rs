@@ -116,7 +116,6 @@ impl AttemptTracker {
             | Answer::GetSession(_)
             | Answer::ListSessions(_)
             | Answer::Watch(_)
-            | Answer::Ping(_)
             | Answer::Error(_) => {}
         }
         Ok(answer)

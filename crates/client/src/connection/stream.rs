@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_proto::v1::answer::Answer;
-use leasehold_proto::v1::{self, ConnectResponse, Operation, PingRequest, WatchRequest, operation};
+use leasehold_proto::v1::{self, ConnectResponse, Operation, WatchRequest, operation};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -24,7 +24,7 @@ const WATCHES_MAX: usize = 4_096;
 const WATCH_RESPONSES_MAX: usize = 1_024;
 /// The operation id of the pings that check liveness. Call ids start at 1.
 pub(super) const PING_ID: u64 = 0;
-/// The operation id of the pings that only make a node report its role.
+/// The operation id of the empty operations that a node rejects, and that only make it report its role.
 pub(super) const PROBE_ID: u64 = u64::MAX - 1;
 /// The id of a watch that was rejected locally and never sent.
 const UNSENT_WATCH_ID: u64 = u64::MAX;
@@ -199,10 +199,9 @@ impl Stream {
     }
 
     pub(super) fn ping(&self, id: u64) {
-        let operation = Some(operation::Operation::Ping(PingRequest {}));
         // If the queue is full, the ping is unnecessary: responses to the queued operations will show whether the node
         // is alive.
-        let _ = self.outbound.try_send(Operation { id, timeout_ms: 0, operation });
+        let _ = self.outbound.try_send(Operation { id, timeout_ms: 0, operation: None });
     }
 
     /// Returns whether any call or watch depends on the stream.

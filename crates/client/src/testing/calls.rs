@@ -15,7 +15,6 @@ impl State {
             return responder.send(Answer::Error(*error));
         }
         let answer = match operation {
-            Operation::Ping(_) => Answer::Ping(v1::PingResponse {}),
             Operation::Acquire(request) => return self.acquire(&request, responder),
             Operation::Cancel(request) => Answer::Cancel(self.cancel(request.request_id)),
             Operation::Release(request) => Answer::Release(self.release(request)),

@@ -121,9 +121,10 @@ impl Fake {
             let due_in = next_deadline.borrow_and_update().map(|deadline| deadline.since(self.0.clock.now()));
             tokio::select! {
                 biased;
-                Some(v1::Operation { id, operation: Some(operation), .. }) = operations.recv() => {
+                // The fake's streams have no liveness check, so they need no response to a ping.
+                Some(v1::Operation { id, operation, .. }) = operations.recv() => if let Some(operation) = operation {
                     self.update(|state| state.handle(operation, Responder::new(stream, id)));
-                }
+                },
                 _ = next_deadline.changed() => {}
                 () = sleep(due_in.unwrap_or_default()), if due_in.is_some() => self.update(|_| ()),
             }

@@ -108,10 +108,9 @@ async fn stream_ping_fails_while_node_has_no_leader() {
     let cluster = start_cluster().await;
     let mut stream = ConnectStream::open(&cluster.follower.server).await;
     let mut ping = async || {
-        stream.send(vec![(0, Operation::Ping(v1::PingRequest {}))]).await;
-        match stream.next_response(0).await {
-            Answer::Ping(_) => None,
-            Answer::Error(error) => Some((Code::from(error.code), error.reason)),
+        match stream.ping().await {
+            None => None,
+            Some(Answer::Error(error)) => Some((Code::from(error.code), error.reason)),
             other => panic!("not a response to a ping: {other:?}"),
         }
     };

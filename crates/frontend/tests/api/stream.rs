@@ -56,6 +56,14 @@ impl ConnectStream {
         }
     }
 
+    /// Sends a ping and returns its response. No other operation may be in flight.
+    pub(crate) async fn ping(&mut self) -> Option<Body> {
+        self.requests.send(v1::ConnectRequest { operations: vec![v1::Operation::default()] }).await.unwrap();
+        let mut message = with_timeout(self.responses.message()).await.unwrap().expect("the stream ended");
+        assert_eq!((message.answers.len(), message.answers[0].id), (1, 0));
+        message.answers.remove(0).answer
+    }
+
     pub(crate) async fn next_error(&mut self, id: u64) -> v1::Error {
         match self.next_response(id).await {
             Body::Error(error) => error,

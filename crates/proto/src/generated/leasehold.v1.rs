@@ -692,7 +692,7 @@ pub struct Operation {
     pub timeout_ms: u64,
     #[prost(
         oneof = "operation::Operation",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub operation: ::core::option::Option<operation::Operation>,
 }
@@ -730,14 +730,8 @@ pub mod operation {
         Watch(super::WatchRequest),
         #[prost(uint64, tag = "17")]
         StopWatch(u64),
-        #[prost(message, tag = "18")]
-        Ping(super::PingRequest),
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PingRequest {}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PingResponse {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectResponse {
     #[prost(message, repeated, tag = "1")]
@@ -751,7 +745,7 @@ pub struct Answer {
     pub id: u64,
     #[prost(
         oneof = "answer::Answer",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub answer: ::core::option::Option<answer::Answer>,
 }
@@ -789,8 +783,6 @@ pub mod answer {
         ListSessions(super::ListSessionsResponse),
         #[prost(message, tag = "16")]
         Watch(super::WatchResponse),
-        #[prost(message, tag = "18")]
-        Ping(super::PingResponse),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

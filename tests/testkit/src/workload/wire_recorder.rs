@@ -163,8 +163,7 @@ impl WireRecorder {
             | Operation::GetSession(_)
             | Operation::ListSessions(_)
             | Operation::Watch(_)
-            | Operation::StopWatch(_)
-            | Operation::Ping(_) => {}
+            | Operation::StopWatch(_) => {}
         }
     }
 }

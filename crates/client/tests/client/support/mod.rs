@@ -381,16 +381,11 @@ impl ReceivedCall {
         self.reply(Answer::Cancel(kept)).await;
     }
 
-    /// Replies automatically to pings and to routine operations on sessions and their locks. Returns the call if the
+    /// Replies automatically to routine operations on sessions and their locks. Returns the call if the
     /// test must reply to it.
     async fn try_auto_reply(self) -> Option<Self> {
         let grants = self.state.grants.lock().unwrap().clone();
         let answer = match &self.operation {
-            Operation::Ping(_) => {
-                let error = self.state.ping_errors.lock().unwrap().get(&self.node).cloned();
-                self.state.ping_count.send_modify(|count| *count += 1);
-                error.map_or(Answer::Ping(v1::PingResponse {}), Answer::Error)
-            }
             _ if self.state.auto_replies_disabled.load(Ordering::Relaxed) => return Some(self),
             Operation::OpenSession(open) => Answer::OpenSession(v1::OpenSessionResponse { ttl_ms: open.ttl_ms }),
             Operation::CloseLease(_) => Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 0 }),

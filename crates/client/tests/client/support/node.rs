@@ -8,6 +8,7 @@ use leasehold_proto::v1::lock_service_server::LockService;
 use leasehold_proto::{CLUSTER_HEADER, v1};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use leasehold_proto::v1::answer::Answer;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{FakeState, ReceivedCall};
@@ -83,12 +84,18 @@ impl FakeNode {
         tokio::spawn(async move {
             while let Ok(Some(frame)) = frames.message().await {
                 for v1::Operation { id, operation, timeout_ms } in frame.operations {
-                    let Some(operation) = operation else { continue };
-                    let (access_token, reply_tx, state) = (access_token.clone(), reply_tx.clone(), state.clone());
-                    let call = ReceivedCall { node, operation, timeout_ms, access_token, id, reply_tx, state };
                     if muted.load(Ordering::Relaxed) {
                         continue;
                     }
+                    let Some(operation) = operation else {
+                        let answer = state.ping_errors.lock().unwrap().get(&node).cloned().map(Answer::Error);
+                        state.ping_count.send_modify(|count| *count += 1);
+                        let answers = vec![v1::Answer { id, answer }];
+                        let _ = reply_tx.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
+                        continue;
+                    };
+                    let (access_token, reply_tx, state) = (access_token.clone(), reply_tx.clone(), state.clone());
+                    let call = ReceivedCall { node, operation, timeout_ms, access_token, id, reply_tx, state };
                     if let Some(call) = call.try_auto_reply().await {
                         let _ = calls_tx.send(call);
                     }

@@ -153,7 +153,10 @@ impl FailoverDriver {
         // A refused connection proves nothing unless the leader has responded at that address before.
         let Some(address) = transport.address_book.verified_address(leader) else { return };
         if vote.committed && transport.is_connection_refused(&address, probes_max).await && self.vote() == vote {
-            tracing::info!(leader = leader.number(), "the leader's process has exited");
+            // Without a quorum the vote stays, and every probe finds the same exit.
+            if *self.leader_gone.borrow() != Some(vote) {
+                tracing::info!(leader = leader.number(), "the leader's process has exited");
+            }
             self.notify_leader_gone(vote);
         }
     }

@@ -28,11 +28,10 @@ pub(super) fn metric_label(request: &Request) -> &'static str {
         Request::GetSession(_) => "get_session",
         Request::ListSessions(_) => "list_sessions",
         Request::Watch(_) | Request::StopWatch(_) => "watch",
-        Request::Ping(_) => unreachable!("pings are not counted as calls"),
     }
 }
 
-/// Executes any operation other than an acquire, a release, a watch or a ping.
+/// Executes any operation other than an acquire, a release or a watch.
 pub(super) async fn execute(
     calls: &CallHandler,
     id: u64,
@@ -58,7 +57,7 @@ pub(super) async fn execute(
         Request::CheckToken(message) => calls.check_token(message, time, client).await.map(Body::CheckToken),
         Request::GetSession(message) => calls.get_session(message, time, client).await.map(Body::GetSession),
         Request::ListSessions(message) => calls.list_sessions(message, time, client).await.map(Body::ListSessions),
-        Request::Acquire(_) | Request::Release(_) | Request::Watch(_) | Request::StopWatch(_) | Request::Ping(_) => {
+        Request::Acquire(_) | Request::Release(_) | Request::Watch(_) | Request::StopWatch(_) => {
             unreachable!("the stream's task handles these itself")
         }
     };

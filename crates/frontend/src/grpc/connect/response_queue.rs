@@ -17,7 +17,9 @@ use crate::error::{CallError, status};
 /// not penalize other clients.
 const FAIR_SHARE_BYTES: usize = 64 << 10;
 
-/// The response to a finished operation. Dropping it before it is sent releases any locks that were acquired.
+/// The response to a finished operation. Dropping it before it is sent releases any locks that were acquired. The
+/// default is the response to a ping.
+#[derive(Default)]
 pub(super) struct PendingResponse {
     pub(super) answer: v1::Answer,
     pub(super) cancel_guard: Option<CancelGuard>,

@@ -202,13 +202,13 @@ impl StreamTask {
         }
         self.in_flight_ids.insert(id);
         let Some(request) = operation.operation else {
-            return self.reject(id, &CallError::invalid("operation", "missing"));
+            // Pings are not counted as calls, because they would hide the rate and the latency of real ones.
+            let ping = if id == 0 { self.calls.ping() } else { Err(CallError::invalid("operation", "missing")) };
+            return match ping {
+                Ok(()) => self.responses.push(PendingResponse::default()),
+                Err(error) => self.reject(id, &error),
+            };
         };
-        // Pings are not counted as calls, because they would hide the rate and the latency of real ones.
-        if let Request::Ping(_) = request {
-            let result = self.calls.ping().map(|()| (Body::Ping(v1::PingResponse {}), None));
-            return self.responses.push(PendingResponse::new(id, result));
-        }
         let may_wait = matches!(&request, Request::Acquire(acquire) if acquire.wait_ms.is_some());
         // Retries get twice the limit, because the wait that a retry supersedes is still counted if it arrived on this
         // stream.
