@@ -7,9 +7,11 @@
 //!
 //! Dependencies point one way: `compare` uses `drivers`, and both use `load`, the load generator.
 
+use std::path::Path;
+
 use futures_util::future::BoxFuture;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::local_cluster::LocalCluster;
+use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
 use leasehold_cli::output::print_notice;
 use leasehold_cli::secret::TemporarySecret;
 use leasehold_cli::signals::{self, Signals};
@@ -24,7 +26,7 @@ pub use drivers::etcd_client as etcd;
 
 use drivers::noop_server;
 use load::schedule::StopFlag;
-use load::{RunPlan, Workload, connection, local_cluster, report};
+use load::{RunPlan, Workload, connection, report};
 use options::LoadArgs;
 
 /// A `bench` subcommand and its flags.
@@ -59,14 +61,23 @@ async fn run_command(command: BenchCommand) -> Result<Exit, Failure> {
     let secret = load_args.client.connection.has_secret().then(TemporarySecret::new).transpose()?;
     let flags: Vec<&str> = secret.iter().flat_map(|secret| ["--secret-file", secret.path()]).collect();
     let dialer = secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);
-    let mut nodes = local_cluster::prepare(None, false, &flags)?;
-    let result = run_until_signaled(&stop, async {
-        local_cluster::start(&mut nodes, &dialer).await?;
-        run_workload(workload, load_args, connections, Some((&nodes, &dialer)), &stop).await
+    run_until_signaled(&stop, async {
+        let mut nodes = launch_cluster(None, false, &flags, &dialer).await?;
+        run_workload(workload, load_args, connections, Some((&mut nodes, &dialer)), &stop).await
     })
-    .await;
-    nodes.kill_all().await;
-    result
+    .await
+}
+
+/// Starts three nodes whose data is under `parent_dir`, or in the system's temporary directory.
+async fn launch_cluster(
+    parent_dir: Option<&Path>,
+    enable_redis: bool,
+    node_flags: &[&str],
+    dialer: &Dialer,
+) -> Result<LocalCluster, Failure> {
+    let dir_prefix = "leasehold-bench-";
+    let options = LocalClusterOptions { dir_prefix, parent_dir, enable_redis, node_flags, ..Default::default() };
+    LocalCluster::launch(3, options, dialer).await
 }
 
 /// Runs one measurement and prints the result.
@@ -74,7 +85,7 @@ async fn run_workload(
     workload: Workload,
     load_args: &LoadArgs,
     connections: usize,
-    local_cluster: Option<(&LocalCluster, &Dialer)>,
+    local_cluster: Option<(&mut LocalCluster, &Dialer)>,
     stop: &StopFlag,
 ) -> Result<Exit, Failure> {
     let mut options = load_args.client.options();
@@ -82,7 +93,8 @@ async fn run_workload(
     if let Some((nodes, dialer)) = local_cluster {
         options.endpoints = nodes.endpoints();
         options.dialer = dialer.clone();
-        leader_pid = local_cluster::leader_pid(nodes, dialer).await?;
+        let leader = nodes.wait_for_leader(dialer).await?;
+        leader_pid = nodes.node(leader).pid();
     }
     options.validate()?;
     let addresses = connection::target_addresses(&options, load_args.target).await?;

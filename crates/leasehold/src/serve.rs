@@ -14,7 +14,7 @@ use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, 
 use leasehold_platform::net::Listener;
 use leasehold_platform::tls::Protocol;
 use leasehold_platform::{descriptors, names};
-use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::field::display;
@@ -49,9 +49,12 @@ const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturatin
 /// | 70 | the node failed, took more than 19 s to stop, or the listen address is not available yet |
 pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     let is_check = args.check;
-    if args.end_with_parent {
+    if let Some(parent) = args.end_with_parent {
         // The node can run without a parent-death signal, so ignore a failure.
-        let _best_effort = set_parent_process_death_signal(Some(Signal::TERM));
+        let _best_effort = set_parent_process_death_signal(Some(Signal::KILL));
+        if parent.is_some_and(|parent| Pid::from_raw(parent) != getppid()) {
+            return Err(Failure::internal("the parent process has exited"));
+        }
     }
     let settings = Settings::load(args).map_err(|error| Failure::usage(error.to_string()))?;
     let certificate_error =

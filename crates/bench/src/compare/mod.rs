@@ -160,7 +160,7 @@ impl System {
 
     async fn stop(&mut self) {
         match self {
-            Self::Leasehold(leasehold) => leasehold.stop().await,
+            Self::Leasehold(leasehold) => leasehold.stop(),
             Self::Etcd(etcd) => etcd.processes.kill_all().await,
             Self::Redis(redis) => redis.processes.kill_all().await,
             Self::Zookeeper(zookeeper) => zookeeper.processes.kill_all().await,

@@ -11,9 +11,10 @@ use leasehold_platform::net::Dialer;
 
 use super::leasehold_apis::DAPR_STORE;
 use super::{Job, SystemDescription};
+use crate::launch_cluster;
 use crate::load::schedule::StopFlag;
 use crate::load::stats::Stats;
-use crate::load::{self, RunPlan, connection, local_cluster};
+use crate::load::{self, RunPlan, connection};
 
 pub(crate) struct Leasehold {
     cluster: LocalCluster,
@@ -25,16 +26,14 @@ impl Leasehold {
     /// Starts the nodes. If `with_all_apis` is set, they also serve Dapr's lock API and the Redis protocol.
     pub(crate) async fn start(dir: &Path, with_all_apis: bool) -> Result<Self, Failure> {
         let flags: &[&str] = if with_all_apis { &["--dapr-store", DAPR_STORE] } else { &[] };
-        let mut cluster = local_cluster::prepare(Some(dir), with_all_apis, flags)?;
-        local_cluster::start(&mut cluster, &Dialer::tcp()).await?;
+        let cluster = launch_cluster(Some(dir), with_all_apis, flags, &Dialer::tcp()).await?;
         Ok(Self { cluster, secret: None })
     }
 
     /// Starts the nodes with TLS on all connections.
     pub(crate) async fn start_encrypted(dir: &Path) -> Result<Self, Failure> {
         let secret = TemporarySecret::new()?;
-        let mut cluster = local_cluster::prepare(Some(dir), false, &["--secret-file", secret.path()])?;
-        local_cluster::start(&mut cluster, &secret.dialer()).await?;
+        let cluster = launch_cluster(Some(dir), false, &["--secret-file", secret.path()], &secret.dialer()).await?;
         Ok(Self { cluster, secret: Some(secret) })
     }
 
@@ -60,11 +59,11 @@ impl Leasehold {
     }
 
     pub(crate) fn addresses(&self) -> Vec<NodeAddresses> {
-        self.cluster.addresses().cloned().collect()
+        self.cluster.addresses()
     }
 
-    pub(crate) async fn stop(&mut self) {
-        self.cluster.kill_all().await;
+    pub(crate) fn stop(&mut self) {
+        self.cluster.kill_all();
     }
 }
 

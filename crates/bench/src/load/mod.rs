@@ -16,7 +16,6 @@ mod client_group;
 pub(crate) mod connection;
 mod cpu;
 mod expiry_client;
-pub(crate) mod local_cluster;
 mod lock_holder;
 pub(crate) mod plot;
 mod preloader;

@@ -103,9 +103,9 @@ pub(crate) struct ServeArgs {
     /// Validate and print the configuration, without starting the node
     #[arg(long)]
     pub(crate) check: bool,
-    /// Exit when the parent process exits
-    #[arg(long, hide = true)]
-    pub(crate) end_with_parent: bool,
+    /// Kill this node when its parent exits, even if the node is frozen. The value is the parent's process id
+    #[arg(long, hide = true, value_name = "PID", num_args = 0..=1)]
+    pub(crate) end_with_parent: Option<Option<i32>>,
     /// File that controls the clock, for tests only: see `Clock::from_control_file`
     #[arg(long, value_name = "FILE", hide = true)]
     pub(super) test_clock: Option<PathBuf>,

@@ -152,7 +152,7 @@ fn leader_transfers_leadership_on_sigterm() {
     let leader = || cluster.run(["cluster", "status", "-o", "json"]).json()["leader"].as_u64();
     let first = leader().unwrap();
     cluster.signal_node(usize::try_from(first).unwrap(), Signal::TERM);
-    let log = cluster.dir.path().join(format!("log-{first}"));
+    let log = cluster.dir.path().join(format!("node-{first}.log"));
     eventually("the successor", || {
         std::fs::read_to_string(&log).unwrap().contains("another node is now the leader; this node can stop")
     });

@@ -164,7 +164,7 @@ fn node_with_different_secret_is_rejected_with_reason() {
     let mut cluster = Cluster::start_secured(3, &cluster_secret);
     cluster.restart_node_without_waiting(3, &["--secret-file", &other_secret]);
     eventually("the reason in a log", || {
-        let log = |id: u32| std::fs::read_to_string(cluster.dir.path().join(format!("log-{id}"))).unwrap();
+        let log = |id: u32| std::fs::read_to_string(cluster.dir.path().join(format!("node-{id}.log"))).unwrap();
         (1..=2).any(|id| log(id).contains("give both sides the same secret file"))
     });
     let http = cluster.listen_addresses()[8];

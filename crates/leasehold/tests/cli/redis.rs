@@ -84,7 +84,7 @@ fn rejections_of_all_nodes_appear_in_status_and_logs_but_not_in_bundle() {
     });
     assert_eq!((&entry["count"], &entry["client_name"]), (&json!(4), &json!("celery-worker")));
 
-    let [log_path, bundle_path] = ["log-2", "bundle.tar.gz"].map(|name| cluster.dir.path().join(name));
+    let [log_path, bundle_path] = ["node-2.log", "bundle.tar.gz"].map(|name| cluster.dir.path().join(name));
     eventually("exactly one log line", || {
         let log = std::fs::read_to_string(&log_path).unwrap();
         log.lines().filter(|line| line.contains("celery-worker") && line.contains("redis.del-without")).count() == 1

@@ -100,21 +100,14 @@ pub fn dialer_from_secret(secret_file: &Path) -> Result<Dialer> {
     Ok(Dialer::tcp().encrypted(&tls.map_err(Error::msg).with_context(|| secret_file.display().to_string())?))
 }
 
-/// Maximum number of times to retry starting a cluster after another process has taken one of its ports.
-const PORT_CONFLICTS_MAX: usize = 5;
-
 impl Cluster {
     /// Starts a new cluster and waits until all nodes are bootstrapped and report the same leader.
     pub async fn start(options: ClusterOptions) -> Result<Self> {
-        let mut port_conflicts = 0;
-        loop {
-            let mut cluster = Self::new_unstarted(&options)?;
-            cluster.nodes.values_mut().try_for_each(Node::start)?;
-            let Err(error) = cluster.wait_until_ready().await else { return Ok(cluster) };
-            if port_conflicts >= PORT_CONFLICTS_MAX || !cluster.nodes.values().any(Node::has_port_conflict) {
-                return Err(error.context(cluster.log_tails()));
-            }
-            port_conflicts += 1;
+        let mut cluster = Self::new_unstarted(&options)?;
+        cluster.nodes.values_mut().try_for_each(Node::start)?;
+        match cluster.wait_until_ready().await {
+            Ok(()) => Ok(cluster),
+            Err(error) => Err(error.context(cluster.log_tails())),
         }
     }
 
@@ -129,8 +122,6 @@ impl Cluster {
             let (tuning, extra_config) = (options.tuning.join("\n"), options.config_lines.join("\n"));
             std::fs::write(config, format!("[tuning]\n{tuning}\n{extra_config}\n"))?;
         }
-        let peers = (1..=options.nodes).map(|id| Ok((id, free_port()?))).collect::<Result<Vec<_>>>()?;
-        let peers_text = peers.iter().map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
         let mut flags: Vec<&str> = options.extra_args.iter().map(String::as_str).collect();
         let mut dialer = Dialer::tcp();
         if let Some(file) = &options.secret_file {
@@ -138,8 +129,8 @@ impl Cluster {
             dialer = dialer_from_secret(file)?;
         }
         let mut nodes = BTreeMap::new();
-        for (id, peer_port) in peers {
-            let mut node = Node::new(binary, dir.path(), id, peer_port, &peers_text, config.clone())?;
+        for id in 1..=options.nodes {
+            let mut node = Node::new(binary, dir.path(), id, config.clone())?;
             node.set_extra_args(&flags);
             if options.redis {
                 node.enable_redis()?;
@@ -149,7 +140,9 @@ impl Cluster {
             }
             nodes.insert(id, node);
         }
-        Ok(Self { nodes, dialer, dir })
+        let mut cluster = Self { nodes, dialer, dir };
+        cluster.update_peer_lists();
+        Ok(cluster)
     }
 
     /// Returns the node with this id.
@@ -369,7 +362,7 @@ impl Cluster {
     /// Panics if the cluster was started without disks.
     pub fn cut_power(&mut self, ids: &[u64]) -> Result<()> {
         for id in ids {
-            self.node_mut(*id).send_sigkill()?;
+            self.node_mut(*id).send_sigkill();
         }
         for id in ids {
             self.node_mut(*id).kill()?;

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions, Ports};
 use leasehold_cli::output::{print_notice, print_output, program_command};
 use leasehold_cli::signals::{self, Signals};
 use leasehold_platform::net::Dialer;
@@ -32,24 +32,23 @@ pub(crate) struct DemoArgs {
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The nodes serve a Dapr store, so that the user can try it after the demo.
-const CLUSTER_OPTIONS: LocalClusterOptions<'_> = LocalClusterOptions {
-    dir_prefix: "leasehold-demo-",
-    parent_dir: None,
-    prefer_default_ports: true,
-    enable_redis: false,
-    node_flags: &["--dapr-store", DEMO_STORE_NAME],
-};
-
 pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
     let mut signals = Signals::for_termination()?;
     let secure_demo = if args.secure { Some(SecureDemo::new()?) } else { None };
-    let mut nodes = start_cluster(args.nodes, secure_demo.as_ref()).await?;
+    // The nodes serve a Dapr store, so that the user can try it after the demo.
+    let mut node_flags = vec!["--dapr-store", DEMO_STORE_NAME];
+    node_flags.extend(secure_demo.iter().flat_map(|secure_demo| ["--secret-file", secure_demo.secret_path()]));
+    let (dir_prefix, ports) = ("leasehold-demo-", Ports::PreferDefault);
+    let options = LocalClusterOptions { dir_prefix, ports, node_flags: &node_flags, ..Default::default() };
+    let dialer = secure_demo.as_ref().map_or_else(Dialer::tcp, SecureDemo::dialer);
+    let mut nodes = tokio::select! {
+        nodes = LocalCluster::launch(args.nodes, options, &dialer) => nodes?,
+        signal = signals.next() => return Ok(Exit::Custom(signals::exit_code(signal))),
+    };
     let result = tokio::select! {
-        told = run_scenario(&mut nodes, args.exit, secure_demo.as_ref()) => told,
+        told = run_scenario(&mut nodes, Scenario::new(dialer), args.exit, secure_demo.as_ref()) => told,
         signal = signals.next() => Ok(Exit::Custom(signals::exit_code(signal))),
     };
-    nodes.kill_all().await;
     if let Err(failure) = &result {
         print_notice(&format!("leasehold: the demo failed: {}", failure.message));
         print_notice(&format!("leasehold: node logs saved in {}", nodes.keep_dir().display()));
@@ -58,27 +57,13 @@ pub(super) async fn run(args: DemoArgs) -> Result<Exit, Failure> {
     result
 }
 
-/// Starts all nodes on the default ports. Retries with free ports if another process binds one of them first.
-async fn start_cluster(count: u64, secure_demo: Option<&SecureDemo>) -> Result<LocalCluster, Failure> {
-    let mut flags = CLUSTER_OPTIONS.node_flags.to_vec();
-    flags.extend(secure_demo.iter().flat_map(|secure_demo| ["--secret-file", secure_demo.secret_path()]));
-    let options = LocalClusterOptions { node_flags: &flags, ..CLUSTER_OPTIONS };
-    let mut nodes = LocalCluster::prepare(count, options)?;
-    if !nodes.start_all().await? {
-        nodes.kill_all().await;
-        nodes = LocalCluster::prepare(count, LocalClusterOptions { prefer_default_ports: false, ..options })?;
-        nodes.start_all().await?;
-    }
-    Ok(nodes)
-}
-
 /// Runs all steps, then keeps the cluster running for the user unless `exit_when_done` is set.
 async fn run_scenario(
     nodes: &mut LocalCluster,
+    scenario: Scenario,
     exit_when_done: bool,
     secure_demo: Option<&SecureDemo>,
 ) -> Result<Exit, Failure> {
-    let scenario = Scenario::new(secure_demo.map_or_else(Dialer::tcp, SecureDemo::dialer));
     Box::pin(scenario.run(nodes)).await?;
     if let Some(secure_demo) = secure_demo {
         Box::pin(secure_demo.run(&scenario, nodes)).await?;
@@ -91,7 +76,7 @@ async fn run_scenario(
     print_output("");
     print_output(&format!("  export LEASEHOLD_ENDPOINTS={}", nodes.endpoints().join(",")));
     let scheme = if secure_demo.is_some() { "https://" } else { "" };
-    let http: Vec<_> = nodes.addresses().map(|node| format!("{scheme}{}", node.http)).collect();
+    let http: Vec<_> = nodes.addresses().iter().map(|node| format!("{scheme}{}", node.http)).collect();
     print_output(&format!("  export LEASEHOLD_HTTP={}", http.join(",")));
     if let Some(secure_demo) = secure_demo {
         print_output(&format!("  export LEASEHOLD_SECRET_FILE={}", secure_demo.secret_path()));

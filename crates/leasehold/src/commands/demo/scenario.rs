@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::LocalCluster;
+use leasehold_cli::local_cluster::{LocalCluster, is_formed};
 use leasehold_cli::output::print_output;
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, ClientOptions, Guard, LockInfo, StatusResponse, Token, TryAcquire, cluster_status};
@@ -30,7 +30,7 @@ impl Scenario {
     }
 
     pub(super) async fn run(&self, nodes: &mut LocalCluster) -> Result<(), Failure> {
-        let (leader, [one, other]) = self.wait_for_cluster(nodes).await?;
+        let (leader, [one, other]) = self.find_leader(nodes).await?;
         let alice = self.connect(nodes, one, "alice").await?;
         let bob = self.connect(nodes, other, "bob").await?;
         let guard = self.acquire_lock(&alice, &bob, one, other).await?;
@@ -51,29 +51,17 @@ impl Scenario {
     }
 
     async fn connect(&self, nodes: &LocalCluster, id: u64, owner: &str) -> Result<Client, Failure> {
-        Ok(Client::connect(self.client_options(vec![nodes.endpoint(id)?], owner)).await?)
+        Ok(Client::connect(self.client_options(vec![nodes.node(id).addresses.client.clone()], owner)).await?)
     }
 
-    /// Waits until a leader is elected and all nodes are up. Returns the leader and two other nodes.
-    async fn wait_for_cluster(&self, nodes: &mut LocalCluster) -> Result<(u64, [u64; 2]), Failure> {
-        let ids = nodes.node_ids();
-        let dir = nodes.dir().display();
-        self.print_step(&format!("starting {} server processes on loopback, data in {dir}", ids.len()));
-        let all = self.client_options(nodes.endpoints(), "demo");
-        let (leader, status) = with_step_timeout("a leader", async {
-            loop {
-                nodes.ensure_running()?;
-                if let Some((leader, status)) = current_leader(&all).await
-                    && status.nodes.iter().all(|node| node.up)
-                {
-                    return Ok((leader, status));
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        })
-        .await?;
+    /// Returns the leader and two other nodes.
+    async fn find_leader(&self, nodes: &mut LocalCluster) -> Result<(u64, [u64; 2]), Failure> {
+        let (count, dir) = (nodes.nodes.len(), nodes.dir.path().display());
+        self.print_step(&format!("started {count} server processes on loopback, data in {dir}"));
+        let status = nodes.wait_for_status(&self.dialer, |_| true).await?;
+        let leader = status.leader.unwrap_or_default();
         self.print_step(&format!("node {leader} was elected leader, term {}", status.term));
-        let mut others = ids.into_iter().filter(|id| *id != leader);
+        let mut others = nodes.nodes.iter().map(|node| node.id).filter(|id| *id != leader);
         match (others.next(), others.next()) {
             (Some(one), Some(other)) => Ok((leader, [one, other])),
             _ => Err(Failure::internal("too few nodes")),
@@ -122,14 +110,15 @@ impl Scenario {
         guard: &Guard,
         bob: &Client,
     ) -> Result<(), Failure> {
-        let pid = nodes.kill_node(leader).await?;
+        let pid = nodes.node(leader).pid().unwrap_or_default();
+        nodes.node_mut(leader).kill();
         let killed = self.clock.now();
         self.print_step(&format!("kill -9 {pid}: node {leader}, the leader, is down"));
         let read = async { Ok(bob.get(LOCK_NAME).await?) };
         let lock = with_step_timeout("a read of the lock after the leader died", read).await?;
         let gap = self.clock.now().since(killed);
         check_holder(&lock, "alice", guard.token())?;
-        let survivors = self.client_options(vec![nodes.endpoint(other)?], "demo");
+        let survivors = self.client_options(vec![nodes.node(other).addresses.client.clone()], "demo");
         let (successor, status) = with_step_timeout("a new leader", async {
             loop {
                 match current_leader(&survivors).await {
@@ -172,24 +161,12 @@ impl Scenario {
     }
 
     async fn restart_and_catch_up(&self, nodes: &mut LocalCluster, killed_node: u64) -> Result<(), Failure> {
-        nodes.start_node(killed_node)?;
+        nodes.start_all()?;
         self.print_step(&format!("restarting node {killed_node} with its existing data"));
-        let all = self.client_options(nodes.endpoints(), "demo");
-        let applied = with_step_timeout("the node to catch up", async {
-            loop {
-                nodes.ensure_running()?;
-                if let Some((_, status)) = current_leader(&all).await
-                    && let Some(applied) = common_applied_index(&status)
-                {
-                    return Ok(applied);
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        })
-        .await?;
+        let applied = nodes.wait_for_status(&self.dialer, is_formed).await?.nodes[0].applied;
         self.print_step(&format!(
             "node {killed_node} has caught up: all {} nodes have applied the log up to index {applied}",
-            nodes.node_ids().len()
+            nodes.nodes.len()
         ));
         Ok(())
     }
@@ -201,12 +178,6 @@ type PendingAcquire = JoinHandle<Result<Guard, leasehold_client::Error>>;
 async fn current_leader(options: &ClientOptions) -> Option<(u64, StatusResponse)> {
     let status = cluster_status(options).await.ok()?;
     status.leader.map(|leader| (leader, status))
-}
-
-/// Returns the applied index if all nodes are up and have the same one.
-fn common_applied_index(status: &StatusResponse) -> Option<u64> {
-    let first = status.nodes.first()?.applied;
-    status.nodes.iter().all(|node| node.up && node.applied == first).then_some(first)
 }
 
 fn check_holder(lock: &LockInfo, owner: &str, token: Token) -> Result<(), Failure> {

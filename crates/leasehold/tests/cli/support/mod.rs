@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
+use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, leasehold_variables};
 use leasehold_client::clock::{Clock, Moment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -24,21 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Returns a command for the binary, with the inherited client settings removed from its environment.
 pub(crate) fn leasehold() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-    for variable in [
-        "ENDPOINTS",
-        "NAMESPACE",
-        "LOCK",
-        "TOKEN",
-        "TOKENS",
-        "ENCLOSING_TOKENS",
-        "LEASE",
-        "SECRET_FILE",
-        "TLS_CA",
-        "TLS_CERT",
-        "TLS_KEY",
-        "TOKEN_FILE",
-    ] {
-        command.env_remove(format!("LEASEHOLD_{variable}"));
+    for name in leasehold_variables() {
+        command.env_remove(name);
     }
     command.stdin(Stdio::null());
     command
@@ -138,9 +126,7 @@ pub(crate) fn eventually_with_message(description: impl Fn() -> String, mut cond
 /// The node processes of a test cluster. They are killed on drop.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    nodes: Vec<Child>,
-    /// Each node's arguments, excluding the test's extra flags.
-    node_args: Vec<Vec<String>>,
+    nodes: Vec<LocalNode>,
     pub(crate) dir: TempDir,
     /// The client addresses of all nodes, in the format of `--endpoints`.
     pub(crate) endpoints: String,
@@ -180,42 +166,28 @@ impl Cluster {
 
     /// Starts only the first `count` nodes of a new cluster of `total` nodes. Does not wait for a leader.
     pub(crate) fn start_subset(count: usize, total: usize, flags: &[&str]) -> Self {
-        // Retry if another process binds one of the ports before the node does.
-        for _ in 0..10 {
-            let listeners: Vec<_> = (0..3 * total).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-            let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
-            let addresses: Vec<String> = listeners.iter().map(address).collect();
-            drop(listeners);
-            let dir = tempfile::tempdir().unwrap();
-            let (client, peer, http) = (&addresses[..total], &addresses[total..2 * total], &addresses[2 * total..]);
-            let listed: Vec<String> = (1..).zip(peer).map(|(id, peer)| format!("{id}={peer}")).collect();
-            let node_args = |at: usize| {
-                let id = (at + 1).to_string();
-                let data_dir = dir.path().join(format!("data-{id}")).to_str().unwrap().to_owned();
-                let serve = ["serve", "--node-id", &id, "--bootstrap", "--peers", &listed.join(",")].map(str::to_owned);
-                let listen = ["--listen", &client[at], "--peer-listen", &peer[at], "--http-listen", &http[at]];
-                serve.into_iter().chain(listen.map(str::to_owned)).chain(["--data-dir".to_owned(), data_dir]).collect()
-            };
-            let node_args: Vec<Vec<String>> = (0..count).map(node_args).collect();
-            let nodes = start_nodes(&dir, &node_args, flags);
-            let mut cluster = Self { nodes, node_args, endpoints: client[..count].join(","), dir, secret_file: None };
-            if cluster.nodes.iter_mut().zip(client).all(|(node, client)| wait_until_listening(node, client)) {
-                return cluster;
-            }
+        let program = Some(Path::new(env!("CARGO_BIN_EXE_leasehold")));
+        let options = LocalClusterOptions { program, node_flags: flags, ..Default::default() };
+        let mut local = LocalCluster::prepare(total as u64, options).unwrap();
+        local.nodes[..count].iter_mut().for_each(|node| node.start().unwrap());
+        for node in &mut local.nodes[..count] {
+            eventually("the port", || {
+                assert_eq!(node.poll_exit(), None, "{}", node.log_text());
+                TcpStream::connect(&node.addresses.client).is_ok()
+            });
         }
-        panic!("no node started");
+        Self { endpoints: local.endpoints()[..count].join(","), nodes: local.nodes, dir: local.dir, secret_file: None }
     }
 
     /// Returns the data directory of the first node.
     pub(crate) fn data_dir(&self) -> String {
-        self.dir.path().join("data-1").to_str().unwrap().to_owned()
+        self.nodes[0].data_dir.to_str().unwrap().to_owned()
     }
 
     /// Returns the client, peer and HTTP addresses of each node, in that order.
     pub(crate) fn listen_addresses(&self) -> Vec<&str> {
-        let is_port = |flag: &str| ["--listen", "--peer-listen", "--http-listen"].contains(&flag);
-        let pairs = self.node_args.iter().flat_map(|words| words.windows(2));
-        pairs.filter(|pair| is_port(&pair[0])).map(|pair| pair[1].as_str()).collect()
+        let addresses = self.nodes.iter().map(|node| &node.addresses);
+        addresses.flat_map(|node| [&*node.client, &node.peer, &node.http]).collect()
     }
 
     /// Builds a client command that connects to this cluster.
@@ -234,28 +206,27 @@ impl Cluster {
 
     /// Signals one node. Ids start at 1.
     pub(crate) fn signal_node(&self, id: usize, signal: Signal) {
-        send_signal(&self.nodes[id - 1], signal);
+        self.nodes[id - 1].signal(signal);
     }
 
     /// Signals all nodes.
     pub(crate) fn signal_all(&self, signal: Signal) {
-        self.nodes.iter().for_each(|node| send_signal(node, signal));
+        self.nodes.iter().for_each(|node| node.signal(signal));
     }
 
     /// Sends SIGTERM to the first node and returns its exit code.
     pub(crate) fn stop_first_node(&mut self) -> i32 {
-        send_signal(&self.nodes[0], Signal::TERM);
+        self.nodes[0].signal(Signal::TERM);
         self.nodes[0].wait().unwrap().code().unwrap()
     }
 
     /// Stops the nodes one at a time and returns their logs.
     pub(crate) fn stop_all_and_read_logs(&mut self, signal: Signal) -> Vec<String> {
         for node in &mut self.nodes {
-            send_signal(node, signal);
+            node.signal(signal);
             assert_eq!(node.wait().unwrap().code(), Some(0));
         }
-        let log = |id| std::fs::read_to_string(self.dir.path().join(format!("log-{id}"))).unwrap();
-        (1..=self.nodes.len()).map(log).collect()
+        self.nodes.iter().map(LocalNode::log_text).collect()
     }
 
     /// Stops all nodes with SIGTERM, restarts them on their existing data with `flags`, and waits for a leader.
@@ -264,33 +235,38 @@ impl Cluster {
         for node in &mut self.nodes {
             assert_eq!(node.wait().unwrap().code(), Some(0));
         }
-        self.nodes = start_nodes(&self.dir, &self.node_args, flags);
-        Self::wait_for_leader(self)
+        self.start_with_empty_logs(flags)
     }
 
     /// Kills all nodes with SIGKILL, restarts them on their existing data, and waits for a leader.
     pub(crate) fn kill_and_restart(mut self) -> Self {
         self.signal_all(Signal::KILL);
+        self.nodes.iter_mut().for_each(LocalNode::kill);
+        self.start_with_empty_logs(&[])
+    }
+
+    fn start_with_empty_logs(mut self, flags: &[&str]) -> Self {
         for node in &mut self.nodes {
-            node.wait().unwrap();
+            std::fs::write(&node.log_path, "").unwrap();
+            node.flags = flags.iter().map(Into::into).collect();
+            node.start().unwrap();
         }
-        self.nodes = start_nodes(&self.dir, &self.node_args, &[]);
         Self::wait_for_leader(self)
     }
 
     /// Stops one node with SIGTERM and restarts it on its existing data with `flags`.
     pub(crate) fn restart_node_without_waiting(&mut self, id: usize, flags: &[&str]) {
         let node = &mut self.nodes[id - 1];
-        send_signal(node, Signal::TERM);
+        node.signal(Signal::TERM);
         assert_eq!(node.wait().unwrap().code(), Some(0));
-        let log = std::fs::File::options().append(true).open(self.dir.path().join(format!("log-{id}"))).unwrap();
-        *node = leasehold().args(&self.node_args[id - 1]).args(flags).stderr(log).spawn().unwrap();
+        node.flags = flags.iter().map(Into::into).collect();
+        node.start().unwrap();
     }
 
     /// Restarts one node, and waits until there is a leader and all nodes are up.
     pub(crate) fn restart_node(&mut self, id: usize, flags: &[&str]) {
         self.restart_node_without_waiting(id, flags);
-        let log = || std::fs::read_to_string(self.dir.path().join(format!("log-{id}"))).unwrap();
+        let log = || self.nodes[id - 1].log_text();
         let description = || format!("all nodes, after node {id} logged:\n{}", log());
         eventually_with_message(description, || {
             let status = self.run(["cluster", "status", "-o", "json"]);
@@ -321,34 +297,6 @@ impl Cluster {
         assert_eq!(run.code, 0, "{run:?}");
         let text = |key: &str| run.json()[key].as_str().unwrap().to_owned();
         (text("token"), text("lease"))
-    }
-}
-
-fn start_nodes(dir: &TempDir, arguments: &[Vec<String>], flags: &[&str]) -> Vec<Child> {
-    let start = |(id, arguments): (usize, &Vec<String>)| {
-        let log = std::fs::File::create(dir.path().join(format!("log-{id}"))).unwrap();
-        leasehold().args(arguments).args(flags).stderr(log).spawn().unwrap()
-    };
-    (1..).zip(arguments).map(start).collect()
-}
-
-/// Waits until a node accepts connections. Returns false if it exits first.
-fn wait_until_listening(node: &mut Child, client: &str) -> bool {
-    let mut ended = None;
-    eventually("the port", || {
-        ended = node.try_wait().unwrap();
-        ended.is_some() || TcpStream::connect(client).is_ok()
-    });
-    ended.is_none()
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for node in &mut self.nodes {
-            // The node may have exited already.
-            let _ = node.kill();
-            let _ = node.wait();
-        }
     }
 }
 
