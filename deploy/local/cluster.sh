@@ -11,10 +11,12 @@
 #   cluster.sh wipe N      kill -9 node N and delete its data
 #   cluster.sh logs N      show the end of node N's log
 #
+# N is a node's number, or "leader".
+#
 # Environment:
 #   LEASEHOLD_LOCAL_DIR    data, logs and pids (default: .leasehold-local at the top of the repository)
 #   LEASEHOLD_LOCAL_PORT   first port (default 7400): node i has this + 10 * (i - 1) for clients, the next for peers,
-#                          the next for HTTP
+#                          the next for HTTP, and the next for Redis
 #   LEASEHOLD_BIN          the binary (default: the release build, built if missing)
 #   LEASEHOLD_CONFIG       a config file for every node
 #   LEASEHOLD_SECRET_FILE  the secret that encrypts the cluster, made if there is no such file; nodes, clients and this
@@ -29,21 +31,40 @@ nodes_max=9
 
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "cluster.sh: $1"; exit "${2:-1}"; }
-usage() { sed -n '2,12s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 64; }
+usage() { sed -n '2,14s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 64; }
 
 client_port() { echo $((first_port + 10 * ($1 - 1))); }
 peer_port() { echo $((first_port + 10 * ($1 - 1) + 1)); }
 http_port() { echo $((first_port + 10 * ($1 - 1) + 2)); }
+redis_port() { echo $((first_port + 10 * ($1 - 1) + 3)); }
 
 node_count() {
     [ -r "$dir/nodes" ] || fail "no cluster in $dir; run: cluster.sh up"
     cat "$dir/nodes"
 }
 
-endpoints() {
+# Prints the address of every node, with the port that function $1 returns.
+addresses() {
     local i list=""
-    for ((i = 1; i <= $(node_count); i++)); do list="$list${list:+,}127.0.0.1:$(client_port "$i")"; done
+    for ((i = 1; i <= $(node_count); i++)); do list="$list${list:+,}127.0.0.1:$("$1" "$i")"; done
     echo "$list"
+}
+
+endpoints() { addresses client_port; }
+
+# Prints the variables of all clients. The Redis URL and the Dapr endpoints name only node 1.
+print_variables() {
+    local secret=${LEASEHOLD_SECRET_FILE:-}
+    say "export LEASEHOLD_ENDPOINTS=$(endpoints)${secret:+ LEASEHOLD_SECRET_FILE=$(printf %q "$secret")}"
+    say "export LEASEHOLD_HTTP=$(addresses http_port)"
+    if [ -n "$secret" ]; then
+        "$(binary)" secret ca >"$dir/ca.pem"
+        say "export LEASEHOLD_TLS_CA=$(printf %q "$dir/ca.pem")"
+    fi
+    say "export LEASEHOLD_REDIS_URL=redis${secret:+s}://127.0.0.1:$(redis_port 1)"
+    say "export LEASEHOLD_REDIS_SENTINELS=$(addresses redis_port)"
+    say "export DAPR_GRPC_ENDPOINT=${secret:+https://}127.0.0.1:$(client_port 1)"
+    say "export DAPR_HTTP_ENDPOINT=http${secret:+s}://127.0.0.1:$(http_port 1)"
 }
 
 peers() {
@@ -101,7 +122,10 @@ start_node() {
     bin=$(binary)
     set -- "$1" serve ${LEASEHOLD_CONFIG:+--config "$LEASEHOLD_CONFIG"} --node-id "$1" --data-dir "$dir/node-$1" \
         --listen "127.0.0.1:$(client_port "$1")" --peer-listen "127.0.0.1:$(peer_port "$1")" \
-        --http-listen "127.0.0.1:$(http_port "$1")" --peers "$(peers)" --bootstrap
+        --http-listen "127.0.0.1:$(http_port "$1")" --redis-listen "127.0.0.1:$(redis_port "$1")" \
+        --peers "$(peers)" --bootstrap
+    # A config file may define its own stores.
+    [ -n "${LEASEHOLD_CONFIG:-}${LEASEHOLD_DAPR_STORE:-}" ] || set -- "$@" --dapr-store lockstore
     local node=$1
     shift
     nohup "$bin" "$@" >>"$dir/node-$node.log" 2>&1 </dev/null &
@@ -159,7 +183,7 @@ up() {
         named=$(leader) || true
         if [ -n "$named" ]; then
             say "$count nodes are running, node $named is the leader; data and logs are in $dir"
-            say "export LEASEHOLD_ENDPOINTS=$(endpoints)${LEASEHOLD_SECRET_FILE:+ LEASEHOLD_SECRET_FILE=$LEASEHOLD_SECRET_FILE}"
+            print_variables
             return
         fi
         sleep 0.1
@@ -186,6 +210,13 @@ status() {
 verb=${1:-}
 [ -n "$verb" ] || usage
 shift
+if [ "${1:-}" = leader ] && [ "$verb" != up ]; then
+    node_count >/dev/null
+    named=$(leader) || true
+    [ -n "$named" ] || fail "the cluster has no leader: name a node by its number"
+    say "node $named is the leader"
+    set -- "$named"
+fi
 case $verb in
     up) up "$@" ;;
     down) down ;;

@@ -47,7 +47,15 @@ fn cluster_script_subcommands_control_local_cluster() -> Result<()> {
     let script = ClusterScript { dir: tempfile::tempdir()?, port: free_port_block(LOCAL_CLUSTER_PORTS)?, secret: None };
     script.run_ok(&["up", "3"])?;
     ensure!(script.run_ok(&["status"])?.matches(": running").count() == 3, "all three should be running");
-    script.run_ok(&["up"])?;
+    let printed = String::from_utf8(script.run(&["up"])?.stderr)?;
+    let [http, redis] =
+        [2, 3].map(|offset| [0, 10, 20].map(|node| format!("127.0.0.1:{}", script.port + node + offset)));
+    ensure!(printed.contains(&format!("export LEASEHOLD_HTTP={}\n", http.join(","))), "{printed}");
+    ensure!(printed.contains(&format!("export LEASEHOLD_REDIS_URL=redis://{}\n", redis[0])), "{printed}");
+    std::net::TcpStream::connect(&redis[0])?;
+    let named = String::from_utf8(script.run(&["logs", "leader"])?.stderr)?;
+    let leader = named.strip_prefix("node ").and_then(|rest| rest.strip_suffix(" is the leader\n"));
+    ensure!(leader.is_some_and(|leader| ["1", "2", "3"].contains(&leader)), "{named}");
     script.run_ok(&["stop", "2"])?;
     ensure!(script.run_ok(&["status"])?.contains("node 2: stopped"), "node 2 should be stopped");
     script.run_ok(&["cont", "2"])?;
