@@ -25,6 +25,7 @@ mod error;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
+mod grant_log;
 mod grpc;
 mod http;
 mod metrics;
@@ -43,6 +44,7 @@ pub use {
 };
 
 pub use error::CallError;
+pub use grant_log::GRANT_LOG_TARGET;
 pub use options::{
     AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,
     FrontendOptions, FrontendOptionsError, KeyPrefix, RedisOptions, RedisPassword, SetWithoutTtl,

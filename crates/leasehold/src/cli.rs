@@ -9,6 +9,7 @@ use leasehold_cli::args::{parse_duration, parse_nonzero_duration};
 use leasehold_client::{LockMode, LockSpec, SessionId, TTL_DEFAULT, Wait};
 use leasehold_platform::settings;
 
+use crate::chaos;
 use crate::commands::cluster::{self, can_stop, health};
 use crate::commands::{
     access, acquire, backup, bundle, check, convert, debug, demo, elect, force_release, get, history, limits, lock, ls,
@@ -49,13 +50,16 @@ const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOL
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CliCommand {
-    /// Run a development node on loopback, with temporary data
+    /// Run a development node or cluster on loopback, with temporary data
     Dev(DevArgs),
     /// Run a node, standalone or as part of a cluster
     #[command(alias = "start")]
     Serve(ServeArgs),
     /// Start a local cluster and show that a lock survives a leader failure
     Demo(demo::DemoArgs),
+    /// Run copies of your program on a local cluster, and inject faults while they hold locks
+    #[command(after_help = chaos::help())]
+    Chaos(chaos::ChaosArgs),
     /// Inspect and manage the cluster
     #[command(subcommand)]
     Cluster(ClusterCommand),

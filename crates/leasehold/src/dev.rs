@@ -29,20 +29,23 @@ const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Arguments of `leasehold dev`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct DevArgs {
+    /// Number of nodes. With more than one, each is a separate process, and its ports are ten above the previous node's
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=9))]
+    pub(crate) nodes: u64,
     /// Serve gRPC on this port of 127.0.0.1, and peers, HTTP and Redis on the next three (default: 7400, or any free
     /// ports if those are in use)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - 3)))]
-    port: Option<u16>,
+    pub(crate) port: Option<u16>,
     /// Config file in the same format as for `serve`; only [dapr], [redis], [tuning], console-password, dapr-store and
     /// log-format are used
     #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    pub(crate) config: Option<PathBuf>,
     /// Password that lets operators force-release locks over HTTP (default: random)
     #[arg(long, env = "LEASEHOLD_CONSOLE_PASSWORD", hide_env_values = true, value_name = "TEXT")]
-    console_password: Option<Secret>,
+    pub(crate) console_password: Option<Secret>,
     /// Format of the logs written to stderr; LEASEHOLD_LOG sets the log level (default: text)
     #[arg(long, env = "LEASEHOLD_LOG_FORMAT", value_enum, ignore_case = true)]
-    log_format: Option<LogFormat>,
+    pub(crate) log_format: Option<LogFormat>,
 }
 
 /// Runs the node until it receives a termination signal, then deletes its data.

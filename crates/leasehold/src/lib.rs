@@ -10,12 +10,14 @@ use leasehold_platform::settings;
 use tokio::runtime::Runtime;
 
 mod audit_log;
+mod chaos;
 mod cli;
 mod command_line;
 mod commands;
 mod config;
 mod data_dir;
 mod dev;
+mod dev_cluster;
 mod escaping_writer;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
@@ -105,6 +107,8 @@ fn run(subcommand: CliCommand) -> ExitCode {
 async fn run_async(subcommand: CliCommand) -> ExitCode {
     exit::report_result(match subcommand {
         CliCommand::Serve(args) => Box::pin(serve::run(args)).await,
+        CliCommand::Chaos(args) => Box::pin(chaos::run(args)).await,
+        CliCommand::Dev(args) if args.nodes > 1 => Box::pin(dev_cluster::run(args)).await,
         CliCommand::Dev(args) => Box::pin(dev::run(args)).await,
         subcommand => Box::pin(commands::run(subcommand)).await,
     })

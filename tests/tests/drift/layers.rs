@@ -27,7 +27,7 @@ const FRONTEND_LAYERS: Layers = &[
     &["options", "convert", "activity"],
     &["error", "metrics"],
     &["auth"],
-    &["quota"],
+    &["quota", "grant_log"],
     &["watch"],
     &["validate"],
     &["calls"],

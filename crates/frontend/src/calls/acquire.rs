@@ -17,8 +17,8 @@ use leasehold_failpoints::failpoint;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, HeldOutcome, LEVEL_MAX, LeaseRequest, LogTime, LossReason, Operation, Outcome, Role,
-    Wait as WaitMode,
+    Acquire, CancelAcquire, GrantOutcome, HeldOutcome, LEVEL_MAX, LeaseRequest, LogTime, LossReason, Operation,
+    Outcome, Role, Wait as WaitMode,
 };
 use tokio::time::timeout_at;
 
@@ -27,7 +27,7 @@ use super::cancel::CancelGuard;
 use super::{CallHandler, CallTiming, CountedCall, WaitEnd, waits};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
-use crate::{convert, validate};
+use crate::{convert, grant_log, validate};
 
 /// A response that has not been delivered yet. Dropping it releases the acquired locks.
 #[derive(Debug)]
@@ -301,7 +301,7 @@ impl CallHandler {
         guard.record_outcome(&outcome);
         let redact = |response| self.redact_acquire_response(client, response);
         match outcome {
-            Ok(Outcome::Granted(granted)) => Ok(guarded_response(convert::granted_response(granted), guard)),
+            Ok(Outcome::Granted(granted)) => Ok(granted_response(granted, guard, client)),
             Ok(Outcome::Held(held)) => {
                 self.count_failed_try(counted, &held.name);
                 Ok(unguarded_response(redact(convert::held_response(held)), guard))
@@ -328,7 +328,7 @@ impl CallHandler {
         match end {
             WaitEnd::Granted(granted) => {
                 guard.record_grant();
-                Ok(guarded_response(convert::granted_response(granted), guard))
+                Ok(granted_response(granted, guard, client))
             }
             WaitEnd::TimedOut => Ok(unguarded_response(convert::wait_ended_response(self.queue_length(queue)), guard)),
             WaitEnd::RequestEnded(ended) if ended.reason == LossReason::Cancelled => {
@@ -402,10 +402,11 @@ fn uses_existing_lease(acquire: &Acquire) -> bool {
     }
 }
 
-/// Wraps a response that carries a grant. The guard stays armed until the response is delivered.
-fn guarded_response(response: v1::AcquireResponse, guard: CancelGuard) -> GuardedResponse {
+/// Returns the response for a grant. The guard stays armed until the response is delivered.
+fn granted_response(granted: GrantOutcome, guard: CancelGuard, client: &ClientContext) -> GuardedResponse {
     failpoint!("grant::answer::before", pass);
-    GuardedResponse { response, guard: Some(guard) }
+    grant_log::log_delivery(&granted, client);
+    GuardedResponse { response: convert::granted_response(granted), guard: Some(guard) }
 }
 
 /// Wraps a response that leaves nothing to cancel.

@@ -26,7 +26,7 @@ use super::submit::SubmitReply;
 use super::{CallHandler, CallTiming, CountedCall};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
-use crate::{convert, validate};
+use crate::{convert, grant_log, validate};
 
 /// Maximum duration of a long poll, so that proxies do not consider the connection dead.
 pub(super) const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
@@ -200,7 +200,7 @@ impl CallHandler {
                 {
                     return Ok(self.lost_state_with_note(outcome, namespace, names));
                 }
-                let held = held_state(&granted, names, granted.left_ms);
+                let held = held_state(&granted, names, granted.left_ms, &client);
                 // The renewal is committed. If the call cannot wait (`waits_max` or shutdown), respond immediately.
                 let Ok(subscription) = subscription else { return Ok(held) };
                 Ok(wait_for_loss(subscription, poll_deadline, held).await)
@@ -211,7 +211,7 @@ impl CallHandler {
                     // Until it is renewed, `apply` assumes that the client has not received this grant (M117).
                     Ok(HoldUpdate::Granted(granted, _)) if granted.min_hold_ms > 0 => {
                         match self.extend_to_full_ttl(hold, &granted, &client).await {
-                            Some(renewed) => held_state(&renewed, names, ttl_ms.min(renewed.left_ms)),
+                            Some(renewed) => held_state(&renewed, names, ttl_ms.min(renewed.left_ms), &client),
                             None => State::Waiting(v1::HoldWaiting::default()),
                         }
                     }
@@ -220,11 +220,11 @@ impl CallHandler {
                     Ok(HoldUpdate::Granted(granted, at))
                         if ttl_ms <= *queue_ttl_ms && at.plus_ms(granted.left_ms) >= queued.deadline =>
                     {
-                        held_state(&granted, names, ttl_ms)
+                        held_state(&granted, names, ttl_ms, &client)
                     }
                     Ok(HoldUpdate::Granted(granted, _)) => {
                         let granted = self.extend_to_full_ttl(hold, &granted, &client).await.unwrap_or(granted);
-                        held_state(&granted, names, ttl_ms.min(granted.left_ms))
+                        held_state(&granted, names, ttl_ms.min(granted.left_ms), &client)
                     }
                     Ok(HoldUpdate::WaitEnded(reason @ LossReason::Released)) => lost_state(Some(reason), String::new()),
                     Ok(HoldUpdate::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
@@ -247,7 +247,7 @@ impl CallHandler {
         client: &ClientContext,
     ) -> CallResult<State> {
         match submitted?.into_certain()? {
-            Outcome::Granted(granted) => Ok(held_state(&granted, &pending.names, granted.left_ms)),
+            Outcome::Granted(granted) => Ok(held_state(&granted, &pending.names, granted.left_ms, client)),
             Outcome::Queued(queued) => {
                 self.count_queued(&pending.counted, &pending.names[0]);
                 Ok(pending.waiting_state(queued.ahead))
@@ -360,7 +360,8 @@ fn force_release_note(
 
 /// Builds the held state, with the grants in the order of `names`. That order may differ between the requests of a
 /// hold.
-fn held_state(granted: &GrantOutcome, names: &[String], ttl_ms: u64) -> State {
+fn held_state(granted: &GrantOutcome, names: &[String], ttl_ms: u64, client: &ClientContext) -> State {
+    grant_log::log_delivery(granted, client);
     let mut grants = convert::grants(&granted.grants);
     grants.sort_by_key(|grant| names.iter().position(|name| *name == grant.name));
     State::Held(v1::HoldHeld { grants, ttl_ms: minus_drift(ttl_ms), min_hold_ms: granted.min_hold_ms })

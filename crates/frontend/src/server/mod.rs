@@ -107,6 +107,7 @@ impl FrontendObserver {
 impl ApplyObserver for FrontendObserver {
     fn on_applied(&self, events: Vec<Event>, state: &StateMachine) {
         self.enforce_peer_tls(state);
+        crate::grant_log::log_applied(&events);
         self.waits.on_applied(&events);
         self.hold_subscribers.on_applied(&events);
         self.event_bus.on_applied(events, state);

@@ -107,12 +107,10 @@ async fn ping_fails_while_node_has_no_leader() {
 async fn stream_ping_fails_while_node_has_no_leader() {
     let cluster = start_cluster().await;
     let mut stream = ConnectStream::open(&cluster.follower.server).await;
-    let mut ping = async || {
-        match stream.ping().await {
-            None => None,
-            Some(Answer::Error(error)) => Some((Code::from(error.code), error.reason)),
-            other => panic!("not a response to a ping: {other:?}"),
-        }
+    let mut ping = async || match stream.ping().await {
+        None => None,
+        Some(Answer::Error(error)) => Some((Code::from(error.code), error.reason)),
+        other => panic!("not a response to a ping: {other:?}"),
     };
     assert_eq!(ping().await, None);
     let not_ready = Some((Code::Unavailable, "NOT_READY".to_owned()));

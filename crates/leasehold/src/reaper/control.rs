@@ -230,8 +230,9 @@ pub(crate) fn open_pipes(locations: &[String]) -> io::Result<(MessageReceiver, M
 }
 
 impl ControlChannel {
-    pub(crate) fn new(connection: &ConnectionSettings) -> io::Result<Self> {
-        let settings = serde_json::to_vec(connection)?;
+    /// Without a `connection`, the command holds no locks that the reaper would have to release.
+    pub(crate) fn new(connection: Option<&ConnectionSettings>) -> io::Result<Self> {
+        let settings = serde_json::to_vec(&connection)?;
         let (connection, mut writer) = io::pipe()?;
         // A CA bundle can exceed the pipe's capacity, so the write may block until the reaper reads.
         std::thread::Builder::new().name("settings".to_owned()).spawn(move || writer.write_all(&settings))?;

@@ -23,11 +23,11 @@ pub(crate) struct Process {
     start_time: u64,
 }
 
-/// Returns the descendants of this process, parents before children. The list is empty if `/proc` cannot be read.
-pub(crate) fn list() -> Vec<Process> {
+/// Returns the descendants of a process, parents before children. The list is empty if `/proc` cannot be read.
+pub(crate) fn list(ancestor: Pid) -> Vec<Process> {
     let mut found = Vec::new();
     let mut rest = all_processes().unwrap_or_default();
-    let mut parents = vec![getpid()];
+    let mut parents = vec![ancestor];
     while !parents.is_empty() {
         let (children, others): (Vec<_>, Vec<_>) = rest.into_iter().partition(|(_, parent)| parents.contains(parent));
         parents = children.iter().map(|(child, _)| child.pid).collect();
@@ -95,7 +95,7 @@ impl Process {
 
 /// Sends SIGTERM to all descendants, followed by SIGCONT so that stopped ones can handle it.
 pub(crate) fn send_sigterm_to_all() {
-    for process in list() {
+    for process in list(getpid()) {
         for signal in [Signal::TERM, Signal::CONT] {
             // Permission errors are reported later, when SIGKILL fails too.
             let _ = process.send_signal(signal);
@@ -106,7 +106,7 @@ pub(crate) fn send_sigterm_to_all() {
 /// Sends SIGKILL to all current descendants. Returns the pids of those that could not be signaled.
 pub(crate) fn send_sigkill_to_all() -> Vec<Pid> {
     let failed_pid = |process: Process| process.send_signal(Signal::KILL).err().map(|_| process.pid);
-    list().into_iter().filter_map(failed_pid).collect()
+    list(getpid()).into_iter().filter_map(failed_pid).collect()
 }
 
 pub(crate) enum ReapOutcome {
@@ -182,7 +182,7 @@ mod tests {
     fn child_is_listed_and_signaled_only_if_start_time_matches() {
         let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
         let pid = Pid::from_child(&child);
-        let found = list().into_iter().find(|process| process.pid == pid).unwrap();
+        let found = list(getpid()).into_iter().find(|process| process.pid == pid).unwrap();
         let same_pid_process = Process { start_time: found.start_time + 1, ..found };
         same_pid_process.send_signal(Signal::KILL).unwrap();
         assert!(child.try_wait().unwrap().is_none(), "a reused pid must not be signaled");

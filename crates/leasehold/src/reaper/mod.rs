@@ -1,4 +1,4 @@
-//! The reaper: a supervisor process between `leasehold lock` and its command.
+//! The reaper: a supervisor process between `leasehold lock` and its command. `leasehold chaos` uses one for each copy.
 //!
 //! The reaper starts the command and terminates it together with all its descendants, regardless of their session or
 //! process group. As a child subreaper, it adopts any orphans among them. It tracks the lease deadline itself, so the
@@ -57,7 +57,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of SIGKILL rounds after which processes that cannot be killed are reported.
 const KILL_ROUNDS_BEFORE_WARNING: u32 = 20;
 
-/// Arguments of the hidden verb `reaper`. Only `leasehold lock` uses it.
+/// Arguments of the hidden verb `reaper`. Only `leasehold lock` and `leasehold chaos` use it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReaperArgs {
     /// Process id of `leasehold lock`
@@ -343,7 +343,7 @@ impl Reaper {
 /// Prints the processes that the command left behind, so that the user can see why a service that a script started in
 /// the background is being stopped.
 fn report_leftover_processes() {
-    let leftovers = descendants::list();
+    let leftovers = descendants::list(getpid());
     let mut names: Vec<String> =
         leftovers.iter().take(REPORTED_PROCESSES_MAX).map(|process| process.display_name()).collect();
     if leftovers.len() > names.len() {

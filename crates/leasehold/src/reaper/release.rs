@@ -6,10 +6,13 @@ use leasehold_cli::output::print_notice;
 use leasehold_client::{Client, ClientOptions, Error, Token};
 
 /// Releases the locks listed in the command's environment. Call this only after the command and all its descendants
-/// have exited. `connection` is a serialized [`ConnectionSettings`].
+/// have exited. `connection` is a serialized `Option` of [`ConnectionSettings`].
 pub(super) async fn release_locks(connection: &[u8]) {
-    let released = match serde_json::from_slice::<ConnectionSettings>(connection) {
-        Ok(connection) => connect_and_release(connection.client_options()).await.map_err(|error| error.to_string()),
+    let released = match serde_json::from_slice::<Option<ConnectionSettings>>(connection) {
+        Ok(None) => Ok(()),
+        Ok(Some(connection)) => {
+            connect_and_release(connection.client_options()).await.map_err(|error| error.to_string())
+        }
         Err(_) => Err("did not receive the connection settings".to_owned()),
     };
     if let Err(reason) = released {

@@ -4,6 +4,7 @@
 mod access;
 mod bench;
 mod bundle;
+mod chaos;
 mod client_scenarios;
 mod cluster_health;
 mod commands;

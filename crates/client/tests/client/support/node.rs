@@ -4,11 +4,11 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::lock_service_server::LockService;
 use leasehold_proto::{CLUSTER_HEADER, v1};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use leasehold_proto::v1::answer::Answer;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{FakeState, ReceivedCall};

@@ -60,7 +60,8 @@ pub(super) async fn supervise(
     // Adopt the reaper's descendants if it dies. Some containers do not permit this.
     let _best_effort = set_child_subreaper(Some(getpid()));
     let mut forwarded_signals = Signals::for_forwarding()?;
-    let ControlChannel { instructions, mut reports, reaper_pipes } = ControlChannel::new(connection).map_err(failed)?;
+    let ControlChannel { instructions, mut reports, reaper_pipes } =
+        ControlChannel::new(Some(connection)).map_err(failed)?;
     let mut supervisor = Supervisor::new(held_locks, instructions);
     let mut reaper = supervisor.start_reaper(&reaper_pipes, command, environment).map_err(failed)?;
     let mut reaper_pipes = Some(reaper_pipes);

@@ -16,7 +16,11 @@ pub(crate) const HEARTBEAT_FILE_VARIABLE: &str = "LEASEHOLD_TEST_ALIVE";
 /// Returns the pids of the command, its descendants and the reaper, which all have `endpoint` and `token` in their
 /// environment. The token alone is not enough, because clusters bootstrapped in the same second issue the same tokens.
 pub(crate) fn pids_under_lock(endpoint: &str, token: &str) -> Vec<i32> {
-    let markers = [format!("LEASEHOLD_ENDPOINTS={endpoint}"), format!("LEASEHOLD_TOKEN={token}")];
+    pids_with_variables(&[format!("LEASEHOLD_ENDPOINTS={endpoint}"), format!("LEASEHOLD_TOKEN={token}")])
+}
+
+/// Returns the pids of the processes whose environment has all these `NAME=VALUE` entries.
+pub(crate) fn pids_with_variables(markers: &[String]) -> Vec<i32> {
     let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let has_markers = |pid: &i32| {
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();

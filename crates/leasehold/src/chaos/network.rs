@@ -1,0 +1,255 @@
+//! The proxies through which all traffic passes: from each copy to the nodes, and from each node to each other node.
+//!
+//! Each copy has its own ports. They identify the copy behind a request, and let a fault hit that copy alone.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use leasehold_cli::local_cluster::NodeAddresses;
+use rand::seq::IndexedRandom as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+const CHUNK_BYTES: usize = 64 << 10;
+/// The delay after a failed `accept`, for example for lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
+/// What precedes a node's port in the responses of discovery and Sentinel.
+const PORT_PREFIXES: [&[u8]; 4] = [b"127.0.0.1:", b"127.0.0.1 ", b"127.0.0.1\r\n$5\r\n", b"$4\r\nport\r\n$5\r\n"];
+
+/// One end of a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Party {
+    Copy(usize),
+    Node(u64),
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Conditions {
+    /// A copy that reaches no node, or a node that reaches no other node. Its traffic is held back, as by TCP.
+    pub(super) isolated: Option<Party>,
+    pub(super) copy_delay: Duration,
+    pub(super) peer_delay: Duration,
+    /// The nodes that a load balancer's health check would exclude.
+    pub(super) unready_nodes: Vec<u64>,
+    /// By copy, a counter whose change breaks the copy's connections.
+    resets: HashMap<usize, u64>,
+}
+
+impl Conditions {
+    pub(super) fn heal(&mut self) {
+        *self = Self { resets: std::mem::take(&mut self.resets), ..Self::default() };
+    }
+
+    pub(super) fn break_connections(&mut self, copy: usize) {
+        *self.resets.entry(copy).or_default() += 1;
+    }
+}
+
+/// By the source port and the destination port of a proxy's connection to a node, the copy behind it.
+pub(super) type CopyByPorts = Arc<Mutex<HashMap<(u16, u16), usize>>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Network {
+    pub(super) conditions: watch::Sender<Conditions>,
+    pub(super) copy_by_ports: CopyByPorts,
+    listeners: JoinSet<()>,
+}
+
+/// The addresses that one copy uses.
+pub(super) struct CopyAddresses {
+    pub(super) nodes: Vec<NodeAddresses>,
+    /// Leads to any ready node.
+    pub(super) load_balancer: NodeAddresses,
+}
+
+impl Network {
+    /// Returns the address at which node `from` reaches node `to`, whose peer listener is at `address`.
+    pub(super) async fn add_peer_link(&mut self, from: u64, to: u64, address: &str) -> io::Result<String> {
+        let listener = bind().await?;
+        let proxy_address = listener.local_addr()?.to_string();
+        self.serve(listener, Party::Node(from), vec![(to, parse(address)?)], Arc::default());
+        Ok(proxy_address)
+    }
+
+    pub(super) async fn add_copy(&mut self, copy: usize, nodes: &[NodeAddresses]) -> io::Result<CopyAddresses> {
+        let apis: [fn(&mut NodeAddresses) -> &mut String; 3] =
+            [|node| &mut node.client, |node| &mut node.http, |node| node.redis.get_or_insert_default()];
+        let mut addresses = CopyAddresses { nodes: nodes.to_vec(), load_balancer: NodeAddresses::default() };
+        let (mut routes, mut ports) = (Vec::new(), Vec::new());
+        for api in apis {
+            let mut all_nodes = Vec::new();
+            for (id, node) in (1..).zip(&mut addresses.nodes) {
+                let (listener, real) = (bind().await?, parse(api(node))?);
+                *api(node) = listener.local_addr()?.to_string();
+                ports.push([real.port(), listener.local_addr()?.port()].map(|port| port.to_string().into_bytes()));
+                routes.push((listener, vec![(id, real)]));
+                all_nodes.push((id, real));
+            }
+            let listener = bind().await?;
+            *api(&mut addresses.load_balancer) = listener.local_addr()?.to_string();
+            routes.push((listener, all_nodes));
+        }
+        let ports = Arc::new(PortMap::new(ports)?);
+        routes.into_iter().for_each(|(listener, nodes)| self.serve(listener, Party::Copy(copy), nodes, ports.clone()));
+        Ok(addresses)
+    }
+
+    fn serve(&mut self, listener: TcpListener, source: Party, nodes: Vec<(u64, SocketAddr)>, ports: Arc<PortMap>) {
+        let (conditions, copy_by_ports) = (self.conditions.subscribe(), self.copy_by_ports.clone());
+        self.listeners.spawn(async move {
+            loop {
+                let Ok((client, _)) = listener.accept().await else {
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                };
+                let unready = conditions.borrow().unready_nodes.clone();
+                let ready: Vec<_> = nodes.iter().filter(|(id, _)| !unready.contains(id)).collect();
+                let (node, address) = **ready.choose(&mut rand::rng()).unwrap_or(&&nodes[0]);
+                let link = Link { source, node, conditions: conditions.clone(), ports: ports.clone() };
+                tokio::spawn(link.run(client, address, copy_by_ports.clone()));
+            }
+        });
+    }
+}
+
+async fn bind() -> io::Result<TcpListener> {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await
+}
+
+fn parse(address: &str) -> io::Result<SocketAddr> {
+    address.parse().map_err(io::Error::other)
+}
+
+/// One connection through a proxy.
+struct Link {
+    source: Party,
+    node: u64,
+    conditions: watch::Receiver<Conditions>,
+    ports: Arc<PortMap>,
+}
+
+impl Link {
+    /// Any error closes both sides.
+    async fn run(self, mut client: TcpStream, address: SocketAddr, copy_by_ports: CopyByPorts) -> io::Result<()> {
+        if self.is_cut(&self.conditions.borrow()) {
+            // A connection cannot be established across a partition, so nothing that was sent on it may arrive.
+            self.wait_until(|conditions| !self.is_cut(conditions)).await;
+            return Ok(());
+        }
+        let mut node = TcpStream::connect(address).await?;
+        if let Party::Copy(copy) = self.source {
+            let ports = (node.local_addr()?.port(), address.port());
+            copy_by_ports.lock().unwrap_or_else(PoisonError::into_inner).insert(ports, copy);
+        }
+        client.set_nodelay(true).and(node.set_nodelay(true))?;
+        let resets = |conditions: &Conditions| match self.source {
+            Party::Copy(copy) => conditions.resets.get(&copy).copied(),
+            Party::Node(_) => None,
+        };
+        let resets_at_start = resets(&self.conditions.borrow());
+        let ((from_client, to_client), (from_node, to_node)) = (client.split(), node.split());
+        let (requests, responses) =
+            (self.forward(from_client, to_node, false), self.forward(from_node, to_client, true));
+        tokio::select! {
+            biased;
+            () = self.wait_until(|conditions| resets(conditions) != resets_at_start) => Ok(()),
+            result = async { tokio::try_join!(requests, responses) } => result.map(drop),
+        }
+    }
+
+    async fn forward(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, is_response: bool) -> io::Result<()> {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        loop {
+            chunk.clear();
+            let read = from.read_buf(&mut chunk).await;
+            let delay = match (self.source, &*self.conditions.borrow()) {
+                (Party::Copy(_), conditions) => conditions.copy_delay,
+                (Party::Node(_), conditions) => conditions.peer_delay,
+            };
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            self.wait_until(|conditions| !self.is_cut(conditions)).await;
+            if read? == 0 {
+                return to.shutdown().await;
+            }
+            if is_response {
+                self.ports.rewrite(&mut chunk);
+            }
+            to.write_all(&chunk).await?;
+        }
+    }
+
+    fn is_cut(&self, conditions: &Conditions) -> bool {
+        let is_peer_link = matches!(self.source, Party::Node(_));
+        conditions
+            .isolated
+            .is_some_and(|party| party == self.source || (is_peer_link && party == Party::Node(self.node)))
+    }
+
+    async fn wait_until(&self, condition: impl FnMut(&Conditions) -> bool) {
+        // This fails only once the run is over.
+        let _ = self.conditions.clone().wait_for(condition).await;
+    }
+}
+
+/// Pairs of a node's port and the copy's port for it, in decimal. Discovery and Sentinel report the nodes' addresses,
+/// which would lead a copy around its proxies.
+#[derive(Debug, Default)]
+struct PortMap(Vec<[Vec<u8>; 2]>);
+
+impl PortMap {
+    /// All ports must have five digits, so that a replacement changes no length in gRPC or Redis frames.
+    fn new(ports: Vec<[Vec<u8>; 2]>) -> io::Result<Self> {
+        let problem = "the system assigned a port below 10000: raise the start of net.ipv4.ip_local_port_range";
+        ports
+            .iter()
+            .flatten()
+            .all(|port| port.len() == 5)
+            .then_some(Self(ports))
+            .ok_or_else(|| io::Error::other(problem))
+    }
+
+    fn rewrite(&self, chunk: &mut [u8]) {
+        for start in 1..if self.0.is_empty() { 0 } else { chunk.len() } {
+            if !matches!(chunk[start - 1], b':' | b' ' | b'\n') || !chunk[start].is_ascii_digit() {
+                continue;
+            }
+            let (before, rest) = chunk.split_at_mut(start);
+            if let Some([_, proxy]) = self.0.iter().find(|[real, _]| rest.starts_with(real))
+                && PORT_PREFIXES.iter().any(|prefix| before.ends_with(prefix))
+            {
+                rest[..proxy.len()].copy_from_slice(proxy);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ports_within_addresses_are_rewritten() {
+        let ports = PortMap::new(vec![[b"40001".into(), b"50002".into()]]).unwrap();
+        for (text, is_address) in [
+            ("\x0f127.0.0.1:40001", true),
+            ("mymaster 127.0.0.1 40001 127.0.0.1 40001", true),
+            ("$9\r\n127.0.0.1\r\n$5\r\n40001\r\n", true),
+            ("$4\r\nport\r\n$5\r\n40001\r\n", true),
+            ("$5\r\n40001\r\n", false),
+            (":40001\r\n", false),
+        ] {
+            let mut chunk = text.as_bytes().to_vec();
+            ports.rewrite(&mut chunk);
+            let expected = if is_address { text.replace("40001", "50002") } else { text.to_owned() };
+            assert_eq!(String::from_utf8(chunk).unwrap(), expected);
+        }
+    }
+}

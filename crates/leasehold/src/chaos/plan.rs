@@ -1,0 +1,160 @@
+//! The kinds of faults, and the order in which a seed selects them.
+
+use std::time::Duration;
+
+use leasehold_platform::settings::trim_quotes_and_whitespace;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FaultKind {
+    Holder(HolderFault),
+    DropAcquire,
+    DropRelease,
+    /// Hits one node, which is the leader or one that the plan selects.
+    Node {
+        fault: NodeFault,
+        is_leader: bool,
+    },
+    LoseQuorum,
+    RestartAll,
+    Delay,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HolderFault {
+    Freeze,
+    Isolate,
+    Terminate,
+    Kill,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NodeFault {
+    Kill,
+    Freeze,
+    Isolate,
+}
+
+pub(super) const FREEZE_HOLDER: FaultKind = FaultKind::Holder(HolderFault::Freeze);
+
+const fn node(fault: NodeFault, is_leader: bool) -> FaultKind {
+    FaultKind::Node { fault, is_leader }
+}
+
+/// Each fault with its name and its description.
+pub(super) const FAULTS: [(FaultKind, &str, &str); 15] = [
+    (FREEZE_HOLDER, "freeze-holder", "Freeze a holder until its lease has expired and another copy has worked"),
+    (FaultKind::Holder(HolderFault::Isolate), "isolate-holder", "Cut off a holder for as long, while it keeps running"),
+    (FaultKind::Holder(HolderFault::Terminate), "term-holder", "Send SIGTERM to a holder"),
+    (FaultKind::Holder(HolderFault::Kill), "kill-holder", "Send SIGKILL to a holder"),
+    (FaultKind::DropAcquire, "drop-acquire", "Break a copy's connections just before it receives a grant"),
+    (FaultKind::DropRelease, "drop-release", "Break them just before it receives the response to a release"),
+    (node(NodeFault::Kill, false), "kill-node", "Send SIGKILL to a node, and start it again"),
+    (node(NodeFault::Freeze, false), "freeze-node", "Freeze a node"),
+    (node(NodeFault::Isolate, false), "isolate-node", "Cut off a node from the other nodes"),
+    (node(NodeFault::Kill, true), "kill-leader", "Send SIGKILL to the leader, and start it again"),
+    (node(NodeFault::Freeze, true), "freeze-leader", "Freeze the leader"),
+    (node(NodeFault::Isolate, true), "isolate-leader", "Cut off the leader from the other nodes"),
+    (FaultKind::LoseQuorum, "lose-quorum", "Kill two of the three nodes, and start them again"),
+    (FaultKind::RestartAll, "restart-all", "Restart all nodes in turn, as for an upgrade"),
+    (FaultKind::Delay, "delay", "Delay all traffic by up to 100 ms"),
+];
+
+impl FaultKind {
+    pub(super) fn name(self) -> &'static str {
+        FAULTS.iter().find(|(kind, ..)| *kind == self).map_or("", |(_, name, _)| name)
+    }
+
+    pub(super) fn is_aimed_at_holder(self) -> bool {
+        matches!(self, Self::Holder(_) | Self::DropAcquire | Self::DropRelease)
+    }
+}
+
+/// The selected faults, in the order of [`FAULTS`], so that their order on the command line does not change the plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FaultSet(pub(super) Vec<FaultKind>);
+
+impl FaultSet {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let text = trim_quotes_and_whitespace(text).to_lowercase().replace('_', "-");
+        let words: Vec<&str> = text.split([',', ' ']).filter(|word| !word.is_empty()).collect();
+        let selects = |word: &str, kind: FaultKind| {
+            ["all", kind.name(), if kind.is_aimed_at_holder() { "holder" } else { "cluster" }].contains(&word)
+        };
+        let kinds = FAULTS.map(|(kind, ..)| kind);
+        let unknown = words.iter().find(|word| !kinds.iter().any(|kind| selects(word, *kind)));
+        if let Some(word) = unknown.or(words.is_empty().then_some(&"")) {
+            let names = FAULTS.map(|(_, name, _)| name).join(", ");
+            return Err(format!("{word:?} is not a fault: use all, holder, cluster, {names}"));
+        }
+        Ok(Self(kinds.into_iter().filter(|kind| words.iter().any(|word| selects(word, *kind))).collect()))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Step {
+    pub(super) kind: FaultKind,
+    /// The time without a fault before this one.
+    pub(super) pause: Duration,
+    /// From 0 to 1: the moment within a hold, or the size of a delay.
+    pub(super) fraction: f64,
+    pub(super) node: u64,
+    /// How long a fault in the cluster lasts.
+    pub(super) duration: Duration,
+}
+
+/// Returns the endless plan for a seed. Each round has every fault once, in random order. A frozen holder finds the most
+/// bugs, so that fault comes first and is repeated at every third step.
+pub(super) fn plan(seed: u64, faults: &FaultSet) -> impl Iterator<Item = Step> {
+    /// Multiples of this, modulo 1, are spread evenly however few there are.
+    const GOLDEN_RATIO: f64 = 1.618_033_988_749_895;
+    let mut rng = StdRng::seed_from_u64(seed);
+    let others: Vec<_> = faults.0.iter().copied().filter(|kind| *kind != FREEZE_HOLDER).collect();
+    let has_freeze = others.len() < faults.0.len();
+    let (mut round, mut freeze_fraction) = (Vec::new(), rng.random::<f64>());
+    (0..).map(move |index: u64| {
+        if round.is_empty() {
+            round.clone_from(&others);
+            round.shuffle(&mut rng);
+        }
+        let other = if has_freeze && index.is_multiple_of(3) { None } else { round.pop() };
+        if other.is_none() {
+            freeze_fraction = (freeze_fraction + GOLDEN_RATIO).fract();
+        }
+        Step {
+            kind: other.unwrap_or(FREEZE_HOLDER),
+            pause: Duration::from_millis(rng.random_range(200..800)),
+            fraction: other.map_or(freeze_fraction, |_| rng.random()),
+            node: rng.random_range(1..=super::NODES),
+            duration: Duration::from_millis(rng.random_range(500..3_000)),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seed_fixes_plan_which_contains_every_selected_fault() {
+        let all = FaultSet::parse("all").unwrap();
+        let steps = |seed| plan(seed, &all).take(21).collect::<Vec<_>>();
+        assert_eq!(steps(7), steps(7));
+        assert_ne!(steps(7), steps(8));
+        assert!(all.0.iter().all(|kind| steps(7).iter().any(|step| step.kind == *kind)));
+        for name in ["freeze-holder", "delay"] {
+            assert!(plan(7, &FaultSet::parse(name).unwrap()).take(9).all(|step| step.kind.name() == name));
+        }
+    }
+
+    #[test]
+    fn fault_list_accepts_groups_spaces_and_any_letter_case() {
+        assert_eq!(FaultSet::parse("'Holder, cluster'"), FaultSet::parse("all"));
+        assert_eq!(FaultSet::parse("delay FREEZE_HOLDER").unwrap().0, [FREEZE_HOLDER, FaultKind::Delay]);
+        for text in ["", "delay,freeze"] {
+            assert!(FaultSet::parse(text).unwrap_err().contains("is not a fault: use all"), "{text}");
+        }
+    }
+}

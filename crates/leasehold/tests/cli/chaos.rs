@@ -1,0 +1,244 @@
+//! Tests for `leasehold chaos` and `leasehold dev --nodes`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::support::processes::pids_with_variables;
+use crate::support::{
+    BackgroundProcess, RunOutput, assert_fails, eventually, leasehold, path_with_binary, report_skipped, run,
+};
+
+const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+/// Longer than any test needs. Most tests stop a run once its progress shows what they wait for.
+const UNTIL_STOPPED: &str = "--duration=5m";
+
+/// A working directory, which also identifies the processes of its runs.
+struct Workspace(TempDir);
+
+impl Workspace {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn chaos(&self, flags: &[&str], program: &[&str]) -> Command {
+        let mut command = leasehold();
+        command.current_dir(&self.0).env("PATH", path_with_binary()).env("TMPDIR", self.0.path());
+        command.env("PYTHONPATH", format!("{CHECKOUT}/clients/python/src")).env("PYTHONDONTWRITEBYTECODE", "1");
+        command.arg("chaos").args(flags).arg("--").args(program);
+        command
+    }
+
+    fn pids(&self) -> Vec<i32> {
+        pids_with_variables(&[format!("TMPDIR={}", self.0.path().display())])
+    }
+}
+
+/// Starts a run, and reads its progress until `is_done` holds for all of it.
+fn start_until(command: &mut Command, is_done: impl Fn(&str) -> bool) -> BackgroundProcess {
+    let mut process = BackgroundProcess::start(command);
+    let (mut stderr, mut progress) = (BufReader::new(process.child.stderr.take().unwrap()), String::new());
+    while !is_done(&progress) {
+        assert_ne!(stderr.read_line(&mut progress).unwrap(), 0, "the run ended early:\n{progress}");
+    }
+    process.child.stderr = Some(stderr.into_inner());
+    process
+}
+
+fn run_until(command: &mut Command, is_done: impl Fn(&str) -> bool) -> RunOutput {
+    let process = start_until(command, is_done);
+    process.signal(Signal::TERM);
+    let output = process.wait();
+    assert_eq!(output.code, 143, "{output:?}");
+    output
+}
+
+fn has_python() -> bool {
+    let check =
+        Command::new("python3").args(["-c", "import sqlite3, sys; sys.exit(sys.version_info < (3, 9))"]).status();
+    let found = check.is_ok_and(|status| status.success());
+    if !found {
+        report_skipped("this test of `leasehold chaos` needs Python 3.9 with SQLite");
+    }
+    found
+}
+
+fn items<'a>(report: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
+    report[key].as_array().unwrap().iter()
+}
+
+/// Takes longer than 5 s: each of six freezes outlasts a TTL of 2 s.
+#[test]
+fn bank_example_loses_money_unless_it_is_fenced() {
+    let run_worker = |worker: &str| {
+        let (workspace, check) = (Workspace::new(), format!("'{CHECKOUT}/examples/bank/verify'"));
+        let flags = [UNTIL_STOPPED, "--seed=7", "--faults=freeze-holder", "--check", &check, "-o", "json"];
+        let mut chaos = workspace.chaos(&flags, &["python3", &format!("{CHECKOUT}/examples/bank/{worker}")]);
+        let report = run_until(&mut chaos, |progress| progress.matches("expired and copy").count() == 6).json();
+        let page = fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
+        assert!(items(&report, "losses").count() >= 5, "{report}");
+        assert!(page.contains("resumes without the lock") && page.contains("prints: balance"), "{page}");
+        report["result"].clone()
+    };
+    if has_python() {
+        std::thread::scope(|scope| {
+            let fenced = scope.spawn(|| run_worker("worker_fenced.py"));
+            assert_eq!(run_worker("worker.py"), "failed");
+            assert_eq!(fenced.join().unwrap(), "passed");
+        });
+    }
+}
+
+/// Takes longer than 5 s: it injects every other fault. `leasehold lock` uses discovery, so its lease expires only if that
+/// does not lead it around the isolation.
+#[test]
+fn correct_program_passes_under_every_fault() {
+    let faults = "--faults=cluster,isolate-holder,term-holder,kill-holder,drop-acquire,drop-release";
+    let program = ["leasehold", "lock", "a", "--ttl=2s", "--", "sleep", "0.3"];
+    let once = [
+        "lease expired",
+        "SIGTERM",
+        "is killed while",
+        "acquire of",
+        "release of",
+        "no quorum",
+        "3 is stopped",
+        "delayed",
+    ];
+    let twice = ["is killed\n", "is frozen\n", "from the other nodes\n"];
+    let workspace = Workspace::new();
+    let report = run_until(&mut workspace.chaos(&[UNTIL_STOPPED, faults, "-ojson"], &program), |progress| {
+        once.iter().all(|text| progress.contains(text)) && twice.iter().all(|text| progress.matches(text).count() >= 2)
+    })
+    .json();
+    let kinds: BTreeSet<_> = items(&report, "faults").map(|fault| fault["fault"].as_str()).collect();
+    assert_eq!((kinds.len(), &report["result"]), (14, &"passed".into()), "{report}");
+    assert!(report["reason"].as_str().unwrap().starts_with("the data was not checked"), "{report}");
+    assert_eq!(workspace.pids(), [0; 0]);
+}
+
+/// Takes longer than 5 s: the faults hit the copies in random order.
+#[test]
+fn holder_is_identified_on_every_api() {
+    if !has_python() {
+        return;
+    }
+    let workspace = Workspace::new();
+    // A local cluster must ignore the addresses in a real node's file.
+    let config = "advertise = '127.0.0.1:1'\n[redis]\nadvertise = '127.0.0.1:1'\n[[dapr.stores]]\nname = 'from-config'\nkey-prefix = 'none'";
+    fs::write(workspace.0.path().join("nodes.toml"), config).unwrap();
+    let flags = [UNTIL_STOPPED, "--copies=6", "--faults=drop-acquire", "--config=nodes.toml"];
+    let program = ["python3", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/chaos_apis.py")];
+    run_until(&mut workspace.chaos(&flags, &program), |progress| {
+        let hits = progress.lines().filter_map(|line| line.split_once("s  copy ")?.1.split_once(" loses "));
+        let copies = hits.inspect(|(copy, rest)| assert!(rest.contains(&format!("api-{copy}\"")), "{progress}"));
+        copies.map(|(copy, _)| copy).collect::<BTreeSet<_>>().len() == 6
+    });
+}
+
+#[test]
+fn no_process_survives_the_tool_even_if_it_is_frozen() {
+    let program = ["leasehold", "lock", "a", "--ttl=1h", "--", "sh", "-c", "setsid sleep 1000 & sleep 1000"];
+    for (fault, signal) in
+        [("freeze-holder", Signal::KILL), ("freeze-node", Signal::KILL), ("freeze-holder", Signal::TERM)]
+    {
+        let workspace = Workspace::new();
+        let mut chaos = workspace.chaos(&[UNTIL_STOPPED, "--copies=2", "--faults", fault], &program);
+        let process = start_until(&mut chaos, |progress| progress.contains("is frozen"));
+        let state = |pid| fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+        let frozen_count = || workspace.pids().into_iter().filter(|pid| state(*pid).contains("State:\tT")).count();
+        // A holder consists of `leasehold lock`, its reaper, a shell, and at least one of the two sleeps.
+        eventually("the freeze", || frozen_count() >= if fault == "freeze-holder" { 4 } else { 1 });
+        process.signal(signal);
+        process.wait();
+        eventually("the end of all processes", || workspace.pids().is_empty());
+    }
+}
+
+/// Takes longer than 5 s: only a run that lasts for its whole duration exits with its verdict.
+#[test]
+fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
+    let workspace = Workspace::new();
+    let program = ["leasehold", "lock", "a", "--", "yes", "<script>"];
+    let start = |faults, check| {
+        let flags = ["--duration=10s", "--copies=1", "--seed=1", "--faults", faults, "--check", check];
+        BackgroundProcess::start(&mut workspace.chaos(&flags, &program))
+    };
+    let runs = [start("delay", "true"), start("delay", "echo wrong sum; false"), start("freeze-holder", "true")];
+    let [passed, failed, inconclusive] = runs.map(BackgroundProcess::wait);
+    assert_eq!((passed.code, failed.code, inconclusive.code), (0, 1, 2), "{passed:?} {failed:?} {inconclusive:?}");
+    assert!(failed.stdout.contains("  wrong sum\n") && failed.stdout.contains("--check 'echo wrong sum; false' --"));
+    assert!(inconclusive.stdout.contains("the TTL is 30s: run for at least 5m"), "{inconclusive:?}");
+    for name in ["chaos-1.html", "chaos-1-2.html", "chaos-1-3.html"] {
+        let page = fs::read_to_string(workspace.0.path().join(name)).unwrap();
+        assert!(page.contains("&lt;script&gt;") && !page.contains("<script") && page.len() < 1_000_000, "{name}");
+    }
+}
+
+#[test]
+fn failing_program_ends_run_early_and_inherits_no_settings() {
+    let workspace = Workspace::new();
+    let script = "echo \"$LEASEHOLD_COPY [$LEASEHOLD_TOKEN_FILE] $LEASEHOLD_HTTP $DAPR_HTTP_ENDPOINT $DAPR_RUNTIME_HOST\"; exit 3";
+    let mut chaos = workspace.chaos(&[UNTIL_STOPPED], &["sh", "-c", script]);
+    for name in ["LEASEHOLD_TOKEN_FILE", "LEASEHOLD_HTTP", "DAPR_HTTP_ENDPOINT", "DAPR_RUNTIME_HOST"] {
+        chaos.env(name, "production");
+    }
+    let output = run(&mut chaos);
+    assert!(output.code == 2 && output.stdout.contains("no copy took a lock"), "{output:?}");
+    assert!(output.stdout.contains("  1 [] 127.0.0.1:") && !output.stdout.contains("production"), "{output:?}");
+}
+
+#[test]
+fn mistakes_are_reported_before_anything_starts() {
+    let workspace = Workspace::new();
+    fs::write(workspace.0.path().join("worker.py"), "[tuning]\nnonsense = 1").unwrap();
+    for (flags, program, message) in [
+        (&[][..], "no-such-program", "cannot run \"no-such-program\": no such program"),
+        (&[], "worker.py", "put ./ before it"),
+        (&[], "./worker.py", "chmod +x"),
+        (&[], "python3 worker.py", "use sh -c"),
+        (&["--check=./verify now"], "true", "--check: cannot run \"./verify\""),
+        (&["--check="], "true", "--check: the command is empty"),
+        (&["--faults=freeze"], "true", "\"freeze\" is not a fault"),
+        (&["--config=worker.py"], "true", "nonsense"),
+        (&["--report=missing/a.html"], "true", "--report: cannot write"),
+    ] {
+        assert_fails(run(&mut workspace.chaos(flags, &[program])), 64, message);
+    }
+}
+
+/// Takes longer than 5 s, which is the delay before a restart.
+#[test]
+fn dev_cluster_prints_variables_restarts_killed_node_and_cleans_up() {
+    let mut dev = BackgroundProcess::start(leasehold().args(["dev", "--nodes=3"]));
+    let dir = dev.read_line().rsplit(" in ").next().unwrap().to_owned();
+    dev.read_line_containing("NODE");
+    let pid = dev.read_line().split_whitespace().nth(1).unwrap().parse().unwrap();
+    let exports: Vec<_> = (0..6).map(|_| dev.read_line_containing("export ")).collect();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+    let script =
+        format!("{}\nleasehold acquire a && echo $LEASEHOLD_REDIS_URL $DAPR_HTTP_ENDPOINT", exports.join("\n"));
+    let output = run(Command::new("sh").args(["-c", &script]).env("PATH", path_with_binary())).expect_success();
+    assert!(output.stdout.contains("redis://127.0.0.1:") && output.stdout.contains(" http://127.0.0.1:"), "{output:?}");
+    dev.read_line_containing("node 1 is running again");
+    assert!(Path::new(&dir).exists());
+    dev.signal(Signal::TERM);
+    assert_eq!((dev.wait().code, Path::new(&dir).exists()), (0, false));
+}
+
+#[test]
+fn manual_quotes_the_bank_example() {
+    let read = |path: &str| fs::read_to_string(format!("{CHECKOUT}/{path}")).unwrap();
+    let page = read("docs/chaos.md");
+    let quoted: Vec<_> = page.split("```python\n").skip(1).map(|block| block.split("```").next().unwrap()).collect();
+    assert_eq!(quoted.len(), 2);
+    for (quoted, worker) in quoted.into_iter().zip(["worker.py", "worker_fenced.py"]) {
+        assert!(read(&format!("examples/bank/{worker}")).contains(quoted), "{worker} differs from docs/chaos.md");
+    }
+}

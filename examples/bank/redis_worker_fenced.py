@@ -1,0 +1,26 @@
+"""worker_fenced.py with redis-py's lock."""
+
+import os
+import signal
+import sys
+import time
+
+import redis
+
+import bank
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # an exit releases the lock
+db, client = bank.connect(), redis.Redis.from_url(os.environ["LEASEHOLD_REDIS_URL"])
+while True:
+    with client.lock("account", timeout=2) as lock:
+        token = int(client.execute_command("LEASEHOLD.TOKEN", "account", lock.local.token) or -1)  # nil after a loss
+        with db:
+            db.execute("UPDATE account SET token = max(token, ?)", [token])
+        [(balance,)] = db.execute("SELECT balance FROM account")
+        time.sleep(0.02)  # stands for a call to a payment provider
+        with db:
+            if not db.execute("UPDATE account SET balance = ? WHERE token = ?", [balance + 10, token]).rowcount:
+                print("rejected: another worker has the lock now")
+                continue
+            db.execute("INSERT INTO deposits VALUES (10)")
+        print(f"balance {balance} -> {balance + 10}")
