@@ -15,6 +15,7 @@ from typing import Any, AsyncIterator, Sequence, Union
 from .checks import bounded, require, until
 from .cluster import LONG_TTL_MS
 from .processes import kill
+from .transcript import Transcript
 
 # A name, or a list of names and of pairs of a name and its mode: "shared", or "PERMITS/LIMIT".
 Locks = Union[str, Sequence[Union[str, "tuple[str, str]"]]]
@@ -27,13 +28,13 @@ def _encode(text: object) -> str:
 class DriverProcess:
     """A running driver. Its clients may belong to different trials."""
 
-    def __init__(self, process: asyncio.subprocess.Process, transcript: list[str]) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, transcript: Transcript) -> None:
         self.process = process
         self.client = "driver"
         self.numbers = itertools.count(1)
         self.events: dict[str, asyncio.Queue[tuple[str, str]]] = collections.defaultdict(asyncio.Queue)
         # By handle.
-        self.transcripts: dict[str, list[str]] = collections.defaultdict(lambda: transcript)
+        self.transcripts: dict[str, Transcript] = collections.defaultdict(lambda: transcript)
         self._readers = asyncio.gather(self._read_events(), self._read_errors())
 
     async def _read_events(self) -> None:
@@ -59,7 +60,7 @@ class DriverProcess:
 class Driver:
     """One client of a driver."""
 
-    def __init__(self, host: DriverProcess, transcript: list[str], name: str = "driver", hook: str = "none", ttl_ms: int = LONG_TTL_MS):
+    def __init__(self, host: DriverProcess, transcript: Transcript, name: str = "driver", hook: str = "none", ttl_ms: int = LONG_TTL_MS):
         self.host, self.process, self.name = host, host.process, name
         self._transcript, self._hook, self._ttl_ms = transcript, hook, ttl_ms
         host.transcripts[name] = host.transcripts[f"{name}-reports"] = transcript
@@ -68,7 +69,7 @@ class Driver:
         assert self.process.stdin
         if self.host.client != self.name:
             self.host.client, lines = self.name, (f"client {self.name} {self._hook}", *lines)
-        self._transcript.extend(f"> {line}" for line in lines)
+        self._transcript.append(*(f"> {line}" for line in lines))
         self.process.stdin.write("".join(f"{line}\n" for line in lines).encode())
 
     async def expect(self, handle: str, *kinds: str, has_deadline: bool = True) -> tuple[str, str]:

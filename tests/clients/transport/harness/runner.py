@@ -138,9 +138,11 @@ class Runner:
             except Skipped as why:
                 self._skip(name, why)
             except (Failure, Hang, CommandError) as problem:
-                self._fail(name, problem, [*trial.transcript, *(line for proxy in trial.proxies for line in proxy.violations[:3])])
+                trial.step("failed")
+                self._fail(name, problem, [*trial.transcript.lines, *(line for proxy in trial.proxies for line in proxy.violations[:3])])
             except Exception:
-                self._fail(name, traceback.format_exc(), trial.transcript)
+                trial.step("failed")
+                self._fail(name, traceback.format_exc(), trial.transcript.lines)
             else:
                 self.passed += 1
                 if trial.report or self.suite.options.verbose:

@@ -17,6 +17,7 @@ from .checks import Skipped
 from .cluster import Cluster
 from .driver import Driver, DriverProcess
 from .processes import environment
+from .transcript import Transcript
 
 # Its drivers also compile with all older clients.
 RELEASED_DRIVERS_COMMIT = "6b07e0d"
@@ -60,7 +61,7 @@ class Suite:
         return await self._commands[language, released]
 
     async def start_driver(
-        self, command: list[str], variables: dict[str, str], transcript: list[str], cleanup: contextlib.AsyncExitStack
+        self, command: list[str], variables: dict[str, str], transcript: Transcript, cleanup: contextlib.AsyncExitStack
     ) -> DriverProcess:
         pipe = asyncio.subprocess.PIPE
         async with self._starting:
@@ -78,7 +79,8 @@ class Suite:
         async def start() -> DriverProcess:
             node = (await self.cluster(1, False, False)).nodes[0]
             variables = {"LEASEHOLD_HTTP": "{}:{}".format(*node.http), "LEASEHOLD_ENDPOINTS": "{}:{}".format(*node.grpc)}
-            return await self.start_driver(await self.command(language), {"DRIVER_FAKE": "1"} if is_fake else variables, [], self._cleanup)
+            command = await self.command(language)
+            return await self.start_driver(command, {"DRIVER_FAKE": "1"} if is_fake else variables, Transcript(), self._cleanup)
 
         if (language, is_fake) not in self._shared:
             self._shared[language, is_fake] = asyncio.create_task(start())

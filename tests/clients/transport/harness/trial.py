@@ -13,6 +13,7 @@ from .cluster import Cluster, Node
 from .driver import Driver
 from .proxy import Proxy
 from .suite import Suite
+from .transcript import Transcript
 
 HTTP = ("go", "python", "typescript", "java")
 ALL = (*HTTP, "rust")
@@ -44,7 +45,7 @@ class Trial:
         self.uses_http = language != "rust"
         self.directory = suite.new_path("trial")
         self.directory.mkdir()
-        self.transcript: list[str] = []
+        self.transcript = Transcript()
         self.proxies: list[Proxy] = []
         # Printed with the result.
         self.report = ""
