@@ -1,7 +1,7 @@
 // Bundles programs that use the built package, as for a serverless function or a web page.
 
 import assert from "node:assert/strict";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -12,10 +12,18 @@ import { NEEDS_NODE, PACKAGE, startRealNode } from "./real-node.js";
 
 type Webpack = (config: object) => Promise<{ compilation: Record<"errors" | "warnings", Error[]> }>;
 
+const WEBPACK = join(PACKAGE, "../../target/tools/webpack/node_modules/webpack");
+const IS_REQUIRED = /^1$|\bnode\b/.test(process.env.LEASEHOLD_CLIENTS_REQUIRED ?? "");
 const USAGE = `locks.request("orders", () => "held").then(console.log);`;
 
 test("a webpack bundle takes a lock", NEEDS_NODE, async (context) => {
-  const webpack: Webpack = promisify(createRequire(import.meta.url)("webpack"));
+  if (!existsSync(WEBPACK)) {
+    const problem = "webpack is not installed (tests/clients/install installs it)";
+    assert.ok(!IS_REQUIRED, `${problem}, and LEASEHOLD_CLIENTS_REQUIRED requires node`);
+    console.error(`SKIPPED: ${problem}`);
+    return context.skip();
+  }
+  const webpack: Webpack = promisify(createRequire(import.meta.url)(WEBPACK));
   const directory = mkdtempSync(join(tmpdir(), "leasehold-webpack-"));
   context.after(() => rmSync(directory, { recursive: true }));
   mkdirSync(join(directory, "node_modules"));
