@@ -2,43 +2,34 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
-import re
 import socket
-import subprocess
-import sys
-import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 
-from .build import ENVIRONMENT
+from transport.harness.checks import Failure, Hang, until
+from transport.harness.cluster import Cluster
+from transport.harness.processes import kill, start_logged
+
 from .rows import SYSTEMS
 
 NODES = range(3)
-START_SECONDS_MAX = 60
-LISTENERS = ["grpc", "peer", "http", "redis-port", "etcd", "etcd-peer", "redis"]
 
 
-def free_addresses() -> dict[str, list[str]]:
-    """Returns one address per listener and node."""
+def free_addresses(count: int) -> list[str]:
     with ExitStack() as stack:
-
-        def reserve() -> str:
-            return f"127.0.0.1:{stack.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}"
-
-        return {listener: [reserve() for _ in NODES] for listener in LISTENERS}
+        return [f"127.0.0.1:{stack.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}" for _ in range(count)]
 
 
-def get(address: str, path: str) -> str:
-    """Returns the body of a successful response, or an empty string."""
-    connection = http.client.HTTPConnection(address, timeout=5)
+def is_healthy(etcd_address: str) -> bool:
+    connection = http.client.HTTPConnection(etcd_address, timeout=5)
     try:
-        connection.request("GET", path)
-        response = connection.getresponse()
-        return response.read().decode() if response.status == 200 else ""
+        connection.request("GET", "/health")
+        return connection.getresponse().status == 200
     except (OSError, http.client.HTTPException):
-        return ""
+        return False
     finally:
         connection.close()
 
@@ -50,87 +41,78 @@ def is_listening(address: str) -> bool:
 
 
 class Servers:
-    """Starts the servers that `binaries` names, and waits until they are ready. They are killed when the stack closes."""
+    """The servers are killed when `cleanup` closes."""
 
-    def __init__(self, stack: ExitStack, directory: Path, binaries: dict[str, str]) -> None:
-        self._stack, self._directory = stack, directory
-        self._addresses = free_addresses()
-        self._processes: dict[str, list[subprocess.Popen[bytes]]] = {server: [] for server in binaries}
+    def __init__(self, cleanup: AsyncExitStack, directory: Path) -> None:
+        self._cleanup, self._directory = cleanup, directory
+        self._addresses: dict[str, list[str]] = {}
+        # Each node's process and log, by server.
+        self._nodes: dict[str, list[tuple[asyncio.subprocess.Process, Path]]] = {}
+
+    async def start(self, binaries: dict[str, str]) -> None:
+        """Starts the servers that `binaries` names, and waits until they are ready."""
         start = {"Leasehold": self._start_leasehold, "Redis": self._start_redis, "etcd": self._start_etcd}
         for server, binary in binaries.items():
-            start[server](binary)
+            await start[server](binary)
 
     def pids(self, server: str) -> list[int]:
-        return [process.pid for process in self._processes[server]]
+        return [process.pid for process, _ in self._nodes[server]]
 
-    def addresses(self, system: str) -> list[str]:
+    async def addresses(self, system: str) -> list[str]:
         """Returns the addresses that a client of this system is configured with."""
         if SYSTEMS[system].server != "Leasehold":
-            return self._addresses["etcd"] if system == "etcd" else self._addresses["redis"][:1]
-        leader = self.leader()
+            return self._addresses[SYSTEMS[system].server]
+        nodes, leader = self.leasehold.nodes, await self.leasehold.leader()
         follower = (leader + 1) % len(NODES)
         if SYSTEMS[system].library == "redis":
-            return [self._addresses["redis-port"][leader if system == "redis-port" else follower]]
+            return [nodes[leader if system == "redis-port" else follower].redis]
         # A follower comes first, so the client has to find the leader.
-        return self._addresses["http"][follower:] + self._addresses["http"][:follower]
-
-    def leader(self) -> int:
-        leaders: list[int] = []
-
-        def find() -> bool:
-            metrics = [get(address, "/metrics") for address in self._addresses["http"]]
-            leaders[:] = [node for node in NODES if re.search(r"^leasehold_leads 1", metrics[node], re.MULTILINE)]
-            return len(leaders) == 1
-
-        self._wait("Leasehold", find)
-        return leaders[0]
+        return ["{}:{}".format(*node.http) for node in nodes[follower:] + nodes[:follower]]
 
     def check(self) -> None:
-        """Exits if a server has exited: figures from two nodes must not pass for those from three."""
-        for server, processes in self._processes.items():
-            for node, process in enumerate(processes):
-                if process.poll() is not None:
-                    sys.exit(f"{server} exited with status {process.returncode}:\n{self._log(server, node).read_text()[-2000:]}")
+        """Fails if a server has exited: figures from two nodes must not pass for those from three."""
+        for server, nodes in self._nodes.items():
+            for process, log in nodes:
+                if process.returncode is not None:
+                    raise Failure(f"{server} exited with status {process.returncode}:\n{log.read_text()[-2000:]}")
 
-    def _start_leasehold(self, binary: str) -> None:
-        peers = ",".join(f"{node + 1}={self._addresses['peer'][node]}" for node in NODES)
-        flags = {"--listen": "grpc", "--peer-listen": "peer", "--http-listen": "http", "--redis-listen": "redis-port"}
-        for node in NODES:
-            command = [binary, "serve", "--bootstrap", f"--node-id={node + 1}", f"--data-dir={self._directory}/leasehold-{node}"]
-            command += [f"--peers={peers}", *(f"{flag}={self._addresses[listener][node]}" for flag, listener in flags.items())]
-            self._spawn("Leasehold", command)
-        self._wait("Leasehold", lambda: all(get(address, "/readyz") for address in self._addresses["http"]))
+    async def _start_leasehold(self, binary: str) -> None:
+        self.leasehold = cluster = Cluster(Path(binary), self._directory / "leasehold", secure=False)
+        await cluster.start(len(NODES), self._cleanup, "--redis-listen=127.0.0.1:0", default_timeouts=True)
+        self._nodes["Leasehold"] = [(cluster.process(node), cluster.log(node)) for node in cluster.nodes]
 
-    def _start_redis(self, binary: str) -> None:
-        address = self._addresses["redis"][0]
-        host, port = address.split(":")
+    async def _start_redis(self, binary: str) -> None:
+        self._addresses["Redis"] = free_addresses(1)
+        host, port = self._addresses["Redis"][0].split(":")
         durable = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
-        self._spawn("Redis", [binary, "--bind", host, "--port", port, "--dir", str(self._directory), *durable])
-        self._wait("Redis", lambda: is_listening(address))
+        await self._spawn("Redis", [binary, "--bind", host, "--port", port, "--dir", str(self._directory), *durable])
+        await self._wait("Redis", is_listening)
 
-    def _start_etcd(self, binary: str) -> None:
-        peers = ",".join(f"{node}=http://{self._addresses['etcd-peer'][node]}" for node in NODES)
-        flags = {"--listen-client-urls": "etcd", "--advertise-client-urls": "etcd"}
-        flags |= {"--listen-peer-urls": "etcd-peer", "--initial-advertise-peer-urls": "etcd-peer"}
+    async def _start_etcd(self, binary: str) -> None:
+        addresses = free_addresses(2 * len(NODES))
+        self._addresses["etcd"], peers = addresses[::2], addresses[1::2]
+        members = ",".join(f"{node}=http://{peers[node]}" for node in NODES)
         for node in NODES:
-            command = [binary, f"--name={node}", f"--data-dir={self._directory}/etcd-{node}", f"--initial-cluster={peers}"]
-            self._spawn("etcd", command + [f"{flag}=http://{self._addresses[listener][node]}" for flag, listener in flags.items()])
-        self._wait("etcd", lambda: all(get(address, "/health") for address in self._addresses["etcd"]))
+            command = [binary, f"--name={node}", f"--data-dir={self._directory}/etcd-{node}", f"--initial-cluster={members}"]
+            command += [f"--{flag}-client-urls=http://{self._addresses['etcd'][node]}" for flag in ("listen", "advertise")]
+            command += [f"--{flag}-peer-urls=http://{peers[node]}" for flag in ("listen", "initial-advertise")]
+            await self._spawn("etcd", command)
+        await self._wait("etcd", is_healthy)
 
-    def _log(self, server: str, node: int) -> Path:
-        return self._directory / f"{server}-{node}.log"
+    async def _spawn(self, server: str, command: list[str]) -> None:
+        nodes = self._nodes.setdefault(server, [])
+        log = self._directory / f"{server}-{len(nodes)}.log"
+        process = await start_logged(log, *command)
+        self._cleanup.push_async_callback(kill, process)
+        nodes.append((process, log))
 
-    def _spawn(self, server: str, command: list[str]) -> None:
-        with self._log(server, len(self._processes[server])).open("w") as log:
-            process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=ENVIRONMENT)
-        self._stack.enter_context(process)
-        self._stack.callback(process.kill)
-        self._processes[server].append(process)
-
-    def _wait(self, server: str, is_ready: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + START_SECONDS_MAX
-        while not is_ready():
+    async def _wait(self, server: str, is_ready: Callable[[str], bool]) -> None:
+        def are_ready() -> bool:
             self.check()
-            if time.monotonic() > deadline:
-                sys.exit(f"{server} is not ready after {START_SECONDS_MAX} s:\n{self._log(server, 0).read_text()[-2000:]}")
-            time.sleep(0.1)
+            return all(map(is_ready, self._addresses[server]))
+
+        try:
+            await until(f"{server} is ready", are_ready, 0.1)
+        except Hang as error:
+            _, log = self._nodes[server][0]
+            raise Failure(f"{error}:\n{log.read_text()[-2000:]}") from None

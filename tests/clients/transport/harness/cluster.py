@@ -27,6 +27,8 @@ class Node:
     http: tuple[str, int]
     grpc: tuple[str, int]
     tls: ssl.SSLContext | None
+    # The address of the Redis port, if it is enabled.
+    redis: str = ""
 
     async def connect_http(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         return await asyncio.open_connection(*self.http, ssl=self.tls)
@@ -47,7 +49,9 @@ class Cluster:
         # By HTTP address.
         self._processes: dict[tuple[str, int], tuple[asyncio.subprocess.Process, Path, list[Word]]] = {}
 
-    async def start(self, size: int, cleanup: contextlib.AsyncExitStack, *extra_flags: Word, restartable: bool = False) -> None:
+    async def start(
+        self, size: int, cleanup: contextlib.AsyncExitStack, *extra_flags: Word, restartable: bool = False, default_timeouts: bool = False
+    ) -> None:
         """If `restartable`, the nodes have fixed ports and the default election timeouts, and can be isolated."""
         self.directory.mkdir()
         if self.secure:
@@ -61,7 +65,7 @@ class Cluster:
         relays = {number: await self._links.relay(number, peer) for number, peer in peers.items()} if restartable else peers
         # Load must not cause elections.
         config = self.directory / "config.toml"
-        config.write_text('[tuning]\nelection-min = "1s"\nelection-max = "2s"\n' if size > 1 and not restartable else "")
+        config.write_text("" if size == 1 or restartable or default_timeouts else '[tuning]\nelection-min = "1s"\nelection-max = "2s"\n')
         for number, peer in peers.items():
             flags: list[Word] = ["--config", config, "--node-id", str(number), "--data-dir", self.directory / str(number), "--bootstrap"]
             grpc, http = (f"{ip}:{free_port(ip)}" if restartable else "127.0.0.1:0" for ip in private_ips(2))
@@ -80,6 +84,9 @@ class Cluster:
 
     def process(self, node: Node) -> asyncio.subprocess.Process:
         return self._processes[node.http][0]
+
+    def log(self, node: Node) -> Path:
+        return self._processes[node.http][1]
 
     async def stop(self, node: Node, how: signal.Signals = signal.SIGTERM) -> None:
         self.process(node).send_signal(how)
@@ -182,4 +189,4 @@ async def _started(process: asyncio.subprocess.Process, log: Path, tls: ssl.SSLC
     await until("the node has started", lines)
     fields = json.loads(lines()[0])["fields"]
     http, grpc = ((ip, int(port)) for ip, port in (fields[name].split(":") for name in ("http", "client")))
-    return Node(http, grpc, tls)
+    return Node(http, grpc, tls, fields.get("redis", ""))

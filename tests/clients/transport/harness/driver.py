@@ -8,13 +8,14 @@ import contextlib
 import itertools
 import json
 import re
+import secrets
 import signal
 from dataclasses import dataclass
 from typing import Any, AsyncIterator, Sequence, Union
 
 from .checks import bounded, require, until
 from .cluster import LONG_TTL_MS
-from .processes import kill
+from .processes import environment, kill
 from .transcript import Transcript
 
 # A name, or a list of names and of pairs of a name and its mode: "shared", or "PERMITS/LIMIT".
@@ -36,6 +37,19 @@ class DriverProcess:
         # By handle.
         self.transcripts: dict[str, Transcript] = collections.defaultdict(lambda: transcript)
         self._readers = asyncio.gather(self._read_events(), self._read_errors())
+
+    @classmethod
+    async def start(
+        cls, command: list[str], variables: dict[str, str], transcript: Transcript, cleanup: contextlib.AsyncExitStack
+    ) -> DriverProcess:
+        pipe = asyncio.subprocess.PIPE
+        process = await asyncio.create_subprocess_exec(
+            *command, env=environment(**variables), stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 20
+        )
+        host = cls(process, transcript)
+        cleanup.push_async_callback(host.kill)
+        await Driver(host, transcript).expect("driver", "ready")
+        return host
 
     async def _read_events(self) -> None:
         assert self.process.stdout
@@ -122,6 +136,11 @@ class Driver:
         await watch.expect("started")
         return watch
 
+    def load(self, library: str, addresses: Sequence[str], callers: int, clients: int, is_hot: bool) -> Handle:
+        """Starts a load. The handle's lock is the prefix of all its names."""
+        prefix = f"{secrets.token_hex(4)}-"
+        return self.command("load", prefix, f"{library} {','.join(addresses)} {callers} {clients} {'hot' if is_hot else 'new'} {prefix}")
+
     async def close(self) -> None:
         self.send("close")
         await self.expect(self.name, "closed")
@@ -145,7 +164,7 @@ class Driver:
 
 @dataclass(eq=False)
 class Handle:
-    """An acquire and its lock, a read, or a watch."""
+    """An acquire and its lock, a read, a watch, or a load."""
 
     driver: Driver
     handle: str
@@ -181,3 +200,14 @@ class Handle:
 
     async def finish(self, result: str = "ok", how: str = "return") -> None:
         await self.send("finish", how).expect("done", containing=result)
+
+    async def count(self) -> tuple[int, float]:
+        """Returns the cycles of a load, and the driver's clock in seconds."""
+        cycles, nanoseconds = map(int, (await self.send("count").expect("cycles"))[1].split())
+        return cycles, nanoseconds / 1e9
+
+    async def until_cycles(self, cycles: int) -> None:
+        async def is_reached() -> bool:
+            return (await self.count())[0] >= cycles
+
+        await until(f"{cycles} cycles have completed", is_reached)

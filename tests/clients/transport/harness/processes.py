@@ -17,7 +17,8 @@ class CommandError(Exception):
 
 def environment(**variables: str) -> dict[str, str]:
     """Returns the environment without the settings that could direct a client or a node elsewhere."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith("LEASEHOLD_") and not name.lower().endswith("_proxy")}
+    prefixes = ("LEASEHOLD_", "ETCD_")
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(prefixes) and not name.lower().endswith("_proxy")}
     return {**kept, **variables}
 
 

@@ -15,8 +15,7 @@ from pathlib import Path
 from .build import DRIVERS, ROOT, build
 from .checks import Skipped
 from .cluster import Cluster
-from .driver import Driver, DriverProcess
-from .processes import environment
+from .driver import DriverProcess
 from .transcript import Transcript
 
 # Its drivers also compile with all older clients.
@@ -63,15 +62,8 @@ class Suite:
     async def start_driver(
         self, command: list[str], variables: dict[str, str], transcript: Transcript, cleanup: contextlib.AsyncExitStack
     ) -> DriverProcess:
-        pipe = asyncio.subprocess.PIPE
         async with self._starting:
-            process = await asyncio.create_subprocess_exec(
-                *command, env=environment(**variables), stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 20
-            )
-            host = DriverProcess(process, transcript)
-            cleanup.push_async_callback(host.kill)
-            await Driver(host, transcript).expect("driver", "ready")
-        return host
+            return await DriverProcess.start(command, variables, transcript, cleanup)
 
     async def shared_driver(self, language: str, is_fake: bool) -> DriverProcess:
         """Returns a driver whose clients use its fake, or the shared single node."""

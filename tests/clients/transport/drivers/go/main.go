@@ -9,11 +9,14 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"leasehold"
 )
 
 var fake *leasehold.Fake
+var epoch = time.Now()
 
 // client is created at its first use.
 type client struct {
@@ -43,13 +46,14 @@ func (c *client) get() *leasehold.Locks {
 	return c.locks
 }
 
-// handle is an acquire and its lock, a read, or a watch.
+// handle is an acquire and its lock, a read, a watch, or a load.
 type handle struct {
 	name   string
 	ctx    context.Context
 	cancel context.CancelFunc
 	lock   *leasehold.Lock // set before "held" is reported
 	finish chan string
+	cycles atomic.Int64
 }
 
 func main() {
@@ -112,6 +116,10 @@ func (h *handle) execute(c *client, command string, words []string) {
 		go h.read(c.get(), command, decode(words[0]))
 	case "watch", "watch-prefix", "watch-leader":
 		go h.watch(c.get(), command, decode(words[0]))
+	case "load":
+		go h.load(words)
+	case "count":
+		report(h.name, "cycles", fmt.Sprint(h.cycles.Load(), time.Since(epoch).Nanoseconds()))
 	default:
 		panic("unknown command " + command)
 	}
@@ -140,10 +148,14 @@ func (h *handle) reportError(err error) {
 
 func decode(word string) string { return must(url.PathUnescape(word)) }
 
-func must[T any](value T, err error) T {
+func check(err error) {
 	if err != nil {
 		panic(err)
 	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
 	return value
 }
 

@@ -21,7 +21,7 @@ import leasehold.client.ReentrantClusterLock;
 import leasehold.client.RequestRejectedException;
 import leasehold.client.Watch;
 
-/** An acquire and its lock, a read, or a watch. */
+/** An acquire and its lock, a read, a watch, or a load. */
 final class Handle {
     interface Action {
         void run() throws Exception;
@@ -29,6 +29,7 @@ final class Handle {
 
     private final String name;
     private final CompletableFuture<String> finish = new CompletableFuture<>();
+    private final Load load = new Load();
     private Executor executor = task -> newThread(task).start();
     private volatile Runnable cancel;
     private volatile Runnable release;
@@ -50,6 +51,14 @@ final class Handle {
                 lock.releaseInBackground();
                 report("returned", "");
             }
+            case "load" -> {
+                spawn(() -> {
+                    load.run(words[2], words[3], Integer.parseInt(words[4]), words[7]);
+                    report("ended", "");
+                });
+                cancel = load::stop;
+            }
+            case "count" -> report("cycles", load.cycles.sum() + " " + System.nanoTime());
             default -> {
                 var locks = client.locks();
                 spawn(() -> read(locks, words[0], Driver.decode(words[2])));

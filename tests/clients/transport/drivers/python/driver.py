@@ -7,6 +7,7 @@ import json
 import os
 import sys
 import threading
+import time
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from functools import partial
@@ -14,6 +15,7 @@ from typing import Any, Callable, Coroutine
 from urllib.parse import unquote
 
 from leasehold_client import Holder, LockEvent, LockInfo, LockLost, Named, NotAcquired, Refused, Unavailable, permits, shared
+from load import Load
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 ERRORS = {NotAcquired: "busy", Unavailable: "unavailable", Refused: "rejected", LockLost: "lost", asyncio.CancelledError: "cancelled"}
@@ -56,11 +58,12 @@ def describe_item(item: LockEvent | Holder | None) -> tuple[str, str]:
 
 
 class Handle:
-    """An acquire and its lock, a read, or a watch."""
+    """An acquire and its lock, a read, a watch, or a load."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.lock: Any = None
+        self.load = Load()
         self.cancel: Callable[[], object] = lambda: None
         self.finish: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         # A release that finds a loss reports its result before the `lost` event does.
@@ -160,6 +163,11 @@ class Driver(ABC):
         elif command == "lose":
             self._client().lose(unquote(words[0]))
             report(handle.name, "done")
+        elif command == "load":
+            handle.cancel = handle.load.stop
+            self._start(handle, self._run_load(handle, *words))
+        elif command == "count":
+            report(handle.name, "cycles", f"{handle.load.cycles} {time.monotonic_ns()}")
         elif command == "close":
             self._start(handle, self._close(handle, self._client()))
         else:
@@ -226,6 +234,10 @@ class Driver(ABC):
     async def _close(self, handle: Handle, locks: Any) -> None:
         await self.call(locks.close)
         report(handle.name, "closed")
+
+    async def _run_load(self, handle: Handle, library: str, addresses: str, callers: str, _clients: str, _names: str, prefix: str) -> None:
+        await handle.load.run(library, addresses, int(callers), prefix)
+        report(handle.name, "ended")
 
     async def _read(self, handle: Handle, read: Callable[[], Any]) -> None:
         result = await self.call(read)

@@ -3,6 +3,7 @@
 import assert from "node:assert";
 import { createInterface } from "node:readline";
 import { ClusterError, FakeLocks, Locks } from "leasehold";
+import { Load } from "./load.mjs";
 
 /** @import { Lock, Locker, LockOptions, LockReport, Wanted, Watch } from "leasehold" */
 
@@ -55,9 +56,10 @@ class Client {
   }
 }
 
-/** An acquire and its lock, a read, or a watch. */
+/** An acquire and its lock, a read, a watch, or a load. */
 class Handle {
   stop = new AbortController();
+  load = new Load();
   isReleased = false;
   /** @type {Lock | undefined} */
   granted;
@@ -146,6 +148,7 @@ class Handle {
         this.isReleased = true;
         return this.finish?.(subject);
       case "cancel":
+        this.load.isStopping = true;
         return this.stop.abort();
       case "check":
         try {
@@ -193,6 +196,11 @@ class Handle {
       }
       case "watch-leader":
         return this.follow(await client.locks.watchLeader(subject), (one) => ["leader", one ? `${one.token} ${one.value}` : "none"]);
+      case "load":
+        await this.load.run(words);
+        return this.report("ended");
+      case "count":
+        return this.report("cycles", `${this.load.cycles} ${process.hrtime.bigint()}`);
       default:
         throw new Error(`unknown command ${command}`);
     }

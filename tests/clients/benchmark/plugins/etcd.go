@@ -1,7 +1,3 @@
-//go:build etcd
-
-// The build tag lets linters check the other files without downloading or compiling etcd.
-
 package main
 
 import (
@@ -14,7 +10,7 @@ import (
 
 func init() { libraries["etcd"] = connectEtcd }
 
-func connectEtcd(addresses []string, _ int) client {
+func connectEtcd(addresses []string, _ int) loadClient {
 	connection := must(etcd.New(etcd.Config{Endpoints: addresses, Logger: zap.NewNop()}))
 	newCaller := func() (cycleFunc, func()) {
 		// Callers that shared a session would not exclude each other.
@@ -27,5 +23,5 @@ func connectEtcd(addresses []string, _ int) client {
 		}
 		return cycle, func() { check(session.Close()) }
 	}
-	return client{newCaller, connection.Close}
+	return loadClient{newCaller, connection.Close}
 }

@@ -6,7 +6,7 @@ require (
 	github.com/go-redsync/redsync/v4 v4.18.1
 	github.com/redis/go-redis/v9 v9.24.1
 	go.etcd.io/etcd/client/v3 v3.7.4
-	leasehold v0.0.0
+	leasehold v0.0.0 // for the driver, which is built with this file
 )
 
 require (
