@@ -16,10 +16,7 @@ import (
 // TTL of every hold of the workload.
 const TTL = 5 * time.Second
 
-const (
-	workersDefault = 4
-	pauseMax       = 200 * time.Millisecond
-)
+const pauseMax = 200 * time.Millisecond
 
 // Library takes a lock once, through one node. A lock that is held by another is no error: release is nil then.
 type Library func(node int, name string) (owner string, release func() error, err error)
@@ -41,9 +38,7 @@ type hold struct {
 func Run(program string, nodes int, libraries ...Library) {
 	locks := strings.Split(os.Getenv("LEASEHOLD_LOCKS"), ",")
 	count, err := strconv.Atoi(os.Getenv("LEASEHOLD_WORKERS"))
-	if err != nil {
-		count = workersDefault
-	}
+	Check(err == nil, "invalid LEASEHOLD_WORKERS: %v", err)
 	var stopping atomic.Bool
 	var output sync.Mutex
 	var workers sync.WaitGroup

@@ -24,7 +24,7 @@ import native
 from workers import log_error, now, report, run, stopping, unrenewed_hold
 
 LOCKS = os.environ["LEASEHOLD_LOCKS"].split(",")
-WORKERS = int(os.environ.get("LEASEHOLD_WORKERS", "6"))
+WORKERS = int(os.environ["LEASEHOLD_WORKERS"])
 EXPIRY_S = 5
 PAUSE_S = 0.1
 HEALTH_S = 2

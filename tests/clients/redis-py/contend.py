@@ -24,7 +24,7 @@ from workers import log_error, now, report, run, stopping, unrenewed_hold  # noq
 
 NODES = native.addresses()
 LOCKS = os.environ["LEASEHOLD_LOCKS"].split(",")
-WORKERS = int(os.environ.get("LEASEHOLD_WORKERS", "4"))
+WORKERS = int(os.environ["LEASEHOLD_WORKERS"])
 TTL_S = 5
 PAUSE_S = 0.1
 # An answer that takes longer is an error, and the worker goes on through another node.

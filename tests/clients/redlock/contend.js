@@ -11,7 +11,7 @@ const { default: Redlock, ResourceLockedError } = require("redlock");
 const native = require("./native.js");
 
 const LOCKS = process.env.LEASEHOLD_LOCKS.split(",");
-const WORKERS = Number(process.env.LEASEHOLD_WORKERS ?? "4");
+const WORKERS = Number(process.env.LEASEHOLD_WORKERS);
 const TTL_MS = 5_000;
 const PAUSE_MS = 100;
 
