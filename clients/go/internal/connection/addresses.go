@@ -14,7 +14,7 @@ import (
 	"leasehold/internal/selection"
 )
 
-const lookupTimeout, tlsHandshakeTimeout = 15 * time.Second, 5 * time.Second
+const lookupTimeout = 15 * time.Second
 
 // Host is one configured endpoint. Its name may resolve to several nodes.
 type Host struct {
@@ -77,17 +77,10 @@ func (t *Transport) addHost(url *url.URL) {
 }
 
 func (t *Transport) newAddress(h *Host, ip string) *Address {
-	dial := func(ctx context.Context, network, hostPort string) (net.Conn, error) {
-		_, port, err := net.SplitHostPort(hostPort)
-		if err != nil {
-			return nil, err
-		}
-		return (&net.Dialer{Timeout: selection.ConnectTimeout}).DialContext(ctx, network, net.JoinHostPort(ip, port))
-	}
+	d := dialer{name: h.name, ip: ip, tls: t.tls}
 	return &Address{Host: h, ip: ip, shortRequestSlots: make(chan struct{}, shortRequestsMax), http: &http.Transport{
-		DialContext:         dial,
-		TLSClientConfig:     t.tls,
-		TLSHandshakeTimeout: tlsHandshakeTimeout,
+		DialContext:         d.dial,
+		DialTLSContext:      d.dialTLS,
 		MaxIdleConnsPerHost: shortRequestsMax,
 		IdleConnTimeout:     selection.Idle,
 		DisableCompression:  true,

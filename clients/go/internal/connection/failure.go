@@ -33,11 +33,15 @@ func (f *Failure) Merge(newer Failure) {
 	}
 }
 
+func (f Failure) hasDoubledPrefix() bool {
+	return strings.HasSuffix(f.Host, "/v1") && strings.Contains(f.Message, "HTTP 404")
+}
+
 func (f Failure) String() string {
 	switch {
 	case f.Message == "":
 		return TimedOut
-	case strings.HasSuffix(f.Host, "/v1") && strings.Contains(f.Message, "HTTP 404"):
+	case f.hasDoubledPrefix():
 		return f.Host + ": HTTP 404: remove /v1 from the address, because the client adds it"
 	}
 	return f.Host + ": " + f.Message
@@ -55,7 +59,7 @@ func Describe(err error) (string, Severity) {
 		return err.Error(), NoResponse
 	case errors.Is(err, errMalformed), errors.As(err, new(pingError)):
 		return err.Error(), BadResponse
-	case strings.Contains(err.Error(), "malformed HTTP response"):
+	case errors.Is(err, errUnsolicited), strings.Contains(err.Error(), "malformed HTTP response"):
 		return "this port does not serve HTTP (nodes serve HTTP on 7402 by default, and gRPC on 7400)", BadResponse
 	}
 	return err.Error(), NoConnection
