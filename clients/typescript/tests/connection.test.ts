@@ -5,6 +5,7 @@ import { test } from "node:test";
 
 import type { Network } from "../src/connection/network.js";
 import { Locks, type LocksOptions } from "../src/index.js";
+import { CONNECT_TIMEOUT_MS } from "../src/selection/constants.js";
 import { LockTable } from "../src/testing/lock-table.js";
 import { createMemoryNetwork } from "../src/testing/memory-network.js";
 
@@ -65,4 +66,17 @@ test("the first acquire tries the second address of a name without a backoff", a
   };
   await new Locks({}, { settings, network: { ...memory, open, resolve: async () => ["::1", "127.0.0.1"] } }).request("orders", Boolean);
   assert.deepEqual(events.slice(0, 2), ["::1", "127.0.0.1"]);
+});
+
+test("an address that drops all packets is abandoned once another address of its name has connected", async () => {
+  const memory = createMemoryNetwork(new LockTable());
+  const events: string[] = [];
+  const open: Network["open"] = (target, token, listener) => {
+    events.push(`${target.ip}`);
+    if (target.ip !== "::1") return memory.open(target, token, listener);
+    setTimeout(() => events.push("half of the timeout"), CONNECT_TIMEOUT_MS / 2);
+    return { send() {}, keepProcessAlive() {}, close: () => events.push("closed") };
+  };
+  await new Locks({}, { settings, network: { ...memory, open, resolve: async () => ["::1", "127.0.0.1"] } }).request("orders", Boolean);
+  assert.deepEqual(events.slice(0, 3), ["::1", "127.0.0.1", "closed"]);
 });

@@ -24,6 +24,8 @@ export interface AddressContext {
   failed(address: Address, since: number, now: number): void;
   timedOut(address: Address, since: number, now: number): void;
   reportedRole(address: Address, connection: Connection, isLeader: boolean, now: number): void;
+  /** Returns the other IP addresses of the same host name. */
+  siblingsOf(address: Address): Address[];
   /** Takes back a request that has not been sent yet. */
   reroute(address: Address, request: Request): void;
 }
@@ -107,6 +109,14 @@ export class Address implements ConnectionListener, Destination {
 
   opened(): void {
     this.isPlain = false;
+    for (const sibling of this.#context.siblingsOf(this)) sibling.#lastConnection?.abandonSlowDial();
+  }
+
+  dialingIsSlow(): void {
+    for (const sibling of this.#context.siblingsOf(this)) {
+      if (sibling.isConnected) sibling.retire();
+      sibling.connect(this.#context.clock.now());
+    }
   }
 
   stalled(requests: readonly Request[]): void {

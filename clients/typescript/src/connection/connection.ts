@@ -4,13 +4,15 @@ import { asFields, parseFields } from "../common/fields.js";
 import { clearTimeout, monotonic, setBackgroundTimeout, type Timer } from "../common/runtime.js";
 import { BATCH_BYTES_MAX, CONNECT_TIMEOUT_MS, IDLE_MS, UPGRADE_FALLBACK_MS, UPGRADE_RETRY_MS } from "../selection/constants.js";
 import { Liveness } from "../selection/liveness.js";
-import { describeResponse, type Response } from "../selection/verdict.js";
-import { BAD_RESPONSE, type Failure, NO_CONNECTION, NO_RESPONSE } from "./failure.js";
+import type { Response } from "../selection/verdict.js";
+import { BAD_RESPONSE, type Failure, failureOfResponse, NO_CONNECTION, NO_RESPONSE } from "./failure.js";
 import type { CloseCause, Network, Socket, SocketListener, Target } from "./network.js";
 import type { Request } from "./request.js";
 
 /** The idle timeout of a WebSocket that keeps the process alive. */
 const BLOCKING_IDLE_MS = 250;
+/** How long a connection attempt runs alone before the other addresses of its name are tried, as in Happy Eyeballs (RFC 8305). */
+const ATTEMPT_DELAY_MS = 250;
 /** The numbers of other requests start at 1. */
 const PING_NUMBER = 0;
 const PING = `[{"n":${PING_NUMBER},"call":"ping"}]`;
@@ -24,12 +26,14 @@ const MALFORMED: Failure = { message: "invalid WebSocket message, not from a Lea
 export interface ConnectionListener {
   /** Called when the node's first message arrives. */
   opened(): void;
+  /** Called if requests are waiting for a slow TCP or TLS handshake. The handshake continues. */
+  dialingIsSlow(): void;
   /** Called if the upgrade is slow, with the requests that were waiting for it. The upgrade continues. */
   stalled(requests: readonly Request[]): void;
   /** Called after each message, unless the connection is retired. */
   reportedRole(connection: Connection, isLeader: boolean, now: number): void;
   responded(connection: Connection, request: Request, response: Response, now: number): void;
-  /** Called when a ping gets no response, or the node cannot serve requests. The connection then fails its requests and watches. */
+  /** Called when a ping gets no response, or the node cannot serve requests. The connection then fails its requests and reads. */
   pingFailed(isSilent: boolean, pingedAt: number, now: number): void;
   /** Called when the peer or the network ends the connection, with the requests that got no response. */
   closed(connection: Connection, cause: CloseCause, failure: Failure, requests: readonly Request[]): void;
@@ -51,7 +55,7 @@ export class Connection implements SocketListener {
   readonly #clock: Clock;
   readonly #listener: ConnectionListener;
   readonly #socket: Socket;
-  readonly #watches = new Set<(failure: Failure) => void>();
+  readonly #reads = new Set<(failure: Failure) => void>();
   #requests = new ChurnMap<number, Request>();
   #unsent: Request[] = [];
   #lastRequestNumber = PING_NUMBER;
@@ -60,6 +64,7 @@ export class Connection implements SocketListener {
   #pingedAt = 0;
   #phaseTimer: Timer | undefined;
   #checkTimer: Timer | undefined;
+  #isSlow = false;
   #isClosed = false;
 
   constructor(network: Network, clock: Clock, target: Target, token: string | undefined, listener: ConnectionListener) {
@@ -69,7 +74,16 @@ export class Connection implements SocketListener {
     this.#clock = clock;
     this.#listener = listener;
     this.#socket = network.open(target, token, this);
-    this.#setPhaseTimer(CONNECT_TIMEOUT_MS, () => this.closed("closed", CONNECT_TIMED_OUT));
+    this.#setPhaseTimer(ATTEMPT_DELAY_MS, () => {
+      this.#setPhaseTimer(CONNECT_TIMEOUT_MS - ATTEMPT_DELAY_MS, () => this.closed("closed", CONNECT_TIMED_OUT));
+      this.#isSlow = true;
+      if (this.wasUsed) listener.dialingIsSlow();
+    });
+  }
+
+  /** Fails a slow TCP or TLS handshake, because another address has connected first. */
+  abandonSlowDial(): void {
+    if (this.#isSlow && this.phase === "dialing") this.closed("closed", CONNECT_TIMED_OUT);
   }
 
   add(request: Request): void {
@@ -86,12 +100,12 @@ export class Connection implements SocketListener {
     if (this.#requests.delete(request.n)) this.#checkIdle();
   }
 
-  /** Checks the node's liveness on behalf of a watch, until the returned function is called. */
+  /** Checks the node's liveness on behalf of a read, until the returned function is called. */
   guardWatch(onFailure: (failure: Failure) => void, now: number): () => void {
-    this.#watches.add(onFailure);
+    this.#reads.add(onFailure);
     this.#startChecks(now);
     return () => {
-      this.#watches.delete(onFailure);
+      this.#reads.delete(onFailure);
       this.#checkIdle();
     };
   }
@@ -134,7 +148,7 @@ export class Connection implements SocketListener {
       } else if (n === PING_NUMBER) {
         roundTripMs = Math.min(roundTripMs, now - this.#pingedAt);
         // An older node responds with 404, which shows that it is alive.
-        if (status === SERVICE_UNAVAILABLE) this.#failPing({ message: describeResponse(response), severity: BAD_RESPONSE }, now);
+        if (status === SERVICE_UNAVAILABLE) this.#failPing(failureOfResponse(response), now);
       }
     }
     liveness.onMessage(now, roundTripMs);
@@ -148,7 +162,7 @@ export class Connection implements SocketListener {
   }
 
   get #isBusy(): boolean {
-    return this.#requests.size > 0 || this.#watches.size > 0;
+    return this.#requests.size > 0 || this.#reads.size > 0;
   }
 
   #open(now: number): Liveness {
@@ -205,7 +219,7 @@ export class Connection implements SocketListener {
     this.#close();
     this.#listener.pingFailed(failure === SILENT, this.#pingedAt, now);
     for (const request of requests) request.fail(failure);
-    for (const onFailure of [...this.#watches]) onFailure(failure);
+    for (const onFailure of [...this.#reads]) onFailure(failure);
   }
 
   #takeRequests(): Request[] {
@@ -216,7 +230,7 @@ export class Connection implements SocketListener {
     return requests;
   }
 
-  /** Must be called whenever requests or watches are removed. */
+  /** Must be called whenever requests or reads are removed. */
   #checkIdle(): void {
     if (this.#requests.size > 0 || this.#isClosed) return;
     this.#socket.keepProcessAlive(false);

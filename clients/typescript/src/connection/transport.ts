@@ -98,6 +98,10 @@ export class Transport implements AddressContext {
     if (shouldSearch) this.#searchForLeader(now);
   }
 
+  siblingsOf(address: Address): Address[] {
+    return this.pool.addresses.filter((other) => other !== address && other.target.url === address.target.url && other.target.ip);
+  }
+
   reroute(address: Address, request: Request): void {
     if (!request.isOpen) return;
     // A long poll may now need a slot, a read chooses its addresses itself, and a sender names the host in its errors.
