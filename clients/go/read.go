@@ -68,9 +68,7 @@ func read[T readResult](ctx context.Context, l *Locks, path string, q query) (re
 	case !errors.As(err, &failed):
 	case failed.Rejection != nil:
 		return result, rejection(failed.Rejection, q.subject())
-	case failed.IsUnsupported:
-		err = fmt.Errorf("%w: upgrade the nodes, or check the addresses", err)
-	default:
+	case !failed.IsUnsupported:
 		err = fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
 	return result, fmt.Errorf("leasehold: reading %s: %w", q.subject(), err)

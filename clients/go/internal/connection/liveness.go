@@ -19,19 +19,19 @@ type pingError selection.Error
 
 func (e pingError) Error() string { return selection.Error(e).String() }
 
-// monitor checks a socket's liveness while calls or watches depend on it.
+// monitor checks a socket's liveness while calls or reads depend on it.
 type monitor struct {
 	liveness   selection.Liveness
 	checkTimer *time.Timer
 	pingedAt   time.Duration
-	// Watches poll over plain HTTP, which cannot detect a hung node before the poll is due.
-	watches map[*context.CancelCauseFunc]struct{}
+	// Reads use plain HTTP, which reveals a hung node or a lost quorum only as a timeout.
+	reads map[*context.CancelCauseFunc]struct{}
 }
 
 // The methods below require Transport.mu to be held, unless they lock it.
 
-// guardWatch makes the failure of the address's socket cancel a poll, until the returned function is called.
-func (t *Transport) guardWatch(a *Address, cancel context.CancelCauseFunc) (stop func()) {
+// guardRead makes the failure of the address's socket cancel a read, until the returned function is called.
+func (t *Transport) guardRead(a *Address, cancel context.CancelCauseFunc) (stop func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.connect(a)
@@ -39,17 +39,17 @@ func (t *Transport) guardWatch(a *Address, cancel context.CancelCauseFunc) (stop
 	if s == nil {
 		return func() {}
 	}
-	s.watches[&cancel] = struct{}{}
+	s.reads[&cancel] = struct{}{}
 	s.startChecks(t.now())
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		delete(s.watches, &cancel)
+		delete(s.reads, &cancel)
 		s.checkIdle()
 	}
 }
 
-func (s *socket) isBusy() bool { return len(s.calls)+len(s.watches) > 0 }
+func (s *socket) isBusy() bool { return len(s.calls)+len(s.reads) > 0 }
 
 func (s *socket) startChecks(now time.Duration) {
 	s.wasUsed = true
@@ -95,7 +95,7 @@ func (s *socket) onPingResponse(response *Response, now time.Duration) {
 // fail closes the socket, and makes everything that depends on it retry now.
 func (s *socket) fail(err error) {
 	failAll(s.takeCalls(), err)
-	for cancel := range s.watches {
+	for cancel := range s.reads {
 		(*cancel)(err)
 	}
 	s.close()

@@ -36,16 +36,55 @@ type ReadError struct {
 	Failure       Failure
 }
 
-func (e *ReadError) Error() string { return e.Failure.String() }
+func (e *ReadError) Error() string {
+	if e.IsUnsupported && !e.Failure.hasDoubledPrefix() {
+		return e.Failure.String() + ": upgrade the nodes, or check the addresses"
+	}
+	return e.Failure.String()
+}
 
 // Read tries all addresses in the pool's order until one serves or rejects the request, for up to selection.Unreachable. It shares no
 // limits with holds, so it cannot delay a renewal. The error is a *ReadError, ErrRevisionGone, or that of ctx.
 func (t *Transport) Read(ctx context.Context, read Read) error {
+	r, startedAt := reader{Transport: t, read: read}, t.now()
+	if read.Wait > 0 {
+		return r.retry(ctx) // the watch outlasts the limit, so its poll may finish the round
+	}
+	select {
+	case t.readSlots <- struct{}{}:
+		defer func() { <-t.readSlots }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	// The wait for a slot counts only since the last read that a node has served.
+	limited, cancel := context.WithTimeout(ctx, max(startedAt, time.Duration(t.readServedAt.Load()))+selection.Unreachable-t.now())
+	defer cancel()
+	err := r.retry(limited)
+	if err == nil {
+		t.readServedAt.Store(int64(t.now()))
+	} else if err == context.DeadlineExceeded && ctx.Err() == nil {
+		return &ReadError{Failure: r.worstFailure}
+	}
+	return err
+}
+
+// reader is the state of one read.
+type reader struct {
+	*Transport
+	read         Read
+	worstFailure Failure
+
+	// The state of the current round over all addresses.
+	tried                   []*Address
+	failureCount, goneCount int // a node that is too old counts as neither
+	isDelayed               bool
+}
+
+func (r *reader) retry(ctx context.Context) error {
 	startedAt, goneAt := time.Now(), time.Time{}
 	for delay := readRetryDelayMin; ; delay = min(2*delay, readRetryDelayMax) {
-		Sleep(ctx, t.Route().NotBefore-t.now())
-		r := readRound{Transport: t, read: read}
-		isDone, err := r.run(ctx)
+		Sleep(ctx, r.Route().NotBefore-r.now())
+		isDone, err := r.runRound(ctx)
 		if r.goneCount > 0 && goneAt.IsZero() {
 			goneAt = time.Now()
 		}
@@ -65,26 +104,9 @@ func (t *Transport) Read(ctx context.Context, read Read) error {
 	}
 }
 
-// readRound is one pass of a read over all addresses.
-type readRound struct {
-	*Transport
-	read Read
-
-	tried                   []*Address
-	failureCount, goneCount int // a node that is too old counts as neither
-	worstFailure            Failure
-	isDelayed               bool
-}
-
-// run returns true if a node has served or rejected the read.
-func (r *readRound) run(ctx context.Context) (isDone bool, err error) {
-	if r.read.Wait == 0 {
-		select {
-		case r.readSlots <- struct{}{}:
-			defer func() { <-r.readSlots }()
-		case <-ctx.Done():
-		}
-	}
+// runRound returns true if a node has served or rejected the read.
+func (r *reader) runRound(ctx context.Context) (isDone bool, err error) {
+	r.tried, r.failureCount, r.goneCount, r.isDelayed = nil, 0, 0, false
 	for !isDone && !r.isDelayed && ctx.Err() == nil {
 		a := r.nextAddress()
 		if a == nil {
@@ -99,7 +121,7 @@ func (r *readRound) run(ctx context.Context) (isDone bool, err error) {
 	return isDone, err
 }
 
-func (r *readRound) nextAddress() *Address {
+func (r *reader) nextAddress() *Address {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.refreshAllAddressesIfDue(r.now())
@@ -113,7 +135,7 @@ func (r *readRound) nextAddress() *Address {
 }
 
 // awaitLookup waits until the pool has the IP addresses of an unresolved host.
-func (r *readRound) awaitLookup(ctx context.Context, a *Address) {
+func (r *reader) awaitLookup(ctx context.Context, a *Address) {
 	startedAt := r.now()
 	r.mu.Lock()
 	r.refreshAddresses(a.Host)
@@ -138,12 +160,12 @@ func (r *readRound) awaitLookup(ctx context.Context, a *Address) {
 	}
 }
 
-func (r *readRound) send(parent context.Context, a *Address) (isDone bool, err error) {
+func (r *reader) send(parent context.Context, a *Address) (isDone bool, err error) {
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)
 	defer time.AfterFunc(r.read.Wait+selection.ReadTimeout, func() { cancel(errTimedOut) }).Stop()
-	if r.read.Wait > 0 {
-		defer r.guardWatch(a, cancel)()
+	if r.read.Wait > 0 || r.worstFailure.Severity == NoResponse {
+		defer r.guardRead(a, cancel)()
 	}
 	sentAt := r.now()
 	reply, err := r.postWithToken(ctx, a, r.read.Path, r.read.Body, readBytesMax)
@@ -174,7 +196,7 @@ func (r *readRound) send(parent context.Context, a *Address) (isDone bool, err e
 }
 
 // handleError requires r.mu to be held. A node that lacks the call or the events has not failed, but another node may have them.
-func (r *readRound) handleError(a *Address, response Response, sentAt, now time.Duration) (isDone bool, err error) {
+func (r *reader) handleError(a *Address, response Response, sentAt, now time.Duration) (isDone bool, err error) {
 	r.worstFailure.Merge(Failure{a.Host.URL, response.Error().String(), BadResponse})
 	switch response.Reason {
 	case "REVISION_AHEAD":

@@ -60,7 +60,7 @@ func (t *Transport) connect(a *Address) {
 	}
 	ctx, abort := context.WithCancel(context.Background())
 	s := &socket{transport: t, address: a, token: t.token.get(), abort: abort, calls: map[int64]*Call{}, startedAt: t.now()}
-	s.hasWork, s.watches = sync.NewCond(&t.mu), map[*context.CancelCauseFunc]struct{}{}
+	s.hasWork, s.reads = sync.NewCond(&t.mu), map[*context.CancelCauseFunc]struct{}{}
 	t.sockets[s] = struct{}{}
 	a.socket, a.nextUpgradeAt = s, time.Now().Add(selection.UpgradeRetry)
 	t.refreshAddresses(a.Host)

@@ -30,10 +30,11 @@ type Transport struct {
 	token *Token
 	now   func() time.Duration
 
-	lifetime  context.Context // canceled by Close
-	cancel    context.CancelFunc
-	readSlots chan struct{}         // limits reads other than long polls
-	route     atomic.Pointer[Route] // written only while mu is held
+	lifetime     context.Context // canceled by Close
+	cancel       context.CancelFunc
+	readSlots    chan struct{}         // limits reads other than long polls
+	readServedAt atomic.Int64          // when a node last served such a read
+	route        atomic.Pointer[Route] // written only while mu is held
 
 	mu           sync.Mutex // also guards all hosts, addresses, sockets and calls
 	hosts        []*Host

@@ -101,7 +101,7 @@ export class Connection implements SocketListener {
   }
 
   /** Checks the node's liveness on behalf of a read, until the returned function is called. */
-  guardWatch(onFailure: (failure: Failure) => void, now: number): () => void {
+  guardRead(onFailure: (failure: Failure) => void, now: number): () => void {
     this.#reads.add(onFailure);
     this.#startChecks(now);
     return () => {

@@ -1,10 +1,10 @@
 import { onAbort } from "../common/abort.js";
-import { NEVER } from "../common/clock.js";
+import { LONG_AGO, NEVER } from "../common/clock.js";
 import { ClusterError } from "../common/errors.js";
 import { type Fields, stringField } from "../common/fields.js";
 import { clearTimeout, monotonic, setTimeout } from "../common/runtime.js";
 import { sleep } from "../common/sleep.js";
-import { Slots } from "../common/slots.js";
+import { Slots, type SlotUser } from "../common/slots.js";
 import { GAP_DELAY_MS, READ_TIMEOUT_MS, UNREACHABLE_MS, WATCH_POLL_MS } from "../selection/constants.js";
 import type { Response } from "../selection/verdict.js";
 import type { Address } from "./address.js";
@@ -14,6 +14,7 @@ import {
   type Failure,
   failureOfResponse,
   mergeFailures,
+  NO_RESPONSE,
   type NodeFailure,
   TIMED_OUT,
 } from "./failure.js";
@@ -31,19 +32,22 @@ const RESULT_FIELDS = { lock: "holders", locks: "locks", watch: "events" } as co
 export type Selector = { readonly name: string } | { readonly prefix: string };
 type Query = Selector & { readonly after?: string; readonly wait_ms?: number; readonly page_token?: string | undefined };
 
-interface Read {
+interface Read extends SlotUser {
   readonly call: keyof typeof RESULT_FIELDS;
   readonly body: string;
   readonly waitMs: number;
   /** The start of an error message. */
   readonly action: string;
   readonly signal: AbortSignal | undefined;
+  deadline: number;
+  /** The most informative failure of all rounds. */
+  failure?: NodeFailure;
 }
 
 /** The outcome of one pass over all addresses. */
 interface Round {
   result?: Fields;
-  failure?: NodeFailure;
+  hasFailed?: true;
   /** The error of a node that lacks the events or the call. It has not failed, but another node may have them. */
   rejection?: ClusterError;
 }
@@ -54,6 +58,7 @@ export class Reader {
   readonly #namespace: string | undefined;
   readonly #shortReads = new Slots(() => SHORT_READS_MAX);
   #longPollCount = 0;
+  #servedAt = LONG_AGO;
 
   constructor(transport: Transport, namespace: string | undefined) {
     this.#transport = transport;
@@ -64,21 +69,35 @@ export class Reader {
   async read(call: Read["call"], query: Query, signal: AbortSignal | undefined, retryMs = UNREACHABLE_MS): Promise<Fields> {
     const body = JSON.stringify({ namespace: this.#namespace, ...query });
     const action = `cannot ${call === "watch" ? call : "read"} ${JSON.stringify("name" in query ? query.name : query.prefix)}`;
-    const read = { call, body, waitMs: query.wait_ms ?? 0, action, signal };
+    const read: Read = { call, body, waitMs: query.wait_ms ?? 0, action, signal, deadline: monotonic() + retryMs, wake() {} };
+    try {
+      return await this.#retry(read);
+    } finally {
+      this.#shortReads.release(read);
+    }
+  }
+
+  async #retry(read: Read): Promise<Fields> {
+    const { action, signal } = read;
     const { pool, clock } = this.#transport;
-    const deadline = monotonic() + retryMs;
     let gapAt = NEVER;
     for (let backoffMs = BACKOFF_MIN_MS; ; backoffMs = Math.min(2 * backoffMs, BACKOFF_MAX_MS)) {
       signal?.throwIfAborted();
-      if (pool.notBefore > clock.now()) await sleep(pool.notBefore - clock.now(), [signal]);
-      const { result, failure, rejection } = await (read.waitMs > 0 ? this.#tryAll(read) : this.#tryAllInTurn(read));
-      if (result !== undefined) return result;
+      if (pool.notBefore > clock.now()) await sleep(limit(pool.notBefore - clock.now(), read), [signal]);
+      if (read.waitMs === 0) await this.#acquireSlot(read);
+      const { result, hasFailed, rejection } = await this.#tryAll(read);
+      // A watch has no deadline, so it must not keep a slot throughout an outage.
+      if (read.deadline === NEVER) this.#shortReads.release(read);
       const now = monotonic();
+      if (result !== undefined) {
+        this.#servedAt = now;
+        return result;
+      }
+      if (now >= read.deadline) throw new ClusterError(`${action}: ${describeUnreachable(read.failure)}`, "unreachable");
       // A failing node may still have the events, so it gets some time to recover.
       if (rejection?.reason === "REVISION_GONE") gapAt = Math.min(gapAt, now + GAP_DELAY_MS);
-      if (rejection !== undefined && (failure === undefined || (rejection.reason === "REVISION_GONE" && now >= gapAt))) throw rejection;
-      if (now >= deadline) throw new ClusterError(`${action}: ${describeUnreachable(failure)}`, "unreachable");
-      await sleep(backoffMs, [signal]);
+      if (rejection !== undefined && (!hasFailed || (rejection.reason === "REVISION_GONE" && now >= gapAt))) throw rejection;
+      await sleep(limit(backoffMs, read), [signal]);
     }
   }
 
@@ -98,33 +117,34 @@ export class Reader {
     }
   }
 
-  async #tryAllInTurn(read: Read): Promise<Round> {
-    const user = { wake() {} };
+  async #acquireSlot(read: Read): Promise<void> {
     const turn = new Promise<void>((resolve) => {
-      user.wake = resolve;
+      read.wake = resolve;
     });
-    try {
-      while (!this.#shortReads.acquire(user) && !read.signal?.aborted) await sleep(READ_TIMEOUT_MS, [read.signal], turn);
-      return await this.#tryAll(read);
-    } finally {
-      this.#shortReads.release(user);
+    while (!this.#shortReads.acquire(read) && !read.signal?.aborted && monotonic() < read.deadline) {
+      await sleep(limit(READ_TIMEOUT_MS, read), [read.signal], turn);
+      // The wait for a slot counts only since the last read that a node has served.
+      read.deadline = Math.max(read.deadline, this.#servedAt + UNREACHABLE_MS);
     }
   }
 
-  async #tryAll({ call, body, waitMs, action, signal }: Read): Promise<Round> {
+  async #tryAll(read: Read): Promise<Round> {
+    const { call, body, waitMs, action, signal } = read;
     const { pool, clock } = this.#transport;
     const round: Round = {};
     const tried = new Set<Address>();
     for (let address: Address | undefined = pool.current; address; address = pool.addresses.find((other) => !tried.has(other))) {
       tried.add(address);
       signal?.throwIfAborted();
+      if (monotonic() >= read.deadline) return { hasFailed: true };
       const spec: RequestSpec = { call, body, waitMs, kind: "new", sentAt: clock.now() };
-      const outcome = await this.#send(address, spec, signal);
+      const outcome = await this.#send(address, spec, read);
       signal?.throwIfAborted();
       const { url } = address.target;
       if (outcome === undefined) continue;
       if (!("status" in outcome)) {
-        round.failure = mergeFailures(round.failure, url, outcome);
+        round.hasFailed = true;
+        read.failure = mergeFailures(read.failure, url, outcome);
         continue;
       }
       if (outcome.status === 200 && Array.isArray(outcome.body[RESULT_FIELDS[call]])) return { result: outcome.body };
@@ -139,7 +159,8 @@ export class Reader {
       } else {
         const verdict = this.#transport.recordError(address, spec, outcome, clock.now());
         if (verdict === "final") throw error;
-        round.failure = mergeFailures(round.failure, url, failure);
+        round.hasFailed = true;
+        read.failure = mergeFailures(read.failure, url, failure);
         if (verdict === "slow-down") break;
       }
     }
@@ -147,7 +168,7 @@ export class Reader {
   }
 
   /** Sends one request. Resolves with undefined if the signal aborts, or if a DNS lookup has replaced the address. */
-  #send(address: Address, spec: RequestSpec, signal: AbortSignal | undefined): Promise<Response | Failure | undefined> {
+  #send(address: Address, spec: RequestSpec, read: Read): Promise<Response | Failure | undefined> {
     const transport = this.#transport;
     return new Promise((resolve) => {
       const end = (outcome?: Response | Failure) => {
@@ -159,14 +180,22 @@ export class Reader {
       };
       const request = new Request({ responded: (_, response) => end(response), failed: (_, failure) => end(failure) }, spec);
       request.pool = "reads";
-      const unsubscribe = signal && onAbort(signal, end);
-      // A long poll cannot detect a hung node before it is due, but the liveness check of the WebSocket can.
-      const unguard = spec.waitMs > 0 ? transport.connect(address, spec.sentAt)?.guardWatch(end, spec.sentAt) : undefined;
+      const unsubscribe = read.signal && onAbort(read.signal, end);
+      // Plain HTTP reveals a hung node or a lost quorum only as a timeout, but the liveness check of the WebSocket names the cause.
+      const checksLiveness = spec.waitMs > 0 || read.failure?.severity === NO_RESPONSE;
+      const unguard = checksLiveness ? transport.connect(address, spec.sentAt)?.guardRead(end, spec.sentAt) : undefined;
+      const timeoutMs = limit(spec.waitMs + READ_TIMEOUT_MS, read);
       const timer = setTimeout(() => {
-        address.reportOverdue(request, transport.clock.now());
+        // A request that the read's deadline cuts short is no failure of its address.
+        if (timeoutMs === spec.waitMs + READ_TIMEOUT_MS) address.reportOverdue(request, transport.clock.now());
         end(TIMED_OUT);
-      }, spec.waitMs + READ_TIMEOUT_MS);
+      }, timeoutMs);
       transport.send(request, address);
     });
   }
+}
+
+/** Shortens a duration so that it ends by the read's deadline. */
+function limit(ms: number, { deadline }: Read): number {
+  return Math.min(ms, Math.max(0, Math.ceil(deadline - monotonic())));
 }

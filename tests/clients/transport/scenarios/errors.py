@@ -39,16 +39,22 @@ async def unavailable_messages(trial: Trial) -> None:
     for attempt, (nodes, cause) in zip(tries, causes.items()):
         _, message = await attempt.expect("unavailable", containing=cause)
         require(nodes.split(",")[0] in message, f"the error does not name the address: {message}")
+    await trial.new_client(driver, f"{trial.address(node)}/v1")
+    _, message = await driver.command("get", "orders").expect("rejected", "unavailable", "error", containing="remove /v1")
+    require("upgrade" not in message, f"the error blames the node's version: {message}")
 
 
 async def no_quorum(trial: Trial) -> None:
     """The one node that is running explains the outage, and not the timeouts of the others."""
     cluster = await trial.own_cluster()
-    drivers = [await one.driver(",".join(map(one.address, cluster.nodes))) for one in trial.each_language() if one.uses_http]
+    nodes = ",".join(map(trial.address, cluster.nodes))
+    drivers = [await one.driver(nodes) for one in trial.each_language() if one.uses_http]
     for node in cluster.nodes[1:]:
         cluster.process(node).send_signal(signal.SIGSTOP)
     for waiter in [driver.start("orders") for driver in drivers]:
         await waiter.expect("unavailable", containing="quorum")
+    for read in [(await trial.new_client(driver, nodes)).command("get", "orders") for driver in drivers]:
+        await read.expect("unavailable", containing="quorum")
 
 
 async def gateway_without_nodes(trial: Trial) -> None:

@@ -11,7 +11,7 @@ from harness.driver import Handle
 from harness.proxy import Proxy, Reply, Request, node_error
 from harness.trial import ALL_APIS, Scenario, Trial
 
-from .steps import one_node, three_addresses
+from .steps import one_node, several_addresses, three_addresses
 
 LOCK = "scheduler"
 
@@ -159,7 +159,26 @@ async def large_read(trial: Trial) -> None:
     require_equal(len((await driver.get(lock))["holders"]), 600)
 
 
+async def read_limit(trial: Trial) -> None:
+    """The limit of 10 s ends a read within a round. It allows for four timeouts."""
+    proxies, nodes = await several_addresses(trial, (await trial.cluster()).nodes * 7, one_name=False)
+    for proxy in proxies:
+        proxy.hung = True
+    await (await trial.driver(nodes)).command("get", LOCK).expect("unavailable", containing="timed out")
+    require(not all(proxy.requests for proxy in proxies), "the read finished its round")
+
+
+async def read_burst(trial: Trial) -> None:
+    """The last reads wait for a connection for over 10 s, which is no failure while the node serves the others."""
+    _, proxy, driver = await one_node(trial)
+    proxy.delay_s, connections = 0.7, 16 if trial.language == "python" else 50
+    for read in [driver.command("get", LOCK) for _ in range(16 * connections)]:
+        await read.expect("result")
+
+
 SCENARIOS = [
+    Scenario("read-limit", read_limit),
+    Scenario("read-burst", read_burst),
     Scenario("watch-outlasts-outage", outlasts_outage),
     Scenario("watch-gap", gap),
     *(Scenario(f"watch-leaves-{fault}-node", partial(resumes, fault=fault), ALL_APIS) for fault in ("hung", "crashed")),

@@ -72,7 +72,7 @@ class Channel:
         self.was_used = self.has_responded = False
         """A channel that has only served a search for the leader was not used."""
         self.calls: Dict[int, Call] = {}
-        self._polls: Set[asyncio.Future[Exception]] = set()
+        self._reads: Set[asyncio.Future[Exception]] = set()
         self._owner, self._token, self._token_sent = owner, token, token.value
         self._is_retired = self._is_closed = False
         self._loop = asyncio.get_running_loop()
@@ -95,14 +95,14 @@ class Channel:
                 self._loop.call_soon(self._flush)
             self._unsent.append(call)
 
-    def add_poll(self, failure: asyncio.Future[Exception]) -> None:
-        """Checks the node's liveness for a watch, until `remove_poll`. `failure` receives the error if the check fails."""
-        self._polls.add(failure)
+    def add_read(self, failure: asyncio.Future[Exception]) -> None:
+        """Checks the node's liveness for a read, until `remove_read`. `failure` receives the error if the check fails."""
+        self._reads.add(failure)
         if self._liveness.due_at == math.inf:
             self._start_checks()
 
-    def remove_poll(self, failure: asyncio.Future[Exception]) -> None:
-        self._polls.discard(failure)
+    def remove_read(self, failure: asyncio.Future[Exception]) -> None:
+        self._reads.discard(failure)
         self._on_removal()
 
     def take_calls(self) -> List[Call]:
@@ -120,7 +120,7 @@ class Channel:
         self._on_removal()
 
     def _on_removal(self) -> None:
-        if not self.calls and not self._polls:
+        if not self.calls and not self._reads:
             self._idle_since = self._loop.time() * 1000
             if self._is_retired:
                 self._close()
@@ -139,8 +139,8 @@ class Channel:
     def _fail(self, error: Exception) -> None:
         """Closes a connection that has failed its liveness check, and makes everything that depends on it retry now."""
         self._close()
-        while self._polls:
-            self._polls.pop().set_result(error)
+        while self._reads:
+            self._reads.pop().set_result(error)
         for call in self.take_calls():
             call.sender.on_failure(call, error)
 
@@ -154,7 +154,7 @@ class Channel:
             self._on_removal()
 
     def _check_idle(self) -> None:
-        remaining = IDLE_MS if self.calls or self._polls else self._idle_since + IDLE_MS - self._loop.time() * 1000
+        remaining = IDLE_MS if self.calls or self._reads else self._idle_since + IDLE_MS - self._loop.time() * 1000
         if remaining > 0 and not self._is_closed:
             self._loop.call_later(remaining / 1000, self._check_idle)
         else:
@@ -168,7 +168,7 @@ class Channel:
 
     def _check_liveness(self) -> None:
         now = self._loop.time() * 1000
-        action = self._liveness.check(now, is_busy=bool(self.calls or self._polls) and not self._is_closed)
+        action = self._liveness.check(now, is_busy=bool(self.calls or self._reads) and not self._is_closed)
         if action == PING:
             self._pinged_at = now
             self._write(frame(TEXT, PING_MESSAGE))
@@ -251,7 +251,7 @@ class Channel:
         self._liveness = Liveness(now - self.started_at)
         self._owner.on_open()
         self._check_idle()
-        if self.calls or self._polls:
+        if self.calls or self._reads:
             self._start_checks()
         self._unsent = list(self.calls.values())
         self._flush()

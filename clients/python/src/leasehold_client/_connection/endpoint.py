@@ -49,21 +49,21 @@ class Endpoint:
     def post(self, call: Call) -> None:
         _start_task(call, self._post(call))
 
-    async def read(self, path: str, body: Mapping[str, Any]) -> Response:
-        """Sends a read, or the poll of a watch. A poll fails with the WebSocket, which detects a hung node sooner."""
+    async def read(self, path: str, body: Mapping[str, Any], checks_liveness: bool) -> Response:
+        """With `checks_liveness`, the read fails with the WebSocket. Plain HTTP reveals a hung node or a lost quorum only as a timeout."""
         loop, sent_at, wait = asyncio.get_running_loop(), loop_time(), body.get("wait_ms", 0)
         response = loop.create_task(self._http.read(path, json.dumps(body).encode()))
         channel_failure: asyncio.Future[Exception] = loop.create_future()
         outcomes: List[asyncio.Future[Any]] = [response, channel_failure]
-        channel = (self._channel or self._connect()) if wait else None
+        channel = (self._channel or self._connect()) if checks_liveness else None
         if channel:
-            channel.add_poll(channel_failure)
+            channel.add_read(channel_failure)
         try:
             await asyncio.wait(outcomes, timeout=(wait + READ_TIMEOUT_MS) / 1000, return_when=asyncio.FIRST_COMPLETED)
         finally:
             response.cancel()
             if channel:
-                channel.remove_poll(channel_failure)
+                channel.remove_read(channel_failure)
         if response.done():
             if response.exception():
                 self.record_failure(sent_at)

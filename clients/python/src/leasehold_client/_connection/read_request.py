@@ -7,13 +7,13 @@ import math
 from contextlib import suppress
 from typing import Callable, Generic, Optional, Set, Tuple, TypeVar
 
-from .._common.timeouts import loop_time
+from .._common.timeouts import loop_time, with_timeout
 from .._info import Json
 from .._selection.constants import GAP_DELAY_MS, UNREACHABLE_MS
 from .._selection.responses import FINAL, NEW, SLOW_DOWN, ErrorResponse
 from ..errors import Refused, Unavailable
 from .endpoint import Endpoint
-from .failure import RANK_BAD_RESPONSE, Failure, describe_error
+from .failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure, describe_error
 from .transport import Transport
 
 T = TypeVar("T")
@@ -29,7 +29,7 @@ class ReadRequest(Generic[T]):
     def __init__(self, transport: Transport, action: str, path: str, body: Json, parse: Callable[[Json], T]) -> None:
         """`action` completes "cannot ..." in error messages."""
         self._transport, self._action, self._path, self._body, self._parse = transport, action, path, body, parse
-        self._failure = Failure("", "")
+        self._failure = Failure("", TIMED_OUT)
         self._has_round_failed = False
         """Whether a node has failed in this round in a way that may be temporary."""
         self._gap_at = math.inf
@@ -37,12 +37,24 @@ class ReadRequest(Generic[T]):
 
     async def send(self) -> T:
         """Returns the first valid response. Raises Unavailable, Refused or EventsGone."""
-        transport, deadline, backoff = self._transport, loop_time() + UNREACHABLE_MS, BACKOFF_MS_MIN
+        transport, started_at = self._transport, loop_time()
+        with suppress(TimeoutError):
+            if "wait_ms" in self._body:
+                async with transport.watch_polls:
+                    return await self._retry()  # The watch outlasts the limit, so its poll may finish the round.
+            async with transport.reads:
+                # The wait for a slot counts only since the last read that a node has served.
+                deadline = max(started_at, transport.read_served_at) + UNREACHABLE_MS
+                result = await with_timeout(self._retry(), deadline - loop_time(), TIMED_OUT)
+                transport.read_served_at = loop_time()
+                return result
+        raise Unavailable(f"cannot {self._action}: no node is available ({self._failure})")
+
+    async def _retry(self) -> T:
+        deadline, backoff = loop_time() + UNREACHABLE_MS, BACKOFF_MS_MIN
         while True:
-            await asyncio.sleep((transport.pool.not_before - loop_time()) / 1000)
-            async with transport.watch_polls if "wait_ms" in self._body else transport.reads:
-                result = await self._try_all_endpoints()
-            if result:
+            await asyncio.sleep((self._transport.pool.not_before - loop_time()) / 1000)
+            if result := await self._try_all_endpoints():
                 return result[0]
             if self._gap_at < math.inf:
                 if not self._has_round_failed or loop_time() >= self._gap_at:
@@ -51,7 +63,7 @@ class ReadRequest(Generic[T]):
                 cause = self._failure if self._failure.has_doubled_prefix else f"no node supports {self._path}; upgrade the nodes"
                 raise Refused(f"cannot {self._action}: {cause}", "UNKNOWN_CALL")
             elif loop_time() >= deadline:
-                raise Unavailable(f"cannot {self._action}: no node is available ({self._failure})")
+                raise TimeoutError
             await asyncio.sleep(backoff / 1000)
             backoff = min(backoff * 2, BACKOFF_MS_MAX)
 
@@ -60,9 +72,9 @@ class ReadRequest(Generic[T]):
         tried: Set[Endpoint] = set()
         while endpoint := next((other for other in self._transport.pool.addresses if other not in tried), None):
             tried.add(endpoint)
-            sent_at = loop_time()
+            sent_at, checks_liveness = loop_time(), "wait_ms" in self._body or self._failure.rank == RANK_NO_RESPONSE
             try:
-                response = await self._transport.read(endpoint, self._path, self._body)
+                response = await self._transport.read(endpoint, self._path, self._body, checks_liveness)
             except Exception as error:
                 self._has_round_failed = True
                 self._record(describe_error(endpoint.url, error))

@@ -29,6 +29,7 @@ class Transport:
         self.pool: Pool[Endpoint] = Pool()
         self.reads, self.watch_polls = FifoSemaphore(READS_MAX), FifoSemaphore(LONG_POLLS_MAX)
         """Reads and watches have their own limits, so that they cannot use up the connections of holds. Further ones take turns."""
+        self.read_served_at = -math.inf
         self._token, self._on_socket = token, on_socket
         self._endpoints: Dict[Host, Dict[Optional[Address], Endpoint]] = {}
         self._next_lookup_at = -math.inf
@@ -41,12 +42,12 @@ class Transport:
             self._refresh_hosts()
         self.pool.addresses[0].send(call)
 
-    async def read(self, endpoint: Endpoint, path: str, body: Mapping[str, Any]) -> Optional[Response]:
+    async def read(self, endpoint: Endpoint, path: str, body: Mapping[str, Any], checks_liveness: bool) -> Optional[Response]:
         """Returns None if the endpoint stood for an unresolved host, whose IP addresses are now in the pool."""
         if loop_time() >= self._next_lookup_at:
             self._refresh_hosts()
         if endpoint.is_resolved:
-            return await endpoint.read(path, body)
+            return await endpoint.read(path, body, checks_liveness)
         await endpoint.resolve()
         return None
 

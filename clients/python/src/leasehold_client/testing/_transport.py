@@ -85,7 +85,7 @@ class MemoryTransport(Transport):
         else:
             self._respond_with_state(call)
 
-    async def read(self, endpoint: Endpoint, path: str, body: Json) -> Response:
+    async def read(self, endpoint: Endpoint, path: str, body: Json, checks_liveness: bool) -> Response:
         if "name" in body and (problem := _check_name(body["name"])):
             return Response(400, {"reason": "INVALID_FIELD", "message": problem})
         if path == "/v1/lock":

@@ -12,7 +12,7 @@ import leasehold.client.internal.selection.Constants;
  */
 public final class Address {
     /** The maximum number of concurrent plain HTTP requests of one kind, excluding long polls. */
-    private static final int SHORT_REQUESTS_MAX = 50;
+    static final int SHORT_REQUESTS_MAX = 50;
 
     private static final int IDLE_CONNECTIONS_MAX = 16;
 
@@ -23,8 +23,6 @@ public final class Address {
     final String ip;
 
     final Executor shortRequests;
-    /** Separate from {@link #shortRequests}, so that reads cannot delay a renewal. */
-    final Executor reads;
     /** The WebSocket for new requests, or null. Its handshake may still be in progress. */
     Connection connection;
     /** Whether requests use plain HTTP because the last WebSocket upgrade failed or is overdue. */
@@ -40,7 +38,6 @@ public final class Address {
         this.host = host;
         this.ip = ip;
         shortRequests = new BoundedExecutor(SHORT_REQUESTS_MAX, threads);
-        reads = new BoundedExecutor(SHORT_REQUESTS_MAX, threads);
     }
 
     public boolean isPlain() {

@@ -33,7 +33,9 @@ public abstract class Call {
     Address address;
     /** Null while the host name is being resolved. */
     Carrier carrier;
-    /** The WebSocket whose liveness check covers this poll of a watch, or null. */
+    /** Whether this read also fails with the WebSocket of its address. */
+    boolean checksLiveness;
+    /** The WebSocket whose liveness check covers this read, or null. */
     Connection guard;
     /** Identifies the request on a WebSocket. */
     long number;

@@ -7,6 +7,7 @@ import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Consumer;
 import leasehold.client.internal.common.EventLoop;
+import leasehold.client.internal.common.Permits;
 import leasehold.client.internal.selection.Constants;
 import leasehold.client.internal.selection.Pool;
 import leasehold.client.internal.selection.Response;
@@ -21,7 +22,11 @@ public final class Cluster {
     /** All WebSockets that are not closed, including retired ones. */
     final Set<Connection> connections = new HashSet<>();
 
+    /** Limits reads other than long polls. Holds have their own limit, so that reads cannot delay a renewal. */
+    final Permits<Query> readSlots = new Permits<>(() -> Address.SHORT_REQUESTS_MAX, Query::wake);
+
     final Runnable onWebSocketOpen;
+    long readServedAt;
 
     private final List<Host> hosts = new ArrayList<>();
     private final Consumer<Call> inMemory;
@@ -103,8 +108,7 @@ public final class Cluster {
             nextLookupAt = call.sentAt + Constants.LOOKUP_INTERVAL_MAX;
             hosts.forEach(Host::refresh);
         }
-        boolean isWatchPoll = call.isRead && call.waitTime > 0;
-        if (!call.isRead || isWatchPoll) {
+        if (!call.isRead || call.checksLiveness) {
             connect(address);
         }
         if (address.ip.isEmpty()) {
@@ -112,7 +116,7 @@ public final class Cluster {
         } else if (call.fitsWebSocket() && !address.isPlain) {
             address.connection.send(call);
         } else {
-            if (isWatchPoll && address.connection != null) {
+            if (call.checksLiveness && address.connection != null) {
                 address.connection.guard(call);
             }
             HttpExchange.start(call);

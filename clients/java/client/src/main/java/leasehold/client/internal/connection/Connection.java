@@ -35,8 +35,8 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     private final WebSocket socket;
     private final long startedAt;
     private final Map<Long, Call> calls = new LinkedHashMap<>();
-    /** Watches poll over plain HTTP, which cannot detect a hung node before the poll is due. */
-    private final Set<Call> guardedPolls = new HashSet<>();
+    /** Reads use plain HTTP, which reveals a hung node or a lost quorum only as a timeout. */
+    private final Set<Call> guardedReads = new HashSet<>();
 
     private final EventLoop.Timer fallbackTimer;
     private final EventLoop.Timer abortTimer;
@@ -93,15 +93,15 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         }
     }
 
-    /** Makes a failed liveness check end the poll of a watch. */
-    void guard(Call poll) {
-        poll.guard = this;
-        guardedPolls.add(poll);
-        startChecks(poll.sentAt);
+    /** Makes a failed liveness check end a read. */
+    void guard(Call read) {
+        read.guard = this;
+        guardedReads.add(read);
+        startChecks(read.sentAt);
     }
 
-    void unguard(Call poll) {
-        guardedPolls.remove(poll);
+    void unguard(Call read) {
+        guardedReads.remove(read);
         checkIdle();
     }
 
@@ -209,7 +209,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     }
 
     private boolean isBusy() {
-        return !calls.isEmpty() || !guardedPolls.isEmpty();
+        return !calls.isEmpty() || !guardedReads.isEmpty();
     }
 
     private void finishHandshake(long now) {
@@ -260,7 +260,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     private void fail(Failure failure) {
         close();
         var dependents = drainCalls();
-        dependents.addAll(guardedPolls);
+        dependents.addAll(guardedReads);
         dependents.forEach(call -> call.fail(failure));
     }
 

@@ -37,10 +37,14 @@ public record Failure(String host, String message, Severity severity) {
     /** Returns an empty string for {@link #NONE}. */
     @Override
     public String toString() {
-        if (host.endsWith("/v1") && message.contains("HTTP 404")) {
+        if (hasDoubledPrefix()) {
             return host + ": HTTP 404: remove /v1 from the address, because the client adds it";
         }
         return message.isEmpty() ? "" : host + ": " + message;
+    }
+
+    boolean hasDoubledPrefix() {
+        return host.endsWith("/v1") && message.contains("HTTP 404");
     }
 
     private static String describe(Throwable error) {

@@ -3,7 +3,6 @@ package leasehold.client.internal.connection;
 import java.io.IOException;
 import java.net.SocketException;
 import java.util.Arrays;
-import java.util.concurrent.Executor;
 import leasehold.client.internal.common.EventLoop;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.common.Json;
@@ -33,7 +32,8 @@ final class HttpExchange implements Call.Carrier {
         var exchange = new HttpExchange(call);
         call.carrier = exchange;
         try {
-            exchange.executor().execute(exchange::run);
+            var executor = call.waitTime > 0 || call.isRead ? exchange.loop.threads : call.address.shortRequests;
+            executor.execute(exchange::run);
         } catch (OutOfMemoryError noThread) {
             exchange.loop.run(() -> call.fail(call.address.failure(Failure.NO_THREAD, Failure.Severity.NO_CONNECTION)));
         }
@@ -44,10 +44,6 @@ final class HttpExchange implements Call.Carrier {
         if (activeConnection != null) {
             activeConnection.close();
         }
-    }
-
-    private Executor executor() {
-        return call.waitTime > 0 ? loop.threads : call.isRead ? address.reads : address.shortRequests;
     }
 
     private void run() {

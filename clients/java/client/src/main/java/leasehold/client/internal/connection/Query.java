@@ -62,8 +62,10 @@ public final class Query {
     private final Clock clock;
     private final Kind kind;
     private final Map<String, Object> body;
-    private final long deadline;
+    private final long timeout;
+    private final long waitTime;
     private final EventLoop.Timer timer;
+    private long deadline;
     private long backoff = BACKOFF_MIN;
     /** When to stop waiting for failed nodes, after another one has reported that it lacks the events. */
     private long gapAt = Clock.NEVER;
@@ -81,10 +83,15 @@ public final class Query {
         this.cluster = cluster;
         this.kind = kind;
         this.body = body;
+        this.timeout = timeout;
+        waitTime = new Fields(body).millis("wait_ms").toNanos();
         clock = cluster.loop.clock;
         deadline = Math.min(clock.now() + timeout, Clock.NEVER);
         timer = cluster.loop.newTimer(this::step);
-        result.whenComplete((response, error) -> cluster.loop.run(this::stop));
+        result.whenComplete((response, error) -> cluster.loop.run(() -> {
+            stop();
+            cluster.readSlots.release(this);
+        }));
     }
 
     /** Must be called on the event loop. */
@@ -96,6 +103,11 @@ public final class Query {
     public String action() {
         return "cannot " + kind.name().toLowerCase(Locale.ROOT) + " \"" + body.getOrDefault("name", body.get("prefix"))
                 + "\"";
+    }
+
+    /** Continues a round that was waiting for a slot. */
+    void wake() {
+        timer.setAt(0);
     }
 
     private void startRound(long earliest) {
@@ -115,8 +127,16 @@ public final class Query {
             return;
         }
         long now = clock.now();
+        if (timeout == Constants.UNREACHABLE && tried.isEmpty() && worstFailure == Failure.NONE) {
+            // The wait for a slot counts only since the last read that a node has served.
+            deadline = Math.max(deadline, cluster.readServedAt + timeout);
+        }
         if (now >= deadline) {
             fail("", worstFailure == Failure.NONE ? "no node responded in time" : worstFailure.toString());
+            return;
+        }
+        if (waitTime == 0 && !cluster.readSlots.acquire(this)) {
+            timer.setAt(deadline);
             return;
         }
         if (call != null) {
@@ -127,7 +147,7 @@ public final class Query {
         for (var address : cluster.pool.addresses()) {
             if (tried.add(address)) {
                 call = new QueryCall(now);
-                timer.setAt(Math.min(now + call.waitTime + Constants.READ_TIMEOUT, deadline));
+                timer.setAt(Math.min(now + waitTime + Constants.READ_TIMEOUT, deadline));
                 cluster.send(call, address);
                 return;
             }
@@ -136,13 +156,14 @@ public final class Query {
     }
 
     private void endRound(long now) {
+        if (isRunningWatch()) { // It has no deadline, so it must not keep a slot throughout an outage.
+            cluster.readSlots.release(this);
+        }
         if (isRevisionGone && (!hasFailed || now >= gapAt)) {
             result.complete(GAP);
         } else if (!hasFailed && !isRunningWatch()) {
-            fail(
-                    "UNKNOWN_CALL",
-                    worstFailure + "; no reachable node supports " + kind.path
-                            + ": check the addresses, or upgrade the nodes");
+            var advice = "; no reachable node supports " + kind.path + ": check the addresses, or upgrade the nodes";
+            fail("UNKNOWN_CALL", worstFailure + (worstFailure.hasDoubledPrefix() ? "" : advice));
         } else {
             long delay = backoff;
             backoff = Math.min(2 * backoff, BACKOFF_MAX);
@@ -174,18 +195,15 @@ public final class Query {
 
     private final class QueryCall extends Call {
         QueryCall(long now) {
-            super(
-                    Query.this.kind.path,
-                    Query.this.body,
-                    RequestKind.NEW,
-                    now,
-                    new Fields(Query.this.body).millis("wait_ms").toNanos());
+            super(Query.this.kind.path, Query.this.body, RequestKind.NEW, now, Query.this.waitTime);
+            checksLiveness = waitTime > 0 || worstFailure.severity() == Failure.Severity.NO_RESPONSE;
         }
 
         @Override
         protected void onResponse(Response response) {
             stop();
             if (response.status() == 200 && response.body().map().get(Query.this.kind.array) instanceof List) {
+                cluster.readServedAt = clock.now();
                 result.complete(response.body());
                 return;
             }

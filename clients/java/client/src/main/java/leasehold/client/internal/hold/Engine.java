@@ -10,6 +10,7 @@ import java.util.function.Predicate;
 import leasehold.client.internal.common.CallbackExecutor;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.EventLoop;
+import leasehold.client.internal.common.Permits;
 import leasehold.client.internal.connection.Call;
 import leasehold.client.internal.connection.Cluster;
 import leasehold.client.internal.connection.Query;
@@ -32,9 +33,9 @@ public final class Engine {
     final EventLoop loop;
     final Clock clock;
     /** Limits the holds that await their first response. A larger burst would delay renewals, and cause timeouts. */
-    final Permits startPermits;
+    final Permits<HoldDriver> startPermits;
     /** Limits the long polls over plain HTTP. Each one occupies a connection and a thread. */
-    final Permits longPollPermits = new Permits(() -> Constants.LONG_POLLS_MAX);
+    final Permits<HoldDriver> longPollPermits = new Permits<>(() -> Constants.LONG_POLLS_MAX, HoldDriver::wake);
 
     final PendingReleases pendingReleases = new PendingReleases();
     /** Null if the client has no hook. */
@@ -61,10 +62,12 @@ public final class Engine {
         cluster = new Cluster(settings.nodes(), settings.token(), loop, inMemory, longPollPermits::wakeAll);
         callbacks = new CallbackExecutor(loop);
         reporter = hook == null ? null : new Reporter(hook, callbacks);
-        shutdown = new GracefulShutdown(this, settings.shutdownGrace());
-        startPermits = new Permits(() -> cluster.current().hasOpenWebSocket()
-                ? Constants.STARTING_HOLDS_MAX
-                : Constants.PLAIN_STARTING_HOLDS_MAX);
+        shutdown = new GracefulShutdown(this);
+        startPermits = new Permits<>(
+                () -> cluster.current().hasOpenWebSocket()
+                        ? Constants.STARTING_HOLDS_MAX
+                        : Constants.PLAIN_STARTING_HOLDS_MAX,
+                HoldDriver::wake);
         ticker = loop.newTimer(this::tick);
         releaseOnExit = new ShutdownHook("leasehold-shutdown", shutdown);
         disconnectOnExit = new ShutdownHook("leasehold-disconnect", () -> loop.run(this::disconnectIfIdle));

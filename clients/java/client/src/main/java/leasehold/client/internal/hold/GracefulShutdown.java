@@ -1,6 +1,5 @@
 package leasehold.client.internal.hold;
 
-import java.time.Duration;
 import java.util.Arrays;
 import java.util.Set;
 import java.util.function.Predicate;
@@ -18,11 +17,9 @@ public final class GracefulShutdown implements Runnable {
             Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
 
     private final Engine engine;
-    private final Duration gracePeriod;
 
-    GracefulShutdown(Engine engine, Duration gracePeriod) {
+    GracefulShutdown(Engine engine) {
         this.engine = engine;
-        this.gracePeriod = gracePeriod;
     }
 
     @Override
@@ -62,7 +59,7 @@ public final class GracefulShutdown implements Runnable {
     }
 
     private void awaitHolders(Predicate<HoldHandle> isRunning) throws InterruptedException {
-        long deadline = System.nanoTime() + Clock.clampedNanos(gracePeriod);
+        long deadline = System.nanoTime() + Clock.clampedNanos(engine.settings.shutdownGrace());
         while (System.nanoTime() - deadline < 0 && engine.anyHold(isRunning)) {
             Thread.sleep(POLL_INTERVAL_MS);
         }
