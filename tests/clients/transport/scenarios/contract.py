@@ -26,9 +26,9 @@ class World:
     def __init__(self, trial: Trial, is_fake: bool) -> None:
         self.trial, self.is_fake, self.language, self.lock = trial, is_fake, trial.language, trial.unique("lock")
 
-    async def client(self, hook: str = "none") -> Driver:
+    async def client(self, hook: str = "none", owner_bytes: int = 0) -> Driver:
         host = await self.trial.suite.shared_driver(self.language, self.is_fake)
-        driver = Driver(host, self.trial.transcript, self.trial.unique("client"), hook, ttl_ms=0)
+        driver = Driver(host, self.trial.transcript, self.trial.unique("client").ljust(owner_bytes, "x"), hook, ttl_ms=0)
         self.trial.cleanup.callback(driver.send, "close")
         return driver
 
@@ -313,6 +313,13 @@ async def invalid_requests(world: World) -> None:
     await world.locks.command("get", lock + "\n").expect("rejected", "error")
     await world.locks.acquire(names[:64])
     await world.locks.acquire(longest, metadata="ü" * 512, value="ü" * 2048, lock_delay=60_000)
+    if not (world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER + differences.FAKE_ACCEPTS_LONG_OWNER):
+        await (await world.client(owner_bytes=257)).start(lock).expect("rejected", "error", containing="owner")
+        await (await world.client(owner_bytes=256)).cycle(lock)
+    if world.language not in differences.NO_ACTOR_NAMES:
+        # An actor shares its 128 bytes with the client id.
+        await world.locks.start(lock, actor="x" * 128).expect("rejected", "error", containing="actor")
+        await (await world.locks.acquire(lock, actor="x" * 91)).release("ok")
     await world.locks.acquire([(lock, "1/5")])
     await world.locks.start([(lock, "1/6")], wait=0).expect("rejected", containing="limit")
 

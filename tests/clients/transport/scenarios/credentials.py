@@ -9,9 +9,10 @@ from pathlib import Path
 from harness.checks import until
 from harness.cluster import Cluster
 from harness.driver import Driver
+from harness.proxy import node_error
 from harness.trial import ALL, Scenario, Trial
 
-from .steps import require_held, until_free
+from .steps import require_held, require_renewed, until_free
 
 INVALID_FILES = {"missing": None, "empty": b"", "not text": b"\xff\x00\xc3\n\x01", "two lines": b"lht_a b\nc\n", "truncated": b"lht_"}
 
@@ -105,6 +106,25 @@ async def token_file_invalid(trial: Trial) -> None:
         await _until_accepted(trial, driver)
 
 
+async def token_file_unreadable_during_hold(trial: Trial) -> None:
+    """A lagging node's rejection makes the client read the file again. It keeps the token that it has."""
+    cluster = await trial.cluster(secure=True)
+    _, file = await trial.set_token(cluster)
+    proxy = await trial.proxy(cluster.nodes[0])
+    driver = await trial.driver(proxy.address)
+    hold = await driver.acquire(trial.unique("kept"), ttl_ms=9000)
+    for name in ("missing", "empty", "not text", "two lines"):
+        trial.step(name)
+        _replace(file, INVALID_FILES[name])
+        rejections = [node_error(401, "TOKEN_UNKNOWN")]
+        proxy.intercept = lambda request: rejections.pop() if rejections and "token" in request.body else None
+        await until("a renewal is rejected", lambda: not rejections)
+        renewals = len(proxy.holds(hold.lock))
+        await until("the renewal is repeated", lambda: len(proxy.holds(hold.lock)) > renewals)
+        await driver.cycle(trial.unique("new"))
+    await require_renewed(cluster, hold, 9000)
+
+
 async def windows_files(trial: Trial) -> None:
     cluster, driver = await trial.cluster(secure=True), None
     _, token = await trial.set_token(cluster)
@@ -134,6 +154,7 @@ async def tls_host_names(trial: Trial) -> None:
 
 SCENARIOS = [
     Scenario("token-file-invalid", token_file_invalid, ALL),
+    Scenario("token-file-unreadable-during-hold", token_file_unreadable_during_hold),
     Scenario("token-rotation", partial(token_rotation, plain=False), ALL),
     Scenario("token-rotation-plain", partial(token_rotation, plain=True)),
     Scenario("token-revocation", token_revocation, ALL),

@@ -15,6 +15,7 @@ final class Limits {
     private static final int LOCKS_MAX = 64;
     private static final int NAME_BYTES_MAX = 512;
     private static final int OWNER_BYTES_MAX = 256;
+    private static final int ACTOR_BYTES_MAX = 128;
     private static final int METADATA_BYTES_MAX = 1_024;
     private static final int VALUE_BYTES_MAX = 4_096;
     private static final long LOCK_DELAY_MS_MAX = 60_000;
@@ -27,6 +28,7 @@ final class Limits {
                 request.map().containsKey("name") ? checkName(request.string("name")) : "",
                 request.map().containsKey("locks") ? checkLocks(new MemoryHold(request).claims) : "",
                 checkText("owner", request.string("owner"), OWNER_BYTES_MAX),
+                checkText("actor", request.string("client") + "/" + request.string("actor"), ACTOR_BYTES_MAX),
                 checkSize("metadata", request.string("metadata"), METADATA_BYTES_MAX),
                 checkSize("value", request.string("value"), VALUE_BYTES_MAX),
                 checkRange("lock_delay_ms", request.number("lock_delay_ms"), 0, LOCK_DELAY_MS_MAX),
