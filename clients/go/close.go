@@ -34,17 +34,14 @@ func (l *Locks) close(waitsForWork bool) (err error) {
 		case c == nil:
 			h.Cancel()
 			released = append(released, h)
-		case c.isContextOut.Load():
+		case waitsForWork && c.isContextOut.Load():
 			inUse = append(inUse, c)
 		default:
 			unused = append(unused, c)
 		}
 	}
 	stoppedAt := time.Now()
-	for i, c := range append(unused, inUse...) {
-		if waitsForWork && i >= len(unused) {
-			c.hold.WaitUntilDone(context.Background(), c.hold.StopMargin()-time.Since(stoppedAt))
-		}
+	releaseUnlessRunning := func(c *claim) {
 		if c.outlivesClient.Store(true); c.workCount.Load() > 0 {
 			running = append(running, c.hold)
 			err = fmt.Errorf("leasehold: the work under %s has not stopped: the lock stays held until it returns", strings.Join(c.hold.Names, ", "))
@@ -52,6 +49,13 @@ func (l *Locks) close(waitsForWork bool) (err error) {
 			c.hold.Cancel()
 			released = append(released, c.hold)
 		}
+	}
+	for _, c := range unused {
+		releaseUnlessRunning(c)
+	}
+	for _, c := range inUse {
+		c.hold.WaitUntilDone(context.Background(), c.hold.StopMargin()-time.Since(stoppedAt))
+		releaseUnlessRunning(c)
 	}
 	deadline := time.Now().Add(selection.ReleaseWait)
 	for _, h := range released {

@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"reflect"
 	"regexp"
 	"runtime"
@@ -64,9 +63,7 @@ func testContext(t *testing.T) context.Context {
 func acquire(t *testing.T, locks *Locks, name string, options ...Option) *Lock {
 	t.Helper()
 	lock, err := locks.Acquire(testContext(t), name, options...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return lock
 }
 
@@ -90,19 +87,6 @@ func serve(t *testing.T, handler http.HandlerFunc) (address string) {
 	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	return server.URL
-}
-
-func skipOutsideCheckout(t *testing.T) {
-	t.Helper()
-	if _, err := os.Stat("../../proto/leasehold"); err != nil {
-		t.Skip("SKIPPED: this is not a checkout of Leasehold")
-	}
-}
-
-func writeTempFile(t *testing.T, text string) string {
-	file := filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(file, []byte(text), 0o600))
-	return file
 }
 
 func receive[T any](t *testing.T, description string, from <-chan T) T {

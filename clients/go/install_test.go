@@ -44,9 +44,7 @@ func TestInstallFromGitServer(t *testing.T) {
 	}
 	defer runCommand(t, program, "go", "clean", "-modcache") // the cache is read-only, so TempDir could not remove it
 	main := "package main\n\nimport \"leasehold\"\n\nfunc main() { println(leasehold.ErrHeld.Error()) }\n"
-	if err := os.WriteFile(filepath.Join(program, "main.go"), []byte(main), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(filepath.Join(program, "main.go"), []byte(main), 0o600))
 	runCommand(t, program, "go", "mod", "init", "example/program")
 	runCommand(t, program, "sh", "-ec", strings.NewReplacer("HOST", "git.example.org", "PATH", "infra/leasehold").Replace(commands[1]))
 	if output := runCommand(t, program, "go", "run", "."); !strings.Contains(output, "the lock is held") {

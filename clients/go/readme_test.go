@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"leasehold/internal/checkout"
 )
 
 // snippetsTemplate wraps the README code blocks that are not complete programs. The program's argument selects one by name.
@@ -47,13 +49,10 @@ func main() {
 // the paths of the complete program and of the program with all other blocks.
 func buildReadmePrograms(t *testing.T) (job, snippets string) {
 	t.Helper()
-	skipOutsideCheckout(t)
 	client, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	names := []string{"first", "job", "elect", "follow", "get", "slot", "nested", "metrics", "fake", "top-level"}
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, "../../docs/clients.md"), -1)
+	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, checkout.Path(t, "docs/clients.md")), -1)
 	if len(blocks) != len(names) {
 		t.Fatalf("got %d code blocks, want %v", len(blocks), names)
 	}

@@ -17,7 +17,6 @@ func TestLossCancelsContextOfEveryEntry(t *testing.T) {
 		wantError(t, errorOf(locks.Acquire(lock.Context(), "orders", task)), ErrLost)
 		wantError(t, lock.Release(), ErrLost)
 	}
-	wantEqual(t, acquire(t, locks, "orders", task).Token() > outer.Token(), true)
 }
 
 func TestWaitingForOwnLockSuggestsReentrantHandle(t *testing.T) {

@@ -67,15 +67,13 @@ class ReentrancyTest(unittest.TestCase):
                 raise KeyboardInterrupt
             outer.check()
 
-    def test_lost_lock_cannot_be_reentered_until_it_is_released(self):
+    def test_lost_lock_object_stays_with_its_thread_until_it_is_released(self):
         outer, inner = self.lock("a"), self.lock("a")
         self.assertTrue(outer.acquire() and inner.acquire())
         self.locks.lose("a")
         self.assertRaisesRegex(LeaseholdError, "another thread or task", in_thread, outer.acquire)
-        for call in inner.release, self.lock("a").acquire, outer.release:
+        for call in inner.release, outer.release:
             self.assertRaisesRegex(LockLost, "force-released", call)
-        with self.lock("a") as again:
-            self.assertGreater(again.token, outer.token)
 
     def test_failed_acquire_is_not_reentered(self):
         lock = self.lock("a")

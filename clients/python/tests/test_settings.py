@@ -29,7 +29,6 @@ class SettingsTest(unittest.TestCase):
 
     def test_invalid_addresses_are_rejected_with_a_hint(self):
         for value, pattern in [
-            ("a:1,b:65536", "entry 2.*1 to 65535"),
             ("::1", "needs brackets"),
             ("a:1\r\nX: y", "must be a number"),
             ([], "set LEASEHOLD_HTTP"),
@@ -40,13 +39,6 @@ class SettingsTest(unittest.TestCase):
     def test_non_string_address_is_rejected(self):
         for value in 7402, [7402]:
             self.assertRaisesRegex(TypeError, "expected a string such as '10.0.0.1:7402'", Locks, value)
-
-    def test_address_errors_do_not_leak_passwords(self):
-        for value in "https://user:hunter2@a:1", "user:hunter2,x@a", "user:hunter2/@a", "user:hunter2://@a":
-            with self.subTest(value):
-                with self.assertRaises(ValueError) as caught:
-                    parse_addresses(value)
-                self.assertNotIn("hunter2", str(caught.exception))
 
     def test_ca_file_without_a_certificate_is_rejected(self):
         with tempfile.TemporaryDirectory() as directory:

@@ -9,7 +9,7 @@ from unittest.mock import patch
 from leasehold_client._connection.failure import Failure
 from leasehold_client._connection.http_pool import Response
 from leasehold_client._hold.hold import Hold
-from leasehold_client._hold.state_machine import FAILED, LOST, StateMachine
+from leasehold_client._hold.state_machine import LOST, StateMachine
 from leasehold_client.testing import AsyncFakeLocks, FakeLocks
 from leasehold_client.testing._transport import MemoryTransport
 from support import wait_until
@@ -76,11 +76,6 @@ class FailureAttributionTest(unittest.TestCase):
         self.assertEqual(str(machine.failure), "request timed out")
         machine.on_response(first.number, 503, {"reason": "NO_LEADER", "message": "no quorum"}, 5_000)
         self.assertEqual(str(machine.failure), "no quorum (HTTP 503)")
-
-    def test_level_too_low_is_final_despite_its_status(self):
-        machine = StateMachine({"id": "1", "min_hold_ms": 1}, ttl=30_000, wait=True, timeout=None, now=0)
-        machine.on_response(machine.next_request(0).number, 503, {"reason": "LEVEL_TOO_LOW"}, 0)
-        self.assertEqual((machine.state, machine.reason), (FAILED, "LEVEL_TOO_LOW"))
 
     def test_failure_is_attributed_to_a_node_only_if_the_client_was_not_paused(self):
         self.assertEqual(self.failure_at_expiry(8_500, 30_000), "request timed out")

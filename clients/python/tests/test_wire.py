@@ -1,19 +1,17 @@
-"""The parsers of WebSocket frames and HTTP responses."""
+"""The parser of HTTP responses."""
 
 import asyncio
 import unittest
 
-from leasehold_client._connection.failure import ProtocolError
-from leasehold_client._connection.frames import Closed, read_message
 from leasehold_client._connection.http import read_response
 
 
-def parse_bytewise(data, parse):
+def parse_bytewise(data):
     """Feeds the parser one byte at a time."""
 
     async def run():
         reader = asyncio.StreamReader()
-        task = asyncio.ensure_future(parse(reader))
+        task = asyncio.ensure_future(read_response(reader))
         for byte in data:
             reader.feed_data(bytes([byte]))
             await asyncio.sleep(0)
@@ -24,12 +22,6 @@ def parse_bytewise(data, parse):
 
 
 class FramingTest(unittest.TestCase):
-    def test_invalid_frames_are_rejected(self):
-        for data in b"\x80\x00", b"\x82\x00", b"\xc1\x00", b"\x81\x80", b"\x09\x00", b"\x01\x00\x81\x00", b"\x81\x7f" + b"\x7f" * 8:
-            with self.subTest(data), self.assertRaises(ProtocolError):
-                parse_bytewise(data, lambda reader: read_message(reader, print))
-        self.assertRaisesRegex(Closed, "1008", parse_bytewise, b"\x88\x02\x03\xf0", lambda reader: read_message(reader, print))
-
     def test_http_responses_are_parsed_incrementally(self):
         for data, is_reusable in [
             (b"HTTP/1.0 200 OK\r\n\r\n{}", False),
@@ -37,5 +29,5 @@ class FramingTest(unittest.TestCase):
             (b"HTTP/1.1 200 OK\r\nTransfer-Encoding:\r\n Chunked\r\n\r\n1;a\r\n{\r\n01\r\n}\r\n0\r\nA: b\r\n\r\n", True),
         ]:
             with self.subTest(data):
-                head, *rest = parse_bytewise(data, read_response)
+                head, *rest = parse_bytewise(data)
                 self.assertEqual([head.status, *rest], [200, b"{}", is_reusable])

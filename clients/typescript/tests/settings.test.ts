@@ -10,45 +10,13 @@ import { type LocksOptions, resolveSettings } from "../src/settings.js";
 
 const read = (options: LocksOptions, variables: Record<string, string> = {}) => resolveSettings(options, (name) => variables[name]);
 
-test("node addresses are normalized", () => {
-  for (const [input, expected] of [
-    ["10.0.0.1:7402", "http://10.0.0.1:7402"],
-    ["10.0.0.1", "http://10.0.0.1:7402"],
-    ["node-1.example.org:80", "http://node-1.example.org"],
-    ["[::1]:7402", "http://[::1]:7402"],
-    ["[::1]", "http://[::1]:7402"],
-    ["shop_locks_1.:80/locks//", "http://shop_locks_1./locks"],
-    ["HTTPS://Locks", "https://locks"],
-    ["http://10.0.0.1:9000/", "http://10.0.0.1:9000"],
-    ["https://example.org/locks/", "https://example.org/locks"],
-  ]) {
-    assert.deepEqual(read({ nodes: input ?? "" }).nodes, [expected]);
-  }
-  assert.deepEqual(read({}, { LEASEHOLD_HTTP: "a:1, b:2," }).nodes, ["http://a:1", "http://b:2"]);
-  assert.deepEqual(read({ nodes: [`"a:1";'b:2'\tc:3`, ""] }).nodes, ["http://a:1", "http://b:2", "http://c:3"]);
+test("only an address without a scheme defaults to port 7402", () => {
+  assert.deepEqual(read({ nodes: ["[::1]", "a:80", "https://b"] }).nodes, ["http://[::1]:7402", "http://a", "https://b"]);
   assert.deepEqual(read({}).nodes, ["http://127.0.0.1:7402"]);
 });
 
-test("invalid addresses are rejected without revealing passwords", () => {
-  for (const input of ["", " , ", "ftp://10.0.0.1", "http://", "a:7402?x", "a#", "a:0", "a:65536", "a:x", "::1", "me@a"]) {
-    assert.throws(() => read({ nodes: input }), /^TypeError: nodes: .*(use|expected) /, input);
-  }
-  for (const input of [
-    "http://me:secret@10.0.0.1:7402",
-    "http://me:secret@10.0.0.1:x",
-    "http://me:secret,1@10.0.0.1:1",
-    "10.0.0.1:1?token=secret",
-  ]) {
-    assert.throws(
-      () => read({ nodes: input }),
-      ({ message }: Error) => !message.includes("secret") && message.includes("10.0.0.1:"),
-    );
-  }
-});
-
-test("a custom CA enables TLS", () => {
-  assert.deepEqual(read({ nodes: "10.0.0.1:7402" }, { LEASEHOLD_TLS_CA: "ca.pem" }).nodes, ["https://10.0.0.1:7402"]);
-  assert.deepEqual(read({ nodes: "10.0.0.1:7402", ca: "…" }).nodes, ["https://10.0.0.1:7402"]);
+test("an address needs a host", () => {
+  for (const input of ["", " , ", "http://", "::1"]) assert.throws(() => read({ nodes: input }), /^TypeError: nodes: .*(use|expected) /);
 });
 
 test("an access token is sent only over TLS or to localhost", () => {

@@ -40,8 +40,9 @@ func (t *Transport) onError(a *Address, e selection.Error, kind selection.Reques
 	}
 	if verdict == selection.Failed {
 		t.onFailure(a, sentAt, now)
+	} else {
+		t.publishRoute()
 	}
-	t.publishRoute()
 	return verdict
 }
 

@@ -1,78 +1,20 @@
 package connection
 
 import (
-	"bufio"
-	"bytes"
 	"crypto/rand"
-	"encoding/binary"
+	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"reflect"
 	"strings"
 	"testing"
-	"testing/iotest"
 	"time"
 )
 
-func TestAcceptKeyMatchesRFC6455(t *testing.T) {
-	if got := acceptKey("dGhlIHNhbXBsZSBub25jZQ=="); got != "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=" {
-		t.Fatalf("got %s", got)
-	}
-}
-
-// nodeFrame returns an unmasked frame.
-func nodeFrame(flags byte, payload string) []byte {
-	header := []byte{flags, byte(len(payload))}
-	if len(payload) > 0xffff {
-		header = binary.BigEndian.AppendUint64([]byte{flags, 127}, uint64(len(payload)))
-	} else if len(payload) > 125 {
-		header = binary.BigEndian.AppendUint16([]byte{flags, 126}, uint16(len(payload)))
-	}
-	return append(header, payload...)
-}
-
-func TestFrameCodecHandlesAllLengthsFragmentsAndPings(t *testing.T) {
-	for _, length := range []int{0, 7, 125, 126, 0xffff, 0x10000} {
-		text := strings.Repeat("x", length)
-		frame := encodeFrame(append(make([]byte, frameHeaderMax), text...), opText, rand.Reader)
-		key, payload := frame[len(frame)-length-4:], frame[len(frame)-length:]
-		for i := range payload {
-			payload[i] ^= key[i%4]
-		}
-		header := nodeFrame(finalBit|opText, text)[:len(frame)-length-4]
-		if header[1] |= maskBit; !bytes.HasPrefix(frame, header) || string(payload) != text {
-			t.Errorf("%d bytes: got the header %x", length, frame[:len(header)])
-		}
-
-		stream := bytes.Join([][]byte{
-			nodeFrame(opText, text), nodeFrame(finalBit|opPing, "ping"), nodeFrame(finalBit|opPong, "pong"),
-			nodeFrame(finalBit|opContinuation, "end"), nodeFrame(finalBit|opClose, "\x03\xf0"),
-		}, nil)
-		pings := ""
-		r := frameReader{in: bufio.NewReader(iotest.OneByteReader(bytes.NewReader(stream))), onPing: func(p []byte) { pings += string(p) }}
-		if got, err := r.next(); string(got) != text+"end" || pings != "ping" {
-			t.Errorf("%d bytes: received %d, pings %q, %v", length, len(got), pings, err)
-		}
-		if _, err := r.next(); err != closeError(closeTokenRevoked) {
-			t.Errorf("got %v", err)
-		}
-	}
-}
-
-func TestMalformedFramesAreRejected(t *testing.T) {
-	for name, stream := range map[string]string{
-		"binary":              "\x82\x00",
-		"reserved bit":        "\xc1\x00",
-		"masked":              "\x81\x80abcd",
-		"stray continuation":  "\x80\x00",
-		"interleaved message": "\x01\x00\x81\x00",
-		"fragmented ping":     "\x09\x00",
-		"long ping":           "\x89\x7e\x00\x7e",
-		"huge":                "\x81\x7f\xff\xff\xff\xff\xff\xff\xff\xff",
-	} {
-		r := frameReader{in: bufio.NewReader(strings.NewReader(stream))}
-		if _, err := r.next(); !errors.Is(err, errMalformed) {
-			t.Errorf("%s: got %v", name, err)
+func TestFrameLengthUsesTheShortestEncoding(t *testing.T) {
+	for length, want := range map[int]string{125: "81fd", 126: "81fe007e", 0xffff: "81feffff", 0x10000: "81ff0000000000010000"} {
+		frame := encodeFrame(make([]byte, frameHeaderMax+length), opText, rand.Reader)
+		if got := hex.EncodeToString(frame[:len(frame)-length-4]); got != want {
+			t.Errorf("%d bytes: got the header %s", length, got)
 		}
 	}
 }

@@ -10,10 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"leasehold/internal/checkout"
 	"leasehold/internal/connection"
 )
-
-const vectorsDir = "../../../../tests/vectors"
 
 // step is one step of a test vector. Exactly one field is set; see tests/vectors/README.md.
 type step struct {
@@ -149,9 +148,9 @@ func (runner *vectorRunner) checkState(want map[string]any) error {
 func milliseconds(count int64) time.Duration { return time.Duration(count) * time.Millisecond }
 
 func TestStateMachinePassesSharedVectors(t *testing.T) {
+	vectorsDir := checkout.Path(t, "tests/vectors")
 	scripts, _ := filepath.Glob(filepath.Join(vectorsDir, "*.json"))
 	if len(scripts) == 0 {
-		skipOutsideCheckout(t)
 		t.Fatalf("no test vectors in %s", vectorsDir)
 	}
 	for _, script := range scripts {
@@ -180,13 +179,5 @@ func TestStateMachinePassesSharedVectors(t *testing.T) {
 				t.Fatalf("unexpected request after the last step: %+v", runner.unchecked[0])
 			}
 		})
-	}
-}
-
-// skipOutsideCheckout skips the test if this module was copied out of the Leasehold repository.
-func skipOutsideCheckout(t *testing.T) {
-	t.Helper()
-	if _, err := os.Stat("../../../../proto/leasehold"); err != nil {
-		t.Skip("SKIPPED: this is not a checkout of Leasehold")
 	}
 }

@@ -6,15 +6,14 @@ import (
 	"reflect"
 	"testing"
 	"time"
+
+	"leasehold/internal/checkout"
 )
 
 const ms = time.Millisecond
 
 func load[T any](t *testing.T, name string) (vectors T) {
-	if _, err := os.Stat("../../../../proto/leasehold"); err != nil {
-		t.Skip("SKIPPED: this is not a checkout of Leasehold")
-	}
-	text, err := os.ReadFile("../../../../tests/vectors/selection/" + name)
+	text, err := os.ReadFile(checkout.Path(t, "tests/vectors/selection/"+name))
 	if err == nil {
 		err = json.Unmarshal(text, &vectors)
 	}

@@ -25,7 +25,7 @@ export const IS_PAGE = "document" in globalThis;
 /** Whether this is Node.js itself. Deno and Bun also set `process.versions.node`. */
 export const IS_NODE = globalThis.process?.versions?.node !== undefined && !("Deno" in globalThis) && !("Bun" in globalThis);
 
-const [performance, wallNow] = [globalThis.performance, Date.now];
+const { performance } = globalThis;
 const monotonicNow = performance.now;
 
 /** Returns the monotonic time in milliseconds. This clock may stop while the machine is suspended. */
@@ -34,6 +34,4 @@ export function monotonic(): number {
 }
 
 /** Returns the wall clock time in milliseconds. */
-export function wall(): number {
-  return wallNow();
-}
+export const wall = Date.now;

@@ -79,7 +79,9 @@ async def address_errors(trial: Trial) -> None:
         f"http://admin:{PASSWORD}@{address}": ("user", "password"),
         f"admin:{PASSWORD}@{address}": ("user", "password"),
         f"ftp://admin:{PASSWORD}@{address}": ("user", "password", "scheme"),
-        f"http://{address}/?a=1": ("query",),
+        # These passwords contain a character that ends an entry, a host or a scheme.
+        **{f"admin:{PASSWORD}{end}@{address}": ("user", "password", "port") for end in (",x", ";x", "/", "://")},
+        f"http://{address}/?token={PASSWORD}": ("query",),
         f"{address}#part": ("fragment",),
         f"redis://{address}": ("scheme",),
         f"{proxy.ip}:{proxy.port + 65536}": ("port",),

@@ -136,6 +136,35 @@ async def fragments_and_pings(trial: Trial) -> None:
         await until("the last ping has its pong", lambda: any(pings[-1] in connection.pongs for connection in proxy.connections))
 
 
+async def invalid_frames(trial: Trial) -> None:
+    """The client closes the connection, and keeps its lock. A lenient parser would find a valid message and stay connected."""
+    cluster, driver = await trial.cluster(), None
+    text, size_max = b'{"leader":true,"responses":[]}', 2 << 20
+    message, start = Frame(wire.TEXT, text).encode(), Frame(wire.TEXT, text, final=False).encode()
+    violations = {
+        "binary": b"\x82" + message[1:],
+        "reserved bit": b"\xc1" + message[1:],
+        "masked": Frame(wire.TEXT, text, masked=True).encode(),
+        "continuation without a start": Frame(wire.CONTINUATION, text).encode(),
+        "text within a message": Frame(wire.TEXT, b"", final=False).encode() + message,
+        "fragmented ping": Frame(wire.PING, b"", final=False).encode(),
+        "long ping": Frame(wire.PING, b"x" * 126).encode(),
+        "large frame": Frame(wire.TEXT, text.ljust(size_max + 1)).encode(),
+        "large message": start + Frame(wire.CONTINUATION, b" " * size_max).encode(),
+        "length that overflows": b"\x81\x7f" + b"\xff" * 8,
+    }
+    for name, data in violations.items():
+        trial.step(name)
+        proxy = await trial.proxy(cluster.nodes[0])
+        driver = await trial.new_client(driver, proxy.address)
+        await until_connected(trial, driver, proxy)
+        hold = await driver.acquire(trial.unique("kept"))
+        connection = proxy.holds(hold.lock)[-1].connection
+        connection.writer.write(data)
+        await until("the client closes the connection", lambda: not connection.is_open)
+        await hold.release("ok")
+
+
 SCENARIOS = [
     Scenario("idle-connection", idle_connection),
     Scenario("many-holds", many_holds, ALL_APIS),
@@ -143,4 +172,5 @@ SCENARIOS = [
     Scenario("cut-before-grant", cut_before_grant, ALL),
     Scenario("pushed-loss", pushed_loss, (*HTTP, "asyncio")),
     Scenario("fragments-and-pings", fragments_and_pings),
+    Scenario("invalid-frames", invalid_frames),
 ]

@@ -110,7 +110,7 @@ public final class HeldLock implements AutoCloseable {
      * that thread then throws an {@link InterruptedException}.
      */
     public HeldLock interruptOnLoss() {
-        handle.interrupter().arm(Thread.currentThread());
+        handle.interrupter.arm(Thread.currentThread());
         return this;
     }
 
@@ -154,7 +154,7 @@ public final class HeldLock implements AutoCloseable {
      */
     public void releaseInBackground() {
         if (isClosed.compareAndSet(false, true)) {
-            handle.interrupter().disarm();
+            handle.interrupter.disarm();
             handle.releaseInBackground();
         }
     }
@@ -198,7 +198,7 @@ public final class HeldLock implements AutoCloseable {
         if (!isClosed.compareAndSet(false, true)) {
             return;
         }
-        handle.interrupter().disarm();
+        handle.interrupter.disarm();
         handle.release(Math.min(Clock.clampedNanos(delay), Settings.TTL_MAX.toNanos()));
         if (handle.status().state() != Hold.State.LOST && !handle.awaitFinished(Constants.RELEASE_WAIT)) {
             LOGGER.log(

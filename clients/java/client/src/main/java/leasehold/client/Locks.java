@@ -35,11 +35,7 @@ public final class Locks implements AutoCloseable {
     private final LockRequest request;
     private final Reads reads;
 
-    Locks(Settings settings, EventLoop loop) {
-        this(settings, loop, null, null);
-    }
-
-    private Locks(Settings settings, EventLoop loop, Consumer<LockReport> hook, InMemoryCluster memory) {
+    Locks(Settings settings, EventLoop loop, Consumer<LockReport> hook, InMemoryCluster memory) {
         engine = new Engine(
                 settings, loop, hook == null ? null : report -> hook.accept(Outcomes.toReport(report)), memory);
         reads = new Reads(engine);

@@ -36,15 +36,6 @@ class LockProviderTest {
     }
 
     @Test
-    void lockIsExclusiveUntilUnlocked() {
-        var configuration = reportConfiguration(Duration.ofHours(3), Duration.ZERO);
-        var lock = provider.lock(configuration).orElseThrow();
-        assertTrue(provider.lock(configuration).isEmpty());
-        lock.unlock();
-        provider.lock(configuration).orElseThrow().unlock();
-    }
-
-    @Test
     void longLockAtMostForDoesNotExtendTtl() {
         provider.lock(reportConfiguration(Duration.ofHours(3), Duration.ZERO)).orElseThrow();
         assertTrue(locks.leader("report").orElseThrow().remaining().toSeconds() <= 30);

@@ -1,6 +1,7 @@
 package leasehold.client.internal.common;
 
 import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -26,7 +27,7 @@ public final class Json {
         var value = reader.readValue(0);
         reader.skipWhitespace();
         if (reader.position < text.length()) {
-            throw reader.unexpected();
+            throw reader.malformed();
         }
         return value;
     }
@@ -48,25 +49,18 @@ public final class Json {
 
     private Object readValue(int depth) {
         if (depth > DEPTH_MAX) {
-            throw unexpected();
+            throw malformed();
         }
         skipWhitespace();
-        switch (peek()) {
-            case '{':
-                return readObject(depth);
-            case '[':
-                return readArray(depth);
-            case '"':
-                return readString();
-            case 't':
-                return readKeyword("true", true);
-            case 'f':
-                return readKeyword("false", false);
-            case 'n':
-                return readKeyword("null", null);
-            default:
-                return readNumber();
-        }
+        return switch (peek()) {
+            case '{' -> readObject(depth);
+            case '[' -> readArray(depth);
+            case '"' -> readString();
+            case 't' -> readKeyword("true", true);
+            case 'f' -> readKeyword("false", false);
+            case 'n' -> readKeyword("null", null);
+            default -> readNumber();
+        };
     }
 
     private Map<String, Object> readObject(int depth) {
@@ -77,7 +71,7 @@ public final class Json {
             do {
                 skipWhitespace();
                 if (peek() != '"') {
-                    throw unexpected();
+                    throw malformed();
                 }
                 var name = readString();
                 skipWhitespace();
@@ -117,8 +111,7 @@ public final class Json {
             char next = peek();
             position++;
             if (next < ' ') {
-                position--;
-                throw unexpected();
+                throw malformed();
             }
             string.append(next == '\\' ? readEscape() : next);
         }
@@ -128,33 +121,24 @@ public final class Json {
     private char readEscape() {
         char escape = peek();
         position++;
-        switch (escape) {
-            case '"', '\\', '/':
-                return escape;
-            case 'b':
-                return '\b';
-            case 'f':
-                return '\f';
-            case 'n':
-                return '\n';
-            case 'r':
-                return '\r';
-            case 't':
-                return '\t';
-            case 'u':
-                int code = 0;
-                for (int digit = 0; digit < 4; digit++, position++) {
-                    int value = Character.digit(peek(), 16);
-                    if (value < 0) {
-                        throw unexpected();
-                    }
-                    code = code * 16 + value;
-                }
-                return (char) code;
-            default:
-                position--;
-                throw unexpected();
+        return switch (escape) {
+            case '"', '\\', '/' -> escape;
+            case 'b' -> '\b';
+            case 'f' -> '\f';
+            case 'n' -> '\n';
+            case 'r' -> '\r';
+            case 't' -> '\t';
+            case 'u' -> readCodeUnit();
+            default -> throw malformed();
+        };
+    }
+
+    private char readCodeUnit() {
+        int code = 0;
+        for (int digit = 0; digit < 4; digit++, position++) {
+            code = code * 16 + HexFormat.fromHexDigit(peek());
         }
+        return (char) code;
     }
 
     private Object readNumber() {
@@ -168,20 +152,15 @@ public final class Json {
         while ("+-.0123456789eE".indexOf(peek()) >= 0) {
             position++;
         }
-        try {
-            if (position == digitsEnd && position - digitsStart <= 18) {
-                return Long.parseLong(text, start, position, 10);
-            }
-            return Double.valueOf(text.substring(start, position));
-        } catch (NumberFormatException notNumeric) {
-            position = start;
-            throw unexpected();
+        if (position == digitsEnd && position - digitsStart <= 18) {
+            return Long.parseLong(text, start, position, 10);
         }
+        return Double.valueOf(text.substring(start, position));
     }
 
     private Object readKeyword(String keyword, Object value) {
         if (!text.startsWith(keyword, position)) {
-            throw unexpected();
+            throw malformed();
         }
         position += keyword.length();
         return value;
@@ -208,15 +187,12 @@ public final class Json {
 
     private void expect(char expected) {
         if (!consume(expected)) {
-            throw unexpected();
+            throw malformed();
         }
     }
 
-    private IllegalArgumentException unexpected() {
-        return new IllegalArgumentException(
-                position < text.length()
-                        ? "unexpected '" + text.charAt(position) + "' at " + position
-                        : "unexpected end of input");
+    private IllegalArgumentException malformed() {
+        return new IllegalArgumentException("malformed JSON near offset " + position);
     }
 
     private static void write(Object value, StringBuilder text) {

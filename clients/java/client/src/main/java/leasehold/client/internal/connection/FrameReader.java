@@ -18,8 +18,6 @@ final class FrameReader {
     /** The fragments received so far, or null between messages. Control frames may arrive between fragments. */
     private ByteArrayOutputStream fragments;
 
-    private int fragmentedOpcode;
-
     FrameReader(InputStream in) {
         this.in = new DataInputStream(in);
     }
@@ -52,7 +50,7 @@ final class FrameReader {
             require(isFinal && length >= 0 && length <= CONTROL_BYTES_MAX, "a control frame is too long");
             return new Frame(opcode, readPayload(length));
         }
-        require((opcode == Frame.CONTINUATION) == (fragments != null), "its fragments are out of order");
+        require(opcode == (fragments == null ? Frame.TEXT : Frame.CONTINUATION), "its opcode is unexpected");
         int bytesLeft = MESSAGE_BYTES_MAX - (fragments == null ? 0 : fragments.size());
         require(length >= 0 && length <= bytesLeft, "the message is too large");
         if (fragments == null) {
@@ -60,13 +58,12 @@ final class FrameReader {
                 return new Frame(opcode, readPayload(length));
             }
             fragments = new ByteArrayOutputStream();
-            fragmentedOpcode = opcode;
         }
         fragments.writeBytes(readPayload(length));
         if (!isFinal) {
             return null;
         }
-        var message = new Frame(fragmentedOpcode, fragments.toByteArray());
+        var message = new Frame(Frame.TEXT, fragments.toByteArray());
         fragments = null;
         return message;
     }

@@ -18,6 +18,8 @@ import leasehold.client.internal.selection.Constants;
  * published, and sets volatile flags that the driver's next step applies.
  */
 public final class HoldHandle {
+    public final Interrupter interrupter = new Interrupter();
+
     private final Engine engine;
     private final List<String> names;
     private final Thread holderThread;
@@ -25,7 +27,6 @@ public final class HoldHandle {
     private final CompletableFuture<Void> settled = new CompletableFuture<>();
     private final CountDownLatch finished = new CountDownLatch(1);
     private final CompletableFuture<HoldStatus> loss = new CompletableFuture<>();
-    private final Interrupter interrupter = new Interrupter();
 
     private volatile HoldStatus status = HoldStatus.INITIAL;
     private volatile boolean isLockNeeded = true;
@@ -109,10 +110,6 @@ public final class HoldHandle {
     /** Returns a future that completes on a callback thread when the locks are lost. */
     public CompletableFuture<HoldStatus> loss() {
         return loss;
-    }
-
-    public Interrupter interrupter() {
-        return interrupter;
     }
 
     /** Returns the current status, including an expiry or release that the event loop has not processed yet. */
