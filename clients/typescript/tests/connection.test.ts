@@ -80,3 +80,26 @@ test("an address that drops all packets is abandoned once another address of its
   await new Locks({}, { settings, network: { ...memory, open, resolve: async () => ["::1", "127.0.0.1"] } }).request("orders", Boolean);
   assert.deepEqual(events.slice(0, 3), ["::1", "127.0.0.1", "closed"]);
 });
+
+test("a slow handshake that no request waits for is not abandoned", async () => {
+  const memory = createMemoryNetwork(new LockTable());
+  const events: string[] = [];
+  let connectFirst = () => {};
+  const open: Network["open"] = (target, token, listener) => {
+    if (target.ip !== "::1") {
+      events.push("dialing");
+      // By then, this handshake is slow too.
+      setTimeout(() => connectFirst(), 300);
+      return { send() {}, keepProcessAlive() {}, close: () => events.push("closed") };
+    }
+    let socket: ReturnType<Network["open"]> | undefined;
+    connectFirst = () => {
+      socket = memory.open(target, token, listener);
+    };
+    return { send: (text) => socket?.send(text), keepProcessAlive() {}, close() {} };
+  };
+  const locks = new Locks({}, { settings, network: { ...memory, open, resolve: async () => ["::1", "127.0.0.1"] } });
+  const keepAlive = setInterval(() => {}, 1000);
+  await locks.request("orders", Boolean).finally(() => clearInterval(keepAlive));
+  assert.deepEqual(events, ["dialing"]);
+});

@@ -81,9 +81,9 @@ export class Connection implements SocketListener {
     });
   }
 
-  /** Fails a slow TCP or TLS handshake, because another address has connected first. */
+  /** Fails a slow TCP or TLS handshake, because another address has connected first. An unused one may lead to a distant leader. */
   abandonSlowDial(): void {
-    if (this.#isSlow && this.phase === "dialing") this.closed("closed", CONNECT_TIMED_OUT);
+    if (this.#isSlow && this.wasUsed && this.phase === "dialing") this.closed("closed", CONNECT_TIMED_OUT);
   }
 
   add(request: Request): void {

@@ -186,8 +186,9 @@ export class Reader {
       const unguard = checksLiveness ? transport.connect(address, spec.sentAt)?.guardRead(end, spec.sentAt) : undefined;
       const timeoutMs = limit(spec.waitMs + READ_TIMEOUT_MS, read);
       const timer = setTimeout(() => {
-        // A request that the read's deadline cuts short is no failure of its address.
-        if (timeoutMs === spec.waitMs + READ_TIMEOUT_MS) address.reportOverdue(request, transport.clock.now());
+        // A request that the read's deadline cuts short is no failure of its address, so an earlier failure remains the cause.
+        if (timeoutMs < spec.waitMs + READ_TIMEOUT_MS) return end(read.failure ?? TIMED_OUT);
+        address.reportOverdue(request, transport.clock.now());
         end(TIMED_OUT);
       }, timeoutMs);
       transport.send(request, address);
