@@ -20,6 +20,7 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     private final List<String> options;
     private Path directory;
     private Process process;
+    private String grpc;
     private String http;
 
     public RealNode(String... options) {
@@ -36,7 +37,6 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         }
         directory = Files.createTempDirectory("leasehold");
         var loopback = InetAddress.getByName("127.0.0.1");
-        String grpc;
         String peer;
         try (var first = new ServerSocket(0, 1, loopback);
                 var second = new ServerSocket(0, 1, loopback);
@@ -80,6 +80,11 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
 
     public Locks.Builder builder() {
         return new Locks.Builder(Map.of()).nodes(http);
+    }
+
+    void forceRelease(String name, long token, String note) throws Exception {
+        start(List.of(binary, "force-release", "--endpoints=" + grpc, "--reason=" + note, name, Long.toString(token)))
+                .waitFor();
     }
 
     private Process start(List<String> command) throws IOException {

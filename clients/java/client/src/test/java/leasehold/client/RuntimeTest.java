@@ -23,7 +23,7 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** Tests what needs a node: the client's use of the JVM's clocks and threads. */
+/** Tests what needs a node: the client's use of the JVM's clocks and threads, and what the fake lacks. */
 @Timeout(60)
 class RuntimeTest {
     @RegisterExtension
@@ -66,6 +66,15 @@ class RuntimeTest {
         suspendedNanos.addAndGet(HOURS.toNanos(1));
         assertEquals(Loss.Reason.EXPIRED, lock.loss().get().reason());
         assertThrows(LockLostException.class, lock::close);
+    }
+
+    @Test
+    void lossHasNoteOfForceRelease() throws Exception {
+        try (var client = NODE.builder().build()) {
+            var lock = client.acquire("forced");
+            NODE.forceRelease("forced", lock.token(), "bob rolls back");
+            assertEquals("bob rolls back", lock.loss().get().note());
+        }
     }
 
     /** Only {@code available} threads can start. The order is scheduler, reader, writer, callback. */
