@@ -8,13 +8,15 @@ import contextlib
 import itertools
 import json
 import re
+import secrets
 import signal
 from dataclasses import dataclass
 from typing import Any, AsyncIterator, Sequence, Union
 
 from .checks import bounded, require, until
 from .cluster import LONG_TTL_MS
-from .processes import kill
+from .processes import environment, kill
+from .transcript import Transcript
 
 # A name, or a list of names and of pairs of a name and its mode: "shared", or "PERMITS/LIMIT".
 Locks = Union[str, Sequence[Union[str, "tuple[str, str]"]]]
@@ -27,14 +29,27 @@ def _encode(text: object) -> str:
 class DriverProcess:
     """A running driver. Its clients may belong to different trials."""
 
-    def __init__(self, process: asyncio.subprocess.Process, transcript: list[str]) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, transcript: Transcript) -> None:
         self.process = process
         self.client = "driver"
         self.numbers = itertools.count(1)
         self.events: dict[str, asyncio.Queue[tuple[str, str]]] = collections.defaultdict(asyncio.Queue)
         # By handle.
-        self.transcripts: dict[str, list[str]] = collections.defaultdict(lambda: transcript)
+        self.transcripts: dict[str, Transcript] = collections.defaultdict(lambda: transcript)
         self._readers = asyncio.gather(self._read_events(), self._read_errors())
+
+    @classmethod
+    async def start(
+        cls, command: list[str], variables: dict[str, str], transcript: Transcript, cleanup: contextlib.AsyncExitStack
+    ) -> DriverProcess:
+        pipe = asyncio.subprocess.PIPE
+        process = await asyncio.create_subprocess_exec(
+            *command, env=environment(**variables), stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 20
+        )
+        host = cls(process, transcript)
+        cleanup.push_async_callback(host.kill)
+        await Driver(host, transcript).expect("driver", "ready")
+        return host
 
     async def _read_events(self) -> None:
         assert self.process.stdout
@@ -59,7 +74,7 @@ class DriverProcess:
 class Driver:
     """One client of a driver."""
 
-    def __init__(self, host: DriverProcess, transcript: list[str], name: str = "driver", hook: str = "none", ttl_ms: int = LONG_TTL_MS):
+    def __init__(self, host: DriverProcess, transcript: Transcript, name: str = "driver", hook: str = "none", ttl_ms: int = LONG_TTL_MS):
         self.host, self.process, self.name = host, host.process, name
         self._transcript, self._hook, self._ttl_ms = transcript, hook, ttl_ms
         host.transcripts[name] = host.transcripts[f"{name}-reports"] = transcript
@@ -68,7 +83,7 @@ class Driver:
         assert self.process.stdin
         if self.host.client != self.name:
             self.host.client, lines = self.name, (f"client {self.name} {self._hook}", *lines)
-        self._transcript.extend(f"> {line}" for line in lines)
+        self._transcript.append(*(f"> {line}" for line in lines))
         self.process.stdin.write("".join(f"{line}\n" for line in lines).encode())
 
     async def expect(self, handle: str, *kinds: str, has_deadline: bool = True) -> tuple[str, str]:
@@ -121,6 +136,11 @@ class Driver:
         await watch.expect("started")
         return watch
 
+    def load(self, library: str, addresses: Sequence[str], callers: int, clients: int, is_hot: bool) -> Handle:
+        """Starts a load. The handle's lock is the prefix of all its names."""
+        prefix = f"{secrets.token_hex(4)}-"
+        return self.command("load", prefix, f"{library} {','.join(addresses)} {callers} {clients} {'hot' if is_hot else 'new'} {prefix}")
+
     async def close(self) -> None:
         self.send("close")
         await self.expect(self.name, "closed")
@@ -144,7 +164,7 @@ class Driver:
 
 @dataclass(eq=False)
 class Handle:
-    """An acquire and its lock, a read, or a watch."""
+    """An acquire and its lock, a read, a watch, or a load."""
 
     driver: Driver
     handle: str
@@ -180,3 +200,14 @@ class Handle:
 
     async def finish(self, result: str = "ok", how: str = "return") -> None:
         await self.send("finish", how).expect("done", containing=result)
+
+    async def count(self) -> tuple[int, float]:
+        """Returns the cycles of a load, and the driver's clock in seconds."""
+        cycles, nanoseconds = map(int, (await self.send("count").expect("cycles"))[1].split())
+        return cycles, nanoseconds / 1e9
+
+    async def until_cycles(self, cycles: int) -> None:
+        async def is_reached() -> bool:
+            return (await self.count())[0] >= cycles
+
+        await until(f"{cycles} cycles have completed", is_reached)

@@ -41,7 +41,9 @@ class RuntimeTest {
                     "alice",
                     Duration.ofMinutes(1),
                     Duration.ZERO),
-            new EventLoop(clock, this::newThread, HOURS.toNanos(1)));
+            new EventLoop(clock, this::newThread, HOURS.toNanos(1)),
+            null,
+            null);
 
     private Thread newThread(Runnable task) {
         if (threadsLeft.getAndDecrement() <= 0) {
