@@ -58,7 +58,7 @@ print_variables() {
     say "export LEASEHOLD_ENDPOINTS=$(endpoints)${secret:+ LEASEHOLD_SECRET_FILE=$(printf %q "$secret")}"
     say "export LEASEHOLD_HTTP=$(addresses http_port)"
     if [ -n "$secret" ]; then
-        "$(binary)" secret ca >"$dir/ca.pem"
+        "$(binary)" secret ca <"$secret" >"$dir/ca.pem"
         say "export LEASEHOLD_TLS_CA=$(printf %q "$dir/ca.pem")"
     fi
     say "export LEASEHOLD_REDIS_URL=redis${secret:+s}://127.0.0.1:$(redis_port 1)"

@@ -146,7 +146,8 @@ impl LocalCluster {
                     && status.nodes.iter().filter(|node| node.up).count() == self.nodes.len()
                     && condition(&status)
                 {
-                    return Ok(status);
+                    // The response may be from another cluster that took the ports.
+                    return self.ensure_running().map(|()| status);
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

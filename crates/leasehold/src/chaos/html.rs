@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use super::NODES;
-use super::plan::FREEZE_HOLDER;
 use super::report::Report;
 use super::timeline::{Hold, Target};
-use super::verdict::{Loss, count, seconds};
+use super::verdict::{Loss, Outcome, count, seconds};
 
 const WIDTH: f64 = 1_100.0;
 const LEFT: f64 = 64.0;
@@ -14,7 +13,7 @@ const RIGHT_MARGIN: f64 = 24.0;
 const TOP: f64 = 24.0;
 const LANE_HEIGHT: f64 = 46.0;
 const CHARACTER_WIDTH: f64 = 6.2;
-/// The number of losses that get a close-up. The overview marks all.
+/// The number of losses that get a marker and a close-up.
 const CLOSE_UPS_MAX: usize = 100;
 
 pub(super) fn render(report: &Report<'_>) -> String {
@@ -24,7 +23,7 @@ pub(super) fn render(report: &Report<'_>) -> String {
          <title>leasehold chaos, seed {}</title><style>{}</style><h1 class={:?}>{}</h1><p>{}.</p>",
         report.seed,
         include_str!("report.css"),
-        verdict.outcome,
+        if run.check.is_none() { Outcome::Inconclusive } else { verdict.outcome },
         escape(&report.headline()),
         report.totals(),
     )];
@@ -33,13 +32,14 @@ pub(super) fn render(report: &Report<'_>) -> String {
     page.push(chart(report, Duration::ZERO, run.stopped));
     page.push(
         "<p class=legend><i class=hold></i>hold <i class=lost></i>lost hold <i class=fault></i>fault \
-         <i class=loss></i>a copy runs without its lock (click). Point at a bar for details.</p>"
+         <i class=loss></i>a frozen copy resumes without its lock <i class=uncertain></i>a lease ends while its \
+         copy runs, which may have stopped its work.<br>Click a circle for a close-up, or point at a bar for details.</p>"
             .to_owned(),
     );
     if run.timeline.dropped_up_to > 0 {
-        page.push("<p>This run had too many holds to show: the earliest released ones are omitted.</p>".to_owned());
+        page.push("<p>This run had too many holds to show: the earliest ones are omitted.</p>".to_owned());
     }
-    page.extend(report.advice().map(|advice| format!("<h2>Copies that ran without their lock</h2><p>{advice}</p>")));
+    page.extend(report.advice().map(|advice| format!("<h2>Lost locks</h2><p>{advice}</p>")));
     page.extend((1..).zip(&verdict.losses).take(CLOSE_UPS_MAX).map(|(number, loss)| close_up(report, number, loss)));
     page.push("<h2>Faults</h2>".to_owned());
     page.push(pre(run.timeline.faults.iter().map(|fault| timed(fault.started, &fault.description))));
@@ -116,11 +116,13 @@ fn chart(report: &Report<'_>, from: Duration, to: Duration) -> String {
         svg += &format!("<path class=grid d='M{x:.1} 18V{height}'/><text class=tick x={x:.1} y=12>{time} s</text>");
     }
     svg.extend(lanes.into_iter().map(|lane| lane.svg));
-    for (number, loss) in (1..).zip(&report.verdict.losses).filter(|(_, loss)| (from..=to).contains(&loss.ran_at)) {
+    for (number, loss) in
+        (1..).zip(&report.verdict.losses).take(CLOSE_UPS_MAX).filter(|(_, loss)| (from..=to).contains(&loss.ran_at))
+    {
         let (x, y) = (x(loss.ran_at), TOP + LANE_HEIGHT * (loss.copy - 1) as f64 + 23.0);
-        let verb = if loss.fault.is_some_and(|fault| fault.kind == FREEZE_HOLDER) { "resumes" } else { "runs" };
+        let (class, verb) = if loss.was_frozen { ("loss", "resumes without") } else { ("uncertain", "loses") };
         svg += &format!(
-            "<a href='#loss-{number}'><title>copy {} {verb} without {}</title><circle class=loss cx={x:.1} cy={y} r='9'/>\
+            "<a href='#loss-{number}'><title>copy {} {verb} {}</title><circle class={class} cx={x:.1} cy={y} r='9'/>\
              <text class=number x={x:.1} y={}>{number}</text></a>",
             loss.copy,
             escape(&loss.hold.label()),
@@ -134,7 +136,7 @@ fn chart(report: &Report<'_>, from: Duration, to: Duration) -> String {
 struct Lane {
     svg: String,
     top: f64,
-    /// Where the last released hold, its label, and the last fault's label end.
+    /// Where the last hold, its label, and the last fault's label end.
     hold_end: f64,
     token_end: f64,
     fault_label_end: f64,
@@ -155,17 +157,17 @@ impl Lane {
     }
 
     fn add_hold(&mut self, left: f64, right: f64, hold: &Hold) {
-        if !hold.is_lost && right < self.hold_end {
+        if right < self.hold_end + if hold.is_lost { 1.0 } else { 0.0 } {
             return;
         }
         let time = hold.ended.map_or("the end".to_owned(), seconds);
         let title = format!("{} from {} to {time}", hold.label(), seconds(hold.granted));
-        self.hold_end = right.max(left + 1.0);
+        let previous_end = std::mem::replace(&mut self.hold_end, right.max(left + 1.0));
         self.bar(if hold.is_lost { "lost" } else { "hold" }, left, self.hold_end, 16.0, &title);
         let token = format!("…{:04}", hold.token % 10_000);
-        if right - left > 7.0 * CHARACTER_WIDTH {
+        if right - left > 7.0 * CHARACTER_WIDTH && left >= previous_end - 1.0 {
             self.label("inside", left, 27.0, &token);
-        } else if left >= self.token_end {
+        } else if left >= self.token_end && left < WIDTH - 7.0 * CHARACTER_WIDTH {
             self.token_end = self.label("token", left, 42.0, &token) + 20.0;
         }
     }

@@ -140,20 +140,17 @@ impl Injector<'_> {
         let description = format!("copy {copy} {verb} while it holds {}", hold.label());
         self.begin(step, Target::Holder { copy, token: hold.token }, description);
         self.update_fault(|fault| fault.started = frozen_at);
-        let is_hit = match fault {
+        self.update_fault(|record| record.is_hit = matches!(fault, HolderFault::Terminate | HolderFault::Kill));
+        match fault {
             HolderFault::Freeze => self.wait_for_takeover(&hold).await,
             HolderFault::Isolate => {
                 self.set(|conditions| conditions.isolated = Some(Party::Copy(copy)));
                 self.resume();
-                self.wait_for_takeover(&hold).await
+                self.wait_for_takeover(&hold).await;
             }
-            HolderFault::Terminate => {
-                self.copies[copy - 1].terminate().await;
-                true
-            }
-            HolderFault::Kill => self.frozen.take().inspect(|tree| tree.signal(Signal::KILL)).is_some(),
-        };
-        self.update_fault(|fault| fault.is_hit = is_hit);
+            HolderFault::Terminate => self.copies[copy - 1].terminate().await,
+            HolderFault::Kill => _ = self.frozen.take().inspect(|tree| tree.signal(Signal::KILL)),
+        }
     }
 
     /// Freezes a copy at about `fraction` of its hold. Returns the copy, the hold and the time. If the hold turns out to
@@ -185,13 +182,13 @@ impl Injector<'_> {
         }
     }
 
-    /// Waits until the hold has expired and another copy has worked under the lock. Returns false if it was released.
-    async fn wait_for_takeover(&self, hold: &Hold) -> bool {
+    /// Waits until the hold has expired and another copy has worked under the lock.
+    async fn wait_for_takeover(&self, hold: &Hold) {
         if !self.wait_for_end(hold.token).await {
-            self.recorder.print_progress("  its release was already in flight");
-            return false;
+            return self.recorder.print_progress("  its release was already in flight");
         }
-        let successor = self.recorder.wait_for(|timeline| timeline.successors(hold).next().cloned());
+        self.update_fault(|fault| fault.is_hit = true);
+        let successor = self.recorder.wait_for(|timeline| timeline.successor(hold, Duration::MAX).cloned());
         let result = match timeout(SUCCESSOR_WAIT, successor).await {
             Ok(successor) => {
                 let _is_still_working = timeout(SUCCESSOR_WORK, self.wait_for_end(successor.token)).await;
@@ -200,7 +197,6 @@ impl Injector<'_> {
             Err(_) => "no other copy took the lock".to_owned(),
         };
         self.recorder.print_progress(&format!("  its lease expired and {result}; the fault ends"));
-        true
     }
 
     /// Returns whether the hold was lost.
@@ -212,6 +208,7 @@ impl Injector<'_> {
     /// Breaks the connections of the next copy whose hold `last_token` reports.
     async fn drop_response(&mut self, step: Step, request: &str, last_token: fn(&Timeline) -> Option<u64>) {
         self.set(|conditions| conditions.copy_delay = RESPONSE_DELAY);
+        let started = self.recorder.now();
         // A response that was logged before this point may already have passed.
         sleep(RESPONSE_DELAY).await;
         let before = self.recorder.read(last_token);
@@ -219,7 +216,11 @@ impl Injector<'_> {
             let hold = timeline.holds.get(&last_token(timeline).filter(|token| Some(*token) != before)?)?;
             Some((hold.copy()?, hold.clone()))
         });
-        let Ok((copy, hold)) = timeout(RESPONSE_WAIT, next).await else { return };
+        let Ok((copy, hold)) = timeout(RESPONSE_WAIT, next).await else {
+            let description = "the copies' traffic was delayed, but there was no response to drop".to_owned();
+            self.begin(Step { kind: FaultKind::Delay, ..step }, Target::Nodes((1..=NODES).collect()), description);
+            return self.update_fault(|fault| fault.started = started);
+        };
         self.set(|conditions| conditions.break_connections(copy));
         let description = format!("copy {copy} loses the response to {request} {}", hold.label());
         self.begin(step, Target::Holder { copy, token: hold.token }, description);

@@ -38,7 +38,7 @@ use self::plan::{FAULTS, FaultSet};
 use self::program::{Copy, Program, ensure_executable};
 use self::report::Report;
 use self::timeline::{Recorder, Timeline};
-use self::verdict::{CheckResult, Run, count};
+use self::verdict::{CheckResult, Run, count, ttl_advice};
 use crate::config::LocalClusterConfig;
 use crate::reaper::descendants;
 
@@ -234,7 +234,9 @@ async fn inject_faults(
     let (recorder, quiet_time) = (injector.recorder, QUIET_TIME_MAX.min(args.duration / 10));
     let follow_plan = async {
         recorder.wait_for(|timeline| timeline.last_delivered).await;
-        recorder.print_progress("a copy has taken the first lock");
+        let advice = ttl_advice(recorder.read(|timeline| timeline.ttl_max), args.duration);
+        let advice = advice.map_or(String::new(), |advice| format!("; {advice}"));
+        recorder.print_progress(&format!("a copy has taken the first lock{advice}"));
         let has_warmed_up =
             |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
         let _is_slow = timeout(quiet_time, recorder.wait_for(has_warmed_up)).await;
@@ -285,20 +287,20 @@ async fn run_check(line: &str, cluster: &LocalCluster) -> io::Result<CheckResult
     Ok(CheckResult { exit_code, output: output.into() })
 }
 
-/// Writes the page to `path`, or else to a new file, so that no run overwrites another's. Returns the absolute path.
+/// Writes the page to `path`, or else to a new file in the current or the temporary directory. Returns the absolute path.
 fn write_report(path: Option<&Path>, seed: u64, page: &str) -> io::Result<PathBuf> {
-    if let Some(path) = path {
-        return std::fs::write(path, page).and_then(|()| std::path::absolute(path));
-    }
-    let mut path = format!("chaos-{seed}.html");
-    for number in 2.. {
-        match File::create_new(&path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => path = format!("chaos-{seed}-{number}.html"),
-            file => {
-                file?.write_all(page.as_bytes())?;
-                break;
+    let write_new = |dir: &Path| {
+        let (mut path, mut number) = (dir.join(format!("chaos-{seed}.html")), 1);
+        loop {
+            match File::create_new(&path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+                file => return file?.write_all(page.as_bytes()).map(|()| path),
             }
+            path.set_file_name(format!("chaos-{seed}-{number}.html"));
         }
-    }
-    std::path::absolute(path)
+    };
+    std::path::absolute(match path {
+        Some(path) => std::fs::write(path, page).map(|()| path.to_owned())?,
+        None => write_new(Path::new(".")).or_else(|_| write_new(&std::env::temp_dir()))?,
+    })
 }

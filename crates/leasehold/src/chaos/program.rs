@@ -226,6 +226,8 @@ impl Copy {
         let Some(tree) = self.tree() else { return };
         let mut processes = self.processes.subscribe();
         for signal in [Signal::TERM, Signal::KILL] {
+            // Otherwise a shell could see its child exit, and run its next command before its own signal arrives.
+            tree.freeze();
             tree.signal(signal);
             tree.signal(Signal::CONT);
             if tokio::time::timeout(GRACE_PERIOD, processes.wait_for(|current| *current != Some(tree))).await.is_ok() {

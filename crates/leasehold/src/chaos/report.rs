@@ -7,8 +7,7 @@ use leasehold_cli::exit::Failure;
 use leasehold_cli::output::{print_json, print_output};
 use serde_json::json;
 
-use super::plan::FREEZE_HOLDER;
-use super::timeline::Target;
+use super::timeline::{Hold, Target};
 use super::verdict::{Loss, Outcome, Run, Verdict, count, seconds};
 
 /// How long after a loss a copy's output still belongs to it.
@@ -39,12 +38,13 @@ impl Report<'_> {
     pub(super) fn totals(&self) -> String {
         let timeline = self.run.timeline;
         let hits = timeline.faults.iter().filter(|fault| self.run.is_hit(fault)).count();
+        let resumed = self.verdict.losses.iter().filter(|loss| loss.was_frozen).count();
         format!(
-            "{} taken in {:.0} s; {}, {hits} during a hold; a copy ran after losing its lock {}",
+            "{} taken in {:.0} s; {hits} of {} hit a holder; {} resumed after losing the lock",
             count(timeline.locks_taken, "lock"),
             self.run.stopped.as_secs_f64(),
             count(timeline.faults.len() as u64, "fault"),
-            count(self.verdict.losses.len() as u64, "time"),
+            count(resumed as u64, "frozen holder"),
         )
     }
 
@@ -52,7 +52,8 @@ impl Report<'_> {
     pub(super) fn advice(&self) -> Option<&'static str> {
         match (self.verdict.outcome, self.verdict.losses.is_empty()) {
             (Outcome::Failed, false) => Some(
-                "A pause can come just before a write, so checking the lock is not enough. Record the fencing token in \
+                "If the data is wrong, a late write is the likely cause. A pause can come just before a write, so checking \
+                 the lock is not enough. Record the fencing token in \
                  the storage before you read, and write only if it is still the highest (see docs/chaos.md).",
             ),
             (Outcome::Failed, true) => Some(
@@ -66,22 +67,20 @@ impl Report<'_> {
 
     /// Returns the events around a loss in order, with some of the output.
     pub(super) fn events(&self, loss: &Loss<'_>) -> Vec<LossEvent> {
-        let Loss { hold, copy, fault, ran_at, successors } = loss;
+        let Loss { hold, copy, fault, was_frozen, ran_at, successor } = loss;
         let lost_at = hold.ended.unwrap_or(*ran_at);
         let mut events = vec![(hold.granted, format!("copy {copy} acquires {}", hold.label()))];
         events.extend(fault.map(|fault| (fault.started, fault.description.replace(&hold.label(), "the lock"))));
-        events.push((lost_at, format!("the lease of copy {copy} ends")));
-        let successor = successors.first().copied().or_else(|| self.run.timeline.successors(hold).next());
-        let successor = successor
-            .and_then(|next| Some((next.copy()?, next)))
-            .filter(|(_, next)| next.granted <= *ran_at + OUTPUT_WINDOW);
+        let remark = if *was_frozen { "" } else { "; its process runs, and must have stopped its work by now" };
+        events.push((lost_at, format!("the lease of copy {copy} ends{remark}")));
+        let successor = successor.and_then(|next| Some((next.copy()?, next)));
         events.extend(successor.map(|(other, next)| (next.granted, format!("copy {other} acquires {}", next.label()))));
-        let verb = if fault.is_some_and(|fault| fault.kind == FREEZE_HOLDER) { "resumes" } else { "is still running" };
-        events.push((*ran_at, format!("copy {copy} {verb} without the lock")));
+        events.extend(was_frozen.then(|| (*ran_at, format!("copy {copy} resumes without the lock"))));
         let mut events: Vec<_> =
             events.into_iter().map(|(time, text)| LossEvent { time, text, is_output: false }).collect();
-        let mut parts = vec![(*copy, hold.granted, lost_at), (*copy, lost_at, *ran_at + OUTPUT_WINDOW)];
-        parts.extend(successor.map(|(other, next)| (other, next.granted, next.ended.unwrap_or(*ran_at).max(*ran_at))));
+        let end = fault.map_or(*ran_at, |fault| self.run.end_of(fault).max(*ran_at)) + OUTPUT_WINDOW;
+        let mut parts = vec![(*copy, hold.granted, lost_at), (*copy, lost_at, end)];
+        parts.extend(successor.map(|(other, next)| (other, next.granted, next.ended.unwrap_or(end).min(end))));
         for (copy, from, to) in parts {
             let lines = self.run.timeline.copies[copy].lines.iter().filter(|(time, _)| (from..to).contains(time));
             events.extend(lines.take(OUTPUT_LINES_MAX).map(|(time, line)| LossEvent {
@@ -96,31 +95,30 @@ impl Report<'_> {
 
     pub(super) fn print_text(&self, path: Option<&Path>) {
         let mut lines = vec![String::new(), self.totals()];
-        let example = self.verdict.losses.iter().max_by_key(|loss| {
-            (
-                loss.fault.is_some_and(|fault| fault.kind == FREEZE_HOLDER),
-                !loss.successors.is_empty(),
-                Duration::MAX - loss.ran_at,
-            )
-        });
-        if let Some(loss) = example.filter(|_| self.verdict.outcome == Outcome::Failed) {
-            lines.push("\nFor example:".to_owned());
-            lines.extend(self.events(loss).iter().map(|event| format!("{:>11}  {}", seconds(event.time), event.text)));
+        if let Some(check) = self.run.check.as_ref().filter(|check| !check.output.is_empty()) {
+            lines.push("\nThe output of the check:".to_owned());
+            lines.extend(check.output.iter().map(|line| format!("  {line}")));
         }
-        lines.extend(self.advice().filter(|_| self.verdict.outcome == Outcome::Failed).map(str::to_owned));
+        if self.verdict.outcome == Outcome::Failed {
+            if let Some(loss) =
+                self.verdict.losses.iter().min_by_key(|loss| (!loss.was_frozen, loss.successor.is_none()))
+            {
+                lines.push("\nOne of the losses:".to_owned());
+                lines.extend(
+                    self.events(loss).iter().map(|event| format!("{:>11}  {}", seconds(event.time), event.text)),
+                );
+            }
+            lines.extend(self.advice().map(|advice| format!("\n{advice}")));
+        }
         if self.run.timeline.locks_taken == 0 {
             let output = &self.run.timeline.copies[1].lines;
             lines.extend((!output.is_empty()).then(|| "\nThe last output of copy 1:".to_owned()));
             lines.extend(output[output.len().saturating_sub(10)..].iter().map(|(_, line)| format!("  {line}")));
         }
-        if let Some(check) = self.run.check.as_ref().filter(|check| !check.output.is_empty()) {
-            lines.push("\nThe output of the check:".to_owned());
-            lines.extend(check.output.iter().map(|line| format!("  {line}")));
-        }
         lines.push(String::new());
         lines.extend(self.verdict.warnings.iter().map(|warning| format!("Warning: {warning}")));
         lines.extend(path.map(|path| format!("Timeline: {}", path.display())));
-        lines.extend([format!("Repeat: {}", self.repeat), self.headline()]);
+        lines.extend([format!("Repeat, with fresh data: {}", self.repeat), self.headline()]);
         print_output(&lines.join("\n"));
     }
 
@@ -140,7 +138,7 @@ impl Report<'_> {
             json!({
                 "copy": loss.copy, "lock": loss.hold.lock, "token": loss.hold.token.to_string(),
                 "fault": loss.fault.map(|fault| fault.kind.name()), "lost_ms": loss.hold.ended.map(millis),
-                "ran_ms": millis(loss.ran_at), "later_holds": loss.successors.len(),
+                "ran_ms": millis(loss.ran_at), "next_copy": loss.successor.and_then(Hold::copy),
             })
         });
         print_json(&json!({

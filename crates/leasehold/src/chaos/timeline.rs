@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::plan::FaultKind;
 
-/// Beyond this many holds, the older half of the released ones is dropped from the record.
+/// Beyond this many holds, the older half of those that ended without a fault is dropped from the record.
 const HOLDS_MAX: usize = 400_000;
 const LINES_PER_SECOND_MAX: usize = 100;
 const LINES_PER_COPY_MAX: usize = 20_000;
@@ -56,6 +56,12 @@ pub(super) struct Fault {
     pub(super) is_hit: bool,
 }
 
+impl Fault {
+    pub(super) fn token(&self) -> Option<u64> {
+        if let Target::Holder { token, .. } = self.target { Some(token) } else { None }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Target {
     Holder { copy: usize, token: u64 },
@@ -95,8 +101,10 @@ impl CopyRecord {
 pub(super) struct Timeline {
     /// By token, and therefore in the order of the grants.
     pub(super) holds: BTreeMap<u64, Hold>,
-    /// Released holds up to this token have been dropped.
+    /// Holds up to this token may have been dropped.
     pub(super) dropped_up_to: u64,
+    /// The number of holds that remained then.
+    pub(super) kept_count: usize,
     /// The number of holds that a copy received.
     pub(super) locks_taken: u64,
     pub(super) last_delivered: Option<u64>,
@@ -114,10 +122,11 @@ impl Timeline {
     /// Returns the hold with this token, unless it has been dropped. Each node reports each event, so any event can be
     /// the first.
     pub(super) fn hold_mut(&mut self, token: u64, now: Duration) -> Option<&mut Hold> {
-        if self.holds.len() > HOLDS_MAX && self.holds.len() > 2 * self.holds.range(..=self.dropped_up_to).count() {
+        if self.holds.len() > HOLDS_MAX.max(self.kept_count + HOLDS_MAX / 2) {
             let middle = self.holds.keys().nth(self.holds.len() / 2).copied().unwrap_or_default();
-            self.holds.retain(|token, hold| *token > middle || hold.is_lost || hold.ended.is_none());
-            self.dropped_up_to = middle;
+            let targets: BTreeSet<u64> = self.faults.iter().filter_map(Fault::token).collect();
+            self.holds.retain(|token, hold| *token > middle || hold.ended.is_none() || targets.contains(token));
+            (self.dropped_up_to, self.kept_count) = (middle, self.holds.len());
         }
         if token <= self.dropped_up_to {
             return self.holds.get_mut(&token);
@@ -128,13 +137,15 @@ impl Timeline {
     /// Returns whether the process that received the hold was still running at `time`.
     pub(super) fn is_holder_running(&self, hold: &Hold, time: Duration) -> bool {
         let Some((copy, delivered)) = hold.delivered else { return false };
-        let execution = self.copies[copy].executions.iter().rev().find(|execution| execution.started <= delivered);
+        let executions = &self.copies[copy].executions;
+        let execution = executions[..executions.partition_point(|execution| execution.started <= delivered)].last();
         execution.is_some_and(|execution| execution.exit.is_none_or(|(exited, _)| exited > time))
     }
 
-    /// Returns the later holds of the same lock by other copies.
-    pub(super) fn successors<'a>(&'a self, hold: &'a Hold) -> impl Iterator<Item = &'a Hold> {
-        self.holds.range(hold.token + 1..).map(|(_, later)| later).filter(move |later| {
+    /// Returns the next hold of the same lock by another copy, if it began by `until`.
+    pub(super) fn successor(&self, hold: &Hold, until: Duration) -> Option<&Hold> {
+        let later_holds = self.holds.range(hold.token + 1..).map(|(_, later)| later);
+        later_holds.take_while(|later| later.granted <= until).find(|later| {
             let is_other_copy = later.copy().is_some_and(|copy| Some(copy) != hold.copy());
             is_other_copy && later.lock == hold.lock && later.namespace == hold.namespace
         })
@@ -198,11 +209,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_released_holds_are_dropped_and_repeated_events_do_not_restore_them() {
-        let mut timeline = Timeline::default();
+    fn open_and_targeted_holds_are_kept_and_repeated_events_restore_no_others() {
+        let (kind, target, started) = (FaultKind::DropAcquire, Target::Holder { copy: 1, token: 2 }, Duration::ZERO);
+        let fault = Fault { kind, target, description: String::new(), started, ended: None, is_hit: true };
+        let mut timeline = Timeline { faults: vec![fault], ..Timeline::default() };
         for token in 1..=HOLDS_MAX as u64 + 2 {
-            let hold = timeline.hold_mut(token, Duration::ZERO).unwrap();
-            (hold.ended, hold.is_lost) = ((token != 1).then_some(Duration::ZERO), token == 2);
+            timeline.hold_mut(token, started).unwrap().ended = (token != 1).then_some(started);
         }
         assert_eq!([1, 2, 3].map(|token| timeline.hold_mut(token, Duration::ZERO).is_some()), [true, true, false]);
         assert!(timeline.holds.len() < HOLDS_MAX / 2 + 10);

@@ -1,5 +1,6 @@
 //! Judges a finished run: whether it proves anything, where a copy ran without its lock, and what else looks wrong.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_cli::exit::Exit;
@@ -17,8 +18,10 @@ const IDLE_MIN: Duration = Duration::from_secs(5);
 const STANDBY_HOLDS_MAX: usize = 10;
 /// Fewer frozen holders than this can easily miss a bug.
 const FREEZES_MIN: usize = 3;
+/// The number of losses to report beside those that a fault was aimed at. Some programs let every lease expire.
+const OTHER_LOSSES_MAX: usize = 100;
 /// The recommended length of a run.
-const TTLS_PER_RUN: u32 = 10;
+const TTLS_PER_RUN: u64 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -52,9 +55,13 @@ pub(super) struct Loss<'a> {
     pub(super) copy: usize,
     /// The fault that was aimed at this hold.
     pub(super) fault: Option<&'a Fault>,
+    /// Whether the copy resumed in the middle of its hold. Otherwise it may have noticed the loss in time, or have
+    /// finished its work and only failed to release.
+    pub(super) was_frozen: bool,
+    /// When the copy resumed, or else when its lease ended.
     pub(super) ran_at: Duration,
-    /// The holds of other copies between the loss and `ran_at`.
-    pub(super) successors: Vec<&'a Hold>,
+    /// The next hold of the lock by another copy, if there was one soon.
+    pub(super) successor: Option<&'a Hold>,
 }
 
 #[derive(Debug)]
@@ -87,10 +94,16 @@ impl<'a> Run<'a> {
         warnings.extend(self.left_held_warning());
         let freezes = self.timeline.faults.iter().filter(|fault| fault.kind == FREEZE_HOLDER && fault.is_hit).count();
         if outcome == Outcome::Passed && self.faults.0.contains(&FREEZE_HOLDER) && freezes < FREEZES_MIN {
-            let holders = count(freezes as u64, "frozen holder");
-            warnings.push(format!("{holders} can easily miss a bug; {}", self.duration_advice()));
+            let (freezes, advice) =
+                (count(freezes as u64, "freeze"), duration_advice(self.timeline.ttl_max, self.stopped));
+            warnings.push(format!("a run with only {freezes} can easily miss a bug; {advice}"));
         }
-        let losses = self.timeline.holds.values().filter_map(|hold| self.loss(hold)).collect();
+        let targets: BTreeSet<u64> = self.timeline.faults.iter().filter_map(Fault::token).collect();
+        let (targeted, others): (Vec<_>, Vec<_>) =
+            self.timeline.holds.values().partition(|hold| targets.contains(&hold.token));
+        let mut losses: Vec<_> = others.into_iter().filter_map(|hold| self.loss(hold)).take(OTHER_LOSSES_MAX).collect();
+        losses.extend(targeted.into_iter().filter_map(|hold| self.loss(hold)));
+        losses.sort_by_key(|loss| loss.ran_at);
         Verdict { outcome, reason, warnings, losses }
     }
 
@@ -115,45 +128,49 @@ impl<'a> Run<'a> {
                  LEASEHOLD_ENDPOINTS, LEASEHOLD_REDIS_URL or DAPR_GRPC_ENDPOINT"
                     .to_owned(),
             ),
-            Some(code @ (126 | 127)) => {
+            // As a shell reports them: not executable, not found, and killed.
+            Some(code @ (126 | 127 | 137)) => {
                 (Outcome::Inconclusive, format!("the check could not be run (exit code {code})"))
             }
             Some(code @ 1..) => (Outcome::Failed, format!("the check exited with {code}")),
-            _ if !self.timeline.faults.iter().any(counts) => {
-                (Outcome::Inconclusive, format!("no fault hit a holder; {}", self.duration_advice()))
-            }
+            _ if !self.timeline.faults.iter().any(counts) => (
+                Outcome::Inconclusive,
+                format!(
+                    "no fault had its full effect on a holder; {}",
+                    duration_advice(self.timeline.ttl_max, self.stopped)
+                ),
+            ),
             Some(0) => (Outcome::Passed, "the check succeeded".to_owned()),
-            None => (Outcome::Passed, "the data was not checked: add --check to find double writes".to_owned()),
+            None => {
+                (Outcome::Passed, "the data was not checked (add --check before `--` to find double writes)".to_owned())
+            }
         }
-    }
-
-    fn duration_advice(&self) -> String {
-        let ttl = self.timeline.ttl_max;
-        let seconds = (ttl * TTLS_PER_RUN).max(2 * self.stopped).as_secs().max(1).next_multiple_of(10);
-        let [ttl, duration] = [(ttl.as_millis() as u64).next_multiple_of(100), seconds * 1_000].map(format_duration_ms);
-        format!("the TTL is {ttl}: run for at least {duration}, or use a shorter TTL for this test")
     }
 
     fn loss(&self, hold: &'a Hold) -> Option<Loss<'a>> {
         let (copy, lost_at) = (hold.copy()?, hold.ended.filter(|_| hold.is_lost)?);
-        let fault =
-            self.timeline.faults.iter().rfind(|fault| fault.target == Target::Holder { copy, token: hold.token });
-        let ran_at = match fault {
-            Some(fault) if fault.kind == FaultKind::DropAcquire => return None,
-            Some(fault) => self.end_of(fault).max(lost_at),
-            None => lost_at,
-        };
-        let alive_at = if fault.is_some_and(|fault| fault.kind == FREEZE_HOLDER) { ran_at } else { lost_at };
-        let successors = self.timeline.successors(hold).take_while(|later| later.granted <= ran_at);
-        let is_running = self.timeline.is_holder_running(hold, alive_at);
-        is_running.then(|| Loss { hold, copy, fault, ran_at, successors: successors.collect() })
+        let fault = self.timeline.faults.iter().rfind(|fault| fault.token() == Some(hold.token));
+        let freeze = fault.filter(|fault| fault.kind == FREEZE_HOLDER);
+        let ran_at = freeze.map_or(lost_at, |freeze| self.end_of(freeze).max(lost_at));
+        let has_no_grant = fault.is_some_and(|fault| fault.kind == FaultKind::DropAcquire);
+        (!has_no_grant && self.timeline.is_holder_running(hold, ran_at)).then(|| {
+            let successor = self.timeline.successor(hold, ran_at + AFTEREFFECTS);
+            Loss { hold, copy, fault, was_frozen: freeze.is_some(), ran_at, successor }
+        })
     }
 
     /// Returns whether a fault could have affected the copy between these times.
     fn is_disturbed(&self, copy: usize, from: Duration, to: Duration) -> bool {
         self.timeline.faults.iter().any(|fault| {
-            let is_other_copy = matches!(fault.target, Target::Holder { copy: target, .. } if target != copy);
-            !is_other_copy && fault.started <= to && self.end_of(fault) + AFTEREFFECTS >= from
+            let end = match fault.target {
+                // Another copy blocks this one for as long as it has its lock, or is frozen within a transaction.
+                Target::Holder { copy: other, token } if other != copy => {
+                    let hold_end = self.timeline.holds.get(&token).and_then(|hold| hold.ended.filter(|_| hold.is_lost));
+                    self.end_of(fault).max(hold_end.unwrap_or_default())
+                }
+                _ => self.end_of(fault) + AFTEREFFECTS,
+            };
+            fault.started <= to && end >= from
         })
     }
 
@@ -211,6 +228,20 @@ impl<'a> Run<'a> {
         let since = if has_locked { format!(" again after {}", seconds(idle_since)) } else { String::new() };
         (is_idle && !is_standby).then(|| format!("copy {copy} never took a lock{since}: it may be stuck, or starved"))
     }
+}
+
+/// Returns advice if a run of this length is too short for the TTL.
+pub(super) fn ttl_advice(ttl: Duration, duration: Duration) -> Option<String> {
+    // The nodes log the remaining time, which is a little less than the TTL.
+    let ttl_ms = (ttl.as_millis() as u64).next_multiple_of(if ttl.as_secs() < 5 { 100 } else { 1_000 });
+    let needed_ms = ttl_ms * TTLS_PER_RUN;
+    let [ttl, needed] = [ttl_ms, needed_ms].map(format_duration_ms);
+    (duration < Duration::from_millis(needed_ms))
+        .then(|| format!("the TTL is {ttl}: run for at least {needed}, or use a shorter TTL for this test"))
+}
+
+fn duration_advice(ttl: Duration, duration: Duration) -> String {
+    ttl_advice(ttl, duration).unwrap_or_else(|| "run for longer, or use --faults freeze-holder".to_owned())
 }
 
 pub(super) fn seconds(time: Duration) -> String {
@@ -281,15 +312,15 @@ mod tests {
         let cases: [(Change, &str); 9] = [
             (|_| (), ""),
             (|timeline| timeline.holds.get_mut(&30).unwrap().is_lost = true, "1 lease ran out without any fault"),
-            (|timeline| timeline.holds.get_mut(&11).unwrap().is_lost = true, "that of copy 2"),
+            (|timeline| timeline.holds.get_mut(&11).unwrap().is_lost = true, ""),
             (|timeline| timeline.holds.get_mut(&59).unwrap().ended = None, "copy 2 left"),
             (
                 |timeline| timeline.holds.retain(|token, _| token % 2 == 0 || *token < 20),
                 "copy 2 never took a lock again",
             ),
-            (|timeline| timeline.copies[2].executions[0].exit = Some((at(59), 1)), "copy 2 exited with 1"),
-            (|timeline| timeline.copies[1].executions[0].exit = Some((at(59), 1)), ""),
-            (|timeline| timeline.faults.truncate(1), "1 frozen holder can easily miss a bug"),
+            (|timeline| timeline.copies[2].executions[0].exit = Some((at(9), 1)), "copy 2 exited with 1"),
+            (|timeline| timeline.copies[2].executions[0].exit = Some((at(11), 1)), ""),
+            (|timeline| timeline.faults.truncate(1), "only 1 freeze can easily miss a bug"),
             // Copy 1 is a standby.
             (
                 |timeline| {

@@ -99,8 +99,11 @@ fn bank_example_loses_money_unless_it_is_fenced() {
 /// does not lead it around the isolation.
 #[test]
 fn correct_program_passes_under_every_fault() {
+    // The tokens rise unless two commands overlap.
+    let (script, check) =
+        ("echo $LEASEHOLD_TOKEN >>tokens; sleep 0.3; echo $LEASEHOLD_TOKEN >>tokens", "--check=sort -nc tokens");
     let faults = "--faults=cluster,isolate-holder,term-holder,kill-holder,drop-acquire,drop-release";
-    let program = ["leasehold", "lock", "a", "--ttl=2s", "--", "sleep", "0.3"];
+    let program = ["leasehold", "lock", "a", "--ttl=2s", "--", "sh", "-c", script];
     let once = [
         "lease expired",
         "SIGTERM",
@@ -113,13 +116,12 @@ fn correct_program_passes_under_every_fault() {
     ];
     let twice = ["is killed\n", "is frozen\n", "from the other nodes\n"];
     let workspace = Workspace::new();
-    let report = run_until(&mut workspace.chaos(&[UNTIL_STOPPED, faults, "-ojson"], &program), |progress| {
+    let report = run_until(&mut workspace.chaos(&[UNTIL_STOPPED, faults, check, "-ojson"], &program), |progress| {
         once.iter().all(|text| progress.contains(text)) && twice.iter().all(|text| progress.matches(text).count() >= 2)
     })
     .json();
     let kinds: BTreeSet<_> = items(&report, "faults").map(|fault| fault["fault"].as_str()).collect();
     assert_eq!((kinds.len(), &report["result"]), (14, &"passed".into()), "{report}");
-    assert!(report["reason"].as_str().unwrap().starts_with("the data was not checked"), "{report}");
     assert_eq!(workspace.pids(), [0; 0]);
 }
 
@@ -174,7 +176,7 @@ fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
     let [passed, failed, inconclusive] = runs.map(BackgroundProcess::wait);
     assert_eq!((passed.code, failed.code, inconclusive.code), (0, 1, 2), "{passed:?} {failed:?} {inconclusive:?}");
     assert!(failed.stdout.contains("  wrong sum\n") && failed.stdout.contains("--check 'echo wrong sum; false' --"));
-    assert!(inconclusive.stdout.contains("the TTL is 30s: run for at least 5m"), "{inconclusive:?}");
+    assert!(inconclusive.stdout.contains("s: run for at least "), "{inconclusive:?}");
     for name in ["chaos-1.html", "chaos-1-2.html", "chaos-1-3.html"] {
         let page = fs::read_to_string(workspace.0.path().join(name)).unwrap();
         assert!(page.contains("&lt;script&gt;") && !page.contains("<script") && page.len() < 1_000_000, "{name}");
