@@ -93,6 +93,14 @@ impl Report<'_> {
         events
     }
 
+    /// Returns the loss that most likely did harm: a freeze in the middle of a hold, followed by another copy's hold.
+    fn example(&self) -> Option<&Loss<'_>> {
+        let losses = &self.verdict.losses;
+        let mut frozen: Vec<_> = losses.iter().filter(|loss| loss.was_frozen && loss.successor.is_some()).collect();
+        frozen.sort_by_key(|loss| loss.fault.map(|fault| fault.started.saturating_sub(loss.hold.granted)));
+        frozen.get(frozen.len().saturating_sub(1) / 2).copied().or(losses.first())
+    }
+
     pub(super) fn print_text(&self, path: Option<&Path>) {
         let mut lines = vec![String::new(), self.totals()];
         if let Some(check) = self.run.check.as_ref().filter(|check| !check.output.is_empty()) {
@@ -100,9 +108,7 @@ impl Report<'_> {
             lines.extend(check.output.iter().map(|line| format!("  {line}")));
         }
         if self.verdict.outcome == Outcome::Failed {
-            if let Some(loss) =
-                self.verdict.losses.iter().min_by_key(|loss| (!loss.was_frozen, loss.successor.is_none()))
-            {
+            if let Some(loss) = self.example() {
                 lines.push("\nOne of the losses:".to_owned());
                 lines.extend(
                     self.events(loss).iter().map(|event| format!("{:>11}  {}", seconds(event.time), event.text)),
