@@ -1,5 +1,5 @@
 # A three-node Leasehold cluster: kubectl apply --namespace locks --filename leasehold.yaml
-# Clients connect to leasehold.locks:7400, or to leasehold.locks:7403 with a Redis library.
+# Clients connect to leasehold.locks: port 7400 for gRPC, 7402 for HTTP and the console, and 7403 for Redis.
 #
 # Change the image and the disk size before you apply it. See docs/run.md for details.
 #
@@ -139,10 +139,12 @@ spec:
         # For nodes that you add later.
         - --join
         - --data-dir=/var/lib/leasehold
-        - --listen=0.0.0.0:7400
-        - --peer-listen=0.0.0.0:7401
-        - --http-listen=0.0.0.0:7402
-        - --redis-listen=0.0.0.0:7403
+        # [::] covers IPv4 and IPv6. On a machine without IPv6, the node uses 0.0.0.0.
+        - --listen=[::]:7400
+        - --peer-listen=[::]:7401
+        - --http-listen=[::]:7402
+        - --redis-listen=[::]:7403
+        - --dapr-store=lockstore
         env:
         - name: NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}

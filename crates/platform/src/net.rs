@@ -136,6 +136,7 @@ impl Listener {
                 (Box::new(stream) as Box<dyn ByteStream>, remote)
             }
         };
+        let remote = crate::names::canonical_address(remote);
         let addresses = TcpConnectInfo { local_addr: self.local_addr().ok(), remote_addr: Some(remote) };
         Ok((Connection { stream, addresses, first_byte_timer: None, tls_status }, remote))
     }

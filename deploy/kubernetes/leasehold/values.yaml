@@ -47,6 +47,7 @@ console:
 sentinelPort: 0
 
 # Additional settings, as in deploy/leasehold.toml: tuning, Redis passwords, Dapr. Stored in a Secret.
+# Without Dapr settings here, in extraArgs or in extraEnv, there is one Dapr store, named lockstore.
 config: ""
 extraArgs: []
 extraEnv: []

@@ -54,7 +54,7 @@ impl RedisListener {
 }
 
 async fn accept_tcp(listener: &TcpListener) -> io::Result<(Transport, SocketAddr)> {
-    listener.accept().await.map(|(tcp, peer)| (Transport::Tcp(tcp), peer))
+    listener.accept().await.map(|(tcp, peer)| (Transport::Tcp(tcp), leasehold_platform::names::canonical_address(peer)))
 }
 
 /// The listener that accepted a connection.

@@ -13,9 +13,10 @@ mod system;
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use futures_util::future::BoxFuture;
+use rustix::io::Errno;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -78,7 +79,8 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     AddressCache::default().connect(address, TcpStream::connect).await
 }
 
-/// Listens on `HOST:PORT`, using the first of the host's addresses that can be bound.
+/// Listens on `HOST:PORT`, using the first of the host's addresses that can be bound. On a machine without IPv6, `[::]`
+/// stands for `0.0.0.0`.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
     let addresses: Vec<SocketAddr> = match parse_ip_literal(address) {
         Some(address) => vec![address],
@@ -87,9 +89,25 @@ pub async fn bind(address: &str) -> io::Result<TcpListener> {
             SystemResolver.resolve(host.to_owned()).await?.into_iter().map(|ip| (ip, port).into()).collect()
         }
     };
-    let listener = TcpListener::bind(&addresses[..]).await?;
+    let listener = match TcpListener::bind(&addresses[..]).await {
+        Ok(listener) => listener,
+        Err(error) => TcpListener::bind(ipv4_fallback(&addresses, &error).ok_or(error)?).await?,
+    };
     SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
     Ok(listener)
+}
+
+/// Returns the IPv4 wildcard address if binding the IPv6 wildcard address failed because the kernel has no IPv6.
+fn ipv4_fallback(addresses: &[SocketAddr], error: &io::Error) -> Option<SocketAddr> {
+    let wildcard = addresses.iter().find(|address| address.ip() == Ipv6Addr::UNSPECIFIED)?;
+    (Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT)).then(|| (Ipv4Addr::UNSPECIFIED, wildcard.port()).into())
+}
+
+/// Converts `[::ffff:10.0.0.1]:1`, the form in which a listener on `[::]` reports an IPv4 client, to `10.0.0.1:1`.
+#[must_use]
+pub fn canonical_address(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 fn split_host_port(address: &str) -> io::Result<(&str, u16)> {
@@ -128,6 +146,21 @@ mod tests {
             assert_eq!(parse_ip_literal(text), expected.map(|expected| expected.parse().unwrap()), "{text}");
         }
         assert!(split_host_port("box-1").is_err() && split_host_port("box-1:99999").is_err());
+    }
+
+    #[test]
+    fn only_ipv6_wildcard_without_ipv6_falls_back_to_ipv4() {
+        let fallback = |address: &str, errno: Errno| ipv4_fallback(&[address.parse().unwrap()], &errno.into());
+        assert_eq!(fallback("[::]:7400", Errno::AFNOSUPPORT), "0.0.0.0:7400".parse().ok());
+        assert_eq!(fallback("[::]:7400", Errno::ADDRINUSE), None);
+        assert_eq!(fallback("[::1]:7400", Errno::AFNOSUPPORT), None);
+    }
+
+    #[tokio::test]
+    async fn ipv6_wildcard_accepts_ipv4_client_under_its_ipv4_address() {
+        let mut listener = crate::net::Listener::from(bind("[::]:0").await.unwrap());
+        let client = connect(&format!("127.0.0.1:{}", listener.local_addr().unwrap().port())).await.unwrap();
+        assert_eq!(listener.accept().await.unwrap().1, client.local_addr().unwrap());
     }
 
     #[tokio::test]

@@ -111,12 +111,17 @@ spec:
         # For nodes that you add later.
         - --join
         - --data-dir=/var/lib/leasehold
-        - --listen=0.0.0.0:7400
-        - --peer-listen=0.0.0.0:7401
-        - --http-listen=0.0.0.0:7402
-        - --redis-listen=0.0.0.0:7403
+        # [::] covers IPv4 and IPv6. On a machine without IPv6, the node uses 0.0.0.0.
+        - --listen=[::]:7400
+        - --peer-listen=[::]:7401
+        - --http-listen=[::]:7402
+        - --redis-listen=[::]:7403
         {{- if .Values.sentinelPort }}
-        - --redis-sentinel-listen=0.0.0.0:{{ .Values.sentinelPort }}
+        - --redis-sentinel-listen=[::]:{{ .Values.sentinelPort }}
+        {{- end }}
+        {{- /* A default store would conflict with the user's own Dapr settings. */}}
+        {{- if not (list .Values.config .Values.extraArgs .Values.extraEnv | toJson | lower | contains "dapr") }}
+        - --dapr-store=lockstore
         {{- end }}
         {{- if .Values.config }}
         - --config=/etc/leasehold/leasehold.toml
