@@ -253,20 +253,44 @@ pub enum DenialReason {
     )]
     NotOwner,
     /// The operation requires the cluster secret.
-    #[error("this operation requires the cluster secret: run the command on a node with --secret-file")]
+    #[error(
+        "this operation requires the cluster secret: pass it with --secret-file. If the cluster has none, generate \
+         one with `leasehold secret`, and restart the nodes with it as in \"Convert a running cluster\" in \
+         docs/security.md"
+    )]
     #[serde(rename = "SecretNeeded")]
     SecretRequired,
 }
 
-/// A denied request, with the details recorded in the audit log. Only `reason` is returned to the client.
+/// A denied request, with the details recorded in the audit log. The client receives only its `Display` form.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{reason}")]
 pub struct Denial {
     pub reason: DenialReason,
+    /// The principal's namespace patterns if the request was denied for being outside them. Otherwise empty.
+    pub allowed_namespaces: Vec<String>,
     /// The name of the principal, or `None` for an anonymous client.
     pub principal: Option<String>,
     /// The namespace that the request targeted.
     pub namespace: Option<String>,
     /// The lock that the request targeted. For a lease, this is its first lock.
     pub lock: Option<String>,
+}
+
+impl fmt::Display for Denial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const PATTERNS_SHOWN_MAX: usize = 5;
+        let allowed = &self.allowed_namespaces;
+        match &self.reason {
+            DenialReason::MissingRole { namespace, name, .. } if !allowed.is_empty() => {
+                let shown = allowed[..allowed.len().min(PATTERNS_SHOWN_MAX)].join(", ");
+                let more = if allowed.len() > PATTERNS_SHOWN_MAX { " and others" } else { "" };
+                write!(
+                    f,
+                    "{name} has no access to namespace {namespace}, only to {shown}{more}: set the namespace with \
+                     --namespace or LEASEHOLD_NAMESPACE, or with `namespace` in the request or the Dapr store"
+                )
+            }
+            reason => fmt::Display::fmt(reason, f),
+        }
+    }
 }

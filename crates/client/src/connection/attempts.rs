@@ -62,9 +62,9 @@ impl AttemptTracker {
     /// Returns the error for a request whose last attempt was rejected.
     pub(crate) fn rejection_error(&self, Rejection { reason, error }: Rejection) -> Error {
         match &self.unknown_outcome_cause {
-            Some(cause) if !DEFINITIVE_REJECTION_REASONS.contains(&reason.as_str()) => {
-                Error::FateUnknown { message: format!("{cause}; a retry was rejected ({reason})") }
-            }
+            Some(cause) if !DEFINITIVE_REJECTION_REASONS.contains(&reason.as_str()) => Error::FateUnknown {
+                message: format!("{cause}; a retry was rejected ({reason}){}", access_remedy(&reason)),
+            },
             _ => error,
         }
     }
@@ -119,6 +119,17 @@ impl AttemptTracker {
             | Answer::Error(_) => {}
         }
         Ok(answer)
+    }
+}
+
+/// Returns a message suffix with the remedy if `reason` means that the client has lost access. The node's own message
+/// cannot be used, because it describes only one attempt.
+fn access_remedy(reason: &str) -> &'static str {
+    match reason {
+        "TOKEN_NEEDED" => ": the cluster now requires an access token; set LEASEHOLD_TOKEN_FILE, and try again",
+        "TOKEN_UNKNOWN" => ": the access token was revoked; get a new one from the cluster operator, and try again",
+        "ACCESS_DENIED" => ": ask the cluster operator to check the token's role and namespaces, and try again",
+        _ => "",
     }
 }
 

@@ -42,6 +42,17 @@ async fn rejected_acquire_retry_has_unknown_outcome_and_is_cancelled() {
 }
 
 #[tokio::test]
+async fn waiter_that_loses_access_is_given_remedy() {
+    for (reason, remedy) in [("TOKEN_NEEDED", "set LEASEHOLD_TOKEN_FILE"), ("TOKEN_UNKNOWN", "get a new one")] {
+        let (mut cluster, client) = FakeCluster::start_with_client(2).await;
+        let waiting = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Forever));
+        cluster.next_acquire().await.1.break_stream().await;
+        cluster.next_acquire().await.1.fail(Code::Unauthenticated, reason).await;
+        assert_outcome_unknown(waiting.await.unwrap(), remedy);
+    }
+}
+
+#[tokio::test]
 async fn rejected_grant_confirmation_has_unknown_outcome() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Forever));

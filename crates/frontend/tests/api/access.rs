@@ -282,7 +282,7 @@ async fn dapr_accepts_token_in_dapr_header_or_as_bearer() {
     for (header, status, expected) in [
         ("dapr-api-token: lht_app\r\n", "200", "true"),
         ("authorization: Bearer lht_app\r\n", "200", "false"),
-        ("dapr-api-token: lht_other\r\n", "403", "default"),
+        ("dapr-api-token: lht_other\r\n", "403", "namespace default, only to other"),
         ("dapr-api-token: lht_nobody\r\n", "401", "revoked"),
         ("", "401", "token"),
     ] {

@@ -59,8 +59,22 @@ impl StateMachine {
         reason: DenialReason,
         (namespace, lock): DenialTarget<'_>,
     ) -> Denial {
+        let allowed_namespaces = match (&reason, principal) {
+            // A cluster-wide operation has no namespace that the client could change.
+            (DenialReason::MissingRole { namespace, .. }, Some(Principal::Token(token))) if namespace != "*" => {
+                let entry = self.access_entry(token).filter(|entry| !entry.covers_namespace(namespace));
+                entry.map(|entry| entry.namespaces.clone()).unwrap_or_default()
+            }
+            _ => Vec::new(),
+        };
         let principal = principal.map(|principal| self.principal_name(principal).to_owned());
-        Denial { reason, principal, namespace: namespace.map(str::to_owned), lock: lock.map(str::to_owned) }
+        Denial {
+            reason,
+            allowed_namespaces,
+            principal,
+            namespace: namespace.map(str::to_owned),
+            lock: lock.map(str::to_owned),
+        }
     }
 
     /// Describes a denied request for a lease.
