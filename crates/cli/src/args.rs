@@ -12,7 +12,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Args, Command};
 use leasehold_client::ClientOptions;
 use leasehold_platform::settings::{self, display_path};
-use leasehold_platform::tls::{ClientTls, ClusterSecret, read_secrets};
+use leasehold_platform::tls::{ClientTls, ClusterSecret, ca_certificates_pem, parse_secrets, read_secrets};
 use leasehold_platform::token::AccessToken;
 
 use crate::connection::{ConnectionSettings, TlsSettings};
@@ -200,6 +200,14 @@ impl ConnectionArgs {
     /// Returns whether a secret file is configured.
     pub fn has_secret(&self) -> bool {
         self.secret_file.is_some()
+    }
+
+    /// Returns the CA certificates with which a client verifies the nodes, or `None` if TLS is not configured.
+    pub fn ca_certificates(&self) -> Result<Option<String>, String> {
+        match &self.secret_file {
+            Some(secret) => ca_certificates_pem(&parse_secrets(&secret.content)?).map(Some),
+            None => Ok(self.tls_ca.as_ref().map(|authority| authority.content.clone())),
+        }
     }
 
     /// Returns the environment variables that give another client the same TLS settings and credentials.

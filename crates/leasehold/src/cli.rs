@@ -174,7 +174,7 @@ pub(crate) enum LimitsCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Create an access token and print it
+    /// Create or register an access token, and print it or the settings of its clients
     Grant(access::GrantArgs),
     /// List the principals that have a token or a configured password
     #[command(alias = "list")]

@@ -17,7 +17,7 @@ mod redis;
 mod tuning;
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_cli::args::ENDPOINT_DEFAULT;
@@ -67,6 +67,8 @@ pub(crate) struct Settings {
     pub(crate) log_format: LogFormat,
     /// The settings from which `frontend.security` was loaded.
     encryption: EncryptionArgs,
+    /// The config file and the credential files, which the node reads at every start.
+    pub(crate) files: Vec<PathBuf>,
     /// Warnings for the operator about how the settings were interpreted.
     pub(crate) warnings: Vec<String>,
 }
@@ -168,6 +170,9 @@ impl Settings {
             ListenAddresses::resolve(&mut args, &mut file, own_peer_address)?;
         warnings.extend(peers.iter().filter_map(|(id, address)| unreachable_peer_warning(*id, address, peers.len())));
         let encryption = args.encryption.with_fallback(file.take_encryption_args());
+        let console_password_file = args.console_password_file.as_ref().or(file.console_password_file.as_ref());
+        let files = args.config.iter().chain(encryption.files()).chain(console_password_file);
+        let files = files.chain(file.redis.password_files()).chain(file.dapr.token_files()).cloned().collect();
         let advertise = args.advertise.or(file.advertise);
         let advertise = advertise.map(|address| parse_address("advertise", &address)).transpose()?;
         let redis_advertise = args.redis_advertise.take().or(file.redis.advertise.take());
@@ -244,6 +249,7 @@ impl Settings {
             sentinel_listen: sentinel,
             log_format,
             encryption,
+            files,
             warnings,
         })
     }

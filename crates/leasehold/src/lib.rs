@@ -9,6 +9,7 @@ use leasehold_cli::output;
 use leasehold_platform::settings;
 use tokio::runtime::Runtime;
 
+mod atomic_file;
 mod audit_log;
 mod chaos;
 mod cli;
@@ -25,6 +26,7 @@ pub mod fuzzing;
 mod logging;
 mod reaper;
 mod serve;
+mod service_user;
 mod shutdown_noise;
 mod systemd;
 

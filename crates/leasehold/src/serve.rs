@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{self, Settings};
 use crate::systemd::SystemdNotifier;
-use crate::{logging, shutdown_noise};
+use crate::{logging, service_user, shutdown_noise};
 
 pub(crate) use crate::config::ServeArgs;
 
@@ -65,7 +65,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
             return Err(Failure::usage(reason));
         }
         let warnings = check_restore(&settings.node).await.map_err(|error| start_failure(&error))?;
-        for warning in settings.warnings.iter().chain(&warnings) {
+        let file_warnings = service_user::check_files(&settings.files, &settings.node.data_dir)?;
+        for warning in settings.warnings.iter().chain(&warnings).chain(&file_warnings) {
             output::print_notice(&format!("leasehold: {warning}"));
         }
         output::print_output(&settings.summary());
@@ -155,6 +156,7 @@ impl RunningNode {
         }
         let peer = local_address(&listeners.peer)?;
         let http = local_address(&listeners.http)?;
+        (frontend.http_port, frontend.redis_port) = (http.port(), redis.map_or(0, |address| address.port()));
         let dapr = listeners.dapr.addresses().map_err(local_address_failure)?;
         let served = leasehold_frontend::Listeners {
             grpc: listeners.client.into(),

@@ -25,7 +25,8 @@ const ECHOED_ADDRESSES_MAX: usize = 64;
 impl CallHandler {
     /// Collects the status of all members. Never fails: unavailable information is omitted.
     pub(crate) async fn cluster_status(&self) -> v1::StatusResponse {
-        convert::cluster_status(self.node.status().await)
+        let (http_port, redis_port) = (self.options.http_port.into(), self.options.redis_port.into());
+        v1::StatusResponse { http_port, redis_port, ..convert::cluster_status(self.node.status().await) }
     }
 
     /// Denies the full status to a client without a valid token if tokens are required. The check uses the local state,

@@ -17,8 +17,7 @@ pub(crate) fn cluster_status(status: ClusterStatus) -> v1::StatusResponse {
         trouble: status.problem.unwrap_or_default(),
         failures_tolerated: status.failures_tolerated,
         advice: status.advice.unwrap_or_default(),
-        waits: false,
-        redis_rejections: None,
+        ..Default::default()
     }
 }
 

@@ -71,6 +71,10 @@ pub struct FrontendOptions {
     pub http_origins: Vec<String>,
     /// This node's own and advertised host names. Its console works under these without an entry in `http_origins`.
     pub host_names: Vec<String>,
+    /// The HTTP port to report in the cluster status.
+    pub http_port: u16,
+    /// The Redis port to report in the cluster status, or 0 if Redis is disabled.
+    pub redis_port: u16,
     /// Whether `/metrics`, which needs no token, contains the names of principals.
     pub metrics_principals: bool,
     /// A password that authorizes force-releases over HTTP while the cluster does not require tokens.
@@ -109,6 +113,8 @@ impl Default for FrontendOptions {
             shutdown_timeout: Duration::from_secs(3),
             http_origins: Vec::new(),
             host_names: Vec::new(),
+            http_port: 0,
+            redis_port: 0,
             metrics_principals: false,
             console_password: None,
             security: None,

@@ -8,17 +8,23 @@ use leasehold_cli::output;
 use leasehold_consensus::debug::{DumpError, backup_from_data_dir};
 
 use super::diagnose;
+use crate::atomic_file::StagedFile;
+
+/// The mode of a new backup before the umask is applied, as with a shell redirection.
+const FILE_MODE: u32 = 0o666;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct BackupArgs {
     /// Create the backup from a stopped node's data directory, for example after a loss of quorum
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Write the backup to this file instead of stdout. A failed backup leaves the previous file intact
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
 
-/// Writes the backup to stdout.
 pub(super) async fn run(args: BackupArgs) -> Result<Exit, Failure> {
     let text = match &args.data_dir {
         Some(data_dir) => backup_text_from_data_dir(data_dir)?,
@@ -27,7 +33,12 @@ pub(super) async fn run(args: BackupArgs) -> Result<Exit, Failure> {
             diagnose(&options, leasehold_client::cluster_backup(&options).await).await?
         }
     };
-    output::print_bytes(text.as_bytes());
+    if let Some(path) = &args.file {
+        let written = StagedFile::new(path, &text, FILE_MODE).and_then(StagedFile::commit);
+        written.map_err(|error| Failure::usage(format!("--file: cannot write {}: {error}", path.display())))?;
+    } else {
+        output::print_bytes(text.as_bytes());
+    }
     Ok(Exit::Ok)
 }
 

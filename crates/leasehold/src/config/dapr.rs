@@ -75,6 +75,10 @@ impl From<DaprOptionsError> for ConfigError {
 }
 
 impl FileDapr {
+    pub(super) fn token_files(&self) -> impl Iterator<Item = &PathBuf> {
+        self.tokens.iter().filter_map(|token| token.token_file.as_ref())
+    }
+
     /// Reads the token files, adds the store from `--dapr-store`, and validates the result.
     pub(super) fn resolve(self, store: Option<String>, warnings: &mut Vec<String>) -> Result<DaprOptions, ConfigError> {
         let mut stores = Vec::with_capacity(self.stores.len() + 1);

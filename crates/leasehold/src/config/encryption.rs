@@ -69,6 +69,12 @@ impl EncryptionArgs {
         }
     }
 
+    /// Returns the files that [`Self::resolve`] reads.
+    pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let authority = self.tls_cert.as_ref().and(self.tls_ca.as_ref());
+        self.secret_file.iter().chain(&self.tls_cert).chain(&self.tls_key).chain(authority)
+    }
+
     /// Returns the entries of `tls-names`, followed by the hosts of `addresses`.
     pub(super) fn host_names<'a>(&'a self, addresses: impl Iterator<Item = &'a String>) -> Vec<String> {
         let names = self.tls_names.as_deref().unwrap_or_default();

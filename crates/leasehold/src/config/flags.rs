@@ -100,7 +100,8 @@ pub(crate) struct ServeArgs {
     /// Highest format level to support, for rehearsing an upgrade (default: the highest this build supports)
     #[arg(long, env = "LEASEHOLD_LEVEL_MAX", value_name = "LEVEL")]
     pub(super) level_max: Option<u32>,
-    /// Validate and print the configuration, without starting the node
+    /// Validate and print the configuration, without starting the node. As root, also check that the service user can
+    /// read its files
     #[arg(long)]
     pub(crate) check: bool,
     /// Kill this node when its parent exits, even if the node is frozen. The value is the parent's process id

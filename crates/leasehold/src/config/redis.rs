@@ -71,6 +71,10 @@ fn config_error<T>(field: &str, problem: impl Into<String>) -> Result<T, ConfigE
 }
 
 impl FileRedis {
+    pub(super) fn password_files(&self) -> impl Iterator<Item = &PathBuf> {
+        self.passwords.iter().filter_map(|password| password.password_file.as_ref())
+    }
+
     pub(super) fn resolve(self, warnings: &mut Vec<String>) -> Result<RedisOptions, ConfigError> {
         let default = RedisOptions::default();
         let set_without_ttl = self.set_without_ttl()?;

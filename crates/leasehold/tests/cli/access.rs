@@ -12,15 +12,15 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
-use crate::support::{BackgroundProcess, Cluster, RunOutput, eventually, leasehold, run};
+use crate::support::{BackgroundProcess, Cluster, RunOutput, assert_fails, eventually, leasehold, run};
 
-fn temp_file_with(text: &str) -> NamedTempFile {
+pub(crate) fn temp_file_with(text: &str) -> NamedTempFile {
     let mut file = NamedTempFile::new().unwrap();
     file.write_all(text.as_bytes()).unwrap();
     file
 }
 
-fn path_of(file: &NamedTempFile) -> &str {
+pub(crate) fn path_of(file: &NamedTempFile) -> &str {
     file.path().to_str().unwrap()
 }
 
@@ -71,7 +71,15 @@ fn token_grants_access_to_its_namespaces_until_revoked() {
     let acquired = acquire(&token, "a");
     assert_eq!(acquired.code, 0, "{acquired:?}");
     let other_namespace = fixture.run(Some(&token), &["acquire", "a", "--try"]);
-    assert!(other_namespace.code == 65 && other_namespace.stderr.contains("namespace default"), "{other_namespace:?}");
+    assert_fails(
+        other_namespace,
+        65,
+        "namespace default, only to billing*, orders: set the namespace with --namespace",
+    );
+    assert_fails(fixture.run(Some(&token), &["ls"]), 65, "only to billing*, orders");
+    let missing_role = fixture.run(Some(&token), &["limits", "set", "--namespace", "orders", "leases-max=1"]);
+    assert_fails(missing_role, 65, "does not have the role admin");
+    assert_fails(fixture.run(Some(&token), &["cluster", "backup"]), 65, "does not have the role admin");
 
     let listed = fixture.cluster.run(["access", "ls", "-o", "json"]).json();
     let principal = &listed["callers"][0];
@@ -194,8 +202,8 @@ fn access_errors_name_cause_without_printing_token() {
     }
 
     let plaintext = Cluster::start();
-    let rejected = plaintext.run(["access", "ls"]);
-    assert!(rejected.code == 65 && rejected.stderr.contains("secret"), "{rejected:?}");
+    assert_fails(plaintext.run(["access", "ls"]), 65, "--secret-file");
+    assert_fails(plaintext.run(["access", "require", "on"]), 65, "`leasehold secret`");
     // This address also reaches the local node, but the client does not treat it as loopback.
     let non_loopback_endpoint = plaintext.endpoints.replace("127.0.0.1", "0.0.0.0");
     let file = temp_file_with(token);

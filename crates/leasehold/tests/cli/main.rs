@@ -29,6 +29,7 @@ mod observe;
 mod redis;
 mod serve;
 mod settings;
+mod setup;
 mod shutdown;
 mod support;
 mod systemd;

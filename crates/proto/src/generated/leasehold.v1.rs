@@ -2454,6 +2454,10 @@ pub struct StatusResponse {
     pub waits: bool,
     #[prost(message, optional, tag = "13")]
     pub redis_rejections: ::core::option::Option<RedisRejections>,
+    #[prost(uint32, tag = "14")]
+    pub http_port: u32,
+    #[prost(uint32, tag = "15")]
+    pub redis_port: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RedisRejections {

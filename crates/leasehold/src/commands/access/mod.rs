@@ -1,5 +1,7 @@
 //! `leasehold access …`: manages principals, their roles and their access tokens.
 
+mod client_settings;
+mod grant;
 mod locks;
 mod parse;
 mod require;
@@ -8,37 +10,19 @@ use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format, format_duration_ms, print_notice, print_output, sanitize};
 use leasehold_client::{
-    AccessChange, AccessEntry, AccessRole, ClientOptions, DropOldAccess, GrantAccess, ListAccessResponse, RevokeAccess,
-    RotateAccess,
+    AccessChange, AccessEntry, ClientOptions, DropOldAccess, ListAccessResponse, RevokeAccess, RotateAccess,
 };
 use leasehold_json::strip_enum_prefix;
 use leasehold_platform::token::AccessToken;
 use serde::Serialize;
 
+pub(crate) use self::grant::GrantArgs;
+pub(super) use self::grant::run as grant;
 pub(crate) use self::locks::AccessLocksArgs;
 pub(super) use self::locks::run as locks;
-use self::parse::{NamespacePatterns, Role, lenient_enum};
 pub(crate) use self::require::RequireArgs;
 pub(super) use self::require::run as require;
 use super::{diagnose, print_result};
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct GrantArgs {
-    /// Principal (user or service) to issue the token to
-    #[arg(value_parser = parse::parse_principal)]
-    name: String,
-    /// Namespaces the token can access, comma-separated: a name, a prefix ('billing*'), or all ('*')
-    // Use a different id, so that the warnings for the `namespace` argument of other subcommands do not apply.
-    #[arg(id = "patterns", long = "namespace", required = true, value_name = "PATTERN", value_parser = parse::parse_patterns)]
-    namespaces: Vec<NamespacePatterns>,
-    /// Role to grant in the selected namespaces
-    #[arg(long, default_value = "use", ignore_case = true, value_parser = lenient_enum::<Role>())]
-    role: Role,
-    #[command(flatten)]
-    connection: ConnectionArgs,
-    #[command(flatten)]
-    output: OutputArgs,
-}
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct AccessLsArgs {
@@ -122,15 +106,6 @@ impl<'a> From<&'a AccessEntry> for PrincipalJson<'a> {
 struct RevokeJson<'a> {
     #[serde(rename = "revoked")]
     principal: &'a str,
-}
-
-pub(super) async fn grant(args: GrantArgs) -> Result<Exit, Failure> {
-    let (options, token) = (args.connection.client_options(), AccessToken::generate());
-    let (name, role) = (args.name, AccessRole::from(args.role).into());
-    let namespaces = args.namespaces.into_iter().flat_map(|NamespacePatterns(patterns)| patterns).collect();
-    let grant = GrantAccess { name: name.clone(), token_sha256: token.sha256().to_vec(), role, namespaces };
-    register_token(&options, AccessChange::Grant(grant), &name).await?;
-    print_token(&token, &name, args.output.output)
 }
 
 pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {

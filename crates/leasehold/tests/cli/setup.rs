@@ -1,0 +1,96 @@
+//! Tests for the commands that set up a production cluster.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
+use std::process::Command;
+
+use leasehold_platform::token::AccessToken;
+use rustix::process::{Signal, geteuid};
+
+use crate::access::{SecuredCluster, path_of, temp_file_with};
+use crate::support::{Cluster, assert_fails, eventually, leasehold, path_with_binary, report_skipped, run};
+
+const NOBODY: u32 = 65_534;
+
+#[test]
+fn client_dir_has_everything_that_a_client_needs() {
+    let secret = temp_file_with(&run(leasehold().arg("secret")).stdout);
+    let cluster = Cluster::start_secured(3, path_of(&secret));
+    eventually("tokens are required", || cluster.run(["access", "require", "on"]).code == 0);
+    let dir = cluster.dir.path().join("team's settings");
+    let grant =
+        |name| cluster.run(["access", "grant", name, "--namespace", "billing*", "--client-dir", dir.to_str().unwrap()]);
+
+    let printed = grant("billing").expect_success().stdout;
+    let http: Vec<&str> = cluster.listen_addresses().into_iter().skip(2).step_by(3).collect();
+    assert!(printed.contains(&format!("LEASEHOLD_HTTP={}\n", http.join(","))), "{printed}");
+    assert!(!printed.contains("lht_") && !printed.contains("REDIS"), "{printed}");
+    assert_eq!(fs::metadata(dir.join("token")).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_fails(grant("other"), 64, "token already exists");
+    assert!(!cluster.run(["access", "ls"]).stdout.contains("other"), "no token is issued that cannot be stored");
+
+    let mut client = Command::new("sh");
+    client.args(["-ac", ". ./env; leasehold lock job -- sh -c 'echo $LEASEHOLD_NAMESPACE'"]).current_dir(&dir);
+    assert_eq!(run(client.env_clear().env("PATH", path_with_binary())).expect_success().stdout, "billing\n");
+}
+
+#[test]
+fn token_from_file_is_registered_idempotently_and_never_printed() {
+    let fixture = SecuredCluster::start();
+    let token = AccessToken::generate();
+    let grant = |text: &str| {
+        let file = temp_file_with(text);
+        fixture.cluster.run(["access", "grant", "billing", "--namespace", "default", "--from-file", path_of(&file)])
+    };
+    for invalid in ["", "sesame", &token.text()[..40], &format!("{}=", token.text())] {
+        assert_fails(grant(invalid), 64, "openssl rand");
+    }
+    for text in [token.text().to_owned(), format!("\"{}\"\r\n", token.text())] {
+        let granted = grant(&text).expect_success();
+        assert!(!format!("{granted:?}").contains("lht_"), "{granted:?}");
+    }
+    assert_fails(grant(AccessToken::generate().text()), 65, "already exists");
+    fixture.run(Some(&temp_file_with(token.text())), &["acquire", "a"]).expect_success();
+    assert_eq!(fixture.cluster.get_lock("a")["holders"][0]["principal"], "billing");
+}
+
+#[test]
+fn failed_backup_keeps_previous_file() {
+    let mut cluster = Cluster::start();
+    let dir = tempfile::tempdir().unwrap();
+    let [file, link] = ["backup", "link"].map(|name| dir.path().join(name).to_str().unwrap().to_owned());
+    fs::write(&file, "old").unwrap();
+    fs::set_permissions(&file, Permissions::from_mode(0o640)).unwrap();
+    symlink(&file, &link).unwrap();
+    eventually("a backup", || cluster.run(["cluster", "backup", "--file", &link]).code == 0);
+    let backup = fs::read_to_string(&file).unwrap();
+    leasehold_consensus::Backup::parse(&backup).unwrap();
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o640);
+    assert_fails(cluster.run(["cluster", "backup", "--file", dir.path().to_str().unwrap()]), 64, "not a regular file");
+
+    cluster.stop_all_and_read_logs(Signal::TERM);
+    assert_eq!(cluster.run(["cluster", "backup", "--file", &file]).code, 69);
+    assert_eq!(fs::read_to_string(&file).unwrap(), backup);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2, "no temporary file is left");
+}
+
+#[test]
+fn check_as_root_fails_if_service_user_cannot_read_secret() {
+    if !geteuid().is_root() {
+        return report_skipped("checking the files of another user needs root");
+    }
+    // Other users may be unable to enter $TMPDIR.
+    let secret = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+    fs::write(&secret, run(leasehold().arg("secret")).stdout).unwrap();
+    let data_dir = tempfile::tempdir().unwrap();
+    let check = || {
+        run(leasehold()
+            .args(["serve", "--check", "--secret-file", path_of(&secret), "--data-dir"])
+            .arg(data_dir.path()))
+    };
+    assert!(check().expect_success().stderr.contains("only root can read"));
+    chown(data_dir.path(), Some(NOBODY), None).unwrap();
+    assert_fails(check(), 64, &format!("chown {NOBODY} {}", path_of(&secret)));
+    chown(secret.path(), Some(NOBODY), None).unwrap();
+    assert!(!check().expect_success().stderr.contains("only root can read"));
+}
