@@ -124,16 +124,40 @@ fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: it bootstraps a cluster and replaces each node twice.
 #[test]
-fn pods_start_in_parallel_and_survive_rolling_replacement() -> Result<()> {
-    let pods = repo_root().join("tests/scripts/pods");
-    let Some((has_passed, output)) =
-        run_if_installed(Command::new(pods).env("LEASEHOLD_BIN", leasehold_binary()?), "no pods")?
-    else {
-        return Ok(());
-    };
+fn compose_publishes_every_client_port_of_every_node() -> Result<()> {
+    let text = fs::read_to_string(repo_root().join("deploy/container/compose.yaml"))?;
+    for (node, port) in (0..3).flat_map(|node| [7400, 7402, 7403].map(|port| (node, port))) {
+        let mapping = format!("\"127.0.0.1:{}:{port}\"", port + 10 * node);
+        ensure!(text.contains(&mapping), "{mapping} is not published");
+    }
+    Ok(())
+}
+
+/// Runs a script of tests/scripts, which must either finish or report that it was skipped.
+fn run_script(name: &str, arguments: &[&str]) -> Result<()> {
+    let mut script = Command::new(repo_root().join("tests/scripts").join(name));
+    script.args(arguments).env("LEASEHOLD_BIN", leasehold_binary()?);
+    let Some((has_passed, output)) = run_if_installed(&mut script, "the script is not run")? else { return Ok(()) };
     eprint!("{output}");
     ensure!(has_passed && (output.contains("SKIPPED: ") || output.contains(" done\n")), "check failed");
     Ok(())
+}
+
+/// Takes longer than 5 s: it bootstraps a cluster and replaces each node twice.
+#[test]
+fn pods_start_in_parallel_and_survive_rolling_replacement() -> Result<()> {
+    run_script("pods", &[])
+}
+
+#[test]
+#[ignore = "slow: tests/run evidence runbooks"]
+fn pods_work_on_ipv6() -> Result<()> {
+    run_script("pods", &["--ipv6"])
+}
+
+#[test]
+#[ignore = "slow: tests/run evidence runbooks"]
+fn production_walkthrough_succeeds() -> Result<()> {
+    run_script("production", &[])
 }

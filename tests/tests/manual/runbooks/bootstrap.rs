@@ -15,10 +15,8 @@ pub(crate) async fn bootstrap_one_node(deployment: &mut Deployment, runbook: &mu
     Ok(())
 }
 
-/// Bootstraps a three-node cluster using only the systemd commands.
-pub(crate) async fn bootstrap_with_systemd(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    runbook.expect_command("leasehold serve --node-id 1")?;
-    deployment.setup_commands = std::iter::from_fn(|| runbook.next_command()).collect();
+/// Bootstraps a three-node cluster with systemd.
+pub(crate) async fn bootstrap_with_systemd(deployment: &mut Deployment) -> Result<()> {
     for id in 1..=3 {
         deployment.set_up(id).await?;
     }
@@ -43,10 +41,6 @@ pub(crate) async fn bootstrap_three_nodes(deployment: &mut Deployment, runbook: 
     deployment.acquire_canary().await?;
     deployment.check_fault_tolerance().await?;
     // Switch to systemd, keeping the same data.
-    deployment.setup_commands.clear();
-    while let Some(command) = runbook.next_command() {
-        deployment.setup_commands.push(command);
-    }
     for id in 1..=3 {
         deployment.machine(id).stop()?;
     }

@@ -37,11 +37,17 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 /// A lock that is held from the first runbook to the last.
 const CANARY_LOCK: &str = "held";
 const CANARY_TTL: Duration = Duration::from_secs(3600);
+/// Installs a node without TLS, as the comment in the systemd unit describes.
+const SETUP_COMMANDS: [&str; 5] = [
+    "install -D target/release/leasehold /usr/local/bin/leasehold",
+    "install -D -m 644 deploy/leasehold.toml /etc/leasehold/leasehold.toml",
+    "install -m 644 deploy/systemd/leasehold.service /etc/systemd/system/",
+    "editor /etc/leasehold/leasehold.toml",
+    "systemctl enable --now leasehold",
+];
 
 pub(crate) struct Deployment {
     machines: BTreeMap<u64, Machine>,
-    /// The commands that set up a machine.
-    pub(crate) setup_commands: Vec<String>,
     canary_token: Option<Token>,
     /// The dialer that clients use once they have the secret.
     tls_dialer: Option<Dialer>,
@@ -72,7 +78,7 @@ impl Deployment {
         set_up_work_dir(&dir.path().join(WORK_DIR))?;
         let machine = |id| anyhow::Ok((id, Machine::new(dir.path().join(format!("machine-{id}")))?));
         let machines = (1..=MACHINE_COUNT).map(machine).collect::<Result<_>>()?;
-        Ok(Self { machines, setup_commands: Vec::new(), canary_token: None, tls_dialer: None, dir })
+        Ok(Self { machines, canary_token: None, tls_dialer: None, dir })
     }
 
     fn work_dir(&self) -> PathBuf {
@@ -209,10 +215,10 @@ impl Deployment {
         Ok(())
     }
 
-    /// Sets up a machine with the documented commands and starts its node.
+    /// Sets up a machine and starts its node.
     pub(crate) async fn set_up(&mut self, id: u64) -> Result<()> {
-        for command in self.setup_commands.clone() {
-            self.run(id, &command).await?;
+        for command in SETUP_COMMANDS {
+            self.run(id, command).await?;
         }
         Ok(())
     }

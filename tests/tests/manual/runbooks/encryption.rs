@@ -13,10 +13,6 @@ use super::page::Runbook;
 /// The directory that holds the secret on each machine.
 const SECRET_DIR: &str = "/etc/leasehold";
 
-pub(crate) async fn create_secret(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    run_in_secret_dir(deployment, &runbook.expect_command("(umask 077; leasehold secret")?).await
-}
-
 /// Runs a command in the first machine's secret directory, then copies the secret to the other machines.
 async fn run_in_secret_dir(deployment: &Deployment, command: &str) -> Result<()> {
     deployment.run_in_shell(1, &format!("cd {SECRET_DIR}\n{command}")).await?;
@@ -62,6 +58,7 @@ async fn restart_under_load(deployment: &mut Deployment, phase: &str) -> Result<
 }
 
 pub(crate) async fn convert_to_tls(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    run_in_secret_dir(deployment, "leasehold secret > secret").await?;
     restart_with_plaintext_mode(deployment, "allow", "a restart with a secret, of clients without one").await?;
     deployment.enable_client_tls()?;
     restart_under_load(deployment, "a restart, of clients with the secret").await?;

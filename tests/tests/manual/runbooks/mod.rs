@@ -117,11 +117,10 @@ async fn failure_recovery_runbooks_succeed() -> Result<()> {
 async fn tls_and_secret_rotation_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut deployment = Deployment::new()?;
-    Box::pin(bootstrap::bootstrap_with_systemd(&mut deployment, &mut bootstrap_runbook()?)).await?;
+    Box::pin(bootstrap::bootstrap_with_systemd(&mut deployment)).await?;
     for mut runbook in read_runbooks(SECURITY_PAGE)? {
         let location = format!("{SECURITY_PAGE}:{}: {}", runbook.line, runbook.heading);
         match runbook.heading.as_str() {
-            "Enable TLS" => Box::pin(encryption::create_secret(&mut deployment, &mut runbook)).await,
             "Convert a running cluster" => Box::pin(encryption::convert_to_tls(&mut deployment, &mut runbook)).await,
             "Change the secret" => Box::pin(encryption::rotate_secret(&mut deployment, &mut runbook)).await,
             _ => continue,

@@ -38,7 +38,7 @@ const KNOWN_PROGRAMS: [&str; 22] = [
 const PROGRAMS_WITHOUT_ARGS: [&str; 2] = ["date", "dmesg"];
 
 /// Commands, or whole programs, that these tests do not run, each with the reason.
-const SKIPPED_COMMANDS: [(&str, &str); 15] = [
+const SKIPPED_COMMANDS: [(&str, &str); 14] = [
     ("leasehold lock", "names a verb"),
     ("leasehold serve", "names a verb"),
     ("deploy/local/cluster.sh", "tests/tests/manual/walkthrough.rs runs it"),
@@ -47,7 +47,6 @@ const SKIPPED_COMMANDS: [(&str, &str); 15] = [
     ("kubectl", "needs Kubernetes; tests/scripts/pods runs the nodes of the manifest"),
     ("helm", "needs Kubernetes; tests/scripts/chart checks the chart"),
     ("skopeo", "needs a registry"),
-    ("useradd", "changes the users of the machine"),
     ("timedatectl", "changes the clock of the machine"),
     ("dmesg", "tells of the whole machine"),
     ("iostat", "tells of the whole machine"),
