@@ -67,7 +67,7 @@ pub(crate) struct Settings {
     pub(crate) log_format: LogFormat,
     /// The settings from which `frontend.security` was loaded.
     encryption: EncryptionArgs,
-    /// The config file and the credential files, which the node reads at every start.
+    /// The credential files and the systemd unit's config file, which the node reads at every start.
     pub(crate) files: Vec<PathBuf>,
     /// Warnings for the operator about how the settings were interpreted.
     pub(crate) warnings: Vec<String>,
@@ -171,7 +171,8 @@ impl Settings {
         warnings.extend(peers.iter().filter_map(|(id, address)| unreachable_peer_warning(*id, address, peers.len())));
         let encryption = args.encryption.with_fallback(file.take_encryption_args());
         let console_password_file = args.console_password_file.as_ref().or(file.console_password_file.as_ref());
-        let files = args.config.iter().chain(encryption.files()).chain(console_password_file);
+        let installed_config = args.config.iter().filter(|path| crate::service_user::is_unit_config(path));
+        let files = installed_config.chain(encryption.files()).chain(console_password_file);
         let files = files.chain(file.redis.password_files()).chain(file.dapr.token_files()).cloned().collect();
         let advertise = args.advertise.or(file.advertise);
         let advertise = advertise.map(|address| parse_address("advertise", &address)).transpose()?;

@@ -7,10 +7,17 @@ use std::process::Command;
 use leasehold_cli::exit::Failure;
 use rustix::process::geteuid;
 
-/// The `User` and `StateDirectory` of deploy/systemd/leasehold.service.
+/// The `User`, `StateDirectory` and config file of deploy/systemd/leasehold.service.
 const UNIT_USER: &str = "leasehold";
 const UNIT_DATA_DIR: &str = "/var/lib/leasehold";
+const UNIT_CONFIG: &str = "/etc/leasehold/leasehold.toml";
 const GROUP_OR_OTHERS_READ: u32 = 0o044;
+
+/// Returns whether the service reads this config file. Any other may be a draft that is checked before it is installed,
+/// such as the temporary file of Ansible's `validate`.
+pub(crate) fn is_unit_config(path: &Path) -> bool {
+    std::path::absolute(path).is_ok_and(|path| path == Path::new(UNIT_CONFIG))
+}
 
 /// Fails if the service user cannot read one of `files`. If that user is unknown, returns a warning for each file that
 /// only root can read.

@@ -93,4 +93,9 @@ fn check_as_root_fails_if_service_user_cannot_read_secret() {
     assert_fails(check(), 64, &format!("chown {NOBODY} {}", path_of(&secret)));
     chown(secret.path(), Some(NOBODY), None).unwrap();
     assert!(!check().expect_success().stderr.contains("only root can read"));
+
+    // Only root can read this draft.
+    let draft = temp_file_with("log-format = \"text\"\n");
+    run(leasehold().args(["serve", "--check", "--config", path_of(&draft), "--data-dir"]).arg(data_dir.path()))
+        .expect_success();
 }
