@@ -21,6 +21,11 @@ fn client_dir_has_everything_that_a_client_needs() {
     let grant =
         |name| cluster.run(["access", "grant", name, "--namespace", "billing*", "--client-dir", dir.to_str().unwrap()]);
 
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("env"), "DATABASE_URL=postgres://db\n").unwrap();
+    assert_fails(grant("billing"), 64, "env contains other settings");
+    fs::remove_dir_all(&dir).unwrap();
+
     let printed = grant("billing").expect_success().stdout;
     let http: Vec<&str> = cluster.listen_addresses().into_iter().skip(2).step_by(3).collect();
     assert!(printed.contains(&format!("LEASEHOLD_HTTP={}\n", http.join(","))), "{printed}");

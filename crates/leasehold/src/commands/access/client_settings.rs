@@ -46,6 +46,11 @@ impl ClientSettings {
             let path = token_path.display();
             return Err(Failure::usage(format!("--client-dir: {path} already exists: use another directory")));
         }
+        let env_path = dir.join("env");
+        if settings::read_text(&env_path).is_ok_and(|text| has_other_settings(&text)) {
+            let path = env_path.display();
+            return Err(Failure::usage(format!("--client-dir: {path} contains other settings: use another directory")));
+        }
         let mut variables = address_variables(&connection.client_options()).await?;
         variables.insert("LEASEHOLD_NAMESPACE", first_namespace(patterns).to_owned());
         variables.insert("LEASEHOLD_TOKEN_FILE", token_path.display().to_string());
@@ -55,7 +60,7 @@ impl ClientSettings {
             variables.insert("LEASEHOLD_TLS_CA", path.display().to_string());
             contents.push((path, certificates));
         }
-        contents.push((dir.join("env"), format_variables(&variables)));
+        contents.push((env_path, format_variables(&variables)));
         DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir).map_err(unwritable)?;
         let files = contents.iter().map(|(path, text)| StagedFile::new(path, text, FILE_MODE));
         Ok(Self { files: files.collect::<Result<_, _>>().map_err(unwritable)?, dir, variables })
@@ -74,6 +79,11 @@ impl ClientSettings {
             print_bytes(format_variables(&variables).as_bytes());
         })
     }
+}
+
+/// Returns whether an existing `env` file has lines that are not Leasehold variables, which replacing it would delete.
+fn has_other_settings(text: &str) -> bool {
+    text.lines().any(|line| !line.is_empty() && !line.starts_with("LEASEHOLD_"))
 }
 
 fn write_error(dir: &Path, error: &io::Error) -> String {
