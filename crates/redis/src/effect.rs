@@ -157,4 +157,9 @@ impl CommandRejection {
     }
 }
 
+/// The remedy for a cache or session store that shares its connection with locks. It precedes any advice on policies,
+/// because weakening one only hides the mistake.
+pub const OWN_CONNECTION_HINT: &str =
+    "Keep caches and sessions on Redis, and give locks their own connection (see docs/migrate.md)";
+
 pub(crate) type CommandResult<T> = Result<T, CommandRejection>;

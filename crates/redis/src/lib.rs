@@ -17,7 +17,9 @@ mod companion;
 mod effect;
 mod entry;
 mod environment;
+pub mod glob;
 mod keyspace;
+pub mod names;
 mod operation;
 mod reply;
 mod request;
@@ -29,7 +31,7 @@ pub use command::{
     ClientCommand, Command, Hello, KeyCommand, RequestError, ScriptCommand, SentinelCommand, Subscription, parse,
 };
 pub use companion::{CompanionKey, check_script_keys};
-pub use effect::{CommandRejection, CountChange, Effect, Evaluation, NewLatch};
+pub use effect::{CommandRejection, CountChange, Effect, Evaluation, NewLatch, OWN_CONNECTION_HINT};
 pub use entry::{Entry, HeldKey};
 pub use environment::Environment;
 pub use reply::{Protocol, Reply};

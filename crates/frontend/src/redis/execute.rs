@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 
 use leasehold_proto::v1;
 use leasehold_redis::{
-    Budget, CommandRejection, CompanionKey, Effect, Entry, Environment, Evaluation, KeyCommand, Reply, Script,
+    Budget, CommandRejection, CompanionKey, Effect, Entry, Environment, Evaluation, KeyCommand, Reply, Script, names,
 };
 use leasehold_state_machine::{DenialReason, HolderSummary, Role};
 
@@ -39,7 +39,6 @@ use self::effects::{EffectOutcome, Execution};
 use self::snapshot::LockSnapshot;
 use super::accounts::Account;
 use super::errors::{CommandError, Result};
-use super::names;
 use super::pipeline::Turn;
 use super::server::RedisServer;
 use super::stream::ClientStream;

@@ -1,6 +1,6 @@
 //! Fuzz target for the conversion of Redis keys and values.
 
-use super::names;
+use leasehold_redis::names;
 
 /// Checks that every value round-trips through its owner encoding and that the owner is valid, then parses the input as
 /// a key.

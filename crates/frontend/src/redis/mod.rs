@@ -36,10 +36,8 @@ mod errors;
 mod execute;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
-mod glob;
 mod info;
 mod listeners;
-mod names;
 mod pause_detector;
 mod pipeline;
 mod policy;

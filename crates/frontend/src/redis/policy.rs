@@ -2,7 +2,7 @@
 //! allowed, and each use is counted and logged.
 
 use leasehold_consensus::AUDIT_TARGET;
-use leasehold_redis::Effect;
+use leasehold_redis::{Effect, OWN_CONNECTION_HINT};
 use leasehold_state_machine::Limits;
 use tracing::warn;
 
@@ -35,8 +35,11 @@ pub(super) fn resolve_ttl(
         (None, SetWithoutTtl::Reject) => {
             return Err(CommandError::rejected(
                 SET_WITHOUT_TTL.0,
-                "a lock without a TTL is not allowed: it would never be released if its holder crashed. Set a TTL (PX \
-                 or EX), or change redis.set-without-ttl on the server",
+                format!(
+                    "a lock without a TTL is not allowed: it would never be released if its holder crashed. \
+                     {OWN_CONNECTION_HINT}. For a lock, set a TTL (PX or EX), or change redis.set-without-ttl on the \
+                     server"
+                ),
             ));
         }
     };
@@ -57,8 +60,9 @@ pub(super) fn enforce_owner_check<'a>(effect: &'a Effect, options: &RedisOptions
         DelWithoutOwnerCheck::Reject => Err(CommandError::rejected(
             waiver.0,
             format!(
-                "{verb} a lock without comparing its owner is not allowed: another client may have acquired it. Use a \
-                 script that compares the value first, or change redis.del-without-owner-check on the server"
+                "{verb} a lock without comparing its owner is not allowed: another client may have acquired it. \
+                 {OWN_CONNECTION_HINT}. For a lock, use a script that compares the value first, or change \
+                 redis.del-without-owner-check on the server"
             ),
         )),
     }

@@ -10,10 +10,9 @@ use std::future::pending;
 
 use bytes::Bytes;
 use leasehold_proto::v1::{EventType, WatchEvent, WatchRequest};
-use leasehold_redis::{Reply, Subscription};
+use leasehold_redis::{Reply, Subscription, glob};
 
 use super::errors::{CommandError, Result};
-use super::glob;
 use super::sentinel::{MASTER_CHANNELS, MasterEvent, MasterWatcher, SentinelClient};
 use super::server::RedisServer;
 use crate::auth::ClientContext;

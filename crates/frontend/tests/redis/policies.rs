@@ -178,3 +178,16 @@ async fn persist_sets_ttl_from_policy() {
     assert_eq!(client.eval(REFRESH_SCRIPT, &["long"], &["me", "0"]).await, Value::Integer(1));
     assert!((600_000..=900_000).contains(&client.call("PTTL long").await.expect_integer()));
 }
+
+#[tokio::test]
+async fn errors_of_a_cache_recommend_a_separate_connection() {
+    let (_server, mut client) = start_and_connect().await;
+    assert_eq!(client.call("SETEX page 60 old").await, ok());
+    let large = format!("SETEX session 60 {}", "x".repeat(300));
+    let fortnight = "SETEX session 1209600 x";
+    for command in ["SETEX page 60 new", "SET page old", "SET user x", "DEL page", &large, fortnight, "HSET s a b"] {
+        let reply = client.call(command).await;
+        assert!(reply.expect_error().contains("give locks their own connection"), "{command}: {reply:?}");
+    }
+    assert!(!client.call("PSETEX lock 1 me").await.expect_error().contains("own connection"));
+}

@@ -15,6 +15,9 @@ use crate::{
     text::{to_printable, to_printable_lowercase},
 };
 
+/// Unsupported commands that caches and session stores send. Other unknown commands get exactly Redis's error.
+const DATA_COMMANDS: &str =
+    "decr decrby getdel getex getset hdel hgetall hmget hmset hset rpush sadd smembers srem zadd";
 /// The maximum number of argument bytes echoed in an "unknown command" error.
 const ECHOED_ARGS_BYTES_MAX: usize = 128;
 
@@ -93,9 +96,11 @@ fn unknown_command(name: &[u8], args: &[Bytes]) -> RequestError {
         let left = ECHOED_ARGS_BYTES_MAX - echoed.len();
         echoed.push_str(&format!("'{}' ", to_printable(&arg[..arg.len().min(left)])));
     }
-    let reply =
-        Reply::err(format_args!("unknown command '{}', with args beginning with: {echoed}", to_printable(name)));
-    RequestError::UnknownCommand(reply)
+    let mut message = format!("unknown command '{}', with args beginning with: {echoed}", to_printable(name));
+    if DATA_COMMANDS.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name)) {
+        message = format!("{}. {}", message.trim_end(), crate::OWN_CONNECTION_HINT);
+    }
+    RequestError::UnknownCommand(Reply::err(message))
 }
 
 fn parse_blocking_pop(args: &[Bytes]) -> Result<Command, RequestError> {

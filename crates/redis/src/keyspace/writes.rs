@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Change, KeyRole, KeyView, Keyspace, integer_reply};
 use crate::{
-    CommandRejection, Entry, Reply,
+    CommandRejection, Entry, OWN_CONNECTION_HINT, Reply,
     effect::CommandResult,
     operation::{ExpireCondition, SetArgs, SetCondition},
 };
@@ -80,11 +80,13 @@ impl Keyspace<'_> {
                 "is released and then acquired again: a script or transaction cannot do both",
             )),
             (_, Entry::Held(held)) if held.owner != value => {
-                Err(slot.rejection("changes_owner", "is held by another owner: SET cannot transfer it"))
+                let problem = format!("is held by another owner: SET cannot transfer it. {OWN_CONNECTION_HINT}");
+                Err(slot.rejection("changes_owner", &problem))
             }
             (_, Entry::Held(_)) => {
                 let Some(ttl_ms) = ttl_ms else {
-                    return Err(slot.rejection("removes_ttl", "is held: its TTL can be set, but not removed"));
+                    let problem = format!("is held: its TTL can be set, but not removed. {OWN_CONNECTION_HINT}");
+                    return Err(slot.rejection("removes_ttl", &problem));
                 };
                 slot.is_owner_checked |= from_client;
                 self.extend(key, Some(ttl_ms));

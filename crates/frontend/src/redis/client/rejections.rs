@@ -3,7 +3,7 @@
 //! Reports are logged and shown to other clients, so they never contain a command's arguments.
 
 use bytes::Bytes;
-use leasehold_redis::{CommandRejection, RequestError};
+use leasehold_redis::{CommandRejection, OWN_CONNECTION_HINT, RequestError};
 
 use super::super::errors::{CommandError, Result};
 use super::super::listeners::PortKind;
@@ -63,8 +63,9 @@ impl RedisClient {
         }
         match error {
             RequestError::UnknownCommand(_) => {
-                let message = "the command is not supported: Leasehold stores only locks, so keep other data in Redis";
-                self.report(server, "unknown_command", &command, message);
+                let message =
+                    format!("the command is not supported: Leasehold stores only locks. {OWN_CONNECTION_HINT}");
+                self.report(server, "unknown_command", &command, &message);
             }
             RequestError::UnsupportedOption(message) => self.report(server, "unsupported_option", &command, message),
             RequestError::Invalid(_) => {}

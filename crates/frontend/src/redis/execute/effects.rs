@@ -6,20 +6,21 @@ use leasehold_consensus::SubmitError;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
-use leasehold_redis::{CountChange, Effect, Evaluation, NewLatch};
+use leasehold_redis::names::{self, encode_hold_count};
+use leasehold_redis::{CountChange, Effect, Evaluation, NewLatch, OWN_CONNECTION_HINT};
 use leasehold_state_machine::{
     DeleteLatch, GrantChange, HeldLock, LEVEL_GRANT_UPDATES, Rejection, SetLatch, UpdateGrant,
 };
 use rand::Rng;
 
 use super::CommandContext;
-use super::snapshot::{LockSnapshot, encode_hold_count, hold_count};
+use super::snapshot::{LockSnapshot, hold_count};
 use crate::calls::{CancelGuard, CasOutcome, NewTtl};
 use crate::error::CallError;
 use crate::redis::errors::{CommandError, Result};
+use crate::redis::policy;
 use crate::redis::policy::WaivedKeys;
 use crate::redis::server::RedisServer;
-use crate::redis::{names, policy};
 
 /// The outcome of the log command for an effect.
 pub(super) enum EffectOutcome {
@@ -148,12 +149,19 @@ impl Execution<'_> {
             ..Default::default()
         };
         let &CommandContext { identity, timing, .. } = self.context;
-        let validated = calls.validate_acquire(request, &identity)?;
+        let is_oversized = owner.len() > limits.owner_bytes_max as usize || ttl_ms > limits.ttl_ms_max;
+        let add_hint = |error| match error {
+            CallError::InvalidField { field, problem } if is_oversized => {
+                CallError::invalid(field, format!("{problem}. {OWN_CONNECTION_HINT}"))
+            }
+            other => other,
+        };
+        let validated = calls.validate_acquire(request, &identity).map_err(add_hint)?;
         if !validated.is_admitted && !is_fresh {
             // On a lagging node, a re-entry looks like a new acquire.
             return Ok(EffectOutcome::Conflict);
         }
-        let (response, guard) = calls.submit_acquire(validated, timing, identity).await?.into_parts();
+        let (response, guard) = calls.submit_acquire(validated, timing, identity).await.map_err(add_hint)?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(granted)) => {
                 if let Some(waived) = waived {

@@ -1,23 +1,14 @@
 //! Reads the state of a program's keys.
 
-use leasehold_redis::{CompanionKey, Entry, HeldKey};
+use leasehold_redis::{CompanionKey, Entry, HeldKey, names};
 use leasehold_state_machine::{ExclusiveHolder, FencingToken, HolderSummary, LogTime, StateMachine};
 
 use crate::calls::{holder_summaries, state_lag_ms};
 use crate::redis::errors::{CommandError, Result};
-use crate::redis::names;
-
-/// A reentrant lock stores its hold count as the value of its grant, where `leasehold get` shows it.
-const HOLD_COUNT_PREFIX: &str = "hold-count=";
-
-pub(super) fn encode_hold_count(count: i64) -> Vec<u8> {
-    format!("{HOLD_COUNT_PREFIX}{count}").into_bytes()
-}
 
 pub(super) fn hold_count(holder: &ExclusiveHolder) -> Option<i64> {
-    let digits = holder.value.strip_prefix(HOLD_COUNT_PREFIX.as_bytes())?;
     // A native client can set any value, also on a lease that other locks share.
-    std::str::from_utf8(digits).ok()?.parse().ok().filter(|_| !holder.is_session && holder.lease_grant_count == 1)
+    names::decode_hold_count(&holder.value).filter(|_| !holder.is_session && holder.lease_grant_count == 1)
 }
 
 /// The state of a program's locks at one point in time.

@@ -1,7 +1,8 @@
-//! The glob patterns of `PSUBSCRIBE`: `*`, `?`, classes such as `[a-c]` or `[^ab]`, and `\` as the escape character.
+//! Redis's glob patterns: `*`, `?`, classes such as `[a-c]` or `[^ab]`, and `\` as the escape character.
 
 /// Returns whether `pattern` matches all of `text`, in time proportional to the product of their lengths.
-pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+#[must_use]
+pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     // The pattern after the last `*`, and the text that this `*` has not consumed.
     let mut backtrack = None;
     loop {

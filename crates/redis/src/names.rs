@@ -1,14 +1,16 @@
-//! Maps Redis keys to lock names, and Redis values to owners.
+//! Maps Redis keys to lock names, Redis values to owners, and hold counts to the values of grants.
 
 use bytes::Bytes;
 
 /// Marks an owner that is a hex-encoded value.
 const HEX_PREFIX: &str = "hex:";
+/// A reentrant lock stores its hold count as the value of its grant, where `leasehold get` shows it.
+const HOLD_COUNT_PREFIX: &str = "hold-count=";
 /// Maximum number of key bytes to quote in an error message.
 const DISPLAYED_BYTES_MAX: usize = 64;
 
 /// Returns the lock name for a key, or an error message if the key is invalid.
-pub(super) fn key_to_lock_name(key: &[u8]) -> Result<&str, String> {
+pub fn key_to_lock_name(key: &[u8]) -> Result<&str, String> {
     match std::str::from_utf8(key) {
         Ok(name) if !name.chars().any(char::is_control) => Ok(name),
         _ => {
@@ -22,7 +24,8 @@ pub(super) fn key_to_lock_name(key: &[u8]) -> Result<&str, String> {
 /// Encodes a value as an owner. Distinct values map to distinct owners.
 ///
 /// A value is hex-encoded if it is empty, is not printable text, or itself starts with the hex prefix.
-pub(super) fn value_to_owner(value: &[u8]) -> String {
+#[must_use]
+pub fn value_to_owner(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) if !text.is_empty() && !text.starts_with(HEX_PREFIX) && !text.chars().any(char::is_control) => {
             text.to_owned()
@@ -37,8 +40,19 @@ pub(super) fn value_to_owner(value: &[u8]) -> String {
 }
 
 /// Decodes an owner into a Redis value.
-pub(super) fn owner_to_value(owner: &str) -> Bytes {
+#[must_use]
+pub fn owner_to_value(owner: &str) -> Bytes {
     owner.strip_prefix(HEX_PREFIX).and_then(from_hex).unwrap_or_else(|| Bytes::copy_from_slice(owner.as_bytes()))
+}
+
+#[must_use]
+pub fn encode_hold_count(count: i64) -> Vec<u8> {
+    format!("{HOLD_COUNT_PREFIX}{count}").into_bytes()
+}
+
+#[must_use]
+pub fn decode_hold_count(grant_value: &[u8]) -> Option<i64> {
+    std::str::from_utf8(grant_value.strip_prefix(HOLD_COUNT_PREFIX.as_bytes())?).ok()?.parse().ok()
 }
 
 /// Decodes hex digits. Accepts only lowercase ones, as written by [`value_to_owner`], so that a similar-looking owner
