@@ -72,7 +72,7 @@ pub(crate) enum CliCommand {
     /// Manage access tokens and roles
     #[command(subcommand)]
     Access(AccessCommand),
-    /// Map Redis databases to namespaces
+    /// Map Redis databases to namespaces, and move locks from or to a Redis
     #[command(subcommand)]
     Redis(redis::RedisCommand),
     /// Acquire one or more locks; waits indefinitely unless --try or --wait is set

@@ -447,6 +447,11 @@ impl Dialer {
         self.transport.look_up(address.to_owned()).await
     }
 
+    /// Connects to `HOST:PORT`, for a protocol other than gRPC.
+    pub async fn dial(&self, address: &str) -> io::Result<Box<dyn ByteStream>> {
+        self.transport.dial(address.to_owned()).await
+    }
+
     /// Returns a channel that connects on first use and reconnects after a failure.
     #[must_use]
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {

@@ -27,6 +27,7 @@ mod min_hold_and_slots;
 mod nested_locks;
 mod observe;
 mod redis;
+mod redis_copy;
 mod serve;
 mod settings;
 mod shutdown;

@@ -1,4 +1,6 @@
-//! `leasehold redis`: maps Redis databases to namespaces.
+//! `leasehold redis`: maps Redis databases to namespaces, and moves locks from and to a Redis.
+
+mod copy;
 
 use clap::builder::NonEmptyStringValueParser;
 use leasehold_cli::exit::{Exit, Failure};
@@ -7,6 +9,7 @@ use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, chang
 use leasehold_consensus::REDIS_DATABASE_MAX;
 use serde::Serialize;
 
+use self::copy::{CopyArgs, Direction};
 use super::{SettingArgs, diagnose, print_result};
 
 const HEADER: [&str; 2] = ["DATABASE", "NAMESPACE"];
@@ -34,6 +37,10 @@ pub(crate) enum RedisCommand {
         #[command(flatten)]
         common: SettingArgs,
     },
+    /// Copy live locks from a Redis to the cluster, after its lock clients were disconnected (see docs/migrate.md)
+    Import(Box<CopyArgs>),
+    /// Copy live locks from the cluster to a Redis, after their clients were disconnected (see docs/migrate.md)
+    Export(Box<CopyArgs>),
 }
 
 #[derive(Debug, Serialize)]
@@ -59,6 +66,8 @@ pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
         |database, namespace| Setting { kind: Some(SettingKind::RedisDatabase(RedisDatabase { database, namespace })) };
     let (change, header, args) = match command {
         RedisCommand::Databases(args) => return list(args).await,
+        RedisCommand::Import(args) => return Box::pin(copy::run(Direction::Import, &args)).await,
+        RedisCommand::Export(args) => return Box::pin(copy::run(Direction::Export, &args)).await,
         RedisCommand::Map { database, namespace, common } => {
             (SettingChange::Set(setting(database, namespace)), HEADER, common)
         }

@@ -1,0 +1,144 @@
+//! A minimal Redis client, for both a real Redis and the Redis port of a node.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::try_join_all;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{format_duration, sanitize};
+use leasehold_platform::net::{ByteStream, Dialer};
+use leasehold_redis::{Protocol, Reply};
+use redis_protocol::resp2::decode::decode_bytes_mut;
+pub(super) use redis_protocol::resp2::types::BytesFrame as Frame;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::url::RedisUrl;
+
+/// A node runs only 64 commands of a connection at a time, so a large copy needs several.
+const CONNECTIONS_MAX: usize = 8;
+/// Commands that are sent before their replies are read. The replies must fit into the socket buffers.
+const BATCH_SIZE: usize = 256;
+const READ_BYTES: usize = 256 << 10;
+
+pub(super) type Command = Vec<Bytes>;
+
+pub(super) fn command(words: &[&str]) -> Command {
+    words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+}
+
+pub(super) fn eval(script: &str, keys: &[Bytes], args: &[Bytes]) -> Command {
+    [&command(&["EVAL", script, &keys.len().to_string()])[..], keys, args].concat()
+}
+
+pub(super) struct Server {
+    /// The flag that specifies this server, for error messages.
+    pub(super) flag: &'static str,
+    pub(super) url: RedisUrl,
+    pub(super) dialer: Dialer,
+    pub(super) timeout: Duration,
+}
+
+impl Server {
+    /// Connects, authenticates and selects the database.
+    pub(super) async fn connect(&self) -> Result<Connection<'_>, Failure> {
+        let RedisUrl { user, password, address, database, .. } = &self.url;
+        let stream = self.with_timeout(self.dialer.dial(address)).await?;
+        let mut connection = Connection { server: self, stream, input: BytesMut::new() };
+        if let Some(password) = password {
+            let words: Vec<_> = ["AUTH"].into_iter().chain(user.as_deref()).chain([password.as_str()]).collect();
+            connection.call(command(&words)).await?;
+        }
+        if *database != 0 {
+            connection.call(command(&["SELECT", &database.to_string()])).await?;
+        }
+        Ok(connection)
+    }
+
+    /// Runs independent commands concurrently, and returns their replies in order.
+    pub(super) async fn run_all(&self, commands: &[Command]) -> Result<Vec<Frame>, Failure> {
+        let shares = commands.chunks(commands.len().div_ceil(CONNECTIONS_MAX).max(BATCH_SIZE));
+        let runs = shares.map(|share| async move { self.connect().await?.pipeline(share).await });
+        Ok(try_join_all(runs).await?.concat())
+    }
+
+    pub(super) fn failure(&self, exit: Exit, problem: impl Display) -> Failure {
+        Failure::new(exit, sanitize(&format!("{} {}: {problem}", self.flag, self.url.address)))
+    }
+
+    async fn with_timeout<T>(&self, operation: impl Future<Output = std::io::Result<T>>) -> Result<T, Failure> {
+        let problem = match tokio::time::timeout(self.timeout, operation).await {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response within {}", format_duration(self.timeout)),
+        };
+        Err(self.failure(Exit::Unavailable, format!("{problem}: check that it is running, and whether it uses TLS")))
+    }
+}
+
+pub(super) struct Connection<'a> {
+    pub(super) server: &'a Server,
+    stream: Box<dyn ByteStream>,
+    input: BytesMut,
+}
+
+impl Connection<'_> {
+    pub(super) async fn call(&mut self, command: Command) -> Result<Frame, Failure> {
+        Ok(self.pipeline(&[command]).await?.remove(0))
+    }
+
+    /// Runs a command that returns a string.
+    pub(super) async fn text(&mut self, words: &[&str]) -> Result<String, Failure> {
+        match self.call(command(words)).await? {
+            Frame::BulkString(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
+            _ => Err(self.invalid_reply()),
+        }
+    }
+
+    /// Fails at the first error reply.
+    pub(super) async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Failure> {
+        let mut replies = Vec::with_capacity(commands.len());
+        for batch in commands.chunks(BATCH_SIZE) {
+            let mut output = BytesMut::new();
+            for command in batch {
+                // A request is encoded like an array reply.
+                Reply::Array(command.iter().cloned().map(Reply::Bulk).collect()).encode(Protocol::Resp2, &mut output);
+            }
+            self.server.with_timeout(self.stream.write_all(&output)).await?;
+            self.server.with_timeout(self.stream.flush()).await?;
+            for command in batch {
+                match self.read_reply().await? {
+                    Frame::Error(error) => {
+                        let problem = format!("{} failed: {error}", command[0].escape_ascii());
+                        return Err(self.server.failure(Exit::Rejected, problem));
+                    }
+                    reply => replies.push(reply),
+                }
+            }
+        }
+        Ok(replies)
+    }
+
+    async fn read_reply(&mut self) -> Result<Frame, Failure> {
+        loop {
+            if !self.input.is_empty()
+                && let Some((frame, ..)) = decode_bytes_mut(&mut self.input).map_err(|_| self.invalid_reply())?
+            {
+                return Ok(frame);
+            }
+            // An incomplete reply is decoded again from its start, so small reads would take quadratic time.
+            self.input.reserve(READ_BYTES);
+            let read = async {
+                match self.stream.read_buf(&mut self.input).await? {
+                    0 => Err(std::io::Error::other("the connection was closed")),
+                    _ => Ok(()),
+                }
+            };
+            self.server.with_timeout(read).await?;
+        }
+    }
+
+    pub(super) fn invalid_reply(&self) -> Failure {
+        self.server.failure(Exit::Unavailable, "unexpected reply: check that this is a Redis port")
+    }
+}
