@@ -60,7 +60,9 @@ final class Behaviours {
         }));
         all.add(task("fencing tokens increase", this::fencingTokensIncrease));
         all.add(task("the watchdog keeps locks during churn", this::watchdogKeepsLocksDuringChurn));
+        all.add(task("a MultiLock without a lease time works", this::multiLockWithoutLeaseTime));
         if (Native.BINARY != null) {
+            all.add(task("a MultiLock with a lease time names its setting", this::multiLockWithLeaseTime));
             unsupportedCalls().forEach((title, call) -> all.add(task(title + " is rejected", () -> {
                 String message = Check.fails(RedisException.class, call).getMessage();
                 Check.that(message.contains("Java client"), "the error does not mention the Java client: " + message);
@@ -168,6 +170,20 @@ final class Behaviours {
             lock.unlock();
             lock.unlock();
         }
+    }
+
+    private void multiLockWithoutLeaseTime() throws Exception {
+        RLock first = client.getLock(unusedName());
+        RLock both = client.getMultiLock(first, client.getLock(unusedName()));
+        Check.that(both.tryLock(WAIT_S, SECONDS) && first.isHeldByCurrentThread(), "free locks were denied");
+        both.unlock();
+        Check.that(!first.isLocked(), "the unlock left a lock held");
+    }
+
+    private void multiLockWithLeaseTime() {
+        RLock both = client.getMultiLock(client.getLock(unusedName()), client.getLock(unusedName()));
+        String message = Check.fails(RuntimeException.class, () -> both.tryLock(WAIT_S, 10, SECONDS)).getMessage();
+        Check.that(message.contains("del-without-owner-check"), "the error does not name the setting: " + message);
     }
 
     private Map<String, Callable<?>> unsupportedCalls() {

@@ -11,6 +11,7 @@ import org.redisson.config.Config;
  * behaviours   checks the documented behaviours, and prints a line for each
  * contend      contends for a few locks until standard input ends
  * cycle        acquires and releases locks until standard input ends, and prints each result
+ * move         holds and contends for locks until standard input ends, while they move between servers
  * </pre>
  */
 final class Main {
@@ -24,7 +25,8 @@ final class Main {
             case "behaviours" -> behaviours();
             case "contend" -> new Contend(Server.all().get(0)).run();
             case "cycle" -> cycle(Server.all().get(0));
-            default -> throw new IllegalArgumentException("usage: Main behaviours|contend|cycle");
+            case "move" -> new Move(Server.all().get(0)).run();
+            default -> throw new IllegalArgumentException("usage: Main behaviours|contend|cycle|move");
         }
         System.exit(0);
     }

@@ -7,6 +7,7 @@ mod console;
 mod contention;
 mod dapr;
 mod differential;
+mod migration;
 mod pinned_versions;
 mod redis_clients;
 mod redis_differential;
