@@ -226,6 +226,8 @@ fn remaining_clients_and_wrong_servers_are_rejected() {
     pair.redis("ACL SETUSER locks off");
     assert_fails(pair.copy("import --no-counters"), 65, "Redis has a client at");
     pair.copy("import --no-counters --force").expect_success();
+    pair.redis("ACL SETUSER default -acl");
+    assert_fails(pair.copy("import --no-counters --dry-run"), 65, "NOPERM");
 
     pair.redis(&format!("REPLICAOF 127.0.0.1 {}", port(redis)));
     assert_fails(pair.copy("import --no-counters"), 64, "primary");

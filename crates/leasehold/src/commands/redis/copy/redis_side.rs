@@ -47,6 +47,11 @@ impl<'a> RedisSide<'a> {
 
     /// Returns why lock clients may still reach Redis, if they may.
     pub(super) async fn find_clients(&mut self, lock_user: Option<&str>) -> Result<Option<String>, Failure> {
+        // This precedes the search for clients, so that a dry run also sends it while the application is connected.
+        let enabled_user = match lock_user {
+            Some(user) => self.is_enabled(user).await?.then_some(user),
+            None => None,
+        };
         let Frame::Integer(own_id) = self.0.call(command(&["CLIENT", "ID"])).await? else {
             return Err(self.0.invalid_reply());
         };
@@ -59,14 +64,16 @@ impl<'a> RedisSide<'a> {
                 return Ok(Some(format!("Redis has a client at {}: close the lock connections{hint}", field("addr="))));
             }
         }
-        let Some(user) = lock_user else { return Ok(None) };
+        Ok(enabled_user.map(|user| format!("the Redis user {user:?} is enabled: run ACL SETUSER {user} off")))
+    }
+
+    async fn is_enabled(&mut self, user: &str) -> Result<bool, Failure> {
         let Frame::Array(rules) = self.0.call(command(&["ACL", "GETUSER", user])).await? else {
             return Err(self.0.server.failure(Exit::Usage, format!("there is no user {user:?}: check --lock-user")));
         };
         let is_disabled =
             |flags: &Frame| matches!(flags, Frame::Array(flags) if flags.contains(&Frame::BulkString("off".into())));
-        let problem = || format!("the Redis user {user:?} is enabled: run ACL SETUSER {user} off");
-        Ok((!rules.get(1).is_some_and(is_disabled)).then(problem))
+        Ok(!rules.get(1).is_some_and(is_disabled))
     }
 
     pub(super) async fn read(&mut self, selection: &Selection, limits: &Limits) -> Result<Snapshot, Failure> {
