@@ -159,6 +159,8 @@ fn only_replace_removes_the_locks_of_other_owners() {
         target(&pair, &format!("SET {stale} old EX 600"));
         target(&pair, "SET other old EX 600");
         assert_problems(pair.copy(&format!("{direction} --no-counters -o json")), &[(&key, "--replace")]);
+        let dry_run = pair.copy(&format!("{direction} --no-counters --replace --dry-run")).expect_success();
+        assert!(dry_run.stdout.contains(&format!("would remove {stale:?}")), "{dry_run:?}");
         assert_eq!(target(&pair, &format!("GET {key}")), "old");
         pair.copy(&format!("{direction} --no-counters --replace")).expect_success();
         assert_eq!(target(&pair, &format!("MGET {key} {stale} other")), "new\n\nold");

@@ -152,7 +152,12 @@ pub(super) async fn run(direction: Direction, args: &CopyArgs) -> Result<Exit, F
         duration_ms: to_millis(if args.dry_run { predicted } else { clock.now().since(start) }),
         problems: &plan.problems,
     };
-    print_result(args.output.output, &report, || print_report(direction, &report))?;
+    print_result(args.output.output, &report, || {
+        print_report(direction, &report);
+        if args.dry_run && plan.problems.is_empty() {
+            print_removals(&plan);
+        }
+    })?;
     if plan.problems.is_empty() {
         return Ok(Exit::Ok);
     }
@@ -168,6 +173,13 @@ async fn predict_writes(target: &Server, plan: &Plan, clock: &Clock) -> Result<D
     let elapsed = clock.now().since(start);
     write::remove(target, &sample).await?;
     Ok(elapsed.mul_f64((plan.puts.len() + plan.removals.len()) as f64 / sample.len() as f64))
+}
+
+/// On Redis, cached data can look like a lock, so the operator must be able to check these keys.
+fn print_removals(plan: &Plan) {
+    for (key, _) in &plan.removals {
+        output::print_output(&output::sanitize(&format!("would remove {:?}", String::from_utf8_lossy(key))));
+    }
 }
 
 fn print_report(direction: Direction, report: &Report<'_>) {
