@@ -77,7 +77,8 @@ impl Snapshot {
         let lock =
             self.locks.iter().find(|(key, now)| !earlier.locks.get(*key).is_some_and(|it| is_unchanged(now, it)));
         let counter = self.counters.iter().find(|(key, now)| earlier.counters.get(*key).is_none_or(|it| *now > it));
-        lock.map(|(key, _)| key).or(counter.map(|(key, _)| key))
+        let unmovable = self.unmovable.keys().find(|key| !earlier.unmovable.contains_key(*key));
+        lock.map(|(key, _)| key).or(counter.map(|(key, _)| key)).or(unmovable)
     }
 }
 
@@ -107,5 +108,10 @@ mod tests {
             assert_eq!(change(Some(lock), 1), Some("lock".into()));
         }
         assert!(before.first_change_since(&snapshot(None, 1)).is_some());
+
+        let mut native = snapshot(None, 1);
+        native.insert("native".into(), Err("has a holder from another API".to_owned()));
+        assert!(native.first_change_since(&before).is_some());
+        assert!(native.first_change_since(&native).is_none());
     }
 }
