@@ -34,7 +34,9 @@ impl RedisUrl {
             None => (address, Some(PORT_DEFAULT)),
         };
         let database = if database.is_empty() { Some(0) } else { database.parse().ok() };
-        let (Some(port), Some(database), false) = (port, database, host.is_empty()) else {
+        // Errors quote the address, so an option such as `?password=` must not become part of it.
+        let is_invalid_host = host.is_empty() || host.contains(['?', ',', ';', '=', ' ']);
+        let (Some(port), Some(database), false) = (port, database, is_invalid_host) else {
             return Err("expected a URL such as redis://USER@HOST:6379/0, without options");
         };
         Ok(Self { is_tls, user: decode(user), password: decode(password), address: format!("{host}:{port}"), database })
@@ -59,6 +61,9 @@ mod tests {
             assert_eq!(parse(text), Ok::<_, &str>(expected.to_owned()));
         }
         for text in ["", "http://cache", "redis://ann:secret", "cache/one", "cache:6379/0?ssl=true", "cache:70000"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+        for text in ["redis://cache?password=secret", "cache,password=secret"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }
