@@ -188,7 +188,7 @@ impl Row {
         } else if names::value_to_owner(&self.value).len() as u64 > limits.owner_bytes_max {
             format!("has a value above owner-max ({} bytes): narrow the patterns", limits.owner_bytes_max)
         } else if self.remaining_ms < 0 {
-            "has no TTL: set one, or narrow the patterns".to_owned()
+            "has no TTL: set one, narrow the patterns, or list it in --counters if it is a counter".to_owned()
         } else if remaining_ms > limits.ttl_ms_max {
             format!("has a TTL above ttl-max ({}): raise that limit", format_duration_ms(limits.ttl_ms_max))
         } else {
