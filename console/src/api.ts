@@ -68,6 +68,7 @@ export interface HistoryEntry extends Partial<Mode> {
   waited_ms: number | null;
   acquired_unix_ms: number | null;
   reserved_ms?: number;
+  exit_status?: number;
   held_ms: number | null;
   ended_unix_ms: number | null;
   reason: string | null;
@@ -104,6 +105,8 @@ export interface TrackedLock extends LockKey {
   expired: number;
   failed_tries: number;
   overdue: boolean;
+  success_overdue: boolean;
+  last_run_failed: boolean;
   held_too_long: boolean;
   waiting_too_long: boolean;
   /** Newest first. */

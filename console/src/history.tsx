@@ -31,9 +31,10 @@ function phaseTimes(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History
   return { queued: acquired - (entry.waited_ms ?? 0), acquired, ended };
 }
 
-export function outcome({ token, reason, ended_unix_ms }: HistoryEntry): [tone: string, text: string] {
+export function outcome({ token, reason, ended_unix_ms, exit_status }: HistoryEntry): [tone: string, text: string] {
   if (!token) return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
   if (ended_unix_ms === null) return ["good", "still held"];
+  if (exit_status) return ["bad", `failed with exit status ${exit_status}`];
   return [reason === "expired" || reason === "forced" ? "bad" : "dim", describeEndReason(reason)];
 }
 

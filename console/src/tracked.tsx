@@ -14,9 +14,10 @@ export const useTracked = (runs: number) => usePoll<Tracked>("tracked", { namesp
 function problemsOf(lock: TrackedLock): string[] {
   const problems = [
     lock.overdue && "overdue",
+    lock.success_overdue && !lock.overdue && "no recent success",
     lock.held_too_long && "held too long",
     lock.waiting_too_long && "waiting too long",
-    !lock.holders && lock.runs[0]?.reason === "expired" && "last run expired",
+    lock.last_run_failed && (lock.runs[0]?.reason === "expired" ? "last run expired" : "last run failed"),
   ];
   return problems.filter((problem) => problem !== false);
 }
@@ -27,7 +28,7 @@ function State({ lock }: { lock: TrackedLock }) {
   return <>{problems.map((problem) => [<span class="badge bad">{problem}</span>, " "])}</>;
 }
 
-/** One mark per run, oldest first. A bar's height is the hold time, and a cross is a run that lost the lock. */
+/** One mark per run, oldest first. A bar's height is the hold time, and a cross is a run that failed or lost the lock. */
 function Runs({ runs, nowUnixMs }: { runs: HistoryEntry[]; nowUnixMs: number }) {
   const longestMs = Math.max(1, ...runs.map((run) => run.held_ms ?? 0));
   const mark = (run: HistoryEntry) => {
@@ -142,8 +143,8 @@ export function TrackedView() {
       <TrackedCard tracked={tracked} />
       {!!tracked.data?.locks.length && (
         <p class="note dim">
-          Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross expired or was
-          force-released. A release does not prove that the job succeeded.
+          Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross failed, expired
+          or was force-released. A release without an exit status counts as a success.
         </p>
       )}
       {!!tracked.data?.patterns.length && (

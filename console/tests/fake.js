@@ -227,6 +227,8 @@ const HANDLERS = {
         overdue: now - last_granted_unix_ms > thresholds.expect_every_ms,
         held_too_long: held_ms > thresholds.held_max_ms,
         waiting_too_long: false,
+        success_overdue: name === "payments",
+        last_run_failed: name === "payments",
       };
       return { namespace, name, owner: holders[0]?.owner ?? "", held_ms, last_granted_unix_ms, runs, ...counts, ...problems };
     };

@@ -91,6 +91,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await page.until(card("Contended locks"), "8 waiters on 6 locks", "payments", "billing-eu");
     await page.until(card("Longest held"), "1 held too long", "payments", "jobs/0139", "jobs/0138");
     await page.until(card("Tracked locks"), "2 of 2 need attention", "held too long", "cron/vacuum", "overdue", "no runs yet");
+    await page.until(card("Tracked locks"), "no recent success", "last run failed");
     await page.until(card("Load"), "default", "billing-eu", "(anonymous)");
   });
 

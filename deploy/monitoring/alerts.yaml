@@ -200,6 +200,21 @@ groups:
           summary: "{{ $labels.lock }} in {{ $labels.namespace }} has not been acquired for {{ $value | humanizeDuration }}"
           action: "Check the job's scheduler and `leasehold history`. If the job is retired, run `leasehold untrack`."
           runbook: docs/runbook.md#lock-alerts
+      - alert: LeaseholdLockNoSuccess
+        # Only while the job still starts: otherwise LeaseholdLockNotRun fires. Older builds do not report successes.
+        expr: |
+          time() - max by (cluster, namespace, lock) (
+            leasehold_tracked_last_success_timestamp_seconds > 0
+              or leasehold_tracked_since_timestamp_seconds and leasehold_tracked_last_success_timestamp_seconds
+          ) > max by (cluster, namespace, lock) (leasehold_tracked_expect_every_seconds)
+          and time() - max by (cluster, namespace, lock) (leasehold_tracked_last_grant_timestamp_seconds)
+            <= max by (cluster, namespace, lock) (leasehold_tracked_expect_every_seconds)
+        for: 30s
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.lock }} in {{ $labels.namespace }} has had no successful run for {{ $value | humanizeDuration }}"
+          action: "Find the exit status and the host with `leasehold history`, then read the job's log."
+          runbook: docs/runbook.md#lock-alerts
       - alert: LeaseholdLockHeldTooLong
         expr: |
           min by (cluster, namespace, lock) (leasehold_tracked_holder_age_seconds)

@@ -34,6 +34,40 @@ tests:
               summary: "job in n has not been acquired for 8m 0s"
               action: "Check the job's scheduler and `leasehold history`. If the job is retired, run `leasehold untrack`."
               runbook: docs/runbook.md#lock-alerts
+  - name: a failing job fires until it succeeds, unless it is skipped or its nodes are older
+    interval: 1m
+    input_series:
+      - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0+60x20'}
+      - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0x4 300x9 900x5'}
+      - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0x20'}
+      - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '360x20'}
+      - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '0+60x20'}
+      - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '0x14 900x5'}
+      - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '240x20'}
+      - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '360x20'}
+      - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '60x20'}
+      - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '60x20'}
+      - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '0x20'}
+      - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '360x20'}
+      - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '0+60x20'}
+      - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '0x20'}
+      - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '360x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: LeaseholdLockNoSuccess}
+      - eval_time: 13m
+        alertname: LeaseholdLockNoSuccess
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, namespace: "n", lock: job}
+            exp_annotations:
+              summary: "job in n has had no successful run for 8m 0s"
+              action: "Find the exit status and the host with `leasehold history`, then read the job's log."
+              runbook: docs/runbook.md#lock-alerts
+          - exp_labels: {severity: ticket, cluster: c, namespace: "n", lock: new}
+            exp_annotations:
+              summary: "new in n has had no successful run for 9m 0s"
+              action: "Find the exit status and the host with `leasehold history`, then read the job's log."
+              runbook: docs/runbook.md#lock-alerts
+      - {eval_time: 15m, alertname: LeaseholdLockNoSuccess}
   - name: a long hold and a long wait fire until the release
     interval: 1m
     input_series:

@@ -109,7 +109,7 @@ fn validate_request(machine: &StateMachine, request: Request) -> Result<Option<O
             let namespace = validate::namespace(message.namespace.clone())?;
             let locks = validate::release_request(&message)?;
             let all_or_nothing = message.all_or_nothing && locks.len() > 1;
-            Operation::Release(Release { namespace, locks, all_or_nothing })
+            Operation::Release(Release { namespace, locks, all_or_nothing, exit_status: message.exit_status })
         }
         Request::Renew(message) => {
             let leases = validate::renewals(&message.leases)?;

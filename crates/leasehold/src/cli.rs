@@ -101,7 +101,7 @@ pub(crate) enum CliCommand {
     Track(track::TrackArgs),
     /// Stop tracking a lock or prefix, and delete its durable history
     Untrack(track::PatternArgs),
-    /// Show when each tracked lock was last granted, and whether it is overdue or held too long
+    /// Show when each tracked lock was last granted, and whether it failed, is overdue or is held too long
     #[command(after_help = tracked::HELP)]
     Tracked(tracked::TrackedArgs),
     /// Check whether a fencing token is still current

@@ -13,8 +13,9 @@ pub use self::update_grant::*;
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS,
-    LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE,
-    LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime, RequestId, Setting, text,
+    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
+    LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD,
+    LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RequestId, Setting, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -43,7 +44,12 @@ pub struct Command {
 }
 
 tail!(Command: Command { operation, .. } => operation);
-tail!(Operation: Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .. }) => acquire, Operation::Restore(restore) => restore);
+tail!(Operation:
+    Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .. }) => acquire,
+    Operation::Release(release) => release,
+    Operation::EndHold(end) => end,
+    Operation::Restore(restore) => restore
+);
 
 /// The action that a command performs. RULES.md specifies the rules that `apply` enforces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,9 +189,11 @@ pub struct RestoreCluster {
     pub token_required: bool,
     #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
     pub settings: Vec<Setting>,
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub pattern_states: Vec<PatternState>,
 }
 
-tail!(RestoreCluster { 1 => settings since LEVEL_SETTINGS, });
+tail!(RestoreCluster { 1 => settings since LEVEL_SETTINGS, 2 => pattern_states since LEVEL_PATTERN_STATES, });
 
 /// A lost cluster that was replaced by a restore. If its nodes come back, they must not serve requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -230,7 +238,12 @@ pub struct Release {
     pub locks: Vec<HeldLock>,
     /// If set, no lock is released unless all of them are still held.
     pub all_or_nothing: bool,
+    /// The exit status of the job that held the locks. Any value but 0 is a failure (M125).
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub exit_status: i32,
 }
+
+tail!(Release { 1 => exit_status since LEVEL_EXIT_STATUS, });
 
 /// A lock name and the fencing token of one of its grants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -372,7 +385,12 @@ pub struct Hold {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndHold {
     pub request: RequestId,
+    /// As in [`Release`].
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub exit_status: i32,
 }
+
+tail!(EndHold { 1 => exit_status since LEVEL_EXIT_STATUS, });
 
 /// See [`Operation::ShortenGracePeriod`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -75,6 +75,10 @@ pub const RESERVATIONS_MAX: usize = 1_000_000;
 pub const TRACKED_LOCKS_MAX: usize = 1_000;
 /// Tracked locks under one prefix.
 pub const TRACKED_PER_PREFIX_MAX: usize = 100;
+/// Tracked locks in a namespace, beyond which the patterns of its own admins track no more.
+pub const TRACKED_LOCKS_PER_NAMESPACE_MAX: usize = 200;
+/// Tracked locks in the cluster, beyond which only the patterns of cluster admins track more.
+pub const DELEGATED_LOCKS_MAX: usize = 750;
 /// Latches. A further one evicts the oldest, because a release must not be rejected.
 pub const LATCHES_MAX: usize = 250_000;
 pub const LATCH_TTL_MS_MAX: u64 = 300_000;
@@ -162,7 +166,8 @@ pub const LEVEL_MAX: u32 = 6;
 ///   [`LEVEL_GRANT_PRINCIPALS`] and [`LEVEL_SHARED_DETAILS`]
 /// - Level 5: [`LEVEL_MIN_HOLD`], [`LEVEL_PERMIT_SLOTS`], [`LEVEL_GRANT_UPDATES`] and [`LEVEL_SETTINGS`]
 /// - Level 6: [`LEVEL_EXPIRY_BUDGET`], [`LEVEL_UNMAP_LOCK_DELAYS`], [`LEVEL_CONFIDENTIAL_NAMES`],
-///   [`LEVEL_RESERVATION_RECORDS`], [`LEVEL_CONFIRMED_MIN_HOLD`] and [`LEVEL_LOWERED_LIMITS`]
+///   [`LEVEL_RESERVATION_RECORDS`], [`LEVEL_CONFIRMED_MIN_HOLD`], [`LEVEL_LOWERED_LIMITS`], [`LEVEL_EXIT_STATUS`]
+///   and [`LEVEL_PATTERN_STATES`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -215,6 +220,10 @@ pub const LEVEL_RESERVATION_RECORDS: u32 = 6;
 pub const LEVEL_CONFIRMED_MIN_HOLD: u32 = 6;
 /// From this level on, a lowered limit affects neither a queued hold nor an update that does not lengthen its value.
 pub const LEVEL_LOWERED_LIMITS: u32 = 6;
+/// From this level on, a release can carry the exit status of a job.
+pub const LEVEL_EXIT_STATUS: u32 = 6;
+/// From this level on, the admin of a namespace can track its locks, and a restore keeps [`crate::PatternState`].
+pub const LEVEL_PATTERN_STATES: u32 = 6;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

@@ -1,11 +1,17 @@
 //! Operator settings that must be the same on all nodes, and are therefore replicated (M112).
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The highest Redis database that can be mapped to a namespace.
 pub const REDIS_DATABASE_MAX: u32 = 255;
 /// Names and prefixes that are tracked.
 pub const TRACKED_PATTERNS_MAX: usize = 128;
+/// Names and prefixes that the admins of one namespace can track.
+pub const TRACKED_PATTERNS_PER_NAMESPACE_MAX: usize = 16;
+/// Tracked names and prefixes in the cluster, beyond which only cluster admins can add more.
+pub const DELEGATED_PATTERNS_MAX: usize = 96;
 /// Principals that have a rate limit.
 pub const RATE_LIMITS_MAX: usize = 256;
 
@@ -40,7 +46,7 @@ pub struct TrackedPattern {
     pub pattern: String,
     /// The wall-clock time of the request that first set the pattern.
     pub since_unix_ms: u64,
-    /// The longest expected time between two grants.
+    /// The longest expected time between two grants, and between two successes.
     pub expect_every_ms: u64,
     pub held_max_ms: u64,
     pub wait_max_ms: u64,
@@ -58,6 +64,18 @@ impl TrackedPattern {
     pub fn matches(&self, namespace: &str, name: &str) -> bool {
         self.namespace == namespace && self.prefix().map_or(name == self.pattern, |prefix| name.starts_with(prefix))
     }
+}
+
+/// What a backup keeps about a [`TrackedPattern`] besides its options (M128).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PatternState {
+    pub namespace: String,
+    pub pattern: String,
+    /// Whether an admin of the namespace set the pattern, rather than a cluster admin (M127).
+    pub is_delegated: bool,
+    /// The locks that the pattern applies to, each with whether it is confidential. Omits a lock that is tracked by
+    /// name, unless it is confidential.
+    pub locks: BTreeMap<String, bool>,
 }
 
 /// See [`crate::Operation::ChangeSetting`]. Both changes are idempotent.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::GrantRecords;
 use crate::codec::tail::tail;
 use crate::{
-    FencingToken, LEVEL_CONFIDENTIAL_NAMES, LEVEL_RESERVATION_RECORDS, LockView, LossReason, Mode, TrackedPattern,
+    FencingToken, LEVEL_CONFIDENTIAL_NAMES, LEVEL_EXIT_STATUS, LEVEL_RESERVATION_RECORDS, LockView, LossReason, Mode,
+    TrackedPattern,
 };
 
 /// The grants in the history of a tracked lock.
@@ -37,11 +38,26 @@ pub struct LockHistory<Grants = VecDeque<HistoryRecord>> {
     /// The lengths of the reservations that the newest grants left. [`RecordEnd`] cannot have a tail.
     #[serde(skip)]
     pub reserved_ms: BTreeMap<FencingToken, u64>,
+    /// The exit statuses of the newest grants that were released with one other than 0.
+    #[serde(skip)]
+    pub exit_statuses: BTreeMap<FencingToken, i32>,
+    /// Set while the last release is a failure. Otherwise that release is the last success.
+    #[serde(skip)]
+    pub failure_streak: Option<FailureStreak>,
+}
+
+/// Consecutive releases with an exit status other than 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureStreak {
+    /// The last release before them.
+    pub last_success_unix_ms: Option<u64>,
 }
 
 tail!(LockHistory<GrantRecords> {
     1 => is_confidential since LEVEL_CONFIDENTIAL_NAMES,
     2 => reserved_ms since LEVEL_RESERVATION_RECORDS,
+    3 => exit_statuses since LEVEL_EXIT_STATUS,
+    4 => failure_streak since LEVEL_EXIT_STATUS,
 });
 
 impl LockHistory<GrantRecords> {
@@ -52,6 +68,23 @@ impl LockHistory<GrantRecords> {
         let last_run = self.grants.iter().rfind(is_run).and_then(|record| record.granted);
         // If cancelled grants have displaced all others, the last release is the closest known time.
         last_run.map(|(_, unix_ms)| unix_ms).or(self.last_released_unix_ms.filter(|_| self.grant_count > 0))
+    }
+
+    /// Returns the time of the last release without an exit status other than 0 (M126).
+    #[must_use]
+    pub fn last_success_unix_ms(&self) -> Option<u64> {
+        self.failure_streak.map_or(self.last_released_unix_ms, |streak| streak.last_success_unix_ms)
+    }
+
+    /// Returns whether the newest run that has ended was not a success. Cancelled and converted grants end no run.
+    #[must_use]
+    pub fn has_last_run_failed(&self) -> bool {
+        let has_failed = |record: HistoryRecord| match record.end?.reason {
+            LossReason::Released | LossReason::LeaseClosed => Some(self.exit_statuses.contains_key(&record.granted?.0)),
+            LossReason::Expired | LossReason::Forced => Some(true),
+            LossReason::Cancelled | LossReason::Converted => None,
+        };
+        self.grants.iter().rev().find_map(has_failed).unwrap_or(self.failure_streak.is_some())
     }
 
     /// Returns whether the history was deleted, and the row only records that the name is confidential.
@@ -88,7 +121,7 @@ pub struct RecordEnd {
 pub struct TrackedLockView<'a> {
     pub namespace: &'a str,
     pub name: &'a str,
-    /// The most specific pattern that matches the lock.
+    /// The pattern that applies to the lock (M127).
     pub pattern: &'a TrackedPattern,
     pub history: &'a LockHistory<GrantRecords>,
     /// Lists only the oldest holder and the first waiter.

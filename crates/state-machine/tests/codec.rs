@@ -52,6 +52,7 @@ fn sample_operations() -> Vec<Operation> {
             namespace: "n".into(),
             locks: vec![HeldLock { name: "l".into(), token: FencingToken(7) }; 2],
             all_or_nothing: true,
+            exit_status: i32::MIN,
         }),
         Operation::Renew(Renew {
             leases: vec![
@@ -116,6 +117,7 @@ fn sample_operations() -> Vec<Operation> {
             access_entries: Vec::new(),
             token_required: true,
             settings: vec![Setting::RedisDatabase { database: 255, namespace: "n".into() }],
+            pattern_states: vec![PatternState { locks: [("a".into(), true)].into(), ..PatternState::default() }],
         }),
         Operation::EndGracePeriod,
         Operation::RaiseCounters(RaiseCounters { minimum: u64::MAX }),
@@ -124,7 +126,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 8] {
+fn golden_operations() -> [(Operation, &'static [u8]); 11] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -142,7 +144,15 @@ fn golden_operations() -> [(Operation, &'static [u8]); 8] {
         wait_max_ms: 7,
         without_metrics: true,
     };
+    let release = |exit_status| {
+        let locks = vec![HeldLock { name: "a".into(), token: FencingToken(7) }];
+        Operation::Release(Release { namespace: "n".into(), locks, all_or_nothing: false, exit_status })
+    };
+    let end_hold = EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: -9 };
     [
+        (release(0), b"\x03\x01n\x01\x01a\x07\x00"),
+        (release(3), b"\x03\x01n\x01\x01a\x07\x00\x01\x06"),
+        (Operation::EndHold(end_hold), b"\x13\x04\x05\x01\x11"),
         (update(keep, None), b"\x16\x01n\x01a\x07\x04\x00\x05\x01v\x01\x06\x00"),
         (update(GrantChange::Release, Some(latch)), b"\x16\x01n\x01a\x07\x04\x01\x01\x01l\x03\x09"),
         (Operation::DeleteLatch(DeleteLatch { namespace: "n".into(), name: "l".into() }), b"\x17\x01n\x01l"),
@@ -175,7 +185,7 @@ fn batch_of_sample_operations_round_trips() {
 }
 
 #[test]
-fn updates_and_settings_have_the_documented_encoding() {
+fn releases_updates_and_settings_have_the_documented_encoding() {
     for (operation, bytes) in golden_operations() {
         let command = Command { principal: None, not_after: None, operation };
         assert_eq!(codec::encode_command(&command), [&[2, 0, 0], bytes].concat(), "{command:?}");

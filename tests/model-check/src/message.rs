@@ -102,7 +102,12 @@ impl Message {
                 let token = |lock: LockIndex, token: u64| if by_name { holder(lock).unwrap_or(token) } else { token };
                 let locks =
                     locks.iter().map(|&(lock, client_token)| held_lock(lock, token(lock, client_token))).collect();
-                Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false })
+                Operation::Release(Release {
+                    namespace: NAMESPACE.into(),
+                    locks,
+                    all_or_nothing: false,
+                    exit_status: 0,
+                })
             }
             MessageKind::Renew { lease, .. } => {
                 let leases = vec![RenewLease { lease: LeaseId(*lease), ttl_ms: None, exact_for_token: None }];

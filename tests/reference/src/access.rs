@@ -3,9 +3,10 @@
 //! All permissions that a command requires are checked before it has any effect, by a linear search of the principals.
 
 use leasehold_state_machine::{
-    ACCESS_BYTES_MAX, ACCESS_NAME_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, Command, DenialReason,
-    FencingToken, LEVEL_ACCESS, LEVEL_GRANT_PRINCIPALS, LeaseId, LeaseRequest, LogTime, LossReason,
-    NAMESPACE_BYTES_MAX, Operation, Outcome, Principal, RELEASES_MAX, Rejection, RequestId, Role, TokenHash,
+    ACCESS_BYTES_MAX, ACCESS_NAME_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, ChangeAccess, ChangeSetting, Command,
+    DenialReason, FencingToken, LEVEL_ACCESS, LEVEL_GRANT_PRINCIPALS, LEVEL_PATTERN_STATES, LeaseId, LeaseRequest,
+    LogTime, LossReason, NAMESPACE_BYTES_MAX, Operation, Outcome, Principal, RELEASES_MAX, Rejection, RequestId, Role,
+    Setting, TokenHash,
 };
 
 use crate::rows::RequestState;
@@ -168,7 +169,12 @@ impl Model {
                 release_role(&update.namespace).into_iter().chain(lease.map(Permission::RenewOrRelease)).collect()
             }
             Operation::DeleteLatch(delete) => vec![role(Role::Use, &delete.namespace)],
-            Operation::ChangeSetting(_) => vec![role(Role::Admin, "*")],
+            Operation::ChangeSetting(ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) => match setting {
+                Setting::Tracked(pattern) if self.level >= LEVEL_PATTERN_STATES => {
+                    vec![role(Role::Admin, &pattern.namespace)]
+                }
+                _ => vec![role(Role::Admin, "*")],
+            },
             Operation::CloseLease(close) => vec![Permission::RenewOrRelease(close.lease)],
             Operation::CancelAcquire(cancel) => vec![Permission::CancelRequest(cancel.request)],
             Operation::Hold(hold) => vec![role(Role::Use, &hold.acquire.namespace)],
@@ -189,6 +195,10 @@ impl Model {
             | Operation::ConditionalRenew(_)
             | Operation::ChangeAccess(_) => Vec::new(),
         }
+    }
+
+    pub(crate) fn is_sender_namespace_admin(&self) -> bool {
+        matches!(self.sender, ClientIdentity::Principal(_)) && self.check_role(self.sender, Role::Admin, "*").is_err()
     }
 
     fn check_required_permission(&self, permission: &Permission) -> Authorization {

@@ -33,6 +33,12 @@ impl Model {
     }
 
     pub(crate) fn change_setting(&mut self, change: &ChangeSetting) -> Outcome {
+        if let ChangeSetting::Set(Setting::Tracked(pattern)) | ChangeSetting::Remove(Setting::Tracked(pattern)) = change
+            && self.is_sender_namespace_admin()
+            && self.is_covered_by_cluster_admin(pattern)
+        {
+            return invalid_field("pattern");
+        }
         match change {
             ChangeSetting::Set(Setting::RedisDatabase { database, namespace }) => {
                 let mut fields = InvalidFields::default();

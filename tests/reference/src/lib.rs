@@ -14,6 +14,7 @@ mod cancel;
 mod change_setting;
 mod deadlock;
 mod dedup;
+mod delegation;
 mod end_records;
 mod expiry;
 mod hold;
@@ -35,10 +36,10 @@ mod views;
 pub use queue::{are_compatible, is_compatible};
 
 use leasehold_state_machine::{
-    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_GRANT_UPDATES,
-    LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_RAISE_COUNTERS, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
-    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome,
-    Rejection, Revision,
+    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS,
+    LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
+    LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD,
+    LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +76,8 @@ pub struct Model {
     access: access::AccessTable,
     /// The sender of the command being applied.
     sender: access::ClientIdentity,
+    /// The exit status of the command being applied.
+    exit_status: i32,
     /// The log time at which each released token was released.
     release_times: BTreeMap<u64, u64>,
     /// How much extra work the current entry may still do, such as granting waiters and expiring what its commands
@@ -108,6 +111,7 @@ impl Model {
             tracking: tracking::Tracking::default(),
             access: access::AccessTable::default(),
             sender: access::ClientIdentity::Anonymous,
+            exit_status: 0,
             release_times: BTreeMap::new(),
             side_effect_budget: 0,
             events: Vec::new(),
@@ -162,6 +166,7 @@ impl Model {
         {
             return Outcome::Rejected(Rejection::Denied(denied));
         }
+        self.exit_status = exit_status_of(operation);
         match operation {
             Operation::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             Operation::Acquire(acquire) => self.acquire(acquire),
@@ -198,14 +203,25 @@ impl Model {
     }
 }
 
+fn exit_status_of(operation: &Operation) -> i32 {
+    match operation {
+        Operation::Release(release) => release.exit_status,
+        Operation::EndHold(end) => end.exit_status,
+        _ => 0,
+    }
+}
+
 /// Returns the lowest format level that supports an operation.
 ///
 /// Level 1 has exclusive locks with dedicated leases, single-token releases, and renewals that never shorten a lease.
 /// Level 2 adds the rest of the lock model, such as sessions and the other modes. Level 3 adds abandoned calls,
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
-/// raising the counters. Level 5 adds the minimum hold, grant updates and settings.
+/// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
+/// states of patterns in a restore.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
+        _ if exit_status_of(operation) != 0 => return LEVEL_EXIT_STATUS,
+        Operation::Restore(restore) if !restore.pattern_states.is_empty() => return LEVEL_PATTERN_STATES,
         Operation::Acquire(acquire) if acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,
         Operation::Hold(hold) if hold.acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,
         Operation::Acquire(acquire) if matches!(acquire.lease, LeaseRequest::Hold { .. }) => return LEVEL_HOLDS,

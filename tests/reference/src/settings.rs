@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_RESTORE, LEVEL_SETTINGS, Limit, LimitChangeOutcome, Limits,
-    NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
+    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_RESTORE, LEVEL_SETTINGS, Limit,
+    LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
 };
 
 use crate::validate::is_invalid_text;
@@ -45,6 +45,10 @@ impl Model {
             for setting in &command.settings {
                 self.level = self.level.max(LEVEL_SETTINGS);
                 self.change_setting(&ChangeSetting::Set(setting.clone()));
+            }
+            for state in &command.pattern_states {
+                self.level = self.level.max(LEVEL_PATTERN_STATES);
+                self.restore_pattern_state(state);
             }
             self.grace_period_end = Some(self.now + command.grace_period_ms);
         }

@@ -46,7 +46,8 @@ impl Model {
     /// does.
     pub(crate) fn end_grant(&mut self, token: u64, reason: LossReason, note: &str) {
         let Some(grant) = self.tables.remove_grant(token) else { return };
-        self.record_grant_end(token, &grant, reason, note);
+        let exit_status = if reason == LossReason::Released { self.exit_status } else { 0 };
+        self.record_grant_end(token, &grant, reason, note, exit_status);
         let reserved_ms = self.reserve_if_ended_early(token, &grant, reason);
         let (namespace, name) = grant.lock.clone();
         let Grant { mode, lease, .. } = grant;
@@ -60,6 +61,7 @@ impl Model {
             reason,
             note: note.into(),
             reserved_ms,
+            exit_status,
         };
         self.emit(&namespace, kind);
         let loss = LostGrant { token, reason, note: note.to_owned(), lost_at: self.now };

@@ -1,10 +1,10 @@
-//! Tracked locks, their history and the wall clock that dates it (M113 to M115).
+//! Tracked locks, their history and the wall clock that dates it (M113 to M116, M125 to M128).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
-    FencingToken, HistoryRecord, LEVEL_CONFIDENTIAL_NAMES, LEVEL_RESERVATION_RECORDS, LockHistory, LossReason,
-    NAMESPACE_BYTES_MAX, Outcome, RecordEnd, RequestId, TrackedPattern,
+    FailureStreak, FencingToken, HistoryRecord, LEVEL_CONFIDENTIAL_NAMES, LEVEL_RESERVATION_RECORDS, LockHistory,
+    LossReason, NAMESPACE_BYTES_MAX, Outcome, PatternState, RecordEnd, RequestId, TrackedPattern,
 };
 
 use crate::rows::{Claim, Grant, LockKey};
@@ -15,6 +15,8 @@ use crate::{Model, limit_reached};
 pub(crate) struct Tracking {
     /// By namespace and pattern.
     pub(crate) patterns: BTreeMap<LockKey, TrackedPattern>,
+    /// The patterns that an admin of their namespace set.
+    pub(crate) delegated: BTreeSet<LockKey>,
     histories: BTreeMap<LockKey, LockHistory>,
     wall_clock_offset_ms: u64,
 }
@@ -47,6 +49,7 @@ impl Model {
     fn has_room_under(&self, prefix: &LockKey) -> bool {
         self.tracking.histories.len() < self.bounds.tracked_locks_max
             && self.tracked_count(prefix) < self.bounds.tracked_per_prefix_max
+            && !(self.tracking.delegated.contains(prefix) && self.reject_delegated_lock(&prefix.0).is_some())
     }
 
     pub(crate) fn set_wall_clock(&mut self, unix_ms: u64) -> Outcome {
@@ -77,14 +80,19 @@ impl Model {
         if let Some(rejection) = self.reject_pattern(&key, pattern) {
             return rejection;
         }
+        let is_delegated = self.is_sender_namespace_admin();
+        if let Some(rejection) = self.reject_delegated_pattern(&key).filter(|_| is_delegated) {
+            return rejection;
+        }
         if self.tracking.patterns.is_empty() {
             self.set_wall_clock(pattern.since_unix_ms);
         }
         let since_unix_ms = self.tracking.patterns.get(&key).unwrap_or(pattern).since_unix_ms;
         let hidden = self.locks_hidden_by_pattern();
         self.tracking.patterns.insert(key.clone(), TrackedPattern { since_unix_ms, ..pattern.clone() });
+        self.set_delegated(&key, is_delegated);
         for lock in hidden {
-            if self.has_public_pattern(&lock) && !self.tracking.patterns.contains_key(&lock) {
+            if self.has_public_prefix(&lock) {
                 self.tracking.histories.entry(lock).or_default().is_confidential = true;
             }
         }
@@ -110,6 +118,7 @@ impl Model {
     pub(crate) fn untrack(&mut self, pattern: &TrackedPattern) {
         let key = (pattern.namespace.clone(), pattern.pattern.clone());
         let mut hidden = self.locks_hidden_by_pattern();
+        self.set_delegated(&key, false);
         let Tracking { patterns, histories, .. } = &mut self.tracking;
         patterns.remove(&key);
         if is_prefix(&key) {
@@ -117,22 +126,52 @@ impl Model {
         } else if histories.remove(&key).is_some_and(|history| history.is_confidential) {
             hidden.push(key);
         }
-        hidden.retain(|lock| self.has_public_pattern(lock));
+        hidden.retain(|lock| self.has_public_prefix(lock));
         let tombstone = LockHistory { since_unix_ms: self.unix_ms(), is_confidential: true, ..LockHistory::default() };
         self.tracking.histories.extend(hidden.into_iter().map(|lock| (lock, tombstone.clone())));
     }
 
-    /// Returns whether a pattern matches the lock, and the most specific one has metrics.
-    fn has_public_pattern(&self, lock: &LockKey) -> bool {
+    fn set_delegated(&mut self, key: &LockKey, is_delegated: bool) {
+        self.tracking.delegated.remove(key);
+        self.tracking.delegated.extend(is_delegated.then(|| key.clone()));
+    }
+
+    pub(crate) fn restore_pattern_state(&mut self, state: &PatternState) {
+        let key = (state.namespace.clone(), state.pattern.clone());
+        if !self.tracking.patterns.contains_key(&key) {
+            return;
+        }
+        self.set_delegated(&key, state.is_delegated);
+        for (name, is_confidential) in &state.locks {
+            let lock = (key.0.clone(), name.clone());
+            if is_match(&key, &lock) && !is_invalid_text(name, 512) {
+                if self.tracking.histories.len() < self.bounds.tracked_locks_max {
+                    self.start_history(lock.clone());
+                }
+                self.tracking.histories.entry(lock).and_modify(|history| history.is_confidential |= is_confidential);
+            }
+        }
+    }
+
+    /// Returns the pattern whose options apply to the lock.
+    #[must_use]
+    pub fn pattern_of(&self, lock: &(String, String)) -> Option<&TrackedPattern> {
         let matching = self.tracking.patterns.iter().filter(|(key, _)| is_match(key, lock));
         matching
-            .max_by_key(|(key, _)| (!is_prefix(key), key.1.len()))
-            .is_some_and(|(_, pattern)| !pattern.without_metrics)
+            .max_by_key(|(key, _)| (!self.tracking.delegated.contains(key), !is_prefix(key), key.1.len()))
+            .map(|(_, pattern)| pattern)
+    }
+
+    fn has_public_prefix(&self, lock: &LockKey) -> bool {
+        self.pattern_of(lock).is_some_and(|found| found.pattern.ends_with('*') && !found.without_metrics)
     }
 
     /// Returns the locks that a change of patterns must not expose (M116).
     fn locks_hidden_by_pattern(&self) -> Vec<LockKey> {
-        let is_hidden = |lock: &&LockKey| self.level >= LEVEL_CONFIDENTIAL_NAMES && !self.has_public_pattern(lock);
+        let is_hidden = |lock: &&LockKey| {
+            self.level >= LEVEL_CONFIDENTIAL_NAMES
+                && self.pattern_of(lock).is_some_and(|pattern| pattern.without_metrics)
+        };
         self.tracking.histories.keys().filter(is_hidden).cloned().collect()
     }
 
@@ -159,17 +198,31 @@ impl Model {
         history.last_granted_unix_ms = Some(unix_ms);
     }
 
-    pub(crate) fn record_grant_end(&mut self, token: u64, grant: &Grant, reason: LossReason, note: &str) {
+    pub(crate) fn record_grant_end(
+        &mut self,
+        token: u64,
+        grant: &Grant,
+        reason: LossReason,
+        note: &str,
+        exit_status: i32,
+    ) {
         let (unix_ms, held_ms) = (self.unix_ms(), self.now - grant.granted_at);
         let Some(history) = self.tracking.histories.get_mut(&grant.lock) else { return };
         history.expired_count += u64::from(reason == LossReason::Expired);
         if matches!(reason, LossReason::Released | LossReason::LeaseClosed) {
-            history.last_released_unix_ms = Some(unix_ms);
+            let last_success_unix_ms = history.last_released_unix_ms.replace(unix_ms);
+            if exit_status == 0 {
+                history.failure_streak = None;
+            } else if history.failure_streak.is_none() {
+                history.failure_streak = Some(FailureStreak { last_success_unix_ms });
+            }
         }
         let mut records = history.grants.iter_mut();
         if let Some(record) = records.find(|record| record.granted.is_some_and(|(found, _)| found.0 == token)) {
             let note = note.char_indices().take_while(|(at, c)| at + c.len_utf8() <= 128).map(|(_, c)| c).collect();
             record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
+            history.exit_statuses.extend((exit_status != 0).then_some((FencingToken(token), exit_status)));
+            history.exit_statuses = history.exit_statuses.clone().into_iter().rev().take(50).collect();
         }
     }
 

@@ -44,7 +44,17 @@ impl Client {
         locks: &[(String, Token)],
         all_or_nothing: bool,
     ) -> Result<Vec<ReleasedLock>, Error> {
-        self.inner().release_all(self.namespace(), locks, all_or_nothing, self.call_deadline()).await
+        self.inner().release_all(self.namespace(), locks, all_or_nothing, 0, self.call_deadline()).await
+    }
+
+    /// Releases each of the locks that is still held, and records an exit status; see
+    /// [`MultiGuard::set_exit_status`](crate::MultiGuard::set_exit_status).
+    pub async fn release_with_exit_status(
+        &self,
+        locks: &[(String, Token)],
+        exit_status: i32,
+    ) -> Result<Vec<ReleasedLock>, Error> {
+        self.inner().release_all(self.namespace(), locks, false, exit_status, self.call_deadline()).await
     }
 
     /// Renews a lease or session for `ttl` from now. Without `ttl`, its current TTL is used.

@@ -98,6 +98,12 @@ impl MultiGuard {
         self.core.grants.loss_token().child_token()
     }
 
+    /// Sets the exit status that is sent when the guard is released or dropped. The history of the locks records any
+    /// value but 0 as a failure. Below format level 6, the cluster ignores it.
+    pub fn set_exit_status(&mut self, exit_status: i32) {
+        self.core.exit_status = exit_status;
+    }
+
     /// Releases all locks in one log entry, and waits for the response. Returns one result per lock, in the order of
     /// the grants. If you drop the future, the release continues in the background.
     pub async fn release(self) -> Result<Vec<ReleasedLock>, Error> {

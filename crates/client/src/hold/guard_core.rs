@@ -27,6 +27,8 @@ pub(crate) struct GuardCore {
     parent_lease: LeaseHandle,
     /// Whether the release is unnecessary, or is handled by another part of the client.
     skip_release: bool,
+    /// Sent with the release.
+    pub(crate) exit_status: i32,
     /// Set if the client has a hook.
     loss_reporter: Option<Box<LossReporter>>,
 }
@@ -42,7 +44,7 @@ enum LeaseHandle {
 impl GuardCore {
     fn new(inner: Arc<ClientInner>, namespace: String, grants: Arc<HeldGrants>, parent_lease: LeaseHandle) -> Self {
         inner.task_locks.insert(&grants);
-        Self { inner, namespace, grants, parent_lease, skip_release: false, loss_reporter: None }
+        Self { inner, namespace, grants, parent_lease, skip_release: false, exit_status: 0, loss_reporter: None }
     }
 
     pub(crate) fn with_own_lease(
@@ -167,11 +169,11 @@ impl GuardCore {
         self.detach();
         let (result_tx, result_rx) = oneshot::channel();
         let (inner, namespace, grants) = (self.inner.clone(), self.namespace.clone(), self.grants.clone());
-        let parent_lease = self.parent_lease();
+        let (parent_lease, exit_status) = (self.parent_lease(), self.exit_status);
         let pending = inner.pending_releases.begin(&grants.grants, false);
         self.inner.spawner.spawn_tracked(async move {
             let _pending = pending;
-            let result = inner.release_grants(&namespace, &grants.grants, inner.call_deadline()).await;
+            let result = inner.release_grants(&namespace, &grants.grants, exit_status, inner.call_deadline()).await;
             if let Some(mut report) = report {
                 // The response can reveal a loss that no renewal or event has reported yet.
                 let lost = result.iter().flatten().find(|lock| !lock.released);
@@ -183,7 +185,7 @@ impl GuardCore {
             let unreleased = if should_retry { grants.releasable_grants() } else { Vec::new() };
             // The caller may have dropped the future.
             let _ = result_tx.send(result);
-            inner.release_with_retries(&namespace, &unreleased, &parent_lease).await;
+            inner.release_with_retries(&namespace, &unreleased, exit_status, &parent_lease).await;
         });
         result_rx.await.unwrap_or(Err(Error::Closed))
     }
@@ -198,7 +200,8 @@ impl GuardCore {
         if std::mem::replace(&mut self.skip_release, true) || !self.stop_tracking() {
             return;
         }
-        let (inner, namespace) = (self.inner.clone(), std::mem::take(&mut self.namespace));
+        let (inner, namespace, exit_status) =
+            (self.inner.clone(), std::mem::take(&mut self.namespace), self.exit_status);
         // Compute this now, because dropping the last reference to the session also closes it.
         let parent_lease = self.parent_lease();
         let grants = self.grants.releasable_grants();
@@ -207,7 +210,7 @@ impl GuardCore {
         }
         let pending = inner.pending_releases.begin(&grants, is_background);
         self.inner.spawner.spawn_tracked(async move {
-            inner.release_with_retries(&namespace, &grants, &parent_lease).await;
+            inner.release_with_retries(&namespace, &grants, exit_status, &parent_lease).await;
             drop(pending);
         });
     }

@@ -117,6 +117,7 @@ impl ClientInner {
         namespace: &str,
         locks: &[(String, Token)],
         all_or_nothing: bool,
+        exit_status: i32,
         deadline: Moment,
     ) -> Result<Vec<ReleasedLock>, Error> {
         let to_held_lock = |(name, token): &(String, Token)| v1::HeldLock { name: name.clone(), token: token.0 };
@@ -124,6 +125,7 @@ impl ClientInner {
             namespace: namespace.to_owned(),
             locks: locks.iter().map(to_held_lock).collect(),
             all_or_nothing,
+            exit_status,
             ..Default::default()
         };
         let reply = self.call(Operation::Release(request), deadline).await?;
@@ -140,11 +142,17 @@ impl ClientInner {
 
     /// Releases locks that are no longer needed. Retries as long as their lease may be alive, because a session
     /// outlives its locks and would keep them held.
-    pub(crate) async fn release_with_retries(&self, namespace: &str, grants: &[GrantInfo], parent_lease: &ParentLease) {
+    pub(crate) async fn release_with_retries(
+        &self,
+        namespace: &str,
+        grants: &[GrantInfo],
+        exit_status: i32,
+        parent_lease: &ParentLease,
+    ) {
         if grants.is_empty() {
             return;
         }
-        let release = |deadline| self.release_grants(namespace, grants, deadline);
+        let release = |deadline| self.release_grants(namespace, grants, exit_status, deadline);
         if let Err(error) = self.retry_while_lease_alive(Some(parent_lease), release).await {
             tracing::warn!(?grants, %error, "failed to release locks; they stay held until their lease expires");
         }
@@ -180,15 +188,16 @@ impl ClientInner {
         &self,
         namespace: &str,
         grants: &[GrantInfo],
+        exit_status: i32,
         deadline: Moment,
     ) -> Result<Vec<ReleasedLock>, Error> {
-        if let [GrantInfo { name, token, .. }] = grants {
+        if let ([GrantInfo { name, token, .. }], 0) = (grants, exit_status) {
             let Released { released, reason } = self.release(namespace, name, *token, deadline).await?;
             let name = name.clone();
             return Ok(vec![ReleasedLock { name, token: *token, released, reason, still_held: false }]);
         }
         let locks: Vec<_> = grants.iter().map(|grant| (grant.name.clone(), grant.token)).collect();
-        self.release_all(namespace, &locks, false, deadline).await
+        self.release_all(namespace, &locks, false, exit_status, deadline).await
     }
 
     pub(crate) async fn close_lease(&self, lease: &LeaseId, deadline: Moment) -> Result<LeaseClosed, Error> {

@@ -87,7 +87,9 @@ impl DeferralFixture {
     /// Adds ended requests whose counters are `step` apart.
     fn end_holds(&self, client: u64, count: u64, step: u64) {
         self.apply(
-            (1..=count).map(|n| Operation::EndHold(EndHold { request: RequestId { client, counter: n * step } })),
+            (1..=count).map(|n| {
+                Operation::EndHold(EndHold { request: RequestId { client, counter: n * step }, exit_status: 0 })
+            }),
         );
     }
 

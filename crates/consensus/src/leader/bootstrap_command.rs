@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ClusterId, LEVEL_RAISE_COUNTERS, Limits, Operation, RAISED_COUNTER_MAX, RestoreCluster, Setting,
+    BootstrapCluster, ClusterId, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, Limits, Operation, RAISED_COUNTER_MAX,
+    RestoreCluster, Setting,
 };
 
 use crate::apply::published::PublishedState;
@@ -112,6 +113,10 @@ impl BootstrapCommand {
             access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
             token_required: backup.is_some_and(|backup| backup.access_required),
             settings,
+            pattern_states: backup
+                .filter(|_| level >= LEVEL_PATTERN_STATES)
+                .map(|backup| backup.pattern_states.clone())
+                .unwrap_or_default(),
         }))
     }
 }
@@ -216,6 +221,15 @@ mod tests {
         assert_eq!((restored.bootstrap.limits.leases_max, restored.replaced_clusters.len()), (7, 1));
     }
 
+    #[test]
+    fn pattern_states_are_restored_only_by_nodes_that_support_them() {
+        let backup = Backup { pattern_states: vec![Default::default()], ..sample_backup() };
+        let command = BootstrapCommand::new(Some(RestoreOptions { backup: Some(backup), grace_period: None }), 0);
+        let required_level =
+            |level| command.build_operation(ClusterId(5), EARLIEST_VALID_TIME, level).unwrap().required_level();
+        assert_eq!([5, 6].map(required_level), [3, LEVEL_PATTERN_STATES]);
+    }
+
     fn sample_backup() -> Backup {
         let limits = Limits { leases_max: 7, ..Limits::default() };
         Backup {
@@ -232,6 +246,7 @@ mod tests {
             principals: Vec::new(),
             access_required: false,
             settings: Vec::new(),
+            pattern_states: Vec::new(),
         }
     }
 }

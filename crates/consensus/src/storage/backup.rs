@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, ReplacedCluster, Role, Setting, StateMachine,
-    TokenHash, TrackedPattern,
+    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, PatternState, ReplacedCluster, Role, Setting,
+    StateMachine, TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,7 @@ pub struct Backup {
     /// Whether every request requires an access token.
     pub access_required: bool,
     pub settings: Vec<Setting>,
+    pub pattern_states: Vec<PatternState>,
 }
 
 /// The reason why a file cannot be used as a backup.
@@ -113,8 +114,20 @@ struct BackupFile {
 #[serde(deny_unknown_fields, tag = "kind", rename_all = "kebab-case")]
 enum SavedSetting {
     RedisDatabase { database: u32, namespace: String },
-    Tracked(TrackedPattern),
+    Tracked(SavedPattern),
     RateLimit { principal: String, per_second: u32 },
+}
+
+/// A pattern with its entry of [`Backup::pattern_states`]. Older builds ignore unknown fields here, so they can still
+/// restore the backup.
+#[derive(Debug, Serialize, Deserialize)]
+struct SavedPattern {
+    #[serde(flatten)]
+    options: TrackedPattern,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    delegated: bool,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    locks: BTreeMap<String, bool>,
 }
 
 /// An entry of [`Backup::principals`].
@@ -175,6 +188,7 @@ impl Backup {
             principals: saved.map(|entry| AccessEntry { created_at: LogTime(0), ..entry.clone() }).collect(),
             access_required: state.is_token_required(),
             settings: state.settings().to_vec(),
+            pattern_states: state.pattern_states(),
         })
     }
 
@@ -234,7 +248,12 @@ impl Backup {
             namespaces: self.limit_overrides.iter().map(namespace_overrides).collect(),
             replaced: self.replaced_clusters.iter().chain(&elsewhere).map(lost).collect(),
             access: self.principals.iter().cloned().map(SavedPrincipal::from_entry).collect(),
-            settings: self.settings.iter().cloned().map(SavedSetting::from_setting).collect(),
+            settings: self
+                .settings
+                .iter()
+                .cloned()
+                .map(|setting| SavedSetting::new(setting, &self.pattern_states))
+                .collect(),
             access_required: self.access_required,
         };
         let content = toml::to_string(&content).expect("strings, maps and numbers below 2^63 are valid TOML");
@@ -298,6 +317,7 @@ impl BackupFile {
             limit_overrides: self.namespaces.into_iter().map(parse_namespace).collect::<Result<_, String>>()?,
             replaced_clusters,
             principals: self.access.into_iter().map(SavedPrincipal::into_entry).collect(),
+            pattern_states: self.settings.iter().filter_map(SavedSetting::pattern_state).collect(),
             settings: self.settings.into_iter().map(SavedSetting::into_setting).collect(),
             access_required: self.access_required,
         })
@@ -317,18 +337,30 @@ impl SavedPrincipal {
 }
 
 impl SavedSetting {
-    fn from_setting(setting: Setting) -> Self {
+    fn new(setting: Setting, states: &[PatternState]) -> Self {
         match setting {
             Setting::RedisDatabase { database, namespace } => Self::RedisDatabase { database, namespace },
-            Setting::Tracked(pattern) => Self::Tracked(pattern),
+            Setting::Tracked(options) => {
+                let is_own =
+                    |state: &&PatternState| state.namespace == options.namespace && state.pattern == options.pattern;
+                let PatternState { is_delegated, locks, .. } = states.iter().find(is_own).cloned().unwrap_or_default();
+                Self::Tracked(SavedPattern { options, delegated: is_delegated, locks })
+            }
             Setting::RateLimit { principal, per_second } => Self::RateLimit { principal, per_second },
         }
+    }
+
+    fn pattern_state(&self) -> Option<PatternState> {
+        let Self::Tracked(SavedPattern { options, delegated, locks }) = self else { return None };
+        let (namespace, pattern) = (options.namespace.clone(), options.pattern.clone());
+        let state = PatternState { namespace, pattern, is_delegated: *delegated, locks: locks.clone() };
+        (*delegated || !locks.is_empty()).then_some(state)
     }
 
     fn into_setting(self) -> Setting {
         match self {
             Self::RedisDatabase { database, namespace } => Setting::RedisDatabase { database, namespace },
-            Self::Tracked(pattern) => Setting::Tracked(pattern),
+            Self::Tracked(saved) => Setting::Tracked(saved.options),
             Self::RateLimit { principal, per_second } => Setting::RateLimit { principal, per_second },
         }
     }
@@ -389,6 +421,12 @@ mod tests {
                 }),
                 Setting::RateLimit { principal: "billing".into(), per_second: 9 },
             ],
+            pattern_states: vec![PatternState {
+                pattern: "cron/*".into(),
+                is_delegated: true,
+                locks: BTreeMap::from([("cron/a.\"b\"".into(), false), ("cron/acme".into(), true)]),
+                ..PatternState::default()
+            }],
         }
     }
 
@@ -420,7 +458,7 @@ mod tests {
 
     #[test]
     fn backup_without_settings_keeps_the_first_format() {
-        let backup = Backup { settings: Vec::new(), ..sample_backup() };
+        let backup = Backup { settings: Vec::new(), pattern_states: Vec::new(), ..sample_backup() };
         let text = backup.to_text();
         assert!(text.contains("format = 1") && !text.contains("settings"), "{text}");
         assert_eq!(Backup::parse(&text), Ok(backup));

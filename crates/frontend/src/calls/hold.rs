@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::admission::{Admission, Request};
 use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
+use super::release::recordable_exit_status;
 use super::submit::SubmitReply;
 use super::{CallHandler, CallTiming, CountedCall};
 use crate::auth::ClientContext;
@@ -319,7 +320,8 @@ impl CallHandler {
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
         let request = validate::hold_id(&message.id)?;
         self.admit_end(request, client)?;
-        Ok(Operation::EndHold(EndHold { request }))
+        let exit_status = recordable_exit_status(message.exit_status, || self.node.state().level());
+        Ok(Operation::EndHold(EndHold { request, exit_status }))
     }
 }
 

@@ -11,8 +11,8 @@
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    FencingToken, ForceRelease, HeldLock, LEVEL_RELEASED_TOKENS, LossReason, Operation, Outcome, Release,
-    ReleaseOutcome, Role, StateMachine,
+    FencingToken, ForceRelease, HeldLock, LEVEL_EXIT_STATUS, LEVEL_RELEASED_TOKENS, LossReason, Operation, Outcome,
+    Release, ReleaseOutcome, Role, StateMachine,
 };
 
 use super::submit::SubmitReply;
@@ -58,6 +58,11 @@ impl ReleaseTargets {
         let tracks_releases = state.level() >= LEVEL_RELEASED_TOKENS;
         Self { tokens, index_at_submit: state.last_applied().map_or(0, |entry| entry.index), tracks_releases }
     }
+}
+
+/// Drops an exit status at a format level that would reject the release because of it (RULES.md, M125).
+pub(super) fn recordable_exit_status(exit_status: i32, level: impl FnOnce() -> u32) -> i32 {
+    if exit_status != 0 && level() >= LEVEL_EXIT_STATUS { exit_status } else { 0 }
 }
 
 fn ended_without_reason(lock: &ReleaseOutcome) -> bool {
@@ -135,7 +140,8 @@ impl CallHandler {
         let targets = ReleaseTargets::new(&locks, &state);
         // The flag has no effect on a single lock.
         let all_or_nothing = message.all_or_nothing && locks.len() > 1;
-        Ok((Release { namespace, locks, all_or_nothing }, PendingRelease { has_lock_list, targets }))
+        let exit_status = recordable_exit_status(message.exit_status, || state.level());
+        Ok((Release { namespace, locks, all_or_nothing, exit_status }, PendingRelease { has_lock_list, targets }))
     }
 
     /// Fills in missing loss reasons from this node's recent events.

@@ -88,7 +88,7 @@ impl CallHandler {
     /// Returns the confidential names that a change would publish because the format level cannot mark them (M116).
     fn unprotected_names(&self, change: &ChangeSetting) -> Vec<String> {
         let state = self.node.state();
-        if state.level() < LEVEL_CONFIDENTIAL_NAMES { state.names_exposed_by(change) } else { Vec::new() }
+        if state.level() < LEVEL_CONFIDENTIAL_NAMES { state.names_exposed_by(change, false) } else { Vec::new() }
     }
 
     async fn delete_histories(

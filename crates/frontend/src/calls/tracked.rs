@@ -63,7 +63,8 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
     let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms);
     let longest_wait_ms = lock.waiters.first().map_or(0, |waiter| waiter.waited_ms);
     let last_granted_unix_ms = history.last_run_unix_ms();
-    let idle_ms = now_unix_ms.saturating_sub(last_granted_unix_ms.unwrap_or(history.since_unix_ms));
+    let last_success_unix_ms = history.last_success_unix_ms();
+    let ms_since = |unix_ms: Option<u64>| now_unix_ms.saturating_sub(unix_ms.unwrap_or(history.since_unix_ms));
     let exceeds = |ms: u64, threshold_ms: u64| threshold_ms > 0 && ms > threshold_ms;
     v1::TrackedLock {
         owner: lock.holders.first().map(|holder| holder.owner.clone()).unwrap_or_default(),
@@ -80,7 +81,10 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
         grants: history.grant_count,
         expired: history.expired_count,
         failed_tries: 0,
-        overdue: exceeds(idle_ms, pattern.expect_every_ms),
+        overdue: exceeds(ms_since(last_granted_unix_ms), pattern.expect_every_ms),
+        last_success_unix_ms,
+        success_overdue: exceeds(ms_since(last_success_unix_ms), pattern.expect_every_ms),
+        last_run_failed: history.has_last_run_failed(),
         held_too_long: exceeds(held_ms, pattern.held_max_ms),
         waiting_too_long: exceeds(longest_wait_ms, pattern.wait_max_ms),
         runs: history.grants.iter().rev().take(runs).map(|record| convert::recorded_entry(history, &record)).collect(),

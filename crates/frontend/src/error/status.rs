@@ -162,6 +162,11 @@ pub(crate) fn message(error: &CallError) -> String {
         {
             format!("{error}: retry later, or raise it with `leasehold limits set {}=N`", limit.replace('_', "-"))
         }
+        CallError::Rejected(Rejection::LimitReached { limit, .. })
+            if limit.starts_with("tracked_") || limit.starts_with("delegated_") =>
+        {
+            format!("{error}: remove a pattern with `leasehold untrack` (`leasehold tracked -A` lists them)")
+        }
         other => other.to_string(),
     }
 }

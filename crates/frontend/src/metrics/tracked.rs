@@ -11,7 +11,7 @@ use crate::activity::FailedTries;
 /// The name, the help text and the value of a metric. A lock without a value has no series.
 type LockMetric = (&'static str, &'static str, fn(&TrackedLockView<'_>) -> Option<f64>);
 
-const LOCK_METRICS: [LockMetric; 12] = [
+const LOCK_METRICS: [LockMetric; 13] = [
     ("leasehold_tracked_holders", "Holders of a tracked lock", |view| {
         Some(view.lock.as_ref().map_or(0.0, |lock| lock.holder_count as f64))
     }),
@@ -32,6 +32,10 @@ const LOCK_METRICS: [LockMetric; 12] = [
         "Unix time of a tracked lock's last release, if any",
         |view| view.history.last_released_unix_ms.map(seconds),
     ),
+    // Always present, so that an alert can distinguish a job without a success from a node of an older build.
+    ("leasehold_tracked_last_success_timestamp_seconds", "Unix time of a tracked lock's last success, or 0", |view| {
+        Some(view.history.last_success_unix_ms().map_or(0.0, seconds))
+    }),
     ("leasehold_tracked_since_timestamp_seconds", "Unix time at which tracking of a lock began", |view| {
         Some(seconds(view.history.since_unix_ms))
     }),
@@ -41,9 +45,11 @@ const LOCK_METRICS: [LockMetric; 12] = [
     ("leasehold_tracked_expired_total", "Expired grants of a tracked lock in the whole cluster", |view| {
         Some(view.history.expired_count as f64)
     }),
-    ("leasehold_tracked_expect_every_seconds", "Alert threshold for the time since the last grant, if set", |view| {
-        threshold(view.pattern.expect_every_ms)
-    }),
+    (
+        "leasehold_tracked_expect_every_seconds",
+        "Alert threshold for the time since the last grant or success, if set",
+        |view| threshold(view.pattern.expect_every_ms),
+    ),
     ("leasehold_tracked_held_max_seconds", "Alert threshold for the age of a grant, if set", |view| {
         threshold(view.pattern.held_max_ms)
     }),

@@ -114,6 +114,7 @@ mod tests {
                     mode: Mode::Exclusive,
                     note: String::new(),
                     reserved_ms: 5,
+                    exit_status: 0,
                     lease: LeaseId(ordinal.into()),
                     owner: "o".into(),
                     reason: LossReason::Forced,

@@ -90,10 +90,15 @@ impl<'a> Timeline<'a> {
                 let waited_ms = since.map(|since| since.ms_until(now));
                 self.end_entry(v1::HistoryEntry { waited_ms, ..history_entry(None, owner, mode) }, *reason, unix_ms);
             }
-            EventKind::GrantEnded { token, mode, owner, reason, note, reserved_ms, .. } => {
+            EventKind::GrantEnded { token, mode, owner, reason, note, reserved_ms, exit_status, .. } => {
                 let entry = self.take_grant(*token, now);
                 let entry = entry.unwrap_or_else(|| history_entry(Some(*token), owner, Some(*mode)));
-                let entry = v1::HistoryEntry { note: note.clone(), reserved_ms: *reserved_ms, ..entry };
+                let entry = v1::HistoryEntry {
+                    note: note.clone(),
+                    reserved_ms: *reserved_ms,
+                    exit_status: *exit_status,
+                    ..entry
+                };
                 self.end_entry(entry, *reason, unix_ms);
             }
             EventKind::Converted { old_token, owner, .. } => {
@@ -159,6 +164,7 @@ mod tests {
             reason,
             note,
             reserved_ms: 0,
+            exit_status: 0,
         };
 
         let lock = crate::convert::free_lock_view("default".into(), name);

@@ -55,6 +55,28 @@ async fn only_tracked_locks_with_metrics_are_exported() {
 }
 
 #[tokio::test]
+async fn failed_release_is_a_release_but_not_a_success() {
+    let server = Server::start().await;
+    track(&server, "job", false).await;
+    for exit_status in [1, 0] {
+        let token = server.acquire_now(acquire_request("job", None)).await.token;
+        server
+            .lock_client()
+            .release(v1::ReleaseRequest { exit_status, ..release_request("job", token) })
+            .await
+            .unwrap();
+        let text = scrape(&server).await;
+        let [release, success] = ["release", "success"].map(|event| {
+            let series =
+                format!(r#"leasehold_tracked_last_{event}_timestamp_seconds{{namespace="default",lock="job"}}"#);
+            sample_value(&text, &series).unwrap()
+        });
+        assert_eq!(Some(success), Some(if exit_status == 0 { release } else { 0.0 }), "{text}");
+        assert!(release > 0.0, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn principals_are_exported_only_with_the_setting() {
     for metrics_principals in [false, true] {
         let server = Server::start_with(FrontendOptions { metrics_principals, ..FrontendOptions::default() }).await;

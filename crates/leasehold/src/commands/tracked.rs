@@ -9,15 +9,15 @@ use leasehold_json::TrackedJson;
 use super::history::outcome_text;
 use super::{diagnose, print_result};
 
-pub(crate) const HELP: &str = "STATE is ok, or lists the thresholds of `leasehold track` that are exceeded: overdue, \
- held too long, waiting too long. OWNER, HELD and OUTCOME describe the oldest holder or, if the lock is free, the \
- last grant; a release does not prove that the job succeeded. FAILED TRIES counts the try-locks that found the lock \
- held, since each node started.";
+pub(crate) const HELP: &str = "STATE is ok, or lists problems: last run failed, and the thresholds of `leasehold track` \
+ that are exceeded (overdue, no recent success, held too long, waiting too long). A success is a release with the exit \
+ status 0, or without one. OWNER, HELD and OUTCOME describe the oldest holder or, if the lock is free, the last grant. \
+ FAILED TRIES counts the try-locks that found the lock held, since each node started.";
 
 pub(super) const PATTERN_HEADER: [&str; 6] =
     ["NAMESPACE", "PATTERN", "EXPECT EVERY", "HELD MAX", "WAIT MAX", "METRICS"];
-const LOCK_HEADER: [&str; 9] =
-    ["NAMESPACE", "LOCK", "STATE", "LAST GRANT", "OWNER", "HELD", "OUTCOME", "WAITERS", "FAILED TRIES"];
+const LOCK_HEADER: [&str; 10] =
+    ["NAMESPACE", "LOCK", "STATE", "LAST GRANT", "OWNER", "HELD", "OUTCOME", "WAITERS", "FAILED TRIES", "LAST SUCCESS"];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TrackedArgs {
@@ -73,10 +73,10 @@ pub(super) fn pattern_row(tracked: &TrackedPattern) -> [String; PATTERN_HEADER.l
 
 fn lock_row(lock: &TrackedLock, now_unix_ms: u64) -> [String; LOCK_HEADER.len()] {
     let age = |unix_ms| format_age_ms(now_unix_ms.saturating_sub(unix_ms));
-    let last_grant = match lock.last_granted_unix_ms {
+    let [last_grant, last_success] = [lock.last_granted_unix_ms, lock.last_success_unix_ms].map(|last| match last {
         Some(unix_ms) => format!("{} ago", age(unix_ms)),
         None => format!("none in {}", age(lock.since_unix_ms)),
-    };
+    });
     let [owner, held, outcome] = match lock.runs.first() {
         // Of several holders, the oldest is the one that `--held-max` applies to.
         _ if lock.holders > 0 => [lock.owner.clone(), format_age_ms(lock.held_ms), "still held".to_owned()],
@@ -87,13 +87,18 @@ fn lock_row(lock: &TrackedLock, now_unix_ms: u64) -> [String; LOCK_HEADER.len()]
         0 => "0".to_owned(),
         count => format!("{count} ({})", format_age_ms(lock.longest_wait_ms)),
     };
-    let (namespace, name) = (lock.namespace.clone(), lock.name.clone());
-    [namespace, name, state_text(lock), last_grant, owner, held, outcome, waiters, lock.failed_tries.to_string()]
+    let (namespace, name, failed_tries) = (lock.namespace.clone(), lock.name.clone(), lock.failed_tries.to_string());
+    [namespace, name, state_text(lock), last_grant, owner, held, outcome, waiters, failed_tries, last_success]
 }
 
 fn state_text(lock: &TrackedLock) -> String {
-    let checks =
-        [(lock.overdue, "overdue"), (lock.held_too_long, "held too long"), (lock.waiting_too_long, "waiting too long")];
+    let checks = [
+        (lock.last_run_failed, "last run failed"),
+        (lock.overdue, "overdue"),
+        (lock.success_overdue && !lock.overdue, "no recent success"),
+        (lock.held_too_long, "held too long"),
+        (lock.waiting_too_long, "waiting too long"),
+    ];
     let problems: Vec<_> = checks.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
     if problems.is_empty() { "ok".to_owned() } else { problems.join(", ") }
 }

@@ -3,7 +3,9 @@
 
 use leasehold_cli::connection::ConnectionSettings;
 use leasehold_cli::output::print_notice;
+use leasehold_cli::signals::exit_code;
 use leasehold_client::{Client, ClientOptions, Error, Token};
+use rustix::process::Signal;
 
 /// Releases the locks listed in the command's environment. Call this only after the command and all its descendants
 /// have exited. `connection` is a serialized `Option` of [`ConnectionSettings`].
@@ -26,7 +28,8 @@ async fn connect_and_release(options: ClientOptions) -> Result<(), Error> {
     let variable = |name| std::env::var(name).unwrap_or_default();
     let client = Client::connect(ClientOptions { namespace: variable("LEASEHOLD_NAMESPACE"), ..options }).await?;
     // A lock whose grant has already ended is reported in the response, not as an error.
-    client.release_all(&parse_held_locks(&variable("LEASEHOLD_TOKENS")), false).await.map(drop)
+    let locks = parse_held_locks(&variable("LEASEHOLD_TOKENS"));
+    client.release_with_exit_status(&locks, exit_code(Signal::KILL).into()).await.map(drop)
 }
 
 /// Parses `LEASEHOLD_TOKENS`, which has one "TOKEN NAME" line per lock.

@@ -74,6 +74,42 @@ fn exceeded_thresholds_and_failed_tries_are_shown() {
 }
 
 #[test]
+fn exit_status_is_recorded_from_level_6() {
+    for (level, exit_status) in [("5", Value::Null), ("6", json!(127))] {
+        let cluster = Cluster::start_with_flags(&["--level-max", level]);
+        cluster.run(["track", "job"]).expect_success();
+        assert_eq!(cluster.run(["lock", "job", "untracked", "--", "./absent"]).code, 127);
+        for name in ["job", "untracked"] {
+            let run = history(&cluster, name)[0].take();
+            assert_eq!((&run["reason"], &run["exit_status"]), (&json!("released"), &exit_status), "{run}");
+        }
+        let table = cluster.run(["tracked"]).stdout;
+        assert_eq!(table.contains("last run failed") && table.contains("exit status 127"), level == "6", "{table}");
+        assert_eq!(tracked(&cluster)["locks"][0]["last_success_unix_ms"].is_null(), level == "6");
+        cluster.run(["lock", "job", "--", "true"]).expect_success();
+        assert!(cluster.run(["tracked"]).stdout.contains("job   ok"));
+    }
+}
+
+#[test]
+fn interrupted_job_is_not_a_success() {
+    let cluster = Cluster::start();
+    cluster.run(["track", "*"]).expect_success();
+    // The parent of the command is the reaper, whose parent is `leasehold lock`.
+    let wrapper = "$(cut -d ' ' -f 4 /proc/$PPID/stat)";
+    for (name, script, exit_status) in [
+        ("terminated", format!("kill -TERM {wrapper}; exec sleep 60"), 143),
+        ("killed", format!("kill -KILL {wrapper}; exec sleep 60"), 137),
+        ("unsupervised", "kill -KILL $PPID; exec sleep 60".to_owned(), 70),
+    ] {
+        let job = BackgroundProcess::start(&mut cluster.command(["lock", name, "--", "sh", "-c", &script]));
+        eventually("the grant has ended", || history(&cluster, name)[0]["reason"].is_string());
+        assert_eq!(history(&cluster, name)[0]["exit_status"], exit_status, "{name}");
+        drop(job);
+    }
+}
+
+#[test]
 fn history_and_times_survive_sigkill_of_all_nodes() {
     let cluster = Cluster::start_three_nodes();
     cluster.run(["track", "cron/*", "--expect-every", "25h"]).expect_success();

@@ -176,6 +176,8 @@ pub struct ReleaseRequest {
     pub locks: ::prost::alloc::vec::Vec<HeldLock>,
     #[prost(bool, tag = "5")]
     pub all_or_nothing: bool,
+    #[prost(int32, tag = "6")]
+    pub exit_status: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeldLock {
@@ -537,6 +539,8 @@ pub struct HistoryEntry {
     pub principal: ::prost::alloc::string::String,
     #[prost(uint64, tag = "13")]
     pub reserved_ms: u64,
+    #[prost(int32, tag = "14")]
+    pub exit_status: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
@@ -2694,6 +2698,12 @@ pub struct TrackedLock {
     pub waiting_too_long: bool,
     #[prost(message, repeated, tag = "18")]
     pub runs: ::prost::alloc::vec::Vec<HistoryEntry>,
+    #[prost(uint64, optional, tag = "19")]
+    pub last_success_unix_ms: ::core::option::Option<u64>,
+    #[prost(bool, tag = "20")]
+    pub success_overdue: bool,
+    #[prost(bool, tag = "21")]
+    pub last_run_failed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopRequest {
@@ -4632,6 +4642,8 @@ pub mod hold_refused {
 pub struct EndHoldRequest {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
+    #[prost(int32, tag = "2")]
+    pub exit_status: i32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndHoldResponse {

@@ -70,7 +70,13 @@ impl LockHistory<GrantRecords> {
     #[must_use]
     pub fn decoded(&self) -> LockHistory {
         let fixed_fields = super::decode(&self.encode_fixed_fields()).expect("both forms have the same encoding");
-        LockHistory { is_confidential: self.is_confidential, reserved_ms: self.reserved_ms.clone(), ..fixed_fields }
+        LockHistory {
+            is_confidential: self.is_confidential,
+            reserved_ms: self.reserved_ms.clone(),
+            exit_statuses: self.exit_statuses.clone(),
+            failure_streak: self.failure_streak,
+            ..fixed_fields
+        }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

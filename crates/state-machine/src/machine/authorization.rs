@@ -9,8 +9,8 @@ use crate::tables::keys::WaiterId;
 use crate::tables::owners::{PrincipalId, SECRET_PRINCIPAL_ID};
 use crate::tables::rows::{HOLD_ACTOR_SCOPE, RequestState};
 use crate::{
-    ChangeLimits, Command, DenialReason, FencingToken, LEVEL_ACCESS, LeaseId, LeaseRequest, Operation, Principal,
-    RELEASES_MAX, Rejection, RequestId, Role, SetLimits,
+    ChangeLimits, ChangeSetting, Command, DenialReason, FencingToken, LEVEL_ACCESS, LEVEL_PATTERN_STATES, LeaseId,
+    LeaseRequest, Operation, Principal, RELEASES_MAX, Rejection, RequestId, Role, SetLimits, Setting,
 };
 
 /// The result of an authorization check.
@@ -119,6 +119,9 @@ impl StateMachine {
             }
             Operation::UpdateGrant(update) => self.check_release(identity, &update.namespace, [update.token]),
             Operation::DeleteLatch(latch) => self.check_role(identity, Role::Use, &latch.namespace),
+            Operation::ChangeSetting(
+                ChangeSetting::Set(Setting::Tracked(pattern)) | ChangeSetting::Remove(Setting::Tracked(pattern)),
+            ) if self.level() >= LEVEL_PATTERN_STATES => self.check_role(identity, Role::Admin, &pattern.namespace),
             Operation::ChangeSetting(_) => self.check_role(identity, Role::Admin, "*"),
             Operation::CancelAcquire(cancel) => self.check_cancel(identity, cancel.request),
             Operation::Hold(hold) => self.check_role(identity, Role::Use, &hold.acquire.namespace),
@@ -143,6 +146,11 @@ impl StateMachine {
             | Operation::ShortenGracePeriod(_)
             | Operation::AbandonAcquire(_) => Ok(()),
         }
+    }
+
+    /// Returns whether the sender of the current command is an admin of all namespaces.
+    pub(super) fn is_sender_cluster_admin(&self) -> bool {
+        self.check_role(self.identity, Role::Admin, "*").is_ok()
     }
 
     fn check_role(&self, identity: ClientIdentity, needed: Role, namespace: &str) -> Decision {

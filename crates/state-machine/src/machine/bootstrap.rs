@@ -38,8 +38,9 @@ impl StateMachine {
             tables.set_restore_record(tables.now().plus_ms(command.grace_period_ms), command.replaced_clusters.clone());
             for setting in &command.settings {
                 // As with principals, an invalid item must not prevent the restore.
-                let _skipped = self.add_setting(setting);
+                let _skipped = self.add_setting(setting, false);
             }
+            self.restore_pattern_states(&command.pattern_states);
         }
         Outcome::Bootstrapped
     }

@@ -1,11 +1,12 @@
 //! Bounds on the work per entry and on table sizes.
 
 use crate::{
-    ACCESS_ENTRIES_MAX, COMMAND_ENTRY_EXPIRIES_MAX, Command, END_RECORDS_MAX, EXPIRIES_PER_COMMAND,
-    EXPIRIES_PER_ENTRY_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LARGE_ENTRY_EXPIRIES_MAX, LATCHES_MAX,
-    LEASES_MAX, LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_EXPIRY_BUDGET, LEVEL_REDUCED_ENTRY_WORK, LIMITED_NAMESPACES_MAX,
-    LOCK_DELAYS_MAX, Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX, RESERVATIONS_MAX,
-    SIDE_EFFECTS_PER_ENTRY_MAX, TRACKED_LOCKS_MAX, TRACKED_PER_PREFIX_MAX,
+    ACCESS_ENTRIES_MAX, COMMAND_ENTRY_EXPIRIES_MAX, Command, DELEGATED_LOCKS_MAX, END_RECORDS_MAX,
+    EXPIRIES_PER_COMMAND, EXPIRIES_PER_ENTRY_MAX, EXPIRY_CHECKS_PER_LOCK_MAX, INSTANCES_MAX, LARGE_ENTRY_EXPIRIES_MAX,
+    LATCHES_MAX, LEASES_MAX, LEGACY_LARGE_ENTRY_EXPIRIES_MAX, LEVEL_EXPIRY_BUDGET, LEVEL_REDUCED_ENTRY_WORK,
+    LIMITED_NAMESPACES_MAX, LOCK_DELAYS_MAX, Operation, PRUNED_REQUESTS_PER_COMMAND_MAX, REQUESTS_MAX,
+    RESERVATIONS_MAX, SIDE_EFFECTS_PER_ENTRY_MAX, TRACKED_LOCKS_MAX, TRACKED_LOCKS_PER_NAMESPACE_MAX,
+    TRACKED_PER_PREFIX_MAX,
 };
 
 /// Table capacities and work bounds. These are fixed at build time; only tests override them.
@@ -41,6 +42,10 @@ pub struct Bounds {
     pub tracked_locks_max: usize,
     /// See [`TRACKED_PER_PREFIX_MAX`].
     pub tracked_per_prefix_max: usize,
+    /// See [`TRACKED_LOCKS_PER_NAMESPACE_MAX`].
+    pub tracked_locks_per_namespace_max: usize,
+    /// See [`DELEGATED_LOCKS_MAX`].
+    pub delegated_locks_max: usize,
     /// See [`LATCHES_MAX`].
     pub latches_max: usize,
     /// See [`ACCESS_ENTRIES_MAX`].
@@ -65,6 +70,8 @@ impl Default for Bounds {
             reservations_max: RESERVATIONS_MAX,
             tracked_locks_max: TRACKED_LOCKS_MAX,
             tracked_per_prefix_max: TRACKED_PER_PREFIX_MAX,
+            tracked_locks_per_namespace_max: TRACKED_LOCKS_PER_NAMESPACE_MAX,
+            delegated_locks_max: DELEGATED_LOCKS_MAX,
             latches_max: LATCHES_MAX,
             access_entries_max: ACCESS_ENTRIES_MAX,
         }

@@ -13,18 +13,29 @@ use crate::{
 
 impl StateMachine {
     pub(super) fn change_setting(&mut self, change: &ChangeSetting) -> Result<Outcome, Rejection> {
-        let exposed = if self.level() >= LEVEL_CONFIDENTIAL_NAMES { self.names_exposed_by(change) } else { Vec::new() };
+        let is_delegated = !self.is_sender_cluster_admin();
+        if is_delegated {
+            self.check_delegated_change(change)?;
+        }
+        let exposed = if self.level() >= LEVEL_CONFIDENTIAL_NAMES {
+            self.names_exposed_by(change, is_delegated)
+        } else {
+            Vec::new()
+        };
         match change {
-            ChangeSetting::Set(setting) => self.add_setting(setting)?,
+            ChangeSetting::Set(setting) => self.add_setting(setting, is_delegated)?,
             ChangeSetting::Remove(setting) => self.remove_setting(setting)?,
         }
         self.keep_confidential(change, &exposed);
         Ok(Outcome::Done)
     }
 
-    pub(super) fn add_setting(&mut self, setting: &Setting) -> Result<(), Rejection> {
+    pub(super) fn add_setting(&mut self, setting: &Setting, is_delegated: bool) -> Result<(), Rejection> {
         let previous = self.settings().iter().find(|other| other.has_same_subject(setting));
         self.check_setting(setting, previous)?;
+        if let (Setting::Tracked(pattern), true) = (setting, is_delegated) {
+            self.check_tracking_quota(pattern, previous.is_none())?;
+        }
         let mut stored = setting.clone();
         match (&mut stored, previous) {
             (Setting::Tracked(new), Some(Setting::Tracked(old))) => new.since_unix_ms = old.since_unix_ms,
@@ -38,6 +49,7 @@ impl StateMachine {
         settings.retain(|other| !other.has_same_subject(setting));
         settings.insert(settings.partition_point(|other| *other < stored), stored);
         if let Setting::Tracked(pattern) = setting {
+            self.tables.set_delegated(pattern, is_delegated);
             self.start_tracking(pattern);
         }
         Ok(())
@@ -89,6 +101,7 @@ impl StateMachine {
         }
         self.tables.header_mut().settings.retain(|other| !other.has_same_subject(setting));
         if let Setting::Tracked(pattern) = setting {
+            self.tables.set_delegated(pattern, false);
             self.stop_tracking(pattern);
         }
         Ok(())

@@ -1,17 +1,17 @@
 //! Keeps the names of locks that were tracked without metrics out of `/metrics` when patterns change (RULES.md, M116).
 
 use super::state::StateMachine;
-use super::tracking::most_specific;
+use super::tracking::applicable_pattern;
 use crate::tables::keys::LockKey;
 use crate::{ChangeSetting, Setting};
 
 impl StateMachine {
     /// Returns the confidential locks that a change would move to a prefix with metrics. Removing a name counts as a
-    /// move, because the prefix tracks the lock again from its next grant.
+    /// move, because the prefix tracks the lock again from its next grant. `is_delegated` describes the sender.
     #[must_use]
-    pub fn names_exposed_by(&self, change: &ChangeSetting) -> Vec<String> {
+    pub fn names_exposed_by(&self, change: &ChangeSetting, is_delegated: bool) -> Vec<String> {
         let (changed, added) = match change {
-            ChangeSetting::Set(Setting::Tracked(pattern)) => (pattern, Some(pattern)),
+            ChangeSetting::Set(Setting::Tracked(pattern)) => (pattern, Some((pattern, is_delegated))),
             ChangeSetting::Remove(Setting::Tracked(pattern)) => (pattern, None),
             _ => return Vec::new(),
         };
@@ -19,9 +19,9 @@ impl StateMachine {
         let exposed = rows.filter(|(lock, row)| {
             let was_hidden = self.pattern_of(lock).is_some_and(|pattern| pattern.without_metrics);
             let loses_mark = row.history.is_confidential && changed.prefix().is_none();
-            let unchanged = self.tables.tracked_patterns().filter(|other| other.pattern != changed.pattern);
+            let unchanged = self.patterns_with_delegation().filter(|(other, _)| other.pattern != changed.pattern);
             (was_hidden || loses_mark)
-                && most_specific(unchanged.chain(added), lock)
+                && applicable_pattern(unchanged.chain(added), lock)
                     .is_some_and(|next| next.prefix().is_some() && !next.without_metrics)
         });
         exposed.map(|(lock, _)| lock.name().to_owned()).collect()

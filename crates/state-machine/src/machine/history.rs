@@ -1,21 +1,33 @@
-//! Records the history of tracked locks (RULES.md, M114).
+//! Records the history of tracked locks (RULES.md, M114, M125 and M126).
+
+use std::collections::BTreeMap;
 
 use super::state::StateMachine;
 use crate::tables::keys::LockKey;
 use crate::tables::rows::{Grant, Waiter};
 use crate::{
-    FencingToken, GrantOutcome, HISTORY_GRANTS_MAX, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX, HistoryRecord,
-    LEVEL_RESERVATION_RECORDS, LossReason, RecordEnd, truncated,
+    FailureStreak, FencingToken, GrantOutcome, HISTORY_GRANTS_MAX, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX,
+    HistoryRecord, LEVEL_RESERVATION_RECORDS, LossReason, RecordEnd, truncated,
 };
 
 impl StateMachine {
     /// Returns whether a tracked prefix has room for a lock that is not tracked yet.
     fn has_room_to_track(&self, lock: &LockKey) -> bool {
-        let tracked = self.tables.tracked();
-        let has_room = |(prefix, count): &(LockKey, usize)| {
-            *count < self.bounds.tracked_per_prefix_max && lock.starts_with(prefix)
-        };
-        tracked.rows.len() < self.bounds.tracked_locks_max && tracked.prefixes.iter().any(has_room)
+        self.tables.tracked().prefixes.iter().any(|prefix| self.has_room_under(prefix) && lock.starts_with(&prefix.key))
+    }
+
+    /// Runs a release. The status applies to every grant that it releases, including the other grants of a hold.
+    #[inline]
+    pub(super) fn with_exit_status<T>(&mut self, exit_status: i32, release: impl FnOnce(&mut Self) -> T) -> T {
+        self.exit_status = exit_status;
+        let outcome = release(self);
+        self.exit_status = 0;
+        outcome
+    }
+
+    /// Returns the exit status of a grant that ends now. A release can also expire or cancel grants, which have none.
+    pub(super) fn exit_status_for(&self, reason: LossReason) -> i32 {
+        if reason == LossReason::Released { self.exit_status } else { 0 }
     }
 
     #[inline]
@@ -54,16 +66,23 @@ impl StateMachine {
         note: &str,
     ) {
         let Some(row) = self.tables.tracked().find(lock) else { return };
-        let unix_ms = self.tables.unix_ms();
+        let (unix_ms, exit_status) = (self.tables.unix_ms(), self.exit_status_for(reason));
         let history = self.tables.history_mut(row);
         match reason {
-            LossReason::Released | LossReason::LeaseClosed => history.last_released_unix_ms = Some(unix_ms),
+            LossReason::Released | LossReason::LeaseClosed => {
+                history.failure_streak =
+                    (exit_status != 0).then(|| FailureStreak { last_success_unix_ms: history.last_success_unix_ms() });
+                history.last_released_unix_ms = Some(unix_ms);
+            }
             LossReason::Expired => history.expired_count = history.expired_count.saturating_add(1),
             LossReason::Cancelled | LossReason::Forced | LossReason::Converted => {}
         }
         if let Some(record) = history.grants.current_mut(token) {
             let note = truncated(note, HISTORY_NOTE_BYTES_MAX).to_owned();
             record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
+            if exit_status != 0 {
+                insert_newest(&mut history.exit_statuses, token, exit_status);
+            }
         }
     }
 
@@ -71,11 +90,7 @@ impl StateMachine {
         if let Some(row) = self.tables.tracked().find(lock)
             && self.level() >= LEVEL_RESERVATION_RECORDS
         {
-            let reservations = &mut self.tables.history_mut(row).reserved_ms;
-            reservations.insert(token, reserved_ms);
-            if reservations.len() > HISTORY_GRANTS_MAX {
-                reservations.pop_first();
-            }
+            insert_newest(&mut self.tables.history_mut(row).reserved_ms, token, reserved_ms);
         }
     }
 
@@ -96,5 +111,13 @@ impl StateMachine {
             }
             waits.push_back(record);
         }
+    }
+}
+
+/// Adds a value for a grant, and keeps at most as many values as the history has grants.
+fn insert_newest<T>(values: &mut BTreeMap<FencingToken, T>, token: FencingToken, value: T) {
+    values.insert(token, value);
+    if values.len() > HISTORY_GRANTS_MAX {
+        values.pop_first();
     }
 }

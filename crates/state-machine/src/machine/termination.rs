@@ -68,8 +68,18 @@ impl StateMachine {
         let lease = self.tables.lease_of(grant).key;
         let owner = grant.owner.clone();
         let (mode, reserved_ms) = (grant.mode, self.reservation_ms(grant, reason));
-        let kind =
-            EventKind::GrantEnded { name, token, mode, lease, owner, reason, note: note.to_owned(), reserved_ms };
+        let exit_status = self.exit_status_for(reason);
+        let kind = EventKind::GrantEnded {
+            name,
+            token,
+            mode,
+            lease,
+            owner,
+            reason,
+            note: note.to_owned(),
+            reserved_ms,
+            exit_status,
+        };
         let upgrade = if has_waiters { self.tables.pending_upgrade_of(token) } else { None };
         self.emit_event(self.tables.namespace_of(self.tables.leases().value_at(slots.lease)).clone(), kind);
         if let Some(upgrade) = upgrade {

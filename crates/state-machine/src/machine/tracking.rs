@@ -5,11 +5,12 @@ use std::ops::Bound;
 use super::state::StateMachine;
 use crate::codec::GrantRecords;
 use crate::tables::keys::LockKey;
+use crate::tables::tracked_locks::TrackedPrefix;
 use crate::validate::{self, invalid_field, limit_reached};
 use crate::{HISTORY_GRANTS_MAX, LockHistory, Outcome, Rejection, TrackedLockView, TrackedPattern};
 
 /// The longest possible lock name.
-const PATTERN_BYTES_MAX: usize = 512;
+pub(super) const PATTERN_BYTES_MAX: usize = 512;
 
 impl StateMachine {
     pub(super) fn check_pattern(&self, pattern: &TrackedPattern) -> Result<(), Rejection> {
@@ -67,7 +68,17 @@ impl StateMachine {
     }
 
     pub(super) fn pattern_of(&self, lock: &LockKey) -> Option<&TrackedPattern> {
-        most_specific(self.tables.tracked_patterns(), lock)
+        applicable_pattern(self.patterns_with_delegation(), lock)
+    }
+
+    pub(super) fn patterns_with_delegation(&self) -> impl Iterator<Item = (&TrackedPattern, bool)> {
+        self.tables.tracked_patterns().map(|pattern| (pattern, self.tables.is_delegated(pattern)))
+    }
+
+    pub(super) fn has_room_under(&self, prefix: &TrackedPrefix) -> bool {
+        self.tables.tracked().rows.len() < self.bounds.tracked_locks_max
+            && prefix.lock_count < self.bounds.tracked_per_prefix_max
+            && prefix.namespace_lock_count.is_none_or(|count| self.exhausted_lock_quota(count).is_none())
     }
 
     pub(super) fn set_wall_clock(&mut self, unix_ms: u64) -> Outcome {
@@ -103,22 +114,23 @@ impl StateMachine {
 
     /// Iterates over the patterns, each with its number of tracked locks and whether it has no room for more.
     pub fn tracked_patterns(&self) -> impl Iterator<Item = (&TrackedPattern, usize, bool)> {
-        let tracked = self.tables.tracked();
-        let is_cluster_full = tracked.rows.len() >= self.bounds.tracked_locks_max;
-        let mut prefixes = tracked.prefixes.iter();
+        let mut prefixes = self.tables.tracked().prefixes.iter();
         self.tables.tracked_patterns().map(move |pattern| match pattern.prefix().and_then(|_| prefixes.next()) {
-            Some((_, count)) => (pattern, *count, is_cluster_full || *count >= self.bounds.tracked_per_prefix_max),
+            Some(prefix) => (pattern, prefix.lock_count, !self.has_room_under(prefix)),
             None => (pattern, 1, false),
         })
     }
 }
 
-/// Returns the pattern that names the lock, or else its longest prefix.
-pub(super) fn most_specific<'a>(
-    patterns: impl Iterator<Item = &'a TrackedPattern>,
+/// Returns the pattern that names the lock, or else its longest prefix. Each pattern comes with whether it is
+/// delegated. A delegated one applies only if no other matches (M127).
+pub(super) fn applicable_pattern<'a>(
+    patterns: impl Iterator<Item = (&'a TrackedPattern, bool)>,
     lock: &LockKey,
 ) -> Option<&'a TrackedPattern> {
     let (namespace, name) = (lock.namespace(), lock.name());
-    let matching = patterns.filter(|pattern| pattern.matches(namespace, name));
-    matching.max_by_key(|pattern| pattern.prefix().map_or(usize::MAX, str::len))
+    let matching = patterns.filter(|(pattern, _)| pattern.matches(namespace, name));
+    matching
+        .max_by_key(|(pattern, is_delegated)| (!is_delegated, pattern.prefix().map_or(usize::MAX, str::len)))
+        .map(|(pattern, _)| pattern)
 }

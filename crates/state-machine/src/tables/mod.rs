@@ -34,7 +34,7 @@ pub(crate) mod schema;
 mod settings;
 mod state_hash;
 mod stored_rows;
-mod tracked_locks;
+pub(crate) mod tracked_locks;
 mod waiters;
 
 pub use keys::HEADER_KEY;

@@ -3,7 +3,7 @@
 //! Derived data is not stored; it is rebuilt on restore. In memory, leases and grants refer to other rows by slot.
 //! [`super::stored_rows`] replaces the slots with keys for encoding.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -18,8 +18,9 @@ use crate::codec::tail::tail;
 use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
 use crate::{
-    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId,
-    LeaseRequest, Limits, LogTime, LossReason, Mode, Rejection, ReplacedCluster, RequestId, Setting,
+    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_PATTERN_STATES, LEVEL_RENEWAL_COUNTS,
+    LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LogTime, LossReason, Mode, Rejection, ReplacedCluster, RequestId,
+    Setting,
 };
 
 /// Placeholder for the session ID in the `Actor` key of a hold (`LeaseRequest::Hold`). Each hold has its own lease, so
@@ -47,9 +48,16 @@ pub(crate) struct Header {
     /// Unix time minus log time, modulo 2^64. Maintained only while locks are tracked.
     #[serde(skip)]
     pub(crate) wall_clock_offset_ms: u64,
+    /// The tracked patterns that an admin of their namespace set (M127), by namespace.
+    #[serde(skip)]
+    pub(crate) delegated_patterns: BTreeMap<String, BTreeSet<String>>,
 }
 
-tail!(Header { 1 => settings since LEVEL_SETTINGS, 2 => wall_clock_offset_ms since LEVEL_SETTINGS, });
+tail!(Header {
+    1 => settings since LEVEL_SETTINGS,
+    2 => wall_clock_offset_ms since LEVEL_SETTINGS,
+    3 => delegated_patterns since LEVEL_PATTERN_STATES,
+});
 
 impl Default for Header {
     fn default() -> Self {
@@ -67,6 +75,7 @@ impl Default for Header {
             limits: Limits::default(),
             settings: Vec::new(),
             wall_clock_offset_ms: 0,
+            delegated_patterns: BTreeMap::new(),
         }
     }
 }

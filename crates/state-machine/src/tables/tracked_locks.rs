@@ -23,13 +23,30 @@ tail!(TrackedLock { ..history, });
 #[derive(Debug, Default)]
 pub(crate) struct TrackedLocks {
     pub(crate) rows: Table<LockKey, TrackedLock>,
-    /// Each tracked prefix, with the number of rows under it. Derived from the settings.
-    pub(crate) prefixes: Vec<(LockKey, usize)>,
+    /// Derived from the settings, and in their order.
+    pub(crate) prefixes: Vec<TrackedPrefix>,
+}
+
+#[derive(Debug)]
+pub(crate) struct TrackedPrefix {
+    pub(crate) key: LockKey,
+    /// The rows under the prefix.
+    pub(crate) lock_count: usize,
+    /// The rows in its namespace, if the prefix is delegated and therefore subject to the namespace's quota.
+    pub(crate) namespace_lock_count: Option<usize>,
 }
 
 impl TrackedLocks {
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.len() == 0 && self.prefixes.is_empty()
+    }
+
+    pub(crate) fn count_under(&self, prefix: &LockKey) -> usize {
+        self.rows.iter_unordered().filter(|(lock, _)| lock.starts_with(prefix)).count()
+    }
+
+    pub(crate) fn count_in(&self, namespace: &str) -> usize {
+        self.count_under(&LockKey::new(namespace, ""))
     }
 
     #[inline]
@@ -46,6 +63,22 @@ impl Tables {
         })
     }
 
+    pub(crate) fn is_delegated(&self, pattern: &TrackedPattern) -> bool {
+        self.header.delegated_patterns.get(&pattern.namespace).is_some_and(|own| own.contains(&pattern.pattern))
+    }
+
+    /// The caller must index the tracked prefixes.
+    pub(crate) fn set_delegated(&mut self, pattern: &TrackedPattern, is_delegated: bool) {
+        let by_namespace = &mut self.header_mut().delegated_patterns;
+        let own = by_namespace.entry(pattern.namespace.clone()).or_default();
+        if is_delegated {
+            own.insert(pattern.pattern.clone());
+        } else {
+            own.remove(&pattern.pattern);
+        }
+        by_namespace.retain(|_, own| !own.is_empty());
+    }
+
     /// Returns the wall-clock time of the current entry (M115).
     pub(crate) fn unix_ms(&self) -> u64 {
         self.now().0.wrapping_add(self.header.wall_clock_offset_ms)
@@ -54,9 +87,9 @@ impl Tables {
     /// Must be called after a pattern was changed or a row was removed.
     pub(crate) fn index_tracked_prefixes(&mut self) {
         let with_count = |pattern: &TrackedPattern| {
-            let prefix = LockKey::new(&pattern.namespace, pattern.prefix()?);
-            let count = self.tracked.rows.iter_unordered().filter(|(lock, _)| lock.starts_with(&prefix)).count();
-            Some((prefix, count))
+            let key = LockKey::new(&pattern.namespace, pattern.prefix()?);
+            let namespace_lock_count = self.is_delegated(pattern).then(|| self.tracked.count_in(&pattern.namespace));
+            Some(TrackedPrefix { lock_count: self.tracked.count_under(&key), key, namespace_lock_count })
         };
         self.tracked.prefixes = self.tracked_patterns().filter_map(with_count).collect();
     }
@@ -66,8 +99,11 @@ impl Tables {
     }
 
     pub(crate) fn insert_tracked_lock(&mut self, lock: &LockKey) -> SlotId {
-        for (prefix, count) in &mut self.tracked.prefixes {
-            *count += usize::from(lock.starts_with(prefix));
+        for TrackedPrefix { key, lock_count, namespace_lock_count } in &mut self.tracked.prefixes {
+            *lock_count += usize::from(lock.starts_with(key));
+            if let Some(count) = namespace_lock_count {
+                *count += usize::from(lock.namespace() == key.namespace());
+            }
         }
         let history = self.empty_history();
         let dirty_state = self.tracker.record_insert(RowKey::TrackedLock(lock.clone()));

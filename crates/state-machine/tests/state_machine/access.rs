@@ -1,6 +1,7 @@
 //! Tests for principals and roles (RULES.md, M88 to M94).
 
 mod expiry;
+mod tracking;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -411,6 +412,7 @@ fn restored_cluster_keeps_principals() {
         access_entries: access.clone(),
         token_required: true,
         settings: Vec::new(),
+        pattern_states: Vec::new(),
     };
     let mut log = TestLog::empty(Bounds::default());
     assert_eq!(log.apply(7, Operation::Restore(restore)), Outcome::Bootstrapped);

@@ -100,7 +100,9 @@ fn release_accepts_max_number_of_locks() {
         other => panic!("{other:?}"),
     });
     let mut locks: Vec<HeldLock> = held.collect();
-    let release = |locks| Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false });
+    let release = |locks| {
+        Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false, exit_status: 0 })
+    };
     assert!(matches!(log.expect_rejected(0, release(locks.clone())), Rejection::Invalid { .. }));
     locks.pop();
     assert_eq!(log.apply(0, release(locks)), Outcome::Released(vec![released_outcome(); RELEASES_MAX]));

@@ -30,6 +30,7 @@ pub(crate) fn restore_operation() -> Operation {
         access_entries: Vec::new(),
         token_required: false,
         settings: Vec::new(),
+        pattern_states: Vec::new(),
     })
 }
 

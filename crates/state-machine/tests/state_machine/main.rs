@@ -9,6 +9,7 @@ mod cluster_restore;
 mod commands;
 mod conversions;
 mod deadlocks;
+mod exit_status;
 mod expired_waiters;
 mod expiry;
 mod grant_updates;

@@ -5,16 +5,16 @@ use leasehold_state_machine::*;
 use crate::log::*;
 use crate::session_helpers::{SHARED, with_mode};
 
-fn tracked(pattern: &str) -> Setting {
+pub(crate) fn tracked(pattern: &str) -> Setting {
     let (namespace, pattern) = (NAMESPACE.into(), pattern.into());
     Setting::Tracked(TrackedPattern { namespace, pattern, since_unix_ms: 100, ..TrackedPattern::default() })
 }
 
-fn track(pattern: &str) -> Operation {
+pub(crate) fn track(pattern: &str) -> Operation {
     Operation::ChangeSetting(ChangeSetting::Set(tracked(pattern)))
 }
 
-fn untrack(pattern: &str) -> Operation {
+pub(crate) fn untrack(pattern: &str) -> Operation {
     Operation::ChangeSetting(ChangeSetting::Remove(tracked(pattern)))
 }
 
@@ -22,7 +22,7 @@ fn history(log: &TestLog) -> LockHistory {
     log.machine.lock_history(NAMESPACE, "a").unwrap().decoded()
 }
 
-fn names_and_patterns(log: &TestLog) -> Vec<(&str, &str)> {
+pub(crate) fn names_and_patterns(log: &TestLog) -> Vec<(&str, &str)> {
     log.machine.tracked_locks().map(|lock| (lock.name, lock.pattern.pattern.as_str())).collect()
 }
 
@@ -138,9 +138,12 @@ fn largest_row_is_below_34_kib() {
         waits: vec![record(None, 0, 0); HISTORY_WAITS_MAX].into(),
         is_confidential: true,
         reserved_ms: (0..HISTORY_GRANTS_MAX as u64).map(|n| (FencingToken(max - n), max)).collect(),
+        exit_statuses: (0..HISTORY_GRANTS_MAX as u64).map(|n| (FencingToken(max - n), i32::MIN)).collect(),
+        failure_streak: Some(FailureStreak { last_success_unix_ms: Some(max) }),
     };
-    let tail = (1_u8, history.is_confidential, 2_u8, &history.reserved_ms);
-    assert_eq!(codec::encode(&(&history, tail)).len(), 33_974);
+    let failures = (3_u8, &history.exit_statuses, 4_u8, history.failure_streak);
+    let tail = (1_u8, history.is_confidential, 2_u8, &history.reserved_ms, failures);
+    assert_eq!(codec::encode(&(&history, tail)).len(), 34_688);
 }
 
 #[test]

@@ -111,6 +111,8 @@ fn generate_bounds(choices: &mut Choices<'_>) -> Bounds {
         reservations_max: 2,
         tracked_locks_max: 3,
         tracked_per_prefix_max: 2,
+        tracked_locks_per_namespace_max: 1,
+        delegated_locks_max: 2,
         latches_max: 2,
         access_entries_max: 2,
     }

@@ -311,7 +311,9 @@ fn gen_release(choices: &mut Choices<'_>, history: &CommandHistory) -> Operation
                 .map(|(_, name, token, _)| HeldLock { name, token }),
         );
     }
-    Operation::Release(Release { namespace, locks, all_or_nothing: choices.one_in(4) })
+    // Derived from the token, so that the corpus keeps its meaning.
+    let exit_status = i32::from(locks.first().is_some_and(|lock| lock.token.0 % 5 == 0));
+    Operation::Release(Release { namespace, locks, all_or_nothing: choices.one_in(4), exit_status })
 }
 
 fn gen_renew(choices: &mut Choices<'_>, history: &CommandHistory) -> Operation {

@@ -95,7 +95,12 @@ pub(super) fn release_many() -> u64 {
         held.extend(names.into_iter().zip(tokens).map(|(lock, token)| HeldLock { name: lock.name, token }));
     }
     let release = |locks: &[HeldLock]| {
-        Operation::Release(Release { namespace: "a".to_owned(), locks: locks.to_vec(), all_or_nothing: false })
+        Operation::Release(Release {
+            namespace: "a".to_owned(),
+            locks: locks.to_vec(),
+            all_or_nothing: false,
+            exit_status: 0,
+        })
     };
     let operations = fill_entry(held.chunks(1_024).map(release));
     assert!(operations.len() > 5);
@@ -182,7 +187,8 @@ pub(super) fn grant_shared_waiters() -> u64 {
         log.apply((2 + first..1_002 + first).map(make).collect());
     }
     let locks = vec![HeldLock { name: "0".to_owned(), token: granted_tokens(&held)[0] }];
-    let release = Operation::Release(Release { namespace: "a".to_owned(), locks, all_or_nothing: false });
+    let release =
+        Operation::Release(Release { namespace: "a".to_owned(), locks, all_or_nothing: false, exit_status: 0 });
     let events = measure_apply(&mut log, vec![release]).events;
     assert!(events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count() > 1_000);
     1

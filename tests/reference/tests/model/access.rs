@@ -10,6 +10,7 @@ use proptest::sample::Index;
 
 use crate::run::{CheckResult, ensure_equal};
 use crate::steps::{NAMESPACES, Sender, Step};
+use crate::tracking::tracking_step;
 
 const PRINCIPAL_NAMES: [&str; 4] = ["p", "q", "r", "s"];
 /// Number of distinct access tokens.
@@ -35,7 +36,8 @@ pub fn authenticated_steps(step: impl Strategy<Value = Step>) -> impl Strategy<V
         1 => (0..=TOKEN_COUNT).prop_map(Sender::Token),
     ];
     let admin_sender = prop_oneof![20 => Just(Sender::ClusterSecret), 1 => Just(Sender::Anonymous)];
-    prop_oneof![12 => (sender, step), 2 => (admin_sender, access_change().prop_map(Step::ChangeAccess))]
+    let tracking = (any::<Index>().prop_map(Sender::ExistingPrincipal), tracking_step());
+    prop_oneof![12 => (sender, step), 1 => tracking, 2 => (admin_sender, access_change().prop_map(Step::ChangeAccess))]
 }
 
 fn access_change() -> impl Strategy<Value = ChangeAccess> {
@@ -48,7 +50,7 @@ fn access_change() -> impl Strategy<Value = ChangeAccess> {
             1 => (0..INVALID_PATTERNS.len()).prop_map(move |at| owned(INVALID_PATTERNS[at])),
         ]
     };
-    let role = prop_oneof![1 => Just(Role::Read), 6 => Just(Role::Use), 2 => Just(Role::Admin)];
+    let role = prop_oneof![1 => Just(Role::Read), 6 => Just(Role::Use), 3 => Just(Role::Admin)];
     prop_oneof![
         10 => (name(), token_strategy(), role, patterns())
             .prop_map(|(name, token, role, namespaces)| ChangeAccess::Grant { name, token, role, namespaces }),

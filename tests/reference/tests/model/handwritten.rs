@@ -113,7 +113,10 @@ impl Harness {
 
     fn release(&mut self, at: u64, name: &str, token: FencingToken) -> Outcome {
         let locks = vec![HeldLock { name: name.into(), token }];
-        self.apply(at, Operation::Release(Release { namespace: "app".into(), locks, all_or_nothing: false }))
+        self.apply(
+            at,
+            Operation::Release(Release { namespace: "app".into(), locks, all_or_nothing: false, exit_status: 0 }),
+        )
     }
 
     fn granted_request_counters(&self) -> Vec<u64> {

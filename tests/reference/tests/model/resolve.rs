@@ -222,11 +222,11 @@ impl StepResolver {
                 let token = token.as_ref().map(|token| resolve_token(token, model).1);
                 Operation::Hold(Hold { acquire: Acquire { attempt: *send_number, ..acquire }, token })
             }
-            Step::EndHold { nth_last } => {
+            Step::EndHold { nth_last, exit_status } => {
                 let index = nth_last
                     .and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last))
                     .unwrap_or(self.holds.len());
-                Operation::EndHold(EndHold { request: hold_id(index) })
+                Operation::EndHold(EndHold { request: hold_id(index), exit_status: *exit_status })
             }
             Step::AbortCall { nth_last } => self.calls.abort_call(*nth_last).unwrap_or(Operation::Tick),
             Step::CancelUnknown { client, counter_offset, attempt } => {
@@ -311,7 +311,7 @@ impl StepResolver {
 /// and on the whole cluster.
 fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
     match step {
-        Step::Release { tokens, all_or_nothing, mutation } => {
+        Step::Release { tokens, all_or_nothing, exit_status, mutation } => {
             let mut requested: Vec<((String, String), FencingToken)> = Vec::new();
             for item in tokens.iter().map(|token| resolve_token(token, model)) {
                 if requested.iter().all(|other| other.1 != item.1 && other.0.0 == item.0.0) {
@@ -320,7 +320,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             }
             let namespace = requested.first().map_or(NAMESPACES[0].into(), |item| item.0.0.clone());
             let locks = requested.into_iter().map(|((_, name), token)| HeldLock { name, token }).collect();
-            let mut release = Release { namespace, locks, all_or_nothing: *all_or_nothing };
+            let mut release = Release { namespace, locks, all_or_nothing: *all_or_nothing, exit_status: *exit_status };
             apply_mutation(&mut release, mutation.as_ref(), INVALID_RELEASE_MUTATIONS);
             Operation::Release(release)
         }

@@ -40,6 +40,7 @@ fn restore_command(
     let replaced_clusters = vec![ReplacedCluster { cluster: ClusterId(8), addresses: vec!["a:1".into()] }];
     // At level 4, the settings raise the level.
     let settings = if bootstrap.level >= 4 { updates::backup_settings() } else { Vec::new() };
+    let pattern_states = if bootstrap.level >= 6 { tracking::backup_pattern_states() } else { Vec::new() };
     RestoreCluster {
         bootstrap,
         limit_overrides,
@@ -48,6 +49,7 @@ fn restore_command(
         access_entries,
         token_required,
         settings,
+        pattern_states,
     }
 }
 
@@ -80,6 +82,8 @@ fn tight_bounds() -> Bounds {
         reservations_max: 2,
         tracked_locks_max: 3,
         tracked_per_prefix_max: 2,
+        tracked_locks_per_namespace_max: 1,
+        delegated_locks_max: 2,
         latches_max: 3,
         access_entries_max: 2,
     }

@@ -136,10 +136,12 @@ pub enum Step {
     /// Ends an earlier hold, or one that has not started yet.
     EndHold {
         nth_last: Option<usize>,
+        exit_status: i32,
     },
     Release {
         tokens: Vec<TokenSelector>,
         all_or_nothing: bool,
+        exit_status: i32,
         mutation: Option<Index>,
     },
     Renew {

@@ -156,12 +156,14 @@ fn step_strategy() -> impl Strategy<Value = Step> {
             low_water_mark_lag: mark_distance,
             change_body,
         });
+    let exit_status = || prop_oneof![6 => Just(0), 1 => Just(1), 1 => any::<i32>()];
     let release = (
         prop_oneof![8 => prop::collection::vec(token_strategy(), 1), 2 => prop::collection::vec(token_strategy(), 1..4)],
         any::<bool>(),
+        exit_status(),
         mutation(),
     )
-        .prop_map(|(tokens, all_or_nothing, mutation)| Step::Release { tokens, all_or_nothing, mutation });
+        .prop_map(|(tokens, all_or_nothing, exit_status, mutation)| Step::Release { tokens, all_or_nothing, exit_status, mutation });
     let renewal_count_lag = prop_oneof![2 => Just(None), 2 => Just(Some(0u32)), 1 => Just(Some(1u32))];
     let renew =
         (prop::collection::vec(renewal_strategy(), 0..4), prop::bool::weighted(0.3), renewal_count_lag).prop_map(
@@ -203,7 +205,8 @@ fn step_strategy() -> impl Strategy<Value = Step> {
         1 => (client_strategy(), 0..4u64, 1..4u32)
             .prop_map(|(client, counter_offset, attempt)| Step::CancelUnknown { client, counter_offset, attempt }),
         9 => hold,
-        3 => prop::option::weighted(0.8, 0..6usize).prop_map(|nth_last| Step::EndHold { nth_last }),
+        3 => (prop::option::weighted(0.8, 0..6usize), exit_status())
+            .prop_map(|(nth_last, exit_status)| Step::EndHold { nth_last, exit_status }),
         11 => release,
         6 => renew,
         2 => lease_strategy().prop_map(|lease| Step::CloseLease { lease }),

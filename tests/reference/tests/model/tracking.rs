@@ -1,7 +1,7 @@
 //! Generates tracked patterns and rate limits, and compares the histories of tracked locks.
 
 use leasehold_reference::Model;
-use leasehold_state_machine::{ChangeSetting, Setting, StateMachine, TrackedPattern};
+use leasehold_state_machine::{ChangeSetting, PatternState, Setting, StateMachine, TrackedPattern};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -39,6 +39,21 @@ pub fn tracked((namespace, pattern, since_unix_ms, held_max_ms): (&str, &str, u6
     })
 }
 
+/// Returns states for the patterns of `backup_settings`, including a pattern and names that a restore must skip.
+pub fn backup_pattern_states() -> Vec<PatternState> {
+    let state = |pattern: &str, is_delegated, locks: &[(&str, bool)]| PatternState {
+        namespace: NAMESPACES[0].into(),
+        pattern: pattern.into(),
+        is_delegated,
+        locks: locks.iter().map(|(name, is_confidential)| ((*name).into(), *is_confidential)).collect(),
+    };
+    vec![
+        state("c*", true, &[("c", false)]),
+        state("b", true, &[("c", false)]),
+        state("*", true, &[("", false), ("d", false), ("dd", true)]),
+    ]
+}
+
 pub fn compare_tracking(machine: &StateMachine, model: &Model) -> CheckResult {
     for principal in PRINCIPALS {
         ensure_equal("rate limit", &machine.rate_limit(principal), &model.rate_limit(principal))?;
@@ -49,5 +64,8 @@ pub fn compare_tracking(machine: &StateMachine, model: &Model) -> CheckResult {
         model.lock_histories().iter().map(|(lock, history)| (lock.0.as_str(), lock.1.as_str(), history.clone()));
     let expected = expected.filter(|(.., history)| !history.is_confidential || history.grant_count > 0);
     ensure_equal("histories", &actual, &expected.collect())?;
+    for lock in machine.tracked_locks() {
+        ensure_equal("pattern", &Some(lock.pattern), &model.pattern_of(&(lock.namespace.into(), lock.name.into())))?;
+    }
     ensure_equal("patterns", &machine.tracked_patterns().collect::<Vec<_>>(), &model.tracked_patterns().collect())
 }

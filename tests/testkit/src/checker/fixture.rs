@@ -203,7 +203,12 @@ impl Fixture {
 
     pub(super) fn log_release(self, now: u64, lock: &str, token: u64, released: bool) -> Self {
         let locks = vec![HeldLock { name: lock.into(), token: FencingToken(token) }];
-        let release = leasehold_state_machine::Release { namespace: "default".into(), locks, all_or_nothing: false };
+        let release = leasehold_state_machine::Release {
+            namespace: "default".into(),
+            locks,
+            all_or_nothing: false,
+            exit_status: 0,
+        };
         let reason = (!released).then_some(LossReason::Released);
         let released = ReleaseOutcome { released, reason, still_held: false };
         self.log_entry(now, Operation::Release(release), Outcome::Released(vec![released]))

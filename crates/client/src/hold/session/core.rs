@@ -173,7 +173,8 @@ impl SessionCore {
             let release_held = || async {
                 let held = tracker.take_live_grants();
                 let namespace = &tracker.namespace;
-                join_all(held.iter().map(|grants| inner.release_with_retries(namespace, grants, &parent_lease))).await;
+                join_all(held.iter().map(|grants| inner.release_with_retries(namespace, grants, 0, &parent_lease)))
+                    .await;
             };
             // In-flight acquires are now being aborted, but one of them may already have been granted.
             let release_late_grants = async {

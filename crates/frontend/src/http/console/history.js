@@ -19,11 +19,13 @@ function phaseTimes(entry, { since_unix_ms, now_unix_ms }) {
  const acquired = entry.token ? (entry.acquired_unix_ms ?? since_unix_ms) : ended;
  return { queued: acquired - (entry.waited_ms ?? 0), acquired, ended };
 }
-export function outcome({ token, reason, ended_unix_ms }) {
+export function outcome({ token, reason, ended_unix_ms, exit_status }) {
  if (!token)
   return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
  if (ended_unix_ms === null)
   return ["good", "still held"];
+ if (exit_status)
+  return ["bad", `failed with exit status ${exit_status}`];
  return [reason === "expired" || reason === "forced" ? "bad" : "dim", describeEndReason(reason)];
 }
 function Entry({ entry, history, start, end }) {

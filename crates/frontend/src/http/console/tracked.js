@@ -11,9 +11,10 @@ export const useTracked = (runs) => usePoll("tracked", { namespace: namespaceFil
 function problemsOf(lock) {
  const problems = [
   lock.overdue && "overdue",
+  lock.success_overdue && !lock.overdue && "no recent success",
   lock.held_too_long && "held too long",
   lock.waiting_too_long && "waiting too long",
-  !lock.holders && lock.runs[0]?.reason === "expired" && "last run expired",
+  lock.last_run_failed && (lock.runs[0]?.reason === "expired" ? "last run expired" : "last run failed"),
  ];
  return problems.filter((problem) => problem !== false);
 }
@@ -99,7 +100,7 @@ export function TrackedView() {
  const isAll = isAllNamespaces(route.use());
  return (h("section", { class: "list", "aria-label": "Tracked" },
   h(TrackedCard, { tracked: tracked }),
-  !!tracked.data?.locks.length && (h("p", { class: "note dim" }, "Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross expired or was force-released. A release does not prove that the job succeeded.")),
+  !!tracked.data?.locks.length && (h("p", { class: "note dim" }, "Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross failed, expired or was force-released. A release without an exit status counts as a success.")),
   !!tracked.data?.patterns.length && (h(Card, { title: "Patterns", poll: tracked },
    h("table", { class: "stacked" },
     h(Columns, { text: ["Name or prefix"], numeric: [...THRESHOLDS.map(([label]) => label), "Locks"] }),

@@ -32,6 +32,27 @@ async fn same_request_acquires_and_renews_lock() {
 }
 
 #[tokio::test]
+async fn any_exit_status_releases_the_lock() {
+    let server = Server::start().await;
+    for (number, (sent, recorded)) in (1..).zip([
+        (json!(0), Value::Null),
+        (json!(""), Value::Null),
+        (json!(3), json!(3)),
+        (json!(2.0), json!(2)),
+        (json!(" -9 "), json!(-9)),
+        (json!(0xc000_0005_u32), json!(-1_073_741_819)),
+        (json!("failed"), json!(-1)),
+        (json!(1_u64 << 32), json!(-1)),
+    ]) {
+        call_ok(&server, "hold", hold_body(number, "job")).await;
+        let released = call_ok(&server, "release", json!({"id": hold_id(number), "exit_status": sent})).await;
+        assert_eq!(released, json!({"released": true}), "{sent}");
+        let history = call_ok(&server, "history", json!({"name": "job"})).await;
+        assert_eq!(history["entries"][0]["exit_status"], recorded, "{sent}");
+    }
+}
+
+#[tokio::test]
 async fn waiter_is_granted_lock_after_release() {
     let server = Server::start().await;
     call_ok(&server, "hold", hold_body(1, "a")).await;

@@ -61,6 +61,11 @@ pub(super) fn map_database_request() -> v1::ChangeSettingRequest {
     v1::ChangeSettingRequest { change: Some(v1::change_setting_request::Change::Set(v1::Setting { kind })) }
 }
 
+fn untrack_request() -> v1::ChangeSettingRequest {
+    let kind = Some(v1::setting::Kind::Tracked(v1::TrackedPattern { pattern: "job".into(), ..Default::default() }));
+    v1::ChangeSettingRequest { change: Some(v1::change_setting_request::Change::Remove(v1::Setting { kind })) }
+}
+
 /// Sends a `LockService` request through the probe's API.
 macro_rules! send_operation {
     ($probe:ident, $method:literal, $variant:ident, $request:expr) => {
@@ -220,7 +225,7 @@ impl Probe<'_> {
                 self.is_held().await
             }
             "EndHold" => {
-                let end = v1::EndHoldRequest { id: self.prepare_hold().await };
+                let end = v1::EndHoldRequest { id: self.prepare_hold().await, exit_status: 0 };
                 client.call_grpc::<_, v1::EndHoldResponse>("HoldService/EndHold", end).await?.released
             }
             "Status" => !client.call_grpc::<_, v1::StatusResponse>(&method, ()).await?.nodes.is_empty(),
@@ -232,7 +237,10 @@ impl Probe<'_> {
                 client.call_grpc::<_, ()>(&method, v1::SetLimitsRequest { namespace, changes }).await.is_some()
             }
             "ListSettings" => !client.call_grpc::<_, v1::ListSettingsResponse>(&method, ()).await?.settings.is_empty(),
-            "ChangeSetting" => client.call_grpc::<_, ()>(&method, map_database_request()).await.is_some(),
+            "ChangeSetting" => {
+                let request = if self.is_cluster_wide { map_database_request() } else { untrack_request() };
+                client.call_grpc::<_, ()>(&method, request).await.is_some()
+            }
             "ListTracked" => {
                 client.call_grpc::<_, ()>(&method, v1::ListTrackedRequest { namespace, runs: 1 }).await.is_some()
             }

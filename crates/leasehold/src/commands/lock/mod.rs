@@ -127,8 +127,11 @@ pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
         Ok(Err(failure)) => Err(failure),
         Err(signal) => Ok(Err(signal)),
     };
-    // The release or cancellation must reach the cluster before the process exits.
-    client.shutdown(CLEANUP_TIMEOUT).await;
+    // The release or cancellation must reach the cluster before the process exits. It must also precede the close of
+    // the session, which would count as a successful run.
+    let deadline = Clock::system().now().after(CLEANUP_TIMEOUT);
+    client.settle(CLEANUP_TIMEOUT).await;
+    client.shutdown(deadline.since(Clock::system().now())).await;
     Ok(exit?.unwrap_or_else(signals::terminate_with_signal))
 }
 
@@ -220,9 +223,11 @@ async fn send_acquire<L>(
 /// Runs the command, then releases the locks. An inner `Err` is the signal with which this process must terminate.
 async fn run_and_release(
     job: &LockJob,
-    guard: MultiGuard,
+    mut guard: MultiGuard,
     signals: &mut Signals,
 ) -> Result<Result<Exit, Signal>, Failure> {
+    // Every return releases the locks with the status that was set last.
+    guard.set_exit_status(Exit::Internal.code().into());
     let hold_deadline = Clock::system().now().after(job.at_least);
     let mut environment = environment::command_env(&guard, &job.client);
     environment.0.extend(notify::start_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
@@ -233,6 +238,7 @@ async fn run_and_release(
         outcome = supervise(&job.command, &environment, &connection, &held_locks, signals) => outcome?,
         never = renewal_warning::warn_on_stalled_renewal(&held_locks) => match never {},
     };
+    guard.set_exit_status(Exit::LockLost.code().into());
     let (exit, reached_wrapper, is_stop_requested) = match outcome {
         CommandOutcome::LockLost(reason) => {
             print_notice(&format!("leasehold: lost {}: {reason}", job.description));
@@ -248,6 +254,7 @@ async fn run_and_release(
         print_notice(&format!("leasehold: lost {}: {}", job.description, loss_reason_text(&loss)));
         return Ok(Ok(Exit::LockLost));
     }
+    guard.set_exit_status(exit.map_or_else(signals::exit_code, Exit::code).into());
     let stop_signal = if is_stop_requested { None } else { hold_until(job, &guard, hold_deadline, signals).await };
     if !job.at_least.is_zero() && guard.loss().is_some() {
         // The command finished before the lock was lost, so its exit status stands. `hold_until` has already reported
