@@ -73,7 +73,10 @@ pub(super) fn pattern_row(tracked: &TrackedPattern) -> [String; PATTERN_HEADER.l
 
 fn lock_row(lock: &TrackedLock, now_unix_ms: u64) -> [String; LOCK_HEADER.len()] {
     let age = |unix_ms| format_age_ms(now_unix_ms.saturating_sub(unix_ms));
-    let [last_grant, last_success] = [lock.last_granted_unix_ms, lock.last_success_unix_ms].map(|last| match last {
+    // A node of an older build reports neither successes nor failures. Each of its releases is a success.
+    let last_success_unix_ms =
+        lock.last_success_unix_ms.or(lock.last_released_unix_ms.filter(|_| !lock.last_run_failed));
+    let [last_grant, last_success] = [lock.last_granted_unix_ms, last_success_unix_ms].map(|last| match last {
         Some(unix_ms) => format!("{} ago", age(unix_ms)),
         None => format!("none in {}", age(lock.since_unix_ms)),
     });
