@@ -1,8 +1,8 @@
 //! Backups, from which a lost cluster can be restored.
 //!
 //! A backup contains no locks: they are leases, so a copy would be stale immediately. The long-lived state is small and
-//! consists of the limits, settings, access control, the fencing token counter and the members. A backup is
-//! therefore a human-readable TOML file of a few KB, with a checksum on its last line.
+//! consists of the limits, settings, names of tracked locks, access control, the fencing token counter and the members.
+//! A backup is therefore a human-readable TOML file, usually of a few KB, with a checksum on its last line.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
