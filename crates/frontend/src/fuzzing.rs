@@ -266,8 +266,7 @@ fn request_seeds() -> Vec<Vec<u8>> {
         Request::StopWatch(9),
     ];
     let operation = |(id, operation)| v1::Operation { id, timeout_ms: 5, operation: Some(operation) };
-    let ping = v1::Operation::default();
-    let operations: Vec<v1::Operation> = (1..).zip(operations).map(operation).chain([ping]).collect();
+    let operations: Vec<v1::Operation> = (1..).zip(operations).map(operation).collect();
     let message = |operations| v1::ConnectRequest { operations }.encode_to_vec();
     operations.iter().cloned().map(|one| message(vec![one])).chain([message(operations.clone())]).collect()
 }

@@ -135,6 +135,7 @@ fn compose_publishes_every_client_port_of_every_node() -> Result<()> {
 }
 
 /// Runs a script of tests/scripts, which must either finish or report that it was skipped.
+#[expect(clippy::print_stderr, reason = "the test harness captures it")]
 fn run_script(name: &str, arguments: &[&str]) -> Result<()> {
     let mut script = Command::new(repo_root().join("tests/scripts").join(name));
     script.args(arguments).env("LEASEHOLD_BIN", leasehold_binary()?);
