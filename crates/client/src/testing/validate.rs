@@ -24,6 +24,7 @@ pub(super) fn validate(operation: &Operation) -> Validated {
         Operation::Get(v1::GetRequest { name, .. })
         | Operation::Watch(v1::WatchRequest { target: Some(Target::Name(name)), .. }) => validate_name("name", name),
         Operation::SetValue(set) => at_most("value", set.value.len(), VALUE_BYTES_MAX, "bytes"),
+        Operation::OpenSession(open) => at_most("owner", open.owner.len(), OWNER_BYTES_MAX, "bytes"),
         _ => Ok(()),
     }
 }

@@ -313,7 +313,7 @@ async def invalid_requests(world: World) -> None:
     await world.locks.command("get", lock + "\n").expect("rejected", "error")
     await world.locks.acquire(names[:64])
     await world.locks.acquire(longest, metadata="ü" * 512, value="ü" * 2048, lock_delay=60_000)
-    if not (world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER + differences.FAKE_ACCEPTS_LONG_OWNER):
+    if not (world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER):
         await (await world.client(owner_bytes=257)).start(lock).expect("rejected", "error", containing="owner")
         await (await world.client(owner_bytes=256)).cycle(lock)
     if world.language not in differences.NO_ACTOR_NAMES:

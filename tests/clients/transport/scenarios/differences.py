@@ -14,8 +14,6 @@ HIDE_UNCONFIRMED_RELEASE = ("python", "asyncio", "typescript", "java")
 NO_BUSY_MESSAGE = ("typescript",)
 # A fake is one client with its own locks. The driver's clients all use it, under the owner `driver`.
 FAKE_HAS_ONE_OWNER = ("typescript",)
-# The fake does not check the length of an owner.
-FAKE_ACCEPTS_LONG_OWNER = ("rust",)
 # A loss that only the release reveals also runs the loss callbacks.
 NOTIFY_LOSS_FOUND_BY_RELEASE = ("java",)
 # A blocked Python thread cannot be cancelled. It uses a timeout.
