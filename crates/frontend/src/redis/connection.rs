@@ -53,8 +53,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// about as much as a short command.
 const BYTES_PER_COOP_UNIT: usize = 256;
 
-/// The next buffered request, or `None` if it is incomplete.
-type DecodeResult = Result<Option<Request>, ProtocolError>;
+/// A request that has been decoded but not handled, if any.
+type NextRequest = Option<Result<Request, ProtocolError>>;
 
 pub(super) struct RedisConnection {
     stream: Socket<ClientStream>,
@@ -152,9 +152,9 @@ impl RedisConnection {
         let mut busy_guard = self.server.drain.track_commands(&client.library_name);
         loop {
             self.decoder.set_unauthenticated(self.is_unauthenticated(client));
-            let request = match next.take().unwrap_or_else(|| self.decoder.next(&mut self.input)) {
-                Ok(Some(request)) => request,
-                Ok(None) => {
+            let request = match next.take().or_else(|| self.decoder.next(&mut self.input).transpose()) {
+                Some(Ok(request)) => request,
+                None => {
                     let buffered_bytes = self.input.len();
                     self.flush().await?;
                     // The flush may have read further requests.
@@ -163,7 +163,7 @@ impl RedisConnection {
                     }
                     break;
                 }
-                Err(error) => {
+                Some(Err(error)) => {
                     Reply::Error(error.to_string()).encode(client.protocol, &mut self.output);
                     self.flush().await?;
                     return Ok(false);
@@ -188,7 +188,7 @@ impl RedisConnection {
             if !self.input.is_empty()
                 && let Some(command) = client.to_pipelined_command(&self.server, &request)
             {
-                next = Some(self.handle_pipeline(client, command).await?);
+                next = self.handle_pipeline(client, command).await?;
                 continue;
             }
             if self.handle_request(client, &request).await? {
@@ -226,9 +226,9 @@ impl RedisConnection {
         Ok(closes_connection)
     }
 
-    /// Handles `first` and the following commands that can run concurrently with it. Returns the decode result that
-    /// follows them.
-    async fn handle_pipeline(&mut self, client: &mut RedisClient, first: PipelinedCommand) -> io::Result<DecodeResult> {
+    /// Handles `first` and the following commands that can run concurrently with it. Returns the request that
+    /// follows them, if it was complete when they started. Flushing their replies may buffer further requests.
+    async fn handle_pipeline(&mut self, client: &mut RedisClient, first: PipelinedCommand) -> io::Result<NextRequest> {
         let server = Arc::clone(&self.server);
         let fail_fast_after = deadline_after(FAIL_FAST_THRESHOLD);
         let mut is_failing_fast = client.is_failing_fast;
@@ -259,7 +259,7 @@ impl RedisConnection {
             next
         };
         client.is_failing_fast = is_failing_fast;
-        Ok(next)
+        Ok(next.transpose())
     }
 
     /// Awaits `future`, flushing buffered replies if their deadline passes first. Otherwise the locks that they report

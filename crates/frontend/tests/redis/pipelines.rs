@@ -25,6 +25,25 @@ async fn commands_on_different_locks_share_log_entries() {
     assert!(entries < 250, "1,000 commands took {entries} entries");
 }
 
+/// Flushing a grant reads ahead, so a request that arrives during a pipeline is no longer in the socket afterwards.
+#[tokio::test]
+async fn request_that_arrives_during_a_pipeline_gets_its_reply() {
+    // This many grants are flushed before the pipeline ends.
+    const GRANTS: usize = 64;
+    let (_server, mut client) = start_and_connect().await;
+    for yields in 0..8 {
+        let acquire = |number| encode_line(&format!("SET k{yields}-{number} me NX PX 3600000"));
+        client.send(&(0..GRANTS).flat_map(acquire).collect::<Vec<_>>()).await;
+        for _ in 0..yields {
+            tokio::task::yield_now().await;
+        }
+        client.send(&acquire(GRANTS)).await;
+        for _ in 0..=GRANTS {
+            assert_eq!(client.read_reply().await, ok());
+        }
+    }
+}
+
 /// Returns a random command on the locks of `group`. A given seed yields the same commands for every group.
 fn random_command(random: &mut StdRng, group: &str) -> Vec<u8> {
     let mut key = || format!("{group}-{}", random.random_range(0..12));
