@@ -21,6 +21,7 @@ async fn persistent_rejections_are_reported_without_arguments() {
     let cases = [
         ("DEL secret", "del_without_owner_check"),
         ("SETNX secret2 secret", "set_without_ttl"),
+        ("SETEX secret 60 secret6", "changes_owner"),
         ("GEOPOS secret", "unknown_command"),
         ("SET secret secret KEEPTTL", "unsupported_option"),
         ("MSETNX secret4 a secret5 b", "different_values"),
@@ -48,7 +49,8 @@ async fn probes_contention_and_unauthenticated_clients_are_not_reported() {
     assert_eq!(client.call("SET k me NX PX 60000").await, ok());
     let probes =
         ["CLIENT TRACKING on", "CONFIG GET databases", "CLUSTER SLOTS", "WAITAOF 0 0 0", "READONLY", "DELEX k IFNE x"];
-    for line in probes.into_iter().chain(["SET k you PX 60000", "lht_p4sted token"]) {
+    assert_ne!(client.call("SET k you NX PX 60000").await, ok());
+    for line in probes.into_iter().chain(["lht_p4sted token"]) {
         client.call(line).await.expect_error();
     }
     server.change_access(ChangeAccess::RequireToken { enabled: true }).await;

@@ -216,6 +216,12 @@ fn remaining_clients_and_wrong_servers_are_rejected() {
     eventually("Redis has no other client", || import(redis, redis).stderr.contains("this is not a Leasehold node"));
     assert_fails(pair.copy("export --no-counters --namespace other"), 64, "set --namespace");
 
+    let idle = TcpStream::connect(node).unwrap();
+    assert_fails(pair.copy("export --no-counters"), 65, "this node has Redis clients");
+    let export = pair.copy("export --no-counters --allow-other-clients").expect_success();
+    assert!(export.stderr.contains("no held lock matches"), "{export:?}");
+    drop(idle);
+
     let idle = TcpStream::connect(redis).unwrap();
     assert_fails(import(redis, node), 65, "--lock-user");
     drop(idle);
@@ -276,7 +282,7 @@ fn both_sides_accept_tls_and_passwords() {
     };
     let rejected = import("mistyped");
     assert!(!rejected.stderr.contains("mistyped"), "{rejected:?}");
-    assert_fails(rejected, 65, "WRONGPASS");
+    assert_fails(rejected, 65, "check the user in --cluster");
     import("p%40ss").expect_success();
     let holder = &pair.cluster.run(["get", "lock:a", "--namespace", "billing", "-o", "json"]).json()["holders"][0];
     assert!(holder["owner"] == "me" && holder["principal"].as_str().unwrap().contains("app"), "{holder}");

@@ -62,8 +62,8 @@ impl CertificateVerifier {
         let roots_description = &self.roots_description;
         Error::General(match find_secret_name(certificate) {
             Some(theirs) => format!(
-                "peer certificate was issued by secret {theirs}, but this side trusts {roots_description}: give both sides the \
-                 same secret file, or give the client the matching ca.pem"
+                "peer certificate was issued by secret {theirs}, but this side trusts {roots_description}: give a client the \
+                 matching ca.pem; for nodes and admins, give both sides the same secret file"
             ),
             None => format!(
                 "peer certificate was issued by an unknown CA (this side trusts {roots_description}): set --tls-ca to the CA of \

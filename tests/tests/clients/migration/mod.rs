@@ -75,6 +75,13 @@ async fn alternating_moves_keep_locks_exclusive_and_tokens_rising() -> Result<()
     for number in 0..MOVES {
         if number == 0 {
             page.run("Move")?;
+        } else if number == 1 {
+            // A client of any node prevents the export.
+            page.shell("for node in 1 3; do proxy \"disable server locks/node$node; shutdown sessions server locks/node$node\"; done")?;
+            workload.wait_for_holds().await?;
+            let uncut = page.shell("copy export --replace").err().context("the export succeeded without the cut")?;
+            ensure!(uncut.to_string().contains("this node has Redis clients"), "{uncut}");
+            page.run("Move back")?;
         } else if number % 2 == 1 {
             page.run("Move back")?;
         } else {

@@ -18,6 +18,7 @@ const PROBES: [&str; 10] =
 /// Kinds of rejection that a retry does not resolve, and whose redacted message quotes no keys or values.
 const PERSISTENT_KINDS: &[&str] = &[
     "another_database",
+    "changes_owner",
     "clock_skew",
     "del_without_owner_check",
     "depth",

@@ -57,6 +57,9 @@ pub(crate) struct CopyArgs {
     /// Remove the matching locks at the target that the source does not have, such as those of an earlier move
     #[arg(long)]
     pub(super) replace: bool,
+    /// Export although Redis clients are connected to the nodes, because they belong to other applications
+    #[arg(long)]
+    pub(super) allow_other_clients: bool,
     /// Copy even if clients seem to be connected, or a Redisson unlock could be counted twice
     #[arg(long)]
     pub(super) force: bool,

@@ -1,5 +1,6 @@
 //! Reads the locks, limits and latest token of the cluster. The Redis port cannot list keys, so this uses the native API.
 
+use futures_util::future::try_join_all;
 use leasehold_cli::args::ClientArgs;
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
@@ -45,9 +46,6 @@ impl ClusterSide {
     /// The probe lock is acquired through `port` and read through the native API, which proves that both lead to the
     /// same cluster and namespace. Otherwise an export would find no locks, and succeed.
     pub(super) async fn probe_token(&self, port: &Server) -> Result<u64, Failure> {
-        if !port.connect().await?.text(&["INFO", "server"]).await?.contains("server_name:leasehold") {
-            return Err(port.failure(Exit::Usage, "this is not a Leasehold node: pass a real Redis as --redis"));
-        }
         let probe = [write::probe_lock(None)];
         write::put(port, &probe).await?;
         let lock = self.client.get(&String::from_utf8_lossy(&probe[0].0)).await?;
@@ -62,7 +60,8 @@ impl ClusterSide {
 
     pub(super) async fn read(&self, selection: &Selection) -> Result<Snapshot, Failure> {
         let mut snapshot = Snapshot::default();
-        for info in self.client.list("").await? {
+        let prefixes = selection.prefixes();
+        for info in try_join_all(prefixes.iter().map(|prefix| self.client.list(prefix))).await?.into_iter().flatten() {
             if selection.matches(info.name.as_bytes()) {
                 let lock = to_lock(&info).map_err(|what| format!("{what}: let that end first"));
                 snapshot.insert(info.name.into(), lock);

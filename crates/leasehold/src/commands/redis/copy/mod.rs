@@ -6,6 +6,7 @@
 
 mod args;
 mod cluster_side;
+mod node_clients;
 mod plan;
 mod redis_side;
 mod server;
@@ -107,6 +108,10 @@ pub(super) async fn run(direction: Direction, args: &CopyArgs) -> Result<Exit, F
     {
         return Err(in_use(problem));
     }
+    let mut node = node_clients::connect(&cluster_server).await?;
+    if direction == Direction::Export && !(args.force || args.dry_run || args.allow_other_clients) {
+        node_clients::ensure_none(&mut node).await?;
+    }
     let cluster = ClusterSide::connect(&args.client).await?;
     let token = cluster.probe_token(&cluster_server).await?;
     let (_, ttl_ms_min) = direction.order(1, cluster.limits.ttl_ms_min);
@@ -159,6 +164,9 @@ pub(super) async fn run(direction: Direction, args: &CopyArgs) -> Result<Exit, F
         }
     })?;
     if plan.problems.is_empty() {
+        if plan.puts.is_empty() {
+            output::print_notice("no held lock matches: if one should, check the patterns and the database");
+        }
         return Ok(Exit::Ok);
     }
     Err(Failure::new(Exit::Rejected, "nothing was copied: resolve the listed problems first"))

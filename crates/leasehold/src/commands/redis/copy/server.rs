@@ -31,6 +31,7 @@ pub(super) fn eval(script: &str, keys: &[Bytes], args: &[Bytes]) -> Command {
     [&command(&["EVAL", script, &keys.len().to_string()])[..], keys, args].concat()
 }
 
+#[derive(Clone)]
 pub(super) struct Server {
     /// The flag that specifies this server, for error messages.
     pub(super) flag: &'static str,
@@ -47,7 +48,14 @@ impl Server {
         let mut connection = Connection { server: self, stream, input: BytesMut::new() };
         if let Some(password) = password {
             let words: Vec<_> = ["AUTH"].into_iter().chain(user.as_deref()).chain([password.as_str()]).collect();
-            connection.call(command(&words)).await?;
+            connection.call(command(&words)).await.map_err(|failure| match failure.exit {
+                Exit::Rejected => {
+                    let flag = self.flag;
+                    let remedy = format!("check the user in {flag}, and the password in {flag}-password-file");
+                    Failure { message: format!("{}\n{remedy}", failure.message), ..failure }
+                }
+                _ => failure,
+            })?;
         }
         if *database != 0 {
             connection.call(command(&["SELECT", &database.to_string()])).await?;
@@ -72,7 +80,10 @@ impl Server {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no response within {}", format_duration(self.timeout)),
         };
-        Err(self.failure(Exit::Unavailable, format!("{problem}: check that it is running, and whether it uses TLS")))
+        Err(self.failure(
+            Exit::Unavailable,
+            format!("{problem}: check the port, that it is running, and whether it uses TLS"),
+        ))
     }
 }
 
@@ -139,6 +150,6 @@ impl Connection<'_> {
     }
 
     pub(super) fn invalid_reply(&self) -> Failure {
-        self.server.failure(Exit::Unavailable, "unexpected reply: check that this is a Redis port")
+        self.server.failure(Exit::Unavailable, "unexpected reply: check that this is a Redis port (7403 on a node)")
     }
 }

@@ -7,6 +7,8 @@ use leasehold_redis::glob;
 
 /// The prefix of the keys that this command locks for its own checks.
 pub(super) const PROBE_PREFIX: &str = "leasehold:probe:";
+/// Keeps a prefix valid even if its pattern is longer than any lock name.
+const PREFIX_CHARS_MAX: usize = 32;
 
 /// The keys to copy.
 #[derive(Debug)]
@@ -19,6 +21,16 @@ impl Selection {
     pub(super) fn matches(&self, key: &[u8]) -> bool {
         !key.starts_with(PROBE_PREFIX.as_bytes())
             && self.patterns.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
+    }
+
+    /// Returns name prefixes that cover all selected keys, and none of them twice.
+    pub(super) fn prefixes(&self) -> Vec<String> {
+        let is_literal = |c: &char| !c.is_control() && !"*?[\\".contains(*c);
+        let to_prefix = |pattern: &String| pattern.chars().take_while(is_literal).take(PREFIX_CHARS_MAX).collect();
+        let mut prefixes: Vec<String> = self.patterns.iter().map(to_prefix).collect();
+        prefixes.sort();
+        prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
+        prefixes
     }
 }
 
@@ -85,6 +97,15 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn prefixes_end_at_the_first_wildcard_and_do_not_overlap() {
+        let prefixes = |patterns: &[&str]| {
+            Selection { patterns: patterns.iter().map(ToString::to_string).collect(), counters: [].into() }.prefixes()
+        };
+        assert_eq!(prefixes(&["lock:a*", "job[12]", "lock:?x", "lock:b", r"a\*b"]), ["a", "job", "lock:"]);
+        assert_eq!(prefixes(&["lock:*", "*:lock"]), [""]);
+    }
 
     #[test]
     fn acquires_extensions_and_increments_are_changes_but_expiry_is_not() {

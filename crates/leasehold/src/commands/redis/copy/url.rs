@@ -6,6 +6,7 @@ use percent_encoding::percent_decode_str;
 const PORT_DEFAULT: u16 = 6379;
 
 /// `redis[s]://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]`. It has no `Debug`, because it contains a password.
+#[derive(Clone)]
 pub(super) struct RedisUrl {
     pub(super) is_tls: bool,
     pub(super) user: Option<String>,

@@ -3,6 +3,8 @@
 //! The cluster is written through its Redis port, so that the locks belong to the application's principal even if that
 //! is a Redis password.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_platform::random;
@@ -61,10 +63,11 @@ pub(super) async fn remove(target: &Server, locks: &[(Bytes, Lock)]) -> Result<(
 
 /// Stores the latches of `locks`, and ignores all others.
 pub(super) async fn put_latches(target: &Server, latches: &[Latch], locks: &[(Bytes, Lock)]) -> Result<(), Failure> {
+    let locks: BTreeMap<_, _> = locks.iter().map(|(key, lock)| (key, lock)).collect();
     let to_command = |latch: &Latch| {
-        let (key, lock) = locks.iter().find(|(key, _)| *key == latch.lock)?;
+        let lock = locks.get(&latch.lock)?;
         let args = [lock.owner.clone(), to_arg(lock.remaining_ms), to_arg(latch.remaining_ms)];
-        Some(eval(PUT_LATCH, &[key.clone(), latch.key.clone()], &args))
+        Some(eval(PUT_LATCH, &[latch.lock.clone(), latch.key.clone()], &args))
     };
     target.run_all(&latches.iter().filter_map(to_command).collect::<Vec<_>>()).await.map(drop)
 }
