@@ -21,8 +21,12 @@ const FNV_OFFSET: u32 = 0x811c_9dc5;
 const FNV_PRIME: u32 = 0x0100_0193;
 
 fn main() -> io::Result<()> {
+    let mut startup = cc::Build::new();
+    if env::var_os("CARGO_FEATURE_POSIX_FALLBACKS").is_some() {
+        startup.define("POSIX_FALLBACKS", None);
+    }
     // Link the object file directly, because the linker drops a library that nothing references.
-    for object in cc::Build::new().file("src/startup.c").compile_intermediates() {
+    for object in startup.file("src/startup.c").compile_intermediates() {
         println!("cargo:rustc-link-arg-bins={}", object.display());
     }
     let mut hash = FNV_OFFSET;

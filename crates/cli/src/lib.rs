@@ -7,6 +7,7 @@ pub mod connection;
 pub mod connectivity;
 pub mod exit;
 pub mod local_cluster;
+mod os;
 pub mod output;
 pub mod secret;
 pub mod signals;

@@ -8,11 +8,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use leasehold_client::Client;
-use rustix::process::{DumpableBehavior, Signal, getpid, set_dumpable_behavior};
+use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{self, SignalKind};
 
-use crate::broken_pipe;
 use crate::exit::{Exit, Failure};
+use crate::{broken_pipe, os};
 
 /// How long to wait for pending cancellations and releases before exiting.
 pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,20 +29,22 @@ const NODE_LOG_ONLY_SIGNALS: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::U
 /// forwarded in the order of this list, so that `TSTP` precedes `CONT`.
 ///
 /// Unnamed signals, and those that report a fault or resource limit of this process itself, are not forwarded.
-const FORWARDED_SIGNALS: [Signal; 12] = [
-    Signal::TSTP,
-    Signal::CONT,
-    Signal::USR1,
-    Signal::USR2,
-    Signal::WINCH,
-    Signal::ALARM,
-    Signal::VTALARM,
-    Signal::PROF,
-    Signal::IO,
-    Signal::URG,
-    Signal::POWER,
+const FORWARDED_SIGNALS: [&[Signal]; 3] = [
+    &[
+        Signal::TSTP,
+        Signal::CONT,
+        Signal::USR1,
+        Signal::USR2,
+        Signal::WINCH,
+        Signal::ALARM,
+        Signal::VTALARM,
+        Signal::PROF,
+        Signal::IO,
+        Signal::URG,
+    ],
+    os::NONSTANDARD_SIGNALS,
     // A service manager sends this to get a core dump of a hung program.
-    Signal::ABORT,
+    &[Signal::ABORT],
 ];
 
 /// A set of signal listeners. A signal that was ignored at startup (by `nohup` or a shell's `&`) stays ignored, both in
@@ -67,7 +69,7 @@ impl Signals {
 
     /// Listens for the non-terminating signals that are forwarded to a command.
     pub fn for_forwarding() -> Result<Self, Failure> {
-        Self::register(&FORWARDED_SIGNALS)
+        Self::register(&FORWARDED_SIGNALS.concat())
     }
 
     fn register(signals: &[Signal]) -> Result<Self, Failure> {
@@ -75,7 +77,7 @@ impl Signals {
         // tokio creates a socket pair for its first signal listener, and panics if the process is out of file
         // descriptors. Check for that here.
         drop(UnixStream::pair().map_err(failed)?);
-        let ignored = ignored_signal_mask();
+        let ignored = os::ignored_signal_mask();
         let not_ignored = signals.iter().filter(|signal| ignored >> (signal.as_raw() - 1) & 1 == 0);
         let listeners = not_ignored.map(|signal| Ok((*signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
         listeners.collect::<io::Result<_>>().map(Self).map_err(failed)
@@ -131,17 +133,10 @@ pub fn terminate_with_signal(signal: Signal) -> Exit {
     // PID 1 in a container cannot kill itself with a signal.
     if !getpid().is_init() {
         // This is a requested shutdown, so a core dump would be useless and could overwrite that of the child command.
-        let _best_effort = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+        os::disable_core_dump();
         let _ended = signal_hook::low_level::emulate_default_handler(signal.as_raw());
     }
     Exit::Custom(exit_code(signal))
-}
-
-/// Returns the bit mask of the signals that this process ignores, or 0 if it cannot be read.
-fn ignored_signal_mask() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
 }
 
 /// Returns the exit code that shells report for a process killed by `signal`.

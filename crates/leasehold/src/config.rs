@@ -218,7 +218,7 @@ impl Settings {
         };
         node.validate()?;
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
-        let host_names = [encryption.host_names(own_addresses), vec![node_id::hostname()]].concat();
+        let host_names = [encryption.host_names(own_addresses), vec![crate::os::hostname()]].concat();
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
         let redis = file.redis.resolve(&mut warnings)?;
         let http_origins = parse_origins(&args.http_origins.or(file.http_origins).unwrap_or_default())?;

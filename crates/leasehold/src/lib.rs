@@ -24,6 +24,7 @@ mod escaping_writer;
 #[doc(hidden)]
 pub mod fuzzing;
 mod logging;
+mod os;
 mod reaper;
 mod serve;
 mod service_user;

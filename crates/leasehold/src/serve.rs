@@ -14,7 +14,7 @@ use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, 
 use leasehold_platform::net::Listener;
 use leasehold_platform::tls::Protocol;
 use leasehold_platform::{descriptors, names};
-use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, getppid};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::field::display;
@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{self, Settings};
 use crate::systemd::SystemdNotifier;
-use crate::{logging, service_user, shutdown_noise};
+use crate::{logging, os, service_user, shutdown_noise};
 
 pub(crate) use crate::config::ServeArgs;
 
@@ -50,8 +50,7 @@ const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturatin
 pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     let is_check = args.check;
     if let Some(parent) = args.end_with_parent {
-        // The node can run without a parent-death signal, so ignore a failure.
-        let _best_effort = set_parent_process_death_signal(Some(Signal::KILL));
+        os::die_with_parent();
         if parent.is_some_and(|parent| Pid::from_raw(parent) != getppid()) {
             return Err(Failure::internal("the parent process has exited"));
         }

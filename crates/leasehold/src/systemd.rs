@@ -1,7 +1,6 @@
 //! Reports the node's status to systemd through `sd_notify(3)`, for units with `Type=notify`.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
@@ -86,7 +85,7 @@ impl SystemdNotifier {
 pub(crate) fn notify_socket_address() -> Option<io::Result<SocketAddr>> {
     let address = std::env::var_os(NOTIFY_SOCKET_VARIABLE).filter(|address| !address.is_empty())?;
     Some(match address.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
+        [b'@', name @ ..] => crate::os::abstract_address(name),
         _ => SocketAddr::from_pathname(&address),
     })
 }

@@ -8,13 +8,16 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The number of descriptors reserved for the log, snapshots and peers, if the limit is high enough.
 const RESERVED_FDS: u64 = 256;
+/// The soft limit if there is no hard limit, which is never the case on Linux. macOS may reject a higher one.
+const OPEN_MAX: u64 = 10_240;
 
 /// Raises the soft limit on open files to the hard limit. Returns the resulting limit, or `None` if unlimited.
 pub fn raise_limit() -> Option<u64> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = maximum.or(current.map(|current| current.max(OPEN_MAX)));
     // Some containers do not permit this, in which case the limit is unchanged.
-    let raised = current != maximum && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
-    if raised { maximum } else { current }
+    let raised = current != wanted && setrlimit(Resource::Nofile, Rlimit { current: wanted, maximum }).is_ok();
+    if raised { wanted } else { current }
 }
 
 /// Returns whether only the reserved descriptors remain, which clients must not use. A new descriptor gets the lowest

@@ -11,6 +11,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::TcpSocket;
 
+use crate::os;
+
 /// The flag of `serve` that takes the pid of this process, and kills the node when this process exits.
 pub(super) const END_WITH_PARENT_FLAG: &str = "--end-with-parent";
 /// The only `LEASEHOLD_*` variables that a node inherits. The others configure the user's real nodes.
@@ -46,7 +48,8 @@ pub struct LocalNode {
     pub flags: Vec<OsString>,
     pub variables: Vec<(&'static str, String)>,
     /// Sockets that are bound, but do not listen. The node can listen on their ports, connections are refused while it
-    /// is down, and the kernel assigns them to no other socket in the meantime.
+    /// is down, and the kernel assigns them to no other socket in the meantime. Outside Linux, they would keep the node
+    /// from listening, so they are closed when it starts.
     reserved_ports: Vec<TcpSocket>,
     process: Option<Child>,
 }
@@ -76,6 +79,17 @@ impl LocalNode {
     /// Returns another free address, which stays reserved for this node.
     pub fn reserve_address(&mut self) -> io::Result<String> {
         self.reserve(0)
+    }
+
+    /// Reserves the ports of a stopped node again, if its start had to release them.
+    pub fn restore_reservations(&mut self) -> io::Result<()> {
+        if self.reserved_ports.is_empty() {
+            let NodeAddresses { client, peer, http, redis } = self.addresses.clone();
+            for address in [client, peer, http].into_iter().chain(redis) {
+                self.reserve(address.parse::<SocketAddr>().map_err(io::Error::other)?.port())?;
+            }
+        }
+        Ok(())
     }
 
     fn reserve(&mut self, port: u16) -> io::Result<String> {
@@ -109,6 +123,9 @@ impl LocalNode {
         // shutdown. Any other node must receive Ctrl-C.
         if self.flags.iter().any(|flag| flag == END_WITH_PARENT_FLAG) {
             command.process_group(0);
+        }
+        if !os::CAN_SHARE_PORTS {
+            self.reserved_ports.clear();
         }
         self.process = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?);
         Ok(())

@@ -31,6 +31,9 @@ pub(super) async fn bootstrap(config: &str) -> Result<LocalCluster, Failure> {
     };
     let mut cluster = LocalCluster::launch(NODES, options, &Dialer::tcp()).await?;
     cluster.kill_all();
+    // Otherwise a proxy could be assigned the port of a node.
+    let reserved = cluster.nodes.iter_mut().try_for_each(LocalNode::restore_reservations);
+    reserved.map_err(|error| Failure::internal(format!("cannot reserve the port of a node: {error}")))?;
     Ok(cluster)
 }
 

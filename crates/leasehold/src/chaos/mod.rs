@@ -28,7 +28,6 @@ use leasehold_cli::output::{Format, format_duration_ms, print_notice, program_co
 use leasehold_cli::signals::{self, Signals};
 use leasehold_platform::descriptors;
 use leasehold_platform::net::Dialer;
-use rustix::process::{getpid, set_child_subreaper};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -40,6 +39,7 @@ use self::report::Report;
 use self::timeline::{Recorder, Timeline};
 use self::verdict::{CheckResult, Run, count, ttl_advice};
 use crate::config::LocalClusterConfig;
+use crate::os;
 use crate::reaper::descendants;
 
 const NODES: u64 = 3;
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: ChaosArgs) -> Result<Exit, Failure> {
     let mut signals = Signals::for_termination()?;
     descriptors::raise_limit();
     // If this fails, a reaper that is killed below may leave orphans, which their parent-death signal then ends.
-    let _best_effort = set_child_subreaper(Some(getpid()));
+    os::become_subreaper();
     let (interrupt, mut first_signal) = (CancellationToken::new(), None);
     let handle_signals = async {
         first_signal = Some(signals.next().await);
@@ -116,7 +116,7 @@ pub(crate) async fn run(args: ChaosArgs) -> Result<Exit, Failure> {
         result = Box::pin(run_experiment(&args, &config, &interrupt)) => result,
         _ = handle_signals => Ok(Exit::Ok),
     };
-    descendants::kill_and_reap_all(signals::CLEANUP_TIMEOUT).await;
+    descendants::kill_and_reap_all(None, signals::CLEANUP_TIMEOUT).await;
     result.map(|exit| first_signal.map_or(exit, signals::terminate_with_signal))
 }
 

@@ -159,7 +159,7 @@ impl ProcessTree {
         let _has_exited = kill_process_group(self.group, Signal::STOP);
         let mut stopped = Vec::new();
         loop {
-            let mut running = descendants::list(self.reaper);
+            let mut running = descendants::list(self.reaper, Some(self.group));
             running.retain(|process| !stopped.contains(process));
             if running.is_empty() {
                 return;
@@ -172,7 +172,10 @@ impl ProcessTree {
     /// Signals all processes, children first.
     pub(super) fn signal(self, signal: Signal) {
         // A process of another user cannot be signaled.
-        descendants::list(self.reaper).iter().rev().for_each(|process| _ = process.send_signal(signal));
+        descendants::list(self.reaper, Some(self.group))
+            .iter()
+            .rev()
+            .for_each(|process| _ = process.send_signal(signal));
     }
 }
 

@@ -41,11 +41,6 @@ impl NodeIdSetting {
     }
 }
 
-/// Returns the hostname of this machine or container, or an empty string if it cannot be read.
-pub(super) fn hostname() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,7 @@
 //! The line-based protocol between `leasehold lock` and its reaper, over two pipes.
 //!
 //! `leasehold lock` creates both pipes and keeps both ends of each. The reaper opens its ends through `/proc/PID/fd`,
-//! or receives them over a socket ([`super::pipe_transfer`]). As a result, neither the command nor any other process
+//! or receives them over a socket ([`os::offer_pipes`]). As a result, neither the command nor any other process
 //! inherits a pipe, and passing the descriptors needs no `unsafe` code. The instruction pipe is closed no matter how
 //! `leasehold lock` exits.
 //!
@@ -11,7 +11,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe;
 
-use super::{PROC_SELF_EXE, pipe_transfer};
+use crate::os;
 
 /// A message from `leasehold lock` to the reaper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -197,33 +197,15 @@ pub(crate) struct ReaperPipes {
 }
 
 impl ReaperPipes {
-    /// Returns the reaper's `--pipe` arguments: three `/proc` paths, or the name of a socket from which to receive the
-    /// pipes.
+    /// Returns the reaper's `--pipe` arguments.
     pub(crate) fn pipe_args(&self) -> io::Result<Vec<String>> {
-        // If the user cannot read the executable, the kernel also denies access to `/proc/PID/fd`. In that case, pass
-        // the pipes over a socket.
-        if File::open(PROC_SELF_EXE).is_ok() {
-            let fds = [self.instructions.as_raw_fd(), self.reports.as_raw_fd(), self.connection.as_raw_fd()];
-            return Ok(fds.map(|number| format!("/proc/{}/fd/{number}", std::process::id())).into());
-        }
-        Ok(vec![pipe_transfer::offer_pipes([
-            self.instructions.try_clone()?.into(),
-            self.reports.try_clone()?.into(),
-            self.connection.try_clone()?.into(),
-        ])?])
+        os::offer_pipes([self.instructions.as_fd(), self.reports.as_fd(), self.connection.as_fd()])
     }
 }
 
 /// Opens the pipes named by [`ReaperPipes::pipe_args`]. Also returns the serialized connection settings.
 pub(crate) fn open_pipes(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
-    let [instructions, reports, connection] = match locations {
-        [instructions, reports, connection] => {
-            [File::open(instructions)?, File::options().write(true).open(reports)?, File::open(connection)?]
-                .map(OwnedFd::from)
-        }
-        [name] => pipe_transfer::receive_pipes(name)?,
-        _ => return Err(io::Error::other("--pipe takes three paths or one socket name")),
-    };
+    let [instructions, reports, connection] = os::receive_pipes(locations)?;
     let mut settings = Vec::new();
     File::from(connection).read_to_end(&mut settings)?;
     Ok((MessageReceiver::new(pipe::Receiver::from_owned_fd(instructions)?), MessageSender::new(reports)?, settings))

@@ -5,19 +5,18 @@
 //! command may access the terminal immediately.
 
 use std::convert::Infallible;
-use std::ffi::{CString, OsString};
-use std::os::unix::ffi::OsStringExt as _;
+use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::{env, io};
 
 use leasehold_cli::exit::Exit;
-use nix::unistd::execvpe;
-use rustix::process::{Pid, Signal, getpgrp, getppid, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, getpgrp, getppid};
 use rustix::termios::tcgetpgrp;
 
 use super::foreground::{controlling_terminal, make_foreground};
-use super::{ReaperArgs, current_exe, report_exec_failure};
+use super::{ReaperArgs, report_exec_failure};
+use crate::os;
 
 /// systemd variables that hold the pid of the process they are meant for.
 const SYSTEMD_PID_VARIABLES: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD_EXEC_PID"];
@@ -47,8 +46,8 @@ pub(crate) struct LaunchArgs {
 
 impl LaunchArgs {
     /// Builds the command that runs `leasehold launch`.
-    pub(super) fn command(args: &ReaperArgs) -> Command {
-        let mut launch = Command::new(current_exe());
+    pub(super) fn command(args: &ReaperArgs) -> io::Result<Command> {
+        let mut launch = Command::new(os::current_exe()?);
         launch.arg0("leasehold").args(["launch", "--parent", &std::process::id().to_string()]);
         launch.args(["--instead-of", &args.parent.to_string()]);
         if let Some(wrapper_group) = args.home {
@@ -58,15 +57,14 @@ impl LaunchArgs {
             launch.arg("--without-sigpipe");
         }
         launch.arg("--").args(&args.command);
-        launch
+        Ok(launch)
     }
 }
 
 /// Prepares this process and execs the command. Returns only on failure.
 pub(crate) fn run(args: &LaunchArgs) -> ExitCode {
     let Some(program) = args.command.first() else { return Exit::Usage.into() };
-    // This setting survives `exec`, except into a program that runs as another user. Some containers do not permit it.
-    let _best_effort = set_parent_process_death_signal(Some(Signal::KILL));
+    os::set_parent_death_signal(Signal::KILL);
     if getppid() != Pid::from_raw(args.parent) {
         return Exit::Internal.into();
     }
@@ -101,13 +99,5 @@ fn exec_command(
         // `Command::exec` restores the default action for SIGPIPE, which the Rust runtime ignores.
         return Err(Command::new(program).args(arguments).env_clear().envs(environment).exec());
     }
-    let text = |text: OsString| CString::new(text.into_vec()).map_err(io::Error::from);
-    let command = command.iter().cloned().map(text).collect::<io::Result<Vec<_>>>()?;
-    let variable = |(mut name, value): (OsString, OsString)| {
-        name.push("=");
-        name.push(value);
-        text(name)
-    };
-    let environment = environment.map(variable).collect::<io::Result<Vec<_>>>()?;
-    Ok(execvpe(&command[0], &command, &environment)?)
+    os::exec_ignoring_sigpipe(command, environment)
 }

@@ -7,31 +7,24 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use leasehold_cli::exit::{Exit, Failure, report_result};
-use leasehold_cli::output::print_notice;
+use leasehold_cli::output::{print_notice, sanitize};
 use leasehold_cli::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
-use rustix::param::linux_execfn;
-use rustix::process::{
-    Pid, Signal, WaitStatus, getpid, getppid, kill_process_group, set_child_subreaper, set_parent_process_death_signal,
-};
+use rustix::process::{Pid, Signal, WaitStatus, getpid, getppid, kill_process_group};
 use rustix::stdio::{dup2_stdin, dup2_stdout};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 pub(crate) mod control;
 pub(crate) mod descendants;
-pub(crate) mod fd_passing;
 pub(crate) mod foreground;
 mod launch;
 mod margins;
-mod pipe_transfer;
 mod release;
 
 use control::{Instruction, MessageSender, Report};
@@ -40,8 +33,8 @@ pub(crate) use launch::{LaunchArgs, run as launch};
 pub(crate) use margins::SignalMargins;
 use release::release_locks;
 
-/// Refers to the running executable, even if the file on disk has been replaced.
-const PROC_SELF_EXE: &str = "/proc/self/exe";
+use crate::os::{self, Process};
+
 /// Set by `startup.c`, only within this process, if SIGPIPE was ignored at startup.
 const SIGPIPE_VARIABLE: &str = "LEASEHOLD_IGNORES_SIGPIPE";
 /// The delay between the command's exit and SIGTERM to the processes that it left behind. The last process of a
@@ -63,7 +56,7 @@ pub(crate) struct ReaperArgs {
     /// Process id of `leasehold lock`
     #[arg(long)]
     parent: i32,
-    /// Paths of the control, status and settings pipes, or the name of an abstract socket to receive them from
+    /// Paths of the control, status and settings pipes, or the name of a socket to receive them from
     #[arg(long, required = true)]
     pipe: Vec<String>,
     /// Initial lease deadline, in nanoseconds (CLOCK_BOOTTIME)
@@ -95,7 +88,7 @@ impl ReaperArgs {
         wrapper_group: Option<Pid>,
         command: &[OsString],
     ) -> std::io::Result<tokio::process::Command> {
-        let mut reaper = tokio::process::Command::new(current_exe());
+        let mut reaper = tokio::process::Command::new(os::current_exe()?);
         reaper.arg0("leasehold").args(["reaper", "--parent", &std::process::id().to_string()]);
         let pipes = reaper_pipes.pipe_args()?;
         reaper.args(pipes.iter().flat_map(|location| ["--pipe", location.as_str()]));
@@ -115,12 +108,6 @@ impl ReaperArgs {
     }
 }
 
-fn current_exe() -> PathBuf {
-    let link = PathBuf::from(PROC_SELF_EXE);
-    // Without `/proc`, fall back to the path that was passed to `execve`.
-    if link.exists() { link } else { OsStr::from_bytes(linux_execfn().to_bytes()).into() }
-}
-
 /// Runs the reaper on the main thread, because its children receive the parent-death signal when the thread that
 /// spawned them exits.
 pub(crate) fn run(args: ReaperArgs) -> ExitCode {
@@ -138,9 +125,10 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     let _ignored_signals = (Signals::for_termination()?, Signals::for_forwarding()?);
     // SIGCHLD reports both state changes of children and, as the parent-death signal, the death of the parent.
     let mut child_signals = signal(SignalKind::child()).map_err(|error| failed("signals", error))?;
-    // Some containers do not permit these calls. The instruction pipe then still reveals the parent's death, but
-    // processes that leave the command's group may outlive the command.
-    let _best_effort = (set_parent_process_death_signal(Some(Signal::CHILD)), set_child_subreaper(Some(getpid())));
+    // If these calls have no effect, the instruction pipe still reveals the parent's death, but processes that leave
+    // the command's group may outlive the command.
+    os::set_parent_death_signal(Signal::CHILD);
+    os::become_subreaper();
     let (mut instructions, reports, connection) =
         control::open_pipes(&args.pipe).map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
@@ -176,7 +164,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
                     reaper.kill();
                 }
             },
-            _ = child_signals.recv() => if getppid() != parent { reaper.kill() },
+            _ = child_signals.recv(), if reaper.needs_sigchld() => if getppid() != parent { reaper.kill() },
             () = sleep(reaper.next_poll_delay()) => {}
         }
     }
@@ -191,7 +179,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
 fn spawn_command(args: &ReaperArgs) -> Result<Pid, u8> {
     let Some(program) = args.command.first() else { return Err(127) };
     // The `Child` can be dropped: the reaper waits for the command along with all its other children.
-    let started = LaunchArgs::command(args).process_group(0).spawn();
+    let started = LaunchArgs::command(args).and_then(|mut launch| launch.process_group(0).spawn());
     started.map(|child| Pid::from_child(&child)).map_err(|error| report_exec_failure(program, &error))
 }
 
@@ -235,14 +223,14 @@ enum Phase {
 }
 
 impl Reaper {
-    /// Handles all pending state changes of children. Returns whether any child remains.
+    /// Handles all pending state changes of children. Returns whether any descendant remains.
     fn reap_children(&mut self) -> bool {
         loop {
-            match descendants::reap() {
+            match descendants::reap(Some(self.command_pid)) {
                 ReapOutcome::ChildChanged(pid, status) if pid == self.command_pid => self.handle_command_status(status),
                 ReapOutcome::ChildChanged(..) => {}
                 ReapOutcome::Unchanged => return true,
-                ReapOutcome::NoChildren => return false,
+                ReapOutcome::NoDescendants => return false,
             }
         }
     }
@@ -279,7 +267,7 @@ impl Reaper {
     fn terminate(&mut self, grace: Duration) {
         if matches!(self.phase, Phase::Running | Phase::Draining(_)) {
             self.phase = Phase::Terminating(self.clock.now().after(grace));
-            descendants::send_sigterm_to_all();
+            descendants::send_sigterm_to_all(self.command_pid);
         }
     }
 
@@ -293,6 +281,11 @@ impl Reaper {
         matches!(self.phase, Phase::Killing { .. })
     }
 
+    /// The fallbacks poll instead while they read the process table in every round, because each read causes a SIGCHLD.
+    fn needs_sigchld(&self) -> bool {
+        os::CAN_ADOPT_ORPHANS || !(self.has_command_exited || self.is_killing())
+    }
+
     fn check_deadlines(&mut self) {
         let now = self.clock.now();
         let left = self.deadline.since(now);
@@ -302,7 +295,7 @@ impl Reaper {
                 self.terminate(self.margins.sigterm);
             }
             Phase::Draining(at) if now >= *at => {
-                report_leftover_processes();
+                report_leftover_processes(self.command_pid);
                 self.terminate(LEFTOVER_KILL_DELAY);
             }
             Phase::Terminating(at) if now >= *at => self.kill(),
@@ -312,11 +305,11 @@ impl Reaper {
             self.kill();
         }
         if let Phase::Killing { rounds_done, .. } = &mut self.phase {
-            if !self.has_command_exited {
-                // Kill at least the command's process group, in case `/proc` cannot be read.
+            if os::CAN_ADOPT_ORPHANS && !self.has_command_exited {
+                // Kill at least the command's process group, in case the process table cannot be read.
                 let _ = kill_process_group(self.command_pid, Signal::KILL);
             }
-            let unkillable = descendants::send_sigkill_to_all();
+            let unkillable = descendants::send_sigkill_to_all(Some(self.command_pid));
             *rounds_done += 1;
             if *rounds_done == KILL_ROUNDS_BEFORE_WARNING && !unkillable.is_empty() {
                 let pids: Vec<String> = unkillable.iter().map(|pid| pid.as_raw_nonzero().to_string()).collect();
@@ -342,10 +335,11 @@ impl Reaper {
 
 /// Prints the processes that the command left behind, so that the user can see why a service that a script started in
 /// the background is being stopped.
-fn report_leftover_processes() {
-    let leftovers = descendants::list(getpid());
-    let mut names: Vec<String> =
-        leftovers.iter().take(REPORTED_PROCESSES_MAX).map(|process| process.display_name()).collect();
+fn report_leftover_processes(command_group: Pid) {
+    let leftovers = descendants::list(getpid(), Some(command_group));
+    let display_name =
+        |process: &Process| format!("{} ({})", sanitize(process.name().trim_end()), process.pid.as_raw_nonzero());
+    let mut names: Vec<String> = leftovers.iter().take(REPORTED_PROCESSES_MAX).map(display_name).collect();
     if leftovers.len() > names.len() {
         names.push(format!("{} more", leftovers.len() - names.len()));
     }

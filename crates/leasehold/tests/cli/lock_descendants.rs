@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
 use crate::support::processes::{HeartbeatProcess, child_pids, pids_under_lock, run_heartbeat_if_requested, uptime};
-use crate::support::{BackgroundProcess, Cluster, eventually, report_skipped};
+use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, report_skipped};
 
 /// The fraction of the TTL that a client relies on. The rest is the margin for clock drift.
 const USABLE_TTL_FRACTION: f64 = 0.998;
@@ -63,6 +63,25 @@ fn grandchild_in_own_session_is_killed_when_command_exits() {
     assert_eq!(fixture.wrapper.wait().code, 4);
     assert!(pids_under_lock(&cluster.endpoints, &token).is_empty(), "no process outlives the wrapper");
     assert_eq!(cluster.holder_count("a"), 0, "the lock is free");
+}
+
+#[test]
+fn killing_wrapper_kills_child_in_own_session() {
+    let script = "setsid sh -c 'echo $$; exec sleep 100' & wait";
+    let cluster = Cluster::start();
+    let mut wrapper = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", script]));
+    let child = wrapper.read_line().parse().unwrap();
+    wrapper.signal(Signal::KILL);
+    eventually("the end of the child", || !is_alive(child));
+}
+
+/// With the fallbacks, this also shows that the feature has selected them.
+#[test]
+fn daemon_outlives_lock_only_with_fallbacks() {
+    let script = "setsid -f sh -c 'echo $$; exec sleep 100 >&- 2>&-' | cat";
+    let pid = Cluster::start().run(["lock", "a", "--", "sh", "-c", script]).stdout.trim().parse().unwrap();
+    let has_survived = is_alive(pid) && kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).is_ok();
+    assert_eq!(has_survived, cfg!(feature = "posix-fallbacks"));
 }
 
 /// The lock is released only after the last descendant has exited, so the next holder never overlaps with one.
@@ -167,6 +186,7 @@ fn wrapper_kills_descendants_and_releases_lock_when_reaper_is_killed() {
 
 /// Simulates `pkill -9 leasehold`.
 #[test]
+#[cfg_attr(feature = "posix-fallbacks", ignore = "needs a parent-death signal")]
 fn command_dies_when_wrapper_and_reaper_are_both_killed() {
     let cluster = Cluster::start();
     // Bound the sleep, in case nothing kills the command.

@@ -54,7 +54,9 @@ const SHELL_CASES: [(&str, &str); 21] = [
     ),
 ];
 
-const CATCHABLE_SIGNALS: &str = "TERM HUP USR1 USR2 ALRM VTALRM PROF IO URG PWR ABRT WINCH";
+const CATCHABLE_SIGNALS: &str = "TERM HUP USR1 USR2 ALRM VTALRM PROF IO URG ABRT WINCH";
+const USES_FALLBACKS: bool = cfg!(feature = "posix-fallbacks");
+const LINUX_SIGNALS: &str = if USES_FALLBACKS { "" } else { "PWR" };
 
 /// Sends signals to the started process, first with a command that traps them, then with one that does not.
 const SIGNAL_SCRIPT: &str = r#"
@@ -77,7 +79,11 @@ fn run_script(script: &str, wrapper: &str) -> RunOutput {
     // Use a symlink, because the shell splits `$UNDER` at spaces and the binary's path may contain some.
     symlink(env!("CARGO_BIN_EXE_leasehold"), dir.path().join("leasehold")).unwrap();
     let mut shell = Command::new("sh");
-    shell.args(["-c", script]).env("UNDER", wrapper).env("SIGNALS", CATCHABLE_SIGNALS).current_dir(dir.path());
+    shell
+        .args(["-c", script])
+        .env("UNDER", wrapper)
+        .env("SIGNALS", format!("{CATCHABLE_SIGNALS} {LINUX_SIGNALS}"))
+        .current_dir(dir.path());
     let mut run = run(shell.stdin(Stdio::null()));
     run.stdout = run.stdout.replace(dir.path().to_str().unwrap(), "FOLDER");
     run
@@ -89,6 +95,10 @@ fn command_behaves_identically_with_and_without_lock() {
     let wrapped = format!("./leasehold lock a --endpoints {} --", cluster.endpoints);
     let may_unshare = Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|run| run.status.success());
     for (case, script) in SHELL_CASES.into_iter().chain([("signals", SIGNAL_SCRIPT)]) {
+        // The fallbacks do not support Linux containers.
+        if script.contains("unshare") && USES_FALLBACKS {
+            continue;
+        }
         if script.contains("unshare") && !may_unshare {
             report_skipped(&format!("{case}: this user may not make namespaces"));
             continue;

@@ -51,6 +51,7 @@ impl FakeSystemd {
 }
 
 #[test]
+#[cfg_attr(feature = "posix-fallbacks", ignore = "needs abstract sockets")]
 fn node_notifies_systemd_of_ready_status_watchdog_and_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
@@ -90,6 +91,7 @@ fn first_node_of_cold_start_notifies_ready_without_quorum() {
 
 /// By default, systemd accepts notifications only from the main process, which is the wrapper rather than the command.
 #[test]
+#[cfg_attr(feature = "posix-fallbacks", ignore = "needs abstract sockets")]
 fn lock_relays_systemd_notifications_from_main_process() {
     let cluster = Cluster::start();
     let dir = tempfile::tempdir().unwrap();

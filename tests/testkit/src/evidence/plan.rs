@@ -62,6 +62,7 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         ignored_tests_tier("runbooks", "manual"),
         packages_tier(),
         rustdoc_tier(),
+        portability_tier(),
     ])
 }
 
@@ -69,7 +70,8 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
 /// slices of each tier, so that every CI slice eventually runs.
 #[must_use]
 pub fn slice_for_commit(tiers: &[LongTier], commit_count: usize) -> &Slice {
-    let tier = &tiers[commit_count % tiers.len()];
+    let tiers: Vec<&LongTier> = tiers.iter().filter(|tier| tier.slices.iter().any(|slice| slice.runs_in_ci)).collect();
+    let tier = tiers[commit_count % tiers.len()];
     let slices: Vec<&Slice> = tier.slices.iter().filter(|slice| slice.runs_in_ci).collect();
     slices[commit_count / tiers.len() % slices.len()]
 }
@@ -185,6 +187,20 @@ fn rustdoc_tier() -> LongTier {
     let run =
         "doc --locked --workspace --no-deps --target-dir target/clippy --config build.rustdocflags=['-Dwarnings']";
     LongTier { name: "rustdoc", slices: vec![new_slice("rustdoc", "all", vec![SliceStep::Cargo(split_args(run))])] }
+}
+
+/// Each slice needs its own build, so none runs in CI.
+fn portability_tier() -> LongTier {
+    let type_check = |system| SliceStep::Script("tests/scripts/type-check", split_args(system));
+    let tests = "test --locked --workspace --features leasehold/posix-fallbacks --test cli -- \
+                 chaos:: demo:: dev_ lock:: lock_descendants:: lock_killed:: lock_terminal:: lock_transparency::";
+    let slices = [
+        ("macos", type_check("macos")),
+        ("oldest-rust", type_check("linux")),
+        ("fallbacks", SliceStep::Cargo(split_args(tests))),
+    ];
+    let slices = slices.map(|(name, step)| Slice { runs_in_ci: false, ..new_slice("portability", name, vec![step]) });
+    LongTier { name: "portability", slices: slices.into() }
 }
 
 #[cfg(test)]

@@ -1,8 +1,13 @@
-//! Detects whether a direct write with `RWF_DSYNC` is durable on the log's file system.
+//! The log's Linux-only calls. Detects whether a direct write with `RWF_DSYNC` is durable on its file system.
 
+use std::fs::File;
+use std::io::IoSlice;
 use std::path::Path;
 
-use rustix::fs::{FsWord, statfs};
+use rustix::fs::{Advice, FsWord, OFlags, fadvise, statfs};
+use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+
+pub(super) const DIRECT_IO_FLAG: OFlags = OFlags::DIRECT;
 
 /// Local file systems whose kernel code is known to honor `RWF_DSYNC`, by magic number (statfs(2)). An overlay is
 /// assumed to be backed by one of the others.
@@ -33,6 +38,15 @@ pub(super) fn supports_dsync_writes(dir: &Path) -> bool {
         }
     }
     known.is_some()
+}
+
+pub(super) fn write_dsync(file: &File, bytes: &[IoSlice<'_>], offset: u64) -> Result<usize, Errno> {
+    pwritev2(file, bytes, offset, ReadWriteFlags::DSYNC)
+}
+
+/// Best effort: a file system that ignores the advice keeps serving the cached pages.
+pub(super) fn evict_cached_pages(file: &File) {
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
 }
 
 fn dsync_fs_name(kind: FsWord) -> Option<&'static str> {

@@ -7,6 +7,7 @@ mod archive;
 #[cfg(test)]
 mod crash_tests;
 mod durability_marker;
+#[cfg_attr(any(not(target_os = "linux"), feature = "posix-fallbacks"), path = "file_system_posix.rs")]
 mod file_system;
 mod flusher;
 mod format;

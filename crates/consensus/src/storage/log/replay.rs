@@ -4,8 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::Advice;
-
+use super::file_system::evict_cached_pages;
 use super::format::{BLOCK_BYTES, Record, SegmentHeader, corruption_error};
 use super::record::StoredLogId;
 use super::segments::{LogContents, is_next_index, segment_path};
@@ -56,8 +55,7 @@ pub(super) fn read_segments(dir: &Path, mut content: LogContents) -> io::Result<
 fn read_uncached(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     file.sync_data()?;
-    // Best effort: a file system that ignores the advice serves the cached pages.
-    let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
+    evict_cached_pages(&file);
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
     Ok(bytes)

@@ -18,10 +18,9 @@ use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::storage::{file_removal, files};
-use rustix::fs::OFlags;
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::io::Errno;
 
-use super::file_system::supports_dsync_writes;
+use super::file_system::{DIRECT_IO_FLAG, supports_dsync_writes, write_dsync};
 use super::flusher::SyncCompletion;
 use super::format::BLOCK_BYTES;
 use super::segments::segment_path;
@@ -208,7 +207,7 @@ impl SegmentFiles {
         let mut done = 0;
         while self.use_direct_io && padding + done < self.buffer.len() {
             let bytes = [IoSlice::new(&self.buffer[padding + done..])];
-            match rustix::io::pwritev2(&open.file, &bytes, start + done as u64, ReadWriteFlags::DSYNC) {
+            match write_dsync(&open.file, &bytes, start + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => done += written,
                 Err(Errno::INTR) => {}
@@ -242,7 +241,7 @@ impl SegmentFiles {
         }
         let mut options = File::options();
         options.create(true).truncate(false).write(true);
-        let direct = || options.clone().custom_flags(OFlags::DIRECT.bits().cast_signed()).open(&path);
+        let direct = || options.clone().custom_flags(DIRECT_IO_FLAG.bits().cast_signed()).open(&path);
         let open = || if self.use_direct_io { direct().or_else(|_| options.open(&path)) } else { options.open(&path) };
         let file = retry_while_exhausted(open)?;
         retry_while_exhausted(|| files::sync_dir(&self.dir))?;

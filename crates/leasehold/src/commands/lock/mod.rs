@@ -17,10 +17,10 @@ use super::lock_format::loss_reason_text;
 use super::reason_suffix;
 use super::wait_reporter::WaitReporter;
 use crate::cli::{HolderArgs, LockRequestArgs};
+use crate::os;
 use crate::systemd::NOTIFY_SOCKET_VARIABLE;
 
 mod environment;
-mod notify;
 mod renewal_warning;
 mod supervise;
 mod terminal;
@@ -230,7 +230,7 @@ async fn run_and_release(
     guard.set_exit_status(Exit::Internal.code().into());
     let hold_deadline = Clock::system().now().after(job.at_least);
     let mut environment = environment::command_env(&guard, &job.client);
-    environment.0.extend(notify::start_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
+    environment.0.extend(os::start_notify_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
     let connection = job.client.connection.settings();
     let held_locks = HeldLocks { description: &job.description, guard: &guard, ttl: job.ttl };
     let outcome = tokio::select! {

@@ -11,13 +11,14 @@ use leasehold_cli::output::{print_notice, sanitize};
 use leasehold_cli::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
-use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
+use rustix::process::{Pid, Signal};
 use tokio::process::Child;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::environment::Environment;
 use super::terminal::{StopAction, Terminal};
 use crate::commands::lock_format::loss_reason_text;
+use crate::os;
 use crate::reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report};
 use crate::reaper::{ReaperArgs, SignalMargins, descendants, detach_stdio};
 
@@ -57,8 +58,8 @@ pub(super) async fn supervise(
     signals: &mut Signals,
 ) -> Result<CommandOutcome, Failure> {
     let failed = |error| Failure::internal(format!("cannot start the command's supervisor process (reaper): {error}"));
-    // Adopt the reaper's descendants if it dies. Some containers do not permit this.
-    let _best_effort = set_child_subreaper(Some(getpid()));
+    // Adopt the reaper's descendants if it dies.
+    os::become_subreaper();
     let mut forwarded_signals = Signals::for_forwarding()?;
     let ControlChannel { instructions, mut reports, reaper_pipes } =
         ControlChannel::new(Some(connection)).map_err(failed)?;
@@ -249,7 +250,7 @@ impl<'a> Supervisor<'a> {
         if self.deadline.since(now) <= self.margins.sigkill / 2 {
             self.is_reaper_overdue = true;
             // Kill before printing, because printing may block. The same order applies in `handle_loss`.
-            descendants::send_sigkill_to_all();
+            descendants::send_sigkill_to_all(self.process_group);
             self.handle_lease_expiring();
         }
     }
@@ -296,7 +297,7 @@ impl<'a> Supervisor<'a> {
     async fn finish(mut self, mut reaper: Child) -> Result<CommandOutcome, Failure> {
         let status = reaper.wait().await;
         if self.is_reaper_overdue || !status.as_ref().is_ok_and(std::process::ExitStatus::success) {
-            descendants::kill_and_reap_all(KILL_TIMEOUT).await;
+            descendants::kill_and_reap_all(self.process_group, KILL_TIMEOUT).await;
         }
         self.reclaim_terminal();
         let reached_wrapper = self.killed_by.is_some_and(|signal| self.received_signals.contains(&signal));

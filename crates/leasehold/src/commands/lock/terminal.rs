@@ -11,7 +11,7 @@ use std::io::IsTerminal;
 use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, getppid, getsid, kill_current_process_group};
 use rustix::termios::{Termios, tcgetattr, tcgetpgrp, tcsetpgrp};
 
-use crate::reaper::descendants::parent_of;
+use crate::os::parent_of;
 use crate::reaper::foreground::{controlling_terminal, make_foreground};
 
 /// The controlling terminal of this process.

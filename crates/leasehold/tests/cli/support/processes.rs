@@ -48,7 +48,10 @@ pub(crate) fn uptime() -> Duration {
 /// [`HEARTBEAT_FILE_VARIABLE`] is set.
 pub(crate) fn run_heartbeat_if_requested() {
     let Some(file) = std::env::var_os(HEARTBEAT_FILE_VARIABLE) else { return };
-    setsid().unwrap();
+    // The fallbacks find an orphan only by its process group.
+    if !cfg!(feature = "posix-fallbacks") {
+        setsid().unwrap();
+    }
     // No test waits longer than this.
     while has_run_less_than(Duration::from_secs(120)) {
         write_uptime(Path::new(&file));

@@ -17,22 +17,22 @@ use rustix::net::{
 const DESCRIPTORS_MAX: usize = 253;
 
 /// Returns a new random abstract socket name and its address. The name is visible to other processes once it is bound.
-pub(crate) fn new_abstract_address(purpose: &str) -> io::Result<(String, SocketAddr)> {
+pub(super) fn new_abstract_address(purpose: &str) -> io::Result<(String, SocketAddr)> {
     let name = format!("leasehold-{purpose}-{}", SessionId::random());
     let address = SocketAddr::from_abstract_name(&name)?;
     Ok((name, address))
 }
 
 #[derive(Debug)]
-pub(crate) struct ReceivedMessage {
-    pub(crate) length: usize,
-    pub(crate) descriptors: Vec<OwnedFd>,
+pub(super) struct ReceivedMessage {
+    pub(super) length: usize,
+    pub(super) descriptors: Vec<OwnedFd>,
     /// The sender's credentials, if `SO_PASSCRED` is set on the socket.
-    pub(crate) sender: Option<UCred>,
+    pub(super) sender: Option<UCred>,
 }
 
 /// Sends `payload` and `descriptors` in one message.
-pub(crate) fn send(socket: impl AsFd, payload: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+pub(super) fn send(socket: impl AsFd, payload: &[u8], descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !descriptors.is_empty() && !control.push(SendAncillaryMessage::ScmRights(descriptors)) {
@@ -43,7 +43,7 @@ pub(crate) fn send(socket: impl AsFd, payload: &[u8], descriptors: &[BorrowedFd<
 }
 
 /// Receives a message into `payload`. The received descriptors are close-on-exec.
-pub(crate) fn receive(socket: impl AsFd, payload: &mut [u8]) -> io::Result<ReceivedMessage> {
+pub(super) fn receive(socket: impl AsFd, payload: &mut [u8]) -> io::Result<ReceivedMessage> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX), ScmCredentials(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let length = recvmsg(socket, &mut [IoSliceMut::new(payload)], &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;

@@ -11,8 +11,7 @@ use rustix::net::UCred;
 use rustix::net::sockopt::set_socket_passcred;
 use rustix::process::{Pid, geteuid, getpid};
 
-use crate::reaper::descendants::parent_of;
-use crate::reaper::fd_passing;
+use super::{fd_passing, parent_of};
 use crate::systemd;
 
 /// The maximum message size that systemd reads.
@@ -23,7 +22,7 @@ const MAINPID_PREFIX: &[u8] = b"MAINPID";
 
 /// Starts the relay and returns the command's value for `NOTIFY_SOCKET`. Returns `None` if there is no systemd socket
 /// or the relay cannot start.
-pub(super) fn start_relay() -> Option<String> {
+pub(crate) fn start_relay() -> Option<String> {
     let systemd_address = systemd::notify_socket_address()?;
     // If this fails, the command inherits systemd's own address.
     systemd_address.and_then(|systemd_address| spawn_relay(&systemd_address)).ok()

@@ -1,0 +1,24 @@
+//! The process facilities that differ between Linux and other systems. Both modules provide the same items.
+//!
+//! The feature `posix-fallbacks` selects the fallbacks on Linux too, so that the tests can run them. The other
+//! Linux-only calls are in `leasehold_cli`'s `os` module and in the log's `file_system` module.
+
+use rustix::process::Pid;
+
+#[cfg_attr(all(target_os = "linux", not(feature = "posix-fallbacks")), path = "linux/mod.rs")]
+#[cfg_attr(any(not(target_os = "linux"), feature = "posix-fallbacks"), path = "posix/mod.rs")]
+mod system;
+
+pub(crate) use system::{
+    CAN_ADOPT_ORPHANS, Process, abstract_address, all_processes, become_subreaper, current_exe, die_with_parent,
+    exec_ignoring_sigpipe, hostname, offer_pipes, parent_of, receive_pipes, set_parent_death_signal,
+    start_notify_relay,
+};
+
+/// A row of the process table.
+pub(crate) struct ProcessEntry {
+    pub(crate) process: Process,
+    pub(crate) parent: Pid,
+    /// The process group, if it is needed to find orphans (see [`CAN_ADOPT_ORPHANS`]).
+    pub(crate) group: Option<Pid>,
+}
