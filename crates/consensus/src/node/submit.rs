@@ -145,9 +145,8 @@ impl RaftInstance {
     /// and retry by itself: it may have been suspended since it accepted the request, and the client may have moved on
     /// to another node.
     fn interpret_outcome(&self, command: &Bytes, submitted: SubmitOutcome, deadline: Instant) -> SubmitResult {
-        if let SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome) = &submitted
-            && let Outcome::Rejected(Rejection::DeadlineExceeded { now, .. }) = outcome
-        {
+        let (SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome)) = &submitted;
+        if let Outcome::Rejected(Rejection::DeadlineExceeded { now, .. }) = outcome {
             self.leader_log_time.fetch_max(now.0, Ordering::AcqRel);
         }
         match submitted {

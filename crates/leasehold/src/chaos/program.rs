@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::pin::pin;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::timeline::{Execution, Recorder};
+use crate::os;
 use crate::reaper::control::{ControlChannel, Report, moment_from_nanos};
 use crate::reaper::{ReaperArgs, SignalMargins, descendants};
 
@@ -28,6 +30,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 const LINE_BYTES_MAX: usize = 1_000;
 /// How long to leave output unread once it exceeds its limit, so that endless output does not take the CPU.
 const OUTPUT_BACKOFF: Duration = Duration::from_millis(10);
+/// How long output is read after the reaper has exited. A daemon that it could not find keeps the pipe open.
+const OUTPUT_DRAIN_MAX: Duration = if os::CAN_ADOPT_ORPHANS { Duration::MAX } else { Duration::from_millis(200) };
 
 /// Fails unless `program` is an executable file, or the name of one on `PATH`.
 pub(super) fn ensure_executable(program: &OsStr) -> Result<(), Failure> {
@@ -114,7 +118,14 @@ impl Program {
             reaper.wait().await.map(|_| code)
         };
         let output = pipe::Receiver::from_owned_fd(output.into())?;
-        tokio::join!(supervise, read_lines(output, on_line)).0
+        let (mut supervise, mut reading) = (pin!(supervise), pin!(read_lines(output, on_line)));
+        tokio::select! {
+            () = &mut reading => supervise.await,
+            result = &mut supervise => {
+                let _is_still_open = tokio::time::timeout(OUTPUT_DRAIN_MAX, reading).await;
+                result
+            }
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! The process facilities that differ between Linux and other systems. Both modules provide the same items.
 //!
-//! The feature `posix-fallbacks` selects the fallbacks on Linux too, so that the tests can run them. The other
-//! Linux-only calls are in `leasehold_cli`'s `os` module and in the log's `file_system` module.
+//! The feature `posix-fallbacks` selects the fallbacks on Linux too, so that the tests can run them. It also
+//! switches `leasehold_cli`'s `os` module and the log's `file_system` module. It does not affect the client's clock, or
+//! the code that reads memory limits, resolver settings and CPU usage where their files exist.
 
 use rustix::process::Pid;
 

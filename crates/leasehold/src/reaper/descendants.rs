@@ -3,6 +3,7 @@
 //! Where a process cannot adopt orphans, they are identified by their process group: either `command_group`, or one
 //! that a descendant leads. An orphan in any other group is missed.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use rustix::io::Errno;
@@ -17,12 +18,19 @@ use crate::os::{self, Process, ProcessEntry};
 const KILL_BACKOFF_MIN: Duration = Duration::from_millis(2);
 const KILL_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
+/// The groups that descendants may have led when they got SIGTERM, which can end their parents. Unset on Linux.
+static TERMINATED_GROUPS: OnceLock<Vec<Pid>> = OnceLock::new();
+
+fn known_groups(command_group: Option<Pid>) -> Vec<Pid> {
+    TERMINATED_GROUPS.get().into_iter().flatten().copied().chain(command_group).collect()
+}
+
 /// Returns the descendants of a process, parents before children. The list is empty if the process table cannot be
 /// read.
 pub(crate) fn list(ancestor: Pid, command_group: Option<Pid>) -> Vec<Process> {
     let mut found = Vec::new();
     let mut rest = os::all_processes().unwrap_or_default();
-    let (mut parents, mut groups) = (vec![ancestor], Vec::from_iter(command_group));
+    let (mut parents, mut groups) = (vec![ancestor], known_groups(command_group));
     loop {
         let mut next: Vec<ProcessEntry> = rest.extract_if(.., |entry| parents.contains(&entry.parent)).collect();
         if next.is_empty() {
@@ -37,16 +45,22 @@ pub(crate) fn list(ancestor: Pid, command_group: Option<Pid>) -> Vec<Process> {
     }
 }
 
-/// Returns whether the group has a member that is not a zombie, or `false` if this process would have adopted it.
-fn has_unadopted_orphans(group: Pid) -> bool {
+/// Returns whether a known group has a member that is not a zombie, or `false` if this process would have adopted it.
+fn has_unadopted_orphans(command_group: Pid) -> bool {
+    let groups = known_groups(Some(command_group));
+    let is_member = |entry: &ProcessEntry| entry.group.is_some_and(|group| groups.contains(&group));
     !os::CAN_ADOPT_ORPHANS
-        && test_kill_process_group(group) != Err(Errno::SRCH)
-        && os::all_processes().ok().is_none_or(|all| all.iter().any(|entry| entry.group == Some(group)))
+        && groups.iter().any(|group| test_kill_process_group(*group) != Err(Errno::SRCH))
+        && os::all_processes().ok().is_none_or(|all| all.iter().any(is_member))
 }
 
 /// Sends SIGTERM to all descendants, followed by SIGCONT so that stopped ones can handle it.
 pub(crate) fn send_sigterm_to_all(command_group: Pid) {
-    for process in list(getpid(), Some(command_group)) {
+    let descendants = list(getpid(), Some(command_group));
+    if !os::CAN_ADOPT_ORPHANS {
+        TERMINATED_GROUPS.get_or_init(|| descendants.iter().map(|process| process.pid).collect());
+    }
+    for process in descendants {
         for signal in [Signal::TERM, Signal::CONT] {
             // Permission errors are reported later, when SIGKILL fails too.
             let _ = process.send_signal(signal);
@@ -56,7 +70,7 @@ pub(crate) fn send_sigterm_to_all(command_group: Pid) {
 
 /// Sends SIGKILL to all current descendants. Returns the pids of those that could not be signaled.
 pub(crate) fn send_sigkill_to_all(command_group: Option<Pid>) -> Vec<Pid> {
-    // Where orphans are not adopted, the group must live until its children are listed. It is stopped meanwhile.
+    // Where orphans are not adopted, stop the group before listing: killing it first would orphan its children.
     let signal_group = |signal| {
         if let Some(group) = command_group.filter(|_| !os::CAN_ADOPT_ORPHANS) {
             let _is_empty = kill_process_group(group, signal);

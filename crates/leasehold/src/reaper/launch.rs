@@ -23,6 +23,8 @@ const SYSTEMD_PID_VARIABLES: [&str; 3] = ["LISTEN_PID", "WATCHDOG_PID", "SYSTEMD
 /// A systemd variable that identifies the same process as `LISTEN_PID`. It is optional, so it is removed rather than
 /// rewritten.
 const LISTEN_PIDFDID_VARIABLE: &str = "LISTEN_PIDFDID";
+/// `startup.c` sets this for the fallbacks.
+const IGNORED_SIGNALS_VARIABLE: &str = "LEASEHOLD_IGNORED_SIGNALS";
 
 /// Arguments of the hidden verb `launch`. Only the reaper uses it.
 #[derive(Debug, clap::Args)]
@@ -82,7 +84,7 @@ pub(crate) fn run(args: &LaunchArgs) -> ExitCode {
 /// Adapts an environment variable for the command. A systemd variable that holds `wrapper_pid` is changed to the pid of
 /// this process, which the command keeps after the exec. Returns `None` to drop the variable.
 fn rewrite_pid_variable(wrapper_pid: i32, (name, value): (OsString, OsString)) -> Option<(OsString, OsString)> {
-    if name == LISTEN_PIDFDID_VARIABLE {
+    if name == LISTEN_PIDFDID_VARIABLE || name == IGNORED_SIGNALS_VARIABLE {
         return None;
     }
     let names_wrapper = SYSTEMD_PID_VARIABLES.iter().any(|known| name == *known) && value == *wrapper_pid.to_string();

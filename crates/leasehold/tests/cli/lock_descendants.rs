@@ -65,6 +65,19 @@ fn grandchild_in_own_session_is_killed_when_command_exits() {
     assert_eq!(cluster.holder_count("a"), 0, "the lock is free");
 }
 
+/// SIGTERM ends the shell, which orphans its child.
+#[test]
+fn lost_lock_kills_child_in_own_session_that_ignores_sigterm() {
+    let script = r#"setsid sh -c 'trap "" TERM; echo $$ $LEASEHOLD_TOKEN; exec sleep 100' & wait"#;
+    let cluster = Cluster::start();
+    let mut wrapper =
+        BackgroundProcess::start(&mut cluster.command(["lock", "a", "--ttl", "2s", "--", "sh", "-c", script]));
+    let line = wrapper.read_line();
+    let (child, token) = line.split_once(' ').unwrap();
+    cluster.run(["force-release", "a", token, "--reason", "test"]).expect_success();
+    eventually("the end of the child", || !is_alive(child.parse().unwrap()));
+}
+
 #[test]
 fn killing_wrapper_kills_child_in_own_session() {
     let script = "setsid sh -c 'echo $$; exec sleep 100' & wait";

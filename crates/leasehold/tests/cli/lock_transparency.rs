@@ -95,8 +95,8 @@ fn command_behaves_identically_with_and_without_lock() {
     let wrapped = format!("./leasehold lock a --endpoints {} --", cluster.endpoints);
     let may_unshare = Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|run| run.status.success());
     for (case, script) in SHELL_CASES.into_iter().chain([("signals", SIGNAL_SCRIPT)]) {
-        // The fallbacks do not support Linux containers.
         if script.contains("unshare") && USES_FALLBACKS {
+            report_skipped(&format!("{case}: the fallbacks do not support Linux containers"));
             continue;
         }
         if script.contains("unshare") && !may_unshare {

@@ -209,6 +209,10 @@ impl<'a> Supervisor<'a> {
     }
 
     fn handle_command_stopped(&mut self, stop_signal: Signal) {
+        if self.is_reaper_overdue {
+            // The fallbacks stop the command just before they kill it.
+            return;
+        }
         let (Some(terminal), Some(group)) = (&mut self.terminal, self.process_group) else { return };
         if terminal.handle_command_stopped(group, stop_signal) == StopAction::Resume {
             self.to_reaper.send(&Instruction::Signal(Signal::CONT));

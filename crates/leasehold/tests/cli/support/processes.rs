@@ -48,7 +48,7 @@ pub(crate) fn uptime() -> Duration {
 /// [`HEARTBEAT_FILE_VARIABLE`] is set.
 pub(crate) fn run_heartbeat_if_requested() {
     let Some(file) = std::env::var_os(HEARTBEAT_FILE_VARIABLE) else { return };
-    // The fallbacks find an orphan only by its process group.
+    // The fallbacks find an orphan only by its process group, so with them the tests cover only that case.
     if !cfg!(feature = "posix-fallbacks") {
         setsid().unwrap();
     }
