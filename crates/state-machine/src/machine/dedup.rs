@@ -31,14 +31,15 @@ impl StateMachine {
     /// Rejects a new request id if there is no capacity left to record it.
     pub(super) fn check_request_capacity(&self, id: RequestId) -> Result<(), Rejection> {
         let (instances_max, requests_max) = (self.bounds.instances_max, self.bounds.requests_max);
-        let full = self.tables.instances().len() >= instances_max || self.tables.requests().len() >= requests_max;
-        if !full || self.tables.requests().contains_key(&id) {
+        let requests = self.tables.requests();
+        let full = requests.instance_count() >= instances_max || requests.len() >= requests_max;
+        if !full || requests.contains_key(&id) {
             return Ok(());
         }
-        if !self.tables.instances().contains_key(&id.client) && self.tables.instances().len() >= instances_max {
+        if requests.instance(id.client).is_none() && requests.instance_count() >= instances_max {
             return Err(limit_reached("instances_max", instances_max as u64));
         }
-        if self.tables.requests().len() >= requests_max {
+        if requests.len() >= requests_max {
             return Err(limit_reached("requests_max", requests_max as u64));
         }
         Ok(())
@@ -47,8 +48,8 @@ impl StateMachine {
     /// Extends the retention of a client instance's low-water mark and raises the mark to `lowest_unanswered`. Prunes
     /// the records of ended requests below it.
     pub(super) fn update_low_water_mark(&mut self, client: u64, lowest_unanswered: u64) {
-        let full = self.tables.instances().len() >= self.bounds.instances_max;
-        if full && !self.tables.instances().contains_key(&client) {
+        let full = self.tables.requests().instance_count() >= self.bounds.instances_max;
+        if full && self.tables.requests().instance(client).is_none() {
             // The client's low-water mark has expired, and there is no room for a new one. The request's own record
             // still exists and is enough to deduplicate it.
             return;
@@ -84,7 +85,7 @@ impl StateMachine {
     /// Returns the client instance's low-water mark if `id` is below it, meaning that the client already has a
     /// response.
     pub(super) fn low_water_mark_above(&self, id: RequestId) -> Option<u64> {
-        let instance = self.tables.instances().value_at(self.tables.find_instance(id.client)?);
+        let instance = self.tables.requests().instance(id.client)?;
         (id.counter < instance.low_water_mark && self.now() <= instance.retain_until).then_some(instance.low_water_mark)
     }
 

@@ -33,6 +33,7 @@ impl StateMachine {
                 }
                 ExpiryItem::Waiter(waiter) => self.end_waiter(waiter, LossReason::Expired, true),
                 ExpiryItem::Request(request) => {
+                    self.tables.set_current_client(request.client);
                     let request = self.tables.requests().find(&request).expect("a request with a deadline exists");
                     self.tables.remove_request(request);
                 }
@@ -103,7 +104,8 @@ impl StateMachine {
         if self.is_nothing_due() {
             return;
         }
-        if self.tables.instances().get(&id.client).is_some_and(|instance| self.tables.is_due(instance.retain_until)) {
+        if self.tables.requests().instance(id.client).is_some_and(|instance| self.tables.is_due(instance.retain_until))
+        {
             self.tables.remove_instance(id.client);
         }
         let Some(slot) = self.tables.requests().find(&id) else { return };
@@ -131,7 +133,13 @@ impl StateMachine {
     /// time keeps advancing until then.
     #[must_use]
     pub fn earliest_deadline(&self) -> Option<LogTime> {
-        let earliest = self.tables.deadlines().earliest();
+        self.earliest_deadline_with_record_delay(0)
+    }
+
+    /// Like [`Self::earliest_deadline`], but as if deduplication records were retained `delay_ms` longer.
+    #[must_use]
+    pub fn earliest_deadline_with_record_delay(&self, delay_ms: u64) -> Option<LogTime> {
+        let earliest = self.tables.deadlines().earliest_with_record_delay(delay_ms);
         earliest.into_iter().chain(self.grace_period_end().filter(|until| self.now() <= *until)).min()
     }
 }

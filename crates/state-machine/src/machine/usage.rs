@@ -40,7 +40,7 @@ impl StateMachine {
         let usage = |limit, used: usize, max: usize| ClusterUsage { limit, used: used as u64, max: max as u64 };
         [
             usage("cluster_leases_max", tables.leases().len(), bounds.leases_max),
-            usage("instances_max", tables.instances().len(), bounds.instances_max),
+            usage("instances_max", tables.requests().instance_count(), bounds.instances_max),
             usage("requests_max", tables.requests().len(), bounds.requests_max),
             usage("lock_delays_max", *tables.lock_delay_count(), bounds.lock_delays_max),
             usage("limited_namespaces_max", tables.limit_overrides().len(), bounds.limited_namespaces_max),

@@ -54,17 +54,11 @@ impl Tables {
     /// Caches the location of the rows of `client` to speed up subsequent lookups.
     pub(crate) fn set_current_client(&mut self, client: u64) {
         self.requests.set_current_client(client);
-        self.current_instance_slot = self.find_instance(client).unwrap_or_default();
-    }
-
-    pub(crate) fn find_instance(&self, client: u64) -> Option<SlotId> {
-        self.instances.find_with_hint(self.current_instance_slot, &client)
     }
 
     /// Raises the low-water mark of an instance and extends its retention. Returns the previous mark.
     pub(crate) fn upsert_instance(&mut self, client: u64, low_water_mark: u64, retain_until: LogTime) -> u64 {
-        if let Some(slot) = self.find_instance(client) {
-            let instance = &mut self.instances.row_mut(slot).value;
+        if let Some(instance) = self.requests.instance_mut(client) {
             let key = || RowKey::ClientInstance(client);
             instance.dirty_state = self.tracker.record_update(instance.dirty_state, key, || tail::encode(instance));
             let before = instance.low_water_mark;
@@ -74,7 +68,7 @@ impl Tables {
             return before;
         }
         let dirty_state = self.tracker.record_insert(RowKey::ClientInstance(client));
-        self.instances.insert_new(
+        self.requests.insert_instance(
             client,
             ClientInstance { low_water_mark, retain_until, indexed_deadline: retain_until, dirty_state },
         );
@@ -83,7 +77,7 @@ impl Tables {
     }
 
     pub(crate) fn remove_instance(&mut self, client: u64) {
-        let Some(instance) = self.instances.remove(&client) else { return };
+        let Some(instance) = self.requests.remove_instance(client) else { return };
         self.tracker.record_removal(
             instance.dirty_state,
             || RowKey::ClientInstance(client),

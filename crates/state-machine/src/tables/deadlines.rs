@@ -80,6 +80,8 @@ pub(crate) struct DeadlineIndex {
     non_session_leases: DeadlineQueue<u64>,
     /// Ended requests. There can be millions of them.
     requests: DeadlineQueue<RequestId>,
+    /// Every hold has an instance of its own, so there are as many.
+    instances: DeadlineQueue<u64>,
     other_items: DeadlineQueue<ExpiryItem>,
 }
 
@@ -88,6 +90,7 @@ impl DeadlineIndex {
         match item {
             ExpiryItem::Lease(0, number) => self.non_session_leases.insert(deadline, number),
             ExpiryItem::Request(id) => self.requests.insert(deadline, id),
+            ExpiryItem::ClientInstance(client) => self.instances.insert(deadline, client),
             item => self.other_items.insert(deadline, item),
         }
     }
@@ -96,6 +99,7 @@ impl DeadlineIndex {
         match item {
             ExpiryItem::Lease(0, number) => self.non_session_leases.remove(deadline, number),
             ExpiryItem::Request(id) => self.requests.remove(deadline, id),
+            ExpiryItem::ClientInstance(client) => self.instances.remove(deadline, client),
             item => self.other_items.remove(deadline, item),
         }
     }
@@ -114,7 +118,13 @@ impl DeadlineIndex {
     }
 
     pub(crate) fn earliest(&self) -> Option<LogTime> {
-        let earliest = self.non_session_leases.earliest.min(self.requests.earliest).min(self.other_items.earliest);
+        self.earliest_with_record_delay(0)
+    }
+
+    #[inline]
+    pub(crate) fn earliest_with_record_delay(&self, delay_ms: u64) -> Option<LogTime> {
+        let record = LogTime(self.requests.earliest.min(self.instances.earliest).0.saturating_add(delay_ms));
+        let earliest = self.non_session_leases.earliest.min(self.other_items.earliest).min(record);
         (earliest != NEVER).then_some(earliest)
     }
 
@@ -125,7 +135,9 @@ impl DeadlineIndex {
         let lease = self.non_session_leases.first_with_deadline(earliest).map(|number| ExpiryItem::Lease(0, number));
         let item = lease.or_else(|| {
             let request = self.requests.first_with_deadline(earliest).map(ExpiryItem::Request);
-            request.into_iter().chain(self.other_items.first_with_deadline(earliest)).min()
+            let record =
+                request.or_else(|| self.instances.first_with_deadline(earliest).map(ExpiryItem::ClientInstance));
+            record.into_iter().chain(self.other_items.first_with_deadline(earliest)).min()
         });
         Some((earliest, item.expect("every deadline has an item")))
     }

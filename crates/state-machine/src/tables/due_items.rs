@@ -25,7 +25,7 @@ impl Tables {
                 (lease.deadline, &mut lease.indexed_deadline)
             }
             ExpiryItem::ClientInstance(client) => {
-                let instance = self.instances.get_mut(&client).expect("an instance with a deadline exists");
+                let instance = self.requests.instance_mut(client).expect("an instance with a deadline exists");
                 (instance.retain_until, &mut instance.indexed_deadline)
             }
             ExpiryItem::Waiter(_) | ExpiryItem::Request(_) | ExpiryItem::LockDelay(_) | ExpiryItem::Reservation(_) => {

@@ -74,9 +74,8 @@ impl Tables {
                 }
             }
         }
-        let clients: Vec<u64> = self.instances.keys().copied().collect();
-        for client in clients {
-            let instance = self.instances.get_mut(&client).expect("the id comes from this table");
+        for client in self.requests.instance_ids() {
+            let instance = self.requests.instance_mut(client).expect("the id comes from this table");
             instance.indexed_deadline = instance.retain_until;
             self.deadlines.insert(instance.retain_until, ExpiryItem::ClientInstance(client));
         }

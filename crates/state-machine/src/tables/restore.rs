@@ -175,7 +175,7 @@ impl Tables {
                 self.requests.insert_new(id, request.into_owned());
                 self.shared_details.extend((shared_details != CowDetails::default()).then_some((id, shared_details)));
             }
-            RowKey::ClientInstance(client) => drop(self.instances.insert(client, decode_row(key, value)?)),
+            RowKey::ClientInstance(client) => self.requests.insert_instance(client, decode_row(key, value)?),
             RowKey::LossRecord(sequence) => self.losses.restore(sequence, decode_row(key, value)?)?,
             RowKey::LeaseEnds(chunk) => self.lease_ends.restore(chunk, decode_fixed_row(key, value)?)?,
             RowKey::LockDelay(lock) => drop(self.delays.insert(lock, decode_row(key, value)?)),

@@ -18,7 +18,7 @@ use super::owners::OwnerTable;
 use super::queue::Lock;
 use super::requests::RequestTable;
 use super::reservations::Reservation;
-use super::rows::{ClientInstance, Grant, Header, Lease, LockDelay, RestoreRecord, Waiter};
+use super::rows::{Grant, Header, Lease, LockDelay, RestoreRecord, Waiter};
 use super::tracked_locks::TrackedLocks;
 use crate::containers::interner::StringInterner;
 use crate::containers::slab::SlotId;
@@ -55,9 +55,6 @@ pub(crate) struct Tables {
     /// Details that all grants of a request share. They are encoded in the request's row, but kept separately in
     /// memory, because few requests have them and a field in `Request` would add 8 bytes per lock.
     pub(super) shared_details: BTreeMap<RequestId, CowDetails>,
-    pub(super) instances: Table<u64, ClientInstance>,
-    /// Cached slot of the client instance whose command is being applied. See `RequestTable::set_current_client`.
-    pub(super) current_instance_slot: SlotId,
     pub(super) losses: LossRecords,
     pub(super) lease_ends: LeaseEndTable,
     pub(super) released_leases: Bitmap<u64>,
@@ -108,7 +105,6 @@ impl Tables {
         grants: Table<FencingToken, Grant>,
         waiters: Table<WaiterId, Waiter>,
         requests: RequestTable,
-        instances: Table<u64, ClientInstance>,
         losses: LossRecords,
         delays: Table<LockKey, LockDelay>,
         reservations: Table<FencingToken, Reservation>,

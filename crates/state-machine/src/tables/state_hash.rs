@@ -26,7 +26,7 @@ impl Tables {
             RowKey::Grant(token) => Some(self.grants.get(token)?.encode(&self.locks, &self.leases, &self.requests)),
             RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
             RowKey::Request(id) => self.requests.get(id).map(|request| request.encode(self.shared_details.get(id))),
-            RowKey::ClientInstance(client) => self.instances.get(client).map(tail::encode),
+            RowKey::ClientInstance(client) => self.requests.instance(*client).map(tail::encode),
             RowKey::LossRecord(sequence) => self.losses.get_by_sequence(*sequence).map(tail::encode),
             RowKey::LeaseEnds(chunk) => self.lease_ends.chunk(*chunk).map(|chunk| codec::encode(&chunk.records)),
             RowKey::LockDelay(lock) => self.delays.get(lock).map(tail::encode),
@@ -54,7 +54,7 @@ impl Tables {
             RowKey::Grant(token) => &mut self.grants.get_mut(token)?.dirty_state,
             RowKey::Waiter(waiter) => &mut self.waiters.get_mut(waiter)?.dirty_state,
             RowKey::Request(request) => &mut self.requests.get_mut(request)?.dirty_state,
-            RowKey::ClientInstance(client) => &mut self.instances.get_mut(client)?.dirty_state,
+            RowKey::ClientInstance(client) => &mut self.requests.instance_mut(*client)?.dirty_state,
             RowKey::LossRecord(sequence) => &mut self.losses.get_by_sequence_mut(*sequence)?.1.dirty_state,
             RowKey::LeaseEnds(chunk) => &mut self.lease_ends.chunk_mut(*chunk)?.dirty_state,
             RowKey::LockDelay(lock) => &mut self.delays.get_mut(lock)?.dirty_state,
@@ -124,7 +124,7 @@ impl Tables {
             .chain(self.grants.keys().copied().map(RowKey::Grant))
             .chain(self.waiters.keys().copied().map(RowKey::Waiter))
             .chain(self.requests.iter().map(|(id, _)| RowKey::Request(*id)))
-            .chain(self.instances.keys().copied().map(RowKey::ClientInstance))
+            .chain(self.requests.instance_ids().into_iter().map(RowKey::ClientInstance))
             .chain(self.losses.sequence_numbers().map(RowKey::LossRecord))
             .chain(self.lease_ends.chunks().map(RowKey::LeaseEnds))
             .chain(self.delays.keys().cloned().map(RowKey::LockDelay))

@@ -17,6 +17,19 @@ fn duplicate_acquire_returns_remaining_ttl() {
     assert_eq!(gone, Outcome::Ended(EndedOutcome { reason: LossReason::Expired, token: Some(first.grants[0].token) }));
 }
 
+#[test]
+fn record_delay_postpones_the_deadlines_of_records_but_not_of_leases() {
+    let mut log = TestLog::bootstrapped();
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 5_000));
+    assert_eq!(log.machine.earliest_deadline_with_record_delay(100), Some(LogTime(5_000)));
+    // The instance expires first, and then the request.
+    for (now, deadline) in [(5_001, REQUEST_RETENTION_MS), (REQUEST_RETENTION_MS + 1, REQUEST_RETENTION_MS + 5_001)] {
+        log.apply(now, Operation::Tick);
+        assert_eq!(log.machine.earliest_deadline(), Some(LogTime(deadline)));
+        assert_eq!(log.machine.earliest_deadline_with_record_delay(100), Some(LogTime(deadline + 100)));
+    }
+}
+
 /// A duplicate reports the session's remaining TTL and does not renew it.
 #[test]
 fn duplicate_session_request_returns_remaining_session_ttl() {
