@@ -1,21 +1,29 @@
 //! Coalesces commit notices, which are append requests that carry a new commit index but no entries.
 //!
-//! The next entry also carries the commit index, and in a busy cluster it follows shortly. A notice is therefore
-//! delayed briefly so that an entry can replace it, which saves one request and response per entry and follower. A
-//! notice is sent immediately if a request on a follower may be waiting for the commit.
+//! The next entry also carries the commit index. A notice is therefore delayed so that an entry can replace it, which
+//! saves one request and response per entry and follower. The delay depends on who may be waiting on the follower:
+//!
+//! | Waiting | Delay with the default heartbeat |
+//! | --- | --- |
+//! | A request that needs this commit | None |
+//! | A watch, or a holder that listens for the loss of its lock | 1 ms |
+//! | Nobody | 20 ms |
 
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
+use tokio::time::Sleep;
 
 use crate::types::TypeConfig;
+use crate::types::clock::deadline_after;
 
-/// A notice is delayed by at most the heartbeat interval divided by this value.
-const NOTICE_DELAY_DIVISOR: u32 = 100;
+/// The delays of a notice, as fractions of the heartbeat interval.
+const SHORT_DELAY_DIVISOR: u32 = 100;
+const LONG_DELAY_DIVISOR: u32 = 5;
 
 /// The log index up to which followers must be notified of commits immediately. Cheap to clone.
 #[derive(Clone, Default)]
@@ -34,41 +42,73 @@ impl UrgentCommitIndex {
     pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.subscribe()
     }
+}
 
+/// The leader's inputs for deciding when to send a notice. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct CommitNotices {
+    pub(crate) urgent_commit: UrgentCommitIndex,
+    /// The index of the last entry that was appended to this node's log.
+    pub(crate) appended_index: watch::Receiver<u64>,
+    pub(crate) heartbeat: Duration,
+}
+
+impl CommitNotices {
     /// Filters the append requests for one follower, dropping notices that a later request supersedes.
-    pub(crate) fn coalesce<S>(&self, input: S, heartbeat: Duration) -> impl Stream<Item = S::Item> + Send + use<S>
+    pub(crate) fn coalesce<S>(
+        &self,
+        input: S,
+        without_subscribers: watch::Receiver<bool>,
+    ) -> impl Stream<Item = S::Item> + Send + use<S>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
     {
         let requests = NoticeCoalescer {
             input: input.fuse(),
-            delay: heartbeat / NOTICE_DELAY_DIVISOR,
-            urgent_commit: self.subscribe(),
-            last_sent_commit: None,
-            _sender: self.clone(),
+            without_subscribers,
+            urgent_commit: self.urgent_commit.subscribe(),
+            last_sent: None,
+            timer: Box::pin(tokio::time::sleep(Duration::ZERO)),
+            notices: self.clone(),
         };
-        stream::unfold(requests, |mut requests| async move { Some((requests.next().await?, requests)) })
+        // Boxed, because `unfold` moves its state for each request.
+        stream::unfold(Box::new(requests), |mut requests| async move { Some((requests.next().await?, requests)) })
     }
+}
+
+/// The log indexes that a request has sent.
+#[derive(Clone, Copy)]
+struct SentIndexes {
+    entry: u64,
+    commit: u64,
 }
 
 struct NoticeCoalescer<S> {
     input: stream::Fuse<S>,
-    /// Maximum time for which a notice is delayed.
-    delay: Duration,
+    /// The follower's last report.
+    without_subscribers: watch::Receiver<bool>,
+    notices: CommitNotices,
     urgent_commit: watch::Receiver<u64>,
-    /// The commit index of the last request, or `None` before the first. The first request is never delayed: it probes
-    /// the follower's log, and openraft sends nothing else until it gets the response.
-    last_sent_commit: Option<u64>,
-    /// Keeps the `urgent_commit` channel open.
-    _sender: UrgentCommitIndex,
+    /// `None` before the first request, which is never delayed: it probes the follower's log, and openraft sends
+    /// nothing else until it gets the response.
+    last_sent: Option<SentIndexes>,
+    /// Reused, because postponing a timer is cheap, whereas starting one may have to wake the runtime.
+    timer: Pin<Box<Sleep>>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> NoticeCoalescer<S> {
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
+        if let Some(sent) = self.last_sent
+            && *self.without_subscribers.borrow_and_update()
+        {
+            self.wait_for_entry(sent).await;
+        }
         let mut request = self.input.next().await?;
-        if let Some(last_sent_commit) = self.last_sent_commit {
-            let mut timer = pin!(tokio::time::sleep(self.delay));
-            while request.entries.is_empty() && *self.urgent_commit.borrow_and_update() <= last_sent_commit {
+        if let Some(sent) = self.last_sent
+            && request.entries.is_empty()
+        {
+            self.timer.as_mut().reset(deadline_after(self.notices.heartbeat / SHORT_DELAY_DIVISOR));
+            while request.entries.is_empty() && *self.urgent_commit.borrow_and_update() <= sent.commit {
                 tokio::select! {
                     biased;
                     next = self.input.next() => match next {
@@ -76,12 +116,27 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> NoticeCoalescer
                         None => break,
                     },
                     _ = self.urgent_commit.changed() => {}
-                    () = &mut timer => break,
+                    () = &mut self.timer => break,
                 }
             }
         }
-        self.last_sent_commit = Some(request.leader_commit.map_or(0, |committed| committed.index));
+        let entry = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let [entry, commit] = [entry, request.leader_commit].map(|id| id.map_or(0, |id| id.index));
+        self.last_sent = Some(SentIndexes { entry, commit });
         Some(request)
+    }
+
+    /// Waits for an unsent entry, an urgent commit, a subscriber, or the long delay. openraft's stream is not polled
+    /// meanwhile, so a commit wakes no task and builds no notice.
+    async fn wait_for_entry(&mut self, sent: SentIndexes) {
+        self.timer.as_mut().reset(deadline_after(self.notices.heartbeat / LONG_DELAY_DIVISOR));
+        tokio::select! {
+            biased;
+            _ = self.notices.appended_index.wait_for(|index| *index > sent.entry) => {}
+            _ = self.urgent_commit.wait_for(|index| *index > sent.commit) => {}
+            Ok(()) = self.without_subscribers.changed() => {}
+            () = &mut self.timer => {}
+        }
     }
 }
 
@@ -126,7 +181,9 @@ mod tests {
     async fn commit_notice_is_coalesced_with_next_entry_unless_urgent() {
         let (urgent_commit, wait) = (UrgentCommitIndex::default(), Duration::from_millis(1));
         let (send, input) = mpsc::unbounded_channel();
-        let mut requests = Box::pin(urgent_commit.coalesce(UnboundedReceiverStream::new(input), 100 * wait));
+        let appended_index = watch::channel(0).1;
+        let notices = CommitNotices { urgent_commit: urgent_commit.clone(), appended_index, heartbeat: 100 * wait };
+        let mut requests = Box::pin(notices.coalesce(UnboundedReceiverStream::new(input), watch::channel(false).1));
         let immediate = |committed, entries| Some((committed, entries, Duration::ZERO));
         // The first request is a probe and is not delayed.
         send.send(append_request(3, false)).unwrap();
@@ -158,5 +215,34 @@ mod tests {
         drop(send);
         assert_eq!(next_request(&mut requests).await, immediate(10, 0));
         assert_eq!(next_request(&mut requests).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn follower_without_subscribers_gets_only_entries_and_urgent_commits_promptly() {
+        let (appended, appended_index) = watch::channel(3);
+        let heartbeat = Duration::from_millis(100);
+        let notices = CommitNotices { urgent_commit: UrgentCommitIndex::default(), appended_index, heartbeat };
+        let (send, input) = mpsc::unbounded_channel();
+        let without_subscribers = watch::Sender::new(true);
+        let mut requests =
+            Box::pin(notices.coalesce(UnboundedReceiverStream::new(input), without_subscribers.subscribe()));
+        send.send(append_request(3, false)).unwrap();
+        assert_eq!(next_request(&mut requests).await, Some((3, 0, Duration::ZERO)));
+        // A follower that is two entries behind gets both.
+        appended.send_replace(5);
+        for committed in [3, 4] {
+            send.send(append_request(committed, true)).unwrap();
+            assert_eq!(next_request(&mut requests).await, Some((committed, 1, Duration::ZERO)));
+        }
+        send.send(append_request(5, false)).unwrap();
+        let (.., after) = next_request(&mut requests).await.unwrap();
+        assert!(after >= heartbeat / LONG_DELAY_DIVISOR && after < heartbeat / 4, "{after:?}");
+        send.send(append_request(6, false)).unwrap();
+        let (sent, ()) = tokio::join!(next_request(&mut requests), async { notices.urgent_commit.raise_to(6) });
+        assert_eq!(sent, Some((6, 0, Duration::ZERO)));
+        // A new subscriber ends the long delay.
+        send.send(append_request(7, false)).unwrap();
+        let (sent, _) = tokio::join!(next_request(&mut requests), async { without_subscribers.send_replace(false) });
+        assert!(sent.unwrap().2 < heartbeat / 10, "{sent:?}");
     }
 }

@@ -12,6 +12,11 @@ pub trait ApplyObserver: Send + Sync + 'static {
     fn count_local_waits(&self, _events: &[Event]) -> usize {
         0
     }
+    /// Returns whether a client is waiting for events, other than the end of its own wait. If not, a follower may learn
+    /// of commits later.
+    fn has_subscribers(&self) -> bool {
+        true
+    }
     /// Called with the recovered state at startup, and after each snapshot installation. Events have been skipped, so
     /// the observer must look up its pending requests in `state`.
     fn reset(&self, state: &StateMachine);

@@ -2,17 +2,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use leasehold_state_machine::{LogTime, StateMachine};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::apply::commit_notices::UrgentCommitIndex;
+use crate::apply::commit_notices::{CommitNotices, UrgentCommitIndex};
 use crate::apply::log_clock::LogClock;
 use crate::apply::observer::ApplyObserver;
 use crate::apply::state_hashes::{StateHash, StateHashes};
 use crate::storage::format_level::LevelGuard;
 use crate::types::clock::Clock;
+
+/// How long the removal of an expired deduplication record may wait for an entry with commands. Each hold leaves such
+/// records, and no client waits for their removal. A longer delay would let them pile up ahead of a lease that expires.
+const RECORD_TICK_DELAY_MS: u64 = 100;
 
 /// State that the applier writes and other tasks read.
 pub(crate) struct PublishedState {
@@ -25,7 +30,7 @@ pub(crate) struct PublishedState {
     applied_index: watch::Sender<u64>,
     /// See [`Self::state_index_bound`].
     state_index_bound: AtomicU64,
-    pub(super) observer: Arc<dyn ApplyObserver>,
+    pub(crate) observer: Arc<dyn ApplyObserver>,
     /// State hashes that the applier records for comparison between nodes.
     pub(crate) state_hashes: Mutex<StateHashes>,
     /// Rejects entries and snapshots above the format level that this node supports.
@@ -34,6 +39,8 @@ pub(crate) struct PublishedState {
     pub(crate) urgent_commit: UrgentCommitIndex,
     /// The earliest pending deadline after the last applied entry, or `u64::MAX` if there is none.
     earliest_deadline: AtomicU64,
+    /// See [`Self::tick_deadline`].
+    tick_deadline: AtomicU64,
     /// The applied log time, readable without locking `state`.
     log_time: AtomicU64,
     /// The format level after the last applied entry.
@@ -61,6 +68,7 @@ impl PublishedState {
             level_guard: LevelGuard::new(level_max),
             urgent_commit: UrgentCommitIndex::default(),
             earliest_deadline: AtomicU64::new(u64::MAX),
+            tick_deadline: AtomicU64::new(u64::MAX),
             log_time: AtomicU64::new(0),
             current_level: AtomicU32::new(0),
             wall_clock_offset_ms: AtomicU64::new(u64::MAX),
@@ -74,7 +82,7 @@ impl PublishedState {
         Arc::new(published)
     }
 
-    /// Updates the values that can be read without locking the state, and wakes the proposer if the earliest deadline
+    /// Updates the values that can be read without locking the state, and wakes the proposer if its next tick
     /// has moved closer. Called after the state has changed.
     pub(crate) fn publish(&self, state: &StateMachine) {
         self.log_clock.unlogged_time.reset(self.clock.monotonic());
@@ -82,9 +90,15 @@ impl PublishedState {
         self.log_time.store(state.now().0, Ordering::Release);
         self.current_level.store(state.level(), Ordering::Release);
         self.wall_clock_offset_ms.store(state.wall_clock_offset_ms().unwrap_or(u64::MAX), Ordering::Release);
-        if self.earliest_deadline.swap(earliest, Ordering::AcqRel) > earliest {
+        let tick = state.earliest_deadline_with_record_delay(RECORD_TICK_DELAY_MS).map_or(u64::MAX, |tick| tick.0);
+        self.earliest_deadline.store(earliest, Ordering::Release);
+        if self.tick_deadline.swap(tick, Ordering::AcqRel) > tick {
             self.log_clock.proposer_notify.notify_one();
         }
+    }
+
+    pub(crate) fn commit_notices(&self, appended_index: watch::Receiver<u64>, heartbeat: Duration) -> CommitNotices {
+        CommitNotices { urgent_commit: self.urgent_commit.clone(), appended_index, heartbeat }
     }
 
     /// Returns the index of the last applied entry.
@@ -139,9 +153,15 @@ impl PublishedState {
     }
 
     pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {
-        match self.earliest_deadline.load(Ordering::Acquire) {
-            u64::MAX => None,
-            deadline => Some(LogTime(deadline)),
-        }
+        load_deadline(&self.earliest_deadline)
     }
+
+    /// Returns the log time after which the leader must write an entry, even if it has no commands.
+    pub(crate) fn tick_deadline(&self) -> Option<LogTime> {
+        load_deadline(&self.tick_deadline)
+    }
+}
+
+fn load_deadline(deadline: &AtomicU64) -> Option<LogTime> {
+    Some(LogTime(deadline.load(Ordering::Acquire))).filter(|deadline| deadline.0 != u64::MAX)
 }

@@ -215,7 +215,10 @@ impl Proposer {
     }
 
     fn pacing_delay(&mut self) -> Option<Duration> {
-        if self.leadership.network.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD {
+        if self.pending.ready.is_empty()
+            || self.leadership.network.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD
+        {
+            self.pacing = Pacer::default();
             return None;
         }
         let now = self.published.clock.monotonic();
@@ -265,7 +268,7 @@ impl Proposer {
             let due_at = (self.last_entry_at + RETRY_DELAY_MIN).max(self.bootstrap_not_before);
             return Some(due_at.saturating_sub(monotonic));
         }
-        let deadline = self.published.earliest_deadline()?;
+        let deadline = self.published.tick_deadline()?;
         self.update_quorum_contact(monotonic);
         let until_periodic_tick = (self.last_entry_at + TICK_INTERVAL)
             .min(self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL)
@@ -273,7 +276,7 @@ impl Proposer {
         let mut due = self.published.log_clock.leader_clock.lock().time_until_deadline(deadline, monotonic)?;
         // The last entry did not process all expirations that were due. Every entry with commands processes some of the
         // rest, so write an empty entry only once commands stop arriving.
-        if deadline < self.published.log_time() {
+        if self.published.earliest_deadline().is_some_and(|earliest| earliest < self.published.log_time()) {
             due = (self.last_commands_at + IDLE_THRESHOLD).saturating_sub(monotonic);
         }
         // An entry in flight may already cover the deadline, so do not write a second one for it.

@@ -327,16 +327,23 @@ impl Peer for PeerService {
             self.raft.stream_append(requests).right_stream()
         };
         let (stalls, mut report_at) = (Arc::clone(&self.stalls), histogram::now());
+        let observer = Arc::clone(&self.published.observer);
         let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| {
             let result = result.map_err(fatal_status)?;
             failpoint!("peer_append::answer::before", pass);
             let without_memory = response_network.memory_status.is_full();
+            let without_subscribers = !observer.has_subscribers();
             // Reads send heartbeats too, thousands per second.
             let progress = (are_heartbeats && histogram::now() >= report_at).then(|| {
                 report_at = histogram::now() + SAMPLE_INTERVAL / 2;
                 stalls.progress().into()
             });
-            Ok(pb::AppendResponse { without_memory, progress, ..convert::append_result_to_pb(result) })
+            Ok(pb::AppendResponse {
+                without_memory,
+                without_subscribers,
+                progress,
+                ..convert::append_result_to_pb(result)
+            })
         });
         Ok(Response::new(Box::pin(responses)))
     }

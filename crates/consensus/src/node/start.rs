@@ -103,7 +103,7 @@ impl Node {
             clock.clone(),
         );
         let snapshots = SnapshotStore::new(data_dir.snapshot_dir(), recovered.snapshot, &published);
-        let urgent_commit = published.urgent_commit.clone();
+        let commit_notices = published.commit_notices(recovered.log.watch_appended_index(), tuning.heartbeat);
         let membership_state = MembershipState::Bootstrapping("this node has not contacted its peers yet".to_owned());
         let instance = RaftInstance::start(NodeContext {
             checkpointer: Checkpointer::new(
@@ -112,7 +112,7 @@ impl Node {
                 Arc::clone(&snapshots),
                 tuning.deferral,
             ),
-            network: Network::new(Arc::clone(&transport), Arc::clone(&snapshots), urgent_commit, tuning.heartbeat),
+            network: Network::new(Arc::clone(&transport), Arc::clone(&snapshots), commit_notices),
             leader_log_time: Arc::default(),
             snapshots,
             transport,

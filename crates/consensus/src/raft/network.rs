@@ -34,7 +34,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-use crate::apply::commit_notices::UrgentCommitIndex;
+use crate::apply::commit_notices::CommitNotices;
 use crate::apply::snapshots::SnapshotStore;
 use crate::raft::acknowledgements::{PeerAck, PeerAcks};
 use crate::raft::compat::late_ack::AckFences;
@@ -79,16 +79,14 @@ pub(crate) struct Network {
     /// The term in which this node is stepping down, or 0.
     suspended_term: AtomicU64,
     ack_fences: AckFences,
-    urgent_commit: UrgentCommitIndex,
-    heartbeat_interval: Duration,
+    commit_notices: CommitNotices,
 }
 
 impl Network {
     pub(crate) fn new(
         transport: Arc<Transport>,
         snapshots: Arc<SnapshotStore>,
-        urgent_commit: UrgentCommitIndex,
-        heartbeat_interval: Duration,
+        commit_notices: CommitNotices,
     ) -> Arc<Self> {
         let (peer_stats, memory_status, acks, has_lost_quorum, is_manual_transfer, ack_fences) = Default::default();
         Arc::new(Self {
@@ -102,8 +100,7 @@ impl Network {
             is_campaign_delayed: AtomicBool::new(false),
             suspended_term: AtomicU64::new(0),
             ack_fences,
-            urgent_commit,
-            heartbeat_interval,
+            commit_notices,
         })
     }
 
@@ -310,7 +307,7 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
             let acks = fence.into_filter().await;
             let tracker = AppendTracker::new(self.stats(), PERSIST_TIMEOUT);
             let input = Arc::clone(&self.network.transport.timing).scope_stream(input);
-            let requests = self.network.urgent_commit.coalesce(input, self.network.heartbeat_interval);
+            let requests = self.network.commit_notices.coalesce(input, self.stats().watch_without_subscribers());
             let opened = self.open_append_stream(tracker.track_requests(requests, Arc::clone(&self.network))).await;
             self.backoff.record(opened.is_ok());
             let responses = opened?;

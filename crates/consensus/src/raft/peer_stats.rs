@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold_proto::peer as pb;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::raft::progress::Progress;
@@ -21,14 +22,16 @@ pub(crate) struct PeerStats {
     last_response_micros: AtomicU64,
     /// Whether the peer's last response reported that it has no memory for more locks.
     out_of_memory: AtomicBool,
+    /// Whether its last response reported that no client subscribes to its events.
+    without_subscribers: watch::Sender<bool>,
     /// The peer's last report, and when it arrived.
     progress: Mutex<Option<(Instant, Progress)>>,
 }
 
 impl Default for PeerStats {
     fn default() -> Self {
-        let (latency, last_response_micros, out_of_memory, progress) = Default::default();
-        Self { latency, created_at: now(), last_response_micros, out_of_memory, progress }
+        let (latency, last_response_micros, out_of_memory, without_subscribers, progress) = Default::default();
+        Self { latency, created_at: now(), last_response_micros, out_of_memory, without_subscribers, progress }
     }
 }
 
@@ -50,6 +53,14 @@ impl PeerStats {
 
     pub(crate) fn is_out_of_memory(&self) -> bool {
         self.out_of_memory.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_without_subscribers(&self, without_subscribers: bool) {
+        self.without_subscribers.send_if_modified(|old| std::mem::replace(old, without_subscribers) != *old);
+    }
+
+    pub(crate) fn watch_without_subscribers(&self) -> watch::Receiver<bool> {
+        self.without_subscribers.subscribe()
     }
 
     pub(crate) fn record_progress(&self, progress: Option<pb::Progress>) {

@@ -54,7 +54,8 @@ impl Follower {
         let applier = Applier::new(id, Arc::clone(&published), checkpointer, Arc::clone(&snapshots));
         let book = AddressBook::new(String::new(), BTreeMap::new(), Vec::new());
         let transport = Transport::new(identity, Dialer::tcp(), book, AdaptiveTiming::default(), Clock::system());
-        let network = Network::new(transport, snapshots, published.urgent_commit.clone(), tuning.heartbeat);
+        let network =
+            Network::new(transport, snapshots, published.commit_notices(log.watch_appended_index(), tuning.heartbeat));
         let config = config::build_config(&tuning).unwrap();
         let raft = Raft::new(id, config, Arc::clone(&network), log.clone(), applier).await.unwrap();
         Self { raft, published, log, checkpoint, network, dir }

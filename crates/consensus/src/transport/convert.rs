@@ -95,7 +95,7 @@ pub(crate) fn append_result_to_pb(result: AppendResult) -> pb::AppendResponse {
         Err(StreamAppendError::Conflict(id)) => R::Conflict(log_id_to_pb(id)),
         Err(StreamAppendError::HigherVote(vote)) => R::HigherVote(vote_to_pb(vote)),
     };
-    pb::AppendResponse { result: Some(result), without_memory: false, progress: None }
+    pb::AppendResponse { result: Some(result), ..Default::default() }
 }
 
 pub(crate) fn append_result_from_pb(response: pb::AppendResponse) -> Result<AppendResult, MalformedMessage> {

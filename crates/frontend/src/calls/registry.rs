@@ -62,6 +62,10 @@ impl<K: Copy + Ord, T: Clone> CallRegistry<K, T> {
         Ok(RegisteredCall { registry: Arc::clone(self), key, receiver })
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.lock().calls.is_empty()
+    }
+
     pub(crate) fn contains(&self, key: K) -> bool {
         self.table.lock().first_key_in(key..=key).is_some()
     }

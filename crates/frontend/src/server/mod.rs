@@ -124,6 +124,10 @@ impl ApplyObserver for FrontendObserver {
         events.iter().filter(is_local).count()
     }
 
+    fn has_subscribers(&self) -> bool {
+        self.event_bus.has_subscribers() || !self.hold_subscribers.is_empty()
+    }
+
     fn reset(&self, state: &StateMachine) {
         self.enforce_peer_tls(state);
         self.waits.resync(state);

@@ -185,13 +185,17 @@ impl ApplyObserver for EventBus {
         self.update_access_version(state);
         let index = state.last_applied().map_or(0, |entry| entry.index);
         self.wall_clock_map.lock().on_applied(&events);
-        let has_watches = self.watch_count.load(Ordering::SeqCst) > 0;
+        let has_watches = self.has_subscribers();
         let events = EntryEvents::new(events, has_watches);
         self.ring.lock().push(index, events);
         // Check again, because a watch that started in the meantime may have read the ring before the push.
-        if has_watches || self.watch_count.load(Ordering::SeqCst) > 0 {
+        if has_watches || self.has_subscribers() {
             self.new_events.notify_one();
         }
+    }
+
+    fn has_subscribers(&self) -> bool {
+        self.watch_count.load(Ordering::SeqCst) > 0
     }
 
     fn reset(&self, state: &StateMachine) {

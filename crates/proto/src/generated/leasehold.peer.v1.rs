@@ -187,6 +187,8 @@ pub struct AppendResponse {
     pub without_memory: bool,
     #[prost(message, optional, tag = "5")]
     pub progress: ::core::option::Option<Progress>,
+    #[prost(bool, tag = "6")]
+    pub without_subscribers: bool,
     #[prost(oneof = "append_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<append_response::Result>,
 }

@@ -207,6 +207,10 @@ impl ApplyObserver for MonitoringObserver {
         self.inner.on_applied(events, state);
     }
 
+    fn has_subscribers(&self) -> bool {
+        self.inner.has_subscribers()
+    }
+
     fn reset(&self, state: &StateMachine) {
         self.monitor.check_applied_state(self.id, state);
         self.inner.reset(state);

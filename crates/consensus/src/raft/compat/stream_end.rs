@@ -120,6 +120,7 @@ impl AppendTracker {
                 self.peer_stats.record_progress(response.progress.take());
                 self.progress.pending_requests.fetch_sub(1, Ordering::AcqRel);
                 self.peer_stats.set_out_of_memory(response.without_memory);
+                self.peer_stats.set_without_subscribers(response.without_subscribers);
                 failpoint!("peer_append::answer::after", pass);
                 Some(convert::append_result_from_pb(response).map_err(network_error))
             }

@@ -47,8 +47,7 @@ async fn link_fixture() -> LinkFixture {
     let mut network = Network::new(
         transport,
         SnapshotStore::new(dirs[1].path().to_owned(), None, &published),
-        published.urgent_commit.clone(),
-        Duration::from_millis(100),
+        published.commit_notices(tokio::sync::watch::channel(0).1, Duration::from_millis(100)),
     );
     let (link, heartbeat_link) =
         (network.new_client(RaftId(1), &member).await, network.new_heartbeat_client(RaftId(1), &member).await);

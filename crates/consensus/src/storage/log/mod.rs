@@ -44,7 +44,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 pub use record::{StoredLogId, StoredPayload, StoredVote};
 use record::{from_stored, to_stored};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 pub(crate) use wal::open as open_wal;
 pub use wal::{Wal, WalState};
 
@@ -83,6 +83,7 @@ pub(crate) enum LogError {
 pub(crate) struct LogStore {
     wal: Arc<Mutex<Box<dyn Wal>>>,
     flusher: Arc<Flusher>,
+    appended_index: watch::Sender<u64>,
 }
 
 impl LogStore {
@@ -111,7 +112,12 @@ impl LogStore {
         let marker = MarkerFile::open(marker, &marker_path).map_err(io)?;
         check_against_marker(&wal.state(), &marker).map_err(io)?;
         let wal = Arc::new(Mutex::new(wal));
-        Ok(Self { flusher: Flusher::start(&wal, marker), wal })
+        Ok(Self { flusher: Flusher::start(&wal, marker), wal, appended_index: watch::Sender::new(0) })
+    }
+
+    /// Subscribes to the index of the last entry that was appended since the log was opened.
+    pub(crate) fn watch_appended_index(&self) -> watch::Receiver<u64> {
+        self.appended_index.subscribe()
     }
 
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
@@ -346,6 +352,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         log.append(&mut entries.into_iter().map(to_stored))?;
         failpoint!("log::append::after")?;
         self.flusher.sync(&mut **log, SyncWaiter::Append(callback));
+        self.appended_index.send_replace(log.state().last_log_id.map_or(0, StoredLogId::index));
         Ok(())
     }
 
