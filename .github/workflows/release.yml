@@ -15,6 +15,8 @@ jobs:
       GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v4
+      # For the profile-guided build.
+      - run: rustup component add llvm-tools
       - run: python3 deploy/package --tag "$GITHUB_REF_NAME" --out packages
       - run: sudo --preserve-env=PATH,HOME deploy/package/check packages
       - run: mv packages/SHA256SUMS "packages/SHA256SUMS-$(uname -m)"

@@ -3,6 +3,9 @@
 python3 deploy/package [--out FOLDER] [--profile NAME] [--tag vVERSION]
 
 Needs Rust, a C compiler with a static C library (Debian: libc6-dev; Fedora: glibc-static) and Python 3.9.
+
+With the llvm-profdata of the compiler's LLVM (`rustup component add llvm-tools`, or set LLVM_PROFDATA), the profile `dist` is built with
+profile-guided optimization: two builds, and a minute of load on a local cluster in between.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from pathlib import Path
 
 import deb
 import image
+import pgo
 import wheel
 from binary import ROOT, Binary, build
 from files import File, gzipped, tar
@@ -35,6 +39,18 @@ def archive(binary: Binary) -> tuple[str, bytes]:
     return f"leasehold-linux-{binary.machine}.tar.gz", gzipped(tar(files))
 
 
+def build_binary(target: Path, profile: str) -> tuple[Binary, str]:
+    """Returns the binary, and a description of the kind of build."""
+    if profile != "dist":
+        return build(target, profile), f"a {profile} build"
+    try:
+        recorded = pgo.record_profile(target, profile)
+    except pgo.Unavailable as reason:
+        print(f"building without profile-guided optimization: {reason}", file=sys.stderr)
+        return build(target, profile), f"a dist build without profile-guided optimization: {reason}"
+    return build(target, profile, f"-Cprofile-use={recorded}"), "a dist build with profile-guided optimization"
+
+
 def main() -> int:
     """Says where everything lies, and how large it is."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -43,7 +59,7 @@ def main() -> int:
     parser.add_argument("--tag", help="refuse to build when this is not the tag of the version in Cargo.toml")
     options = parser.parse_args()
 
-    binary = build(ROOT / "target", options.profile)
+    binary, kind = build_binary(ROOT / "target", options.profile)
     if options.tag not in (None, f"v{binary.version}"):
         print(f"the tag {options.tag} is not v{binary.version}, the version in Cargo.toml: change one of them", file=sys.stderr)
         return 65
@@ -54,6 +70,7 @@ def main() -> int:
         sums += f"{hashlib.sha256(content).hexdigest()}  {name}\n"
         print(f"{options.out / name}: {len(content) / 1e6:.1f} MB")
     (options.out / "SHA256SUMS").write_text(sums)
+    print(f"packaged {kind}")
     return 0
 
 

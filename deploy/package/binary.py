@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import platform
 import subprocess
 import tempfile
@@ -11,6 +12,8 @@ from pathlib import Path
 from files import File, gzipped
 
 ROOT = Path(__file__).resolve().parents[2]
+HOST = f"{platform.machine()}-unknown-linux-gnu"
+STATIC = "-Ctarget-feature=+crt-static"
 BYTES_MAX = 35_000_000
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/leasehold",
@@ -41,10 +44,8 @@ class Binary:
         return files
 
 
-def build(target: Path, profile: str) -> Binary:
-    """Builds it with a profile of Cargo.toml. `dist` is that of what is shipped."""
-    machine = platform.machine()
-    host = f"{machine}-unknown-linux-gnu"
+def cargo_build(target: Path, profile: str, *rustflags: str) -> Path:
+    """Builds a static binary, and returns its path. Cargo appends `rustflags` to those in .cargo/config.toml."""
     # With a target of its own the flags hold for what is shipped, and not for what runs while it is built.
     subprocess.run(
         [
@@ -53,14 +54,19 @@ def build(target: Path, profile: str) -> Binary:
             "--locked",
             f"--profile={profile}",
             "--package=leasehold",
-            f"--target={host}",
+            f"--target={HOST}",
             f"--target-dir={target}",
-            "--config=build.rustflags=['-Ctarget-feature=+crt-static']",
+            f"--config=build.rustflags={json.dumps([STATIC, *rustflags], ensure_ascii=False)}",
         ],
         cwd=ROOT,
         check=True,
     )
-    built = target / host / ("debug" if profile == "dev" else profile) / "leasehold"
+    return target / HOST / ("debug" if profile == "dev" else profile) / "leasehold"
+
+
+def build(target: Path, profile: str, *rustflags: str) -> Binary:
+    """Builds it with a profile of Cargo.toml. `dist` is that of what is shipped."""
+    built = cargo_build(target, profile, *rustflags)
     # By the tool of the C compiler: what Cargo strips keeps its table of symbols, a fifth of the file.
     path = built.with_name("leasehold-stripped")
     subprocess.run(["strip", "--strip-all", "-o", path, built], check=True)
@@ -74,4 +80,4 @@ def build(target: Path, profile: str) -> Binary:
     if "getaddrinfo" in symbols:
         raise SystemExit(f"{built} lets the C library look up names: use leasehold_platform::names")
     version = subprocess.run([path, "--version"], check=True, stdout=subprocess.PIPE, text=True).stdout.split()[1]
-    return Binary(path, version, machine)
+    return Binary(path, version, platform.machine())
