@@ -1,10 +1,11 @@
-"""Runs a driver, and samples its cycles together with the CPU time and memory of all processes."""
+"""Runs a driver, and samples its cycles and latency together with the CPU time and memory of all processes."""
 
 from __future__ import annotations
 
 import asyncio
-import os
+import math
 import re
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -20,9 +21,9 @@ from .servers import Servers
 
 # Before each measurement: new clients open their connections and find the leader.
 SETTLE_SECONDS = 0.3
-SOAK_INTERVAL_SECONDS = 30
-# The lines of a transcript that only poll the cycles.
-COUNT = re.compile(r"> count |< \w+ cycles ")
+SOAK_INTERVAL_SECONDS = 15
+# The lines of a transcript that only poll the load.
+COUNT = re.compile(r"> (count|latency) |< \w+ (cycles|latency) ")
 
 
 class Sample(NamedTuple):
@@ -36,11 +37,13 @@ class Result(NamedTuple):
     rate: float  # cycles per second
     server_cpu_us: float  # per cycle, summed over the nodes
     client_cpu_us: float  # per cycle
+    p50_ms: float  # of an acquire; NaN except in Go
+    p99_ms: float
 
 
 def cpu_seconds(pid: int) -> float:
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+    """Reads the clock that clock_getcpuclockid(3) returns on Linux. The 10 ms ticks of /proc are too coarse for a low rate."""
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def memory_mib(pid: int, field: str) -> str:
@@ -57,19 +60,24 @@ class Load:
     async def start(self, system: str) -> None:
         row, addresses = self._row, await self._servers.addresses(system)
         self._pids = self._servers.pids(SYSTEMS[system].server)
-        self._handle = self._driver.load(SYSTEMS[system].library, addresses, row.callers, row.clients, row.is_hot)
-        await self._handle.until_cycles(row.callers)
+        self._handle = self._driver.load(SYSTEMS[system].library, addresses, row.callers, row.clients, row.is_hot, row.rate)
+        await self._handle.until_cycles(min(row.callers, row.rate or row.callers))
         await asyncio.sleep(SETTLE_SECONDS)
 
     async def measure(self, seconds: int) -> Result:
+        await self._latency()  # discards earlier acquires
         before = await self._sample()
         await asyncio.sleep(seconds)
         used = Sample._make(end - start for start, end in zip(before, await self._sample()))
-        require(used.cycles, f"no cycle completed in {seconds} s: is the machine overloaded?")
-        return Result(used.cycles / used.seconds, used.server_cpu_seconds / used.cycles * 1e6, used.client_cpu_seconds / used.cycles * 1e6)
+        require(used.cycles, f"no cycle completed in {seconds} s: is the machine overloaded, or the rate too low for --seconds?")
+        server_us, client_us = (cpu / used.cycles * 1e6 for cpu in (used.server_cpu_seconds, used.client_cpu_seconds))
+        return Result(used.cycles / used.seconds, server_us, client_us, *await self._latency())
 
     async def stop(self) -> None:
         await self._handle.send("cancel").expect("ended")
+
+    async def _latency(self) -> tuple[float, float]:
+        return await self._handle.latency() if self._row.language == "go" else (math.nan, math.nan)
 
     async def _sample(self) -> Sample:
         cycles, seconds = await self._handle.count()
@@ -108,19 +116,20 @@ async def compare(
 
 
 async def soak(servers: Servers, program: Program, row: Row, seconds: int) -> None:
-    """Prints a Markdown table with one line per interval."""
+    """Prints a Markdown table with one line per interval. Rounds the duration up to whole intervals."""
     pids = servers.pids("Leasehold")
-    print(f"{row}. The leader at the start is node {await servers.leasehold.leader() + 1}.\n")
+    print(f"{row}. The leader at the start is node {await servers.clusters['Leasehold'].leader() + 1}.\n")
     print("| Seconds | Cycles/s | × first interval | Server CPU, µs per cycle | Resident memory of nodes 1, 2, 3, MiB |")
     print("| ---: | ---: | ---: | ---: | ---: |", flush=True)
     async with spawn(servers, program, row) as load:
         await load.start("leasehold")
         first_rate = 0.0
         for start in range(0, seconds, SOAK_INTERVAL_SECONDS):
-            end = min(start + SOAK_INTERVAL_SECONDS, seconds)
-            result = await load.measure(end - start)
+            end = start + SOAK_INTERVAL_SECONDS
+            result = await load.measure(SOAK_INTERVAL_SECONDS)
             first_rate = first_rate or result.rate
             memory = ", ".join(memory_mib(pid, "VmRSS") for pid in pids)
             print(f"| {end} | {result.rate:,.0f} | {result.rate / first_rate:.2f} | {result.server_cpu_us:,.0f} | {memory} |", flush=True)
         await load.stop()
-    print(f"\nPeak resident memory: {', '.join(memory_mib(pid, 'VmHWM') for pid in pids)} MiB.")
+    print(f"\nThe last {SOAK_INTERVAL_SECONDS} s had {result.rate / first_rate:.2f} times the rate of the first.")
+    print(f"Peak resident memory: {', '.join(memory_mib(pid, 'VmHWM') for pid in pids)} MiB.")

@@ -18,12 +18,19 @@ SYSTEMS = {
     "background": System("Leasehold", "background", "Leasehold, background release"),
     "redis-port": System("Leasehold", "redis", "Leasehold with {}"),
     "redis-port-follower": System("Leasehold", "redis", "Leasehold follower with {}"),
-    "redis": System("Redis", "redis", "Redis with {}"),
+    "redis": System("Redis", "redis", "One Redis with {}"),
+    "redlock": System("Redlock", "redis", "Redlock with {}"),
     "etcd": System("etcd", "etcd", "etcd"),
 }
+SELECTABLE = list(SYSTEMS)
+# For each system that uses Leasehold, the name of the same system on the cluster of --baseline.
+BASELINES = {name: f"{name}-baseline" for name, system in SYSTEMS.items() if system.server == "Leasehold"}
+for name, baseline in BASELINES.items():
+    SYSTEMS[baseline] = System("Baseline", SYSTEMS[name].library, SYSTEMS[name].label.replace("Leasehold", "Baseline"))
 LANGUAGES = {"go": "Go", "java": "Java", "python": "Python", "typescript": "TypeScript"}
 REDIS_LIBRARIES = {"go": "redsync", "java": "Redisson", "python": "redis-py", "typescript": "redlock"}
-DEFAULT_ROWS = ["go:256/4", "go:16", "go:1", "go:64/64", "go:16/16:hot", "java:64", "python:64", "typescript:64"]
+# The fixed rate comes first, before full load has enlarged the state of the nodes.
+DEFAULT_ROWS = ["go:16@300", "go:256/4", "go:16", "go:1", "go:64/64", "go:16/16:hot", "java:64", "python:64", "typescript:64"]
 SOAK_ROW = "go:256/4"
 
 
@@ -32,32 +39,35 @@ class Row(NamedTuple):
     callers: int
     clients: int
     is_hot: bool
+    rate: int  # cycles per second; 0 is full load
 
-    def select(self, requested: list[str] | None) -> list[str]:
+    def select(self, requested: list[str] | None, with_baseline: bool) -> list[str]:
         """Returns the requested systems that this row supports, or its default systems."""
-        supported = list(SYSTEMS) if self.language == "go" else ["leasehold", "redis"]
+        supported = SELECTABLE if self.language == "go" else ["leasehold", "redis"]
         if not requested:
-            requested = ["leasehold", "redis", "etcd"]
-            if self.clients == 1:
-                requested.append("background")
-            elif self.callers > self.clients:
-                requested.append("redis-port")
-        return [system for system in supported if system in requested or "all" in requested]
+            requested = ["leasehold", "redis"]
+            if not self.rate:
+                requested += ["etcd", "background"] if self.clients == 1 else ["etcd"]
+            if self.clients == 1 or self.callers > self.clients or self.is_hot or self.rate:
+                requested += ["redis-port", "redlock"]
+        selected = [system for system in supported if system in requested or "all" in requested]
+        return selected + [BASELINES[system] for system in selected if with_baseline and system in BASELINES]
 
     def label(self, system: str) -> str:
         return SYSTEMS[system].label.format(REDIS_LIBRARIES[self.language])
 
     def __str__(self) -> str:
-        return f"{LANGUAGES[self.language]}, {self.callers} / {self.clients}{', one lock' if self.is_hot else ''}"
+        rate = f", {self.rate:,} per second" if self.rate else ""
+        return f"{LANGUAGES[self.language]}, {self.callers} / {self.clients}{', one lock' if self.is_hot else ''}{rate}"
 
 
 def parse_row(text: str) -> Row:
-    match = re.fullmatch(rf"({'|'.join(LANGUAGES)}):([1-9][0-9]*)(?:/([1-9][0-9]*))?(:hot)?", text)
+    match = re.fullmatch(rf"({'|'.join(LANGUAGES)}):([1-9][0-9]*)(?:/([1-9][0-9]*))?(:hot)?(?:@([1-9][0-9]*))?", text)
     if not match:
-        raise argparse.ArgumentTypeError(f"invalid row '{text}': expected LANGUAGE:CALLERS[/CLIENTS][:hot], such as go:256/4 or java:64")
-    row = Row(match[1], int(match[2]), int(match[3] or 1), bool(match[4]))
-    if row.language != "go" and (row.clients > 1 or row.is_hot):
-        raise argparse.ArgumentTypeError(f"invalid row '{text}': only Go supports several clients and :hot")
+        raise argparse.ArgumentTypeError(f"invalid row '{text}': expected LANGUAGE:CALLERS[/CLIENTS][:hot][@RATE], such as go:256/4")
+    row = Row(match[1], int(match[2]), int(match[3] or 1), bool(match[4]), int(match[5] or 0))
+    if row.language != "go" and (row.clients > 1 or row.is_hot or row.rate):
+        raise argparse.ArgumentTypeError(f"invalid row '{text}': only Go supports several clients, :hot and @RATE")
     if row.callers % row.clients:
         raise argparse.ArgumentTypeError(f"invalid row '{text}': the callers must be a multiple of the clients")
     return row

@@ -1,4 +1,4 @@
-"""Runs Leasehold, Redis and etcd on loopback, each with every write synced to disk."""
+"""Runs Leasehold, Redis, the Redis servers of Redlock, and etcd on loopback, each with every write synced to disk."""
 
 from __future__ import annotations
 
@@ -46,26 +46,28 @@ class Servers:
     def __init__(self, cleanup: AsyncExitStack, directory: Path) -> None:
         self._cleanup, self._directory = cleanup, directory
         self._addresses: dict[str, list[str]] = {}
+        self.clusters: dict[str, Cluster] = {}
         # Each node's process and log, by server.
         self._nodes: dict[str, list[tuple[asyncio.subprocess.Process, Path]]] = {}
 
     async def start(self, binaries: dict[str, str]) -> None:
         """Starts the servers that `binaries` names, and waits until they are ready."""
-        start = {"Leasehold": self._start_leasehold, "Redis": self._start_redis, "etcd": self._start_etcd}
+        start = {"Redis": self._start_redis, "Redlock": self._start_redis, "etcd": self._start_etcd}
         for server, binary in binaries.items():
-            await start[server](binary)
+            await start.get(server, self._start_leasehold)(server, binary)
 
     def pids(self, server: str) -> list[int]:
         return [process.pid for process, _ in self._nodes[server]]
 
     async def addresses(self, system: str) -> list[str]:
         """Returns the addresses that a client of this system is configured with."""
-        if SYSTEMS[system].server != "Leasehold":
-            return self._addresses[SYSTEMS[system].server]
-        nodes, leader = self.leasehold.nodes, await self.leasehold.leader()
+        server = SYSTEMS[system].server
+        if server not in self.clusters:
+            return self._addresses[server]
+        nodes, leader = self.clusters[server].nodes, await self.clusters[server].leader()
         follower = (leader + 1) % len(NODES)
         if SYSTEMS[system].library == "redis":
-            return [nodes[leader if system == "redis-port" else follower].redis]
+            return [nodes[follower if "follower" in system else leader].redis]
         # A follower comes first, so the client has to find the leader.
         return ["{}:{}".format(*node.http) for node in nodes[follower:] + nodes[:follower]]
 
@@ -76,28 +78,29 @@ class Servers:
                 if process.returncode is not None:
                     raise Failure(f"{server} exited with status {process.returncode}:\n{log.read_text()[-2000:]}")
 
-    async def _start_leasehold(self, binary: str) -> None:
-        self.leasehold = cluster = Cluster(Path(binary), self._directory / "leasehold", secure=False)
+    async def _start_leasehold(self, server: str, binary: str) -> None:
+        self.clusters[server] = cluster = Cluster(Path(binary), self._directory / server, secure=False)
         await cluster.start(len(NODES), self._cleanup, "--redis-listen=127.0.0.1:0", default_timeouts=True)
-        self._nodes["Leasehold"] = [(cluster.process(node), cluster.log(node)) for node in cluster.nodes]
+        self._nodes[server] = [(cluster.process(node), cluster.log(node)) for node in cluster.nodes]
 
-    async def _start_redis(self, binary: str) -> None:
-        self._addresses["Redis"] = free_addresses(1)
-        host, port = self._addresses["Redis"][0].split(":")
+    async def _start_redis(self, server: str, binary: str) -> None:
+        self._addresses[server] = free_addresses(len(NODES) if server == "Redlock" else 1)
         durable = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
-        await self._spawn("Redis", [binary, "--bind", host, "--port", port, "--dir", str(self._directory), *durable])
-        await self._wait("Redis", is_listening)
+        for host, port in (address.split(":") for address in self._addresses[server]):
+            (directory := self._directory / f"{server}-{port}").mkdir()
+            await self._spawn(server, [binary, "--bind", host, "--port", port, "--dir", str(directory), *durable])
+        await self._wait(server, is_listening)
 
-    async def _start_etcd(self, binary: str) -> None:
+    async def _start_etcd(self, server: str, binary: str) -> None:
         addresses = free_addresses(2 * len(NODES))
-        self._addresses["etcd"], peers = addresses[::2], addresses[1::2]
+        self._addresses[server], peers = addresses[::2], addresses[1::2]
         members = ",".join(f"{node}=http://{peers[node]}" for node in NODES)
         for node in NODES:
             command = [binary, f"--name={node}", f"--data-dir={self._directory}/etcd-{node}", f"--initial-cluster={members}"]
-            command += [f"--{flag}-client-urls=http://{self._addresses['etcd'][node]}" for flag in ("listen", "advertise")]
+            command += [f"--{flag}-client-urls=http://{self._addresses[server][node]}" for flag in ("listen", "advertise")]
             command += [f"--{flag}-peer-urls=http://{peers[node]}" for flag in ("listen", "initial-advertise")]
-            await self._spawn("etcd", command)
-        await self._wait("etcd", is_healthy)
+            await self._spawn(server, command)
+        await self._wait(server, is_healthy)
 
     async def _spawn(self, server: str, command: list[str]) -> None:
         nodes = self._nodes.setdefault(server, [])

@@ -136,10 +136,11 @@ class Driver:
         await watch.expect("started")
         return watch
 
-    def load(self, library: str, addresses: Sequence[str], callers: int, clients: int, is_hot: bool) -> Handle:
+    def load(self, library: str, addresses: Sequence[str], callers: int, clients: int, is_hot: bool, rate: int = 0) -> Handle:
         """Starts a load. The handle's lock is the prefix of all its names."""
         prefix = f"{secrets.token_hex(4)}-"
-        return self.command("load", prefix, f"{library} {','.join(addresses)} {callers} {clients} {'hot' if is_hot else 'new'} {prefix}")
+        words = f"{library} {','.join(addresses)} {callers} {clients} {'hot' if is_hot else 'new'} {prefix}"
+        return self.command("load", prefix, f"{words} {rate}" if rate else words)
 
     async def close(self) -> None:
         self.send("close")
@@ -205,6 +206,11 @@ class Handle:
         """Returns the cycles of a load, and the driver's clock in seconds."""
         cycles, nanoseconds = map(int, (await self.send("count").expect("cycles"))[1].split())
         return cycles, nanoseconds / 1e9
+
+    async def latency(self) -> tuple[float, float]:
+        """Returns p50 and p99 of a load's acquires since the previous call, in milliseconds."""
+        p50, p99 = map(int, (await self.send("latency").expect("latency"))[1].split())
+        return p50 / 1e6, p99 / 1e6
 
     async def until_cycles(self, cycles: int) -> None:
         async def is_reached() -> bool:

@@ -9,18 +9,22 @@ from .steps import one_node
 
 CALLERS = 2
 CYCLES_MIN = 10
+GO_VARIANTS = [("background", 1, False, 0), ("leasehold", CALLERS, True, 0), ("leasehold", 1, False, 500)]
 
 
 async def counts_cycles(trial: Trial) -> None:
     _, proxy, driver = await one_node(trial)
-    go_variants = [("background", 1, False), ("leasehold", CALLERS, True)] if trial.language == "go" else []
-    for library, clients, is_hot in [("leasehold", 1, False), *go_variants]:
-        load = driver.load(library, [proxy.address], CALLERS, clients, is_hot)
+    for library, clients, is_hot, rate in [("leasehold", 1, False, 0), *(GO_VARIANTS if trial.language == "go" else [])]:
+        load = driver.load(library, [proxy.address], CALLERS, clients, is_hot, rate)
         _, start = await load.count()
         await load.until_cycles(CYCLES_MIN)
         await load.send("cancel").expect("ended")
         cycles, end = await load.count()
         require(end > start, "the driver's clock did not advance")
+        if trial.language == "go":
+            p50, p99 = await load.latency()
+            require(0 < p50 <= p99, f"invalid percentiles: p50 is {p50} ms, p99 is {p99} ms")
+            require_equal(await load.latency(), (0, 0))
 
         holds = {request.body["id"]: request.lock for request in proxy.requests if request.lock.startswith(load.lock)}
         require_equal(cycles, len(holds))

@@ -3,11 +3,14 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"leasehold"
 )
@@ -52,8 +55,10 @@ func (h *handle) load(words []string) {
 	for i := range clients {
 		clients[i] = connect(addresses, callers/len(clients))
 	}
-	var isStopping atomic.Bool
-	context.AfterFunc(h.ctx, func() { isStopping.Store(true) })
+	var meanGap float64 // between the cycles of one caller, in nanoseconds
+	if len(words) > 6 {
+		meanGap = float64(callers) * 1e9 / must(strconv.ParseFloat(words[6], 64))
+	}
 	var running sync.WaitGroup
 	running.Add(callers)
 	for caller := 0; caller < callers; caller++ {
@@ -61,11 +66,19 @@ func (h *handle) load(words []string) {
 			defer running.Done()
 			cycle, closeCaller := client.newCaller()
 			defer closeCaller()
-			for number := 0; !isStopping.Load(); number++ {
+			for number, due := 0, time.Now(); ; number++ {
+				start := time.Now()
+				if meanGap > 0 {
+					due = due.Add(time.Duration(rand.ExpFloat64() * meanGap))
+					start = sleepUntil(h.ctx, due)
+				}
+				if h.ctx.Err() != nil {
+					return
+				}
 				if isHot {
-					cycle(prefix, checkExclusion)
+					cycle(prefix, func() { h.latencies.record(start); checkExclusion() })
 				} else {
-					cycle(callerPrefix+strconv.Itoa(number), func() {})
+					cycle(callerPrefix+strconv.Itoa(number), func() { h.latencies.record(start) })
 				}
 				h.cycles.Add(1)
 			}
@@ -76,6 +89,43 @@ func (h *handle) load(words []string) {
 		check(client.close())
 	}
 	report(h.name, "ended", "")
+}
+
+// sleepUntil returns the time from which a call's latency counts. That is due if it has passed, so a stall counts against
+// every call that it delays. Otherwise it is the end of the sleep, because a late timer is not the server's latency.
+func sleepUntil(ctx context.Context, due time.Time) time.Time {
+	if time.Until(due) <= 0 {
+		return due
+	}
+	sleep, cancel := context.WithDeadline(ctx, due)
+	defer cancel()
+	<-sleep.Done()
+	return time.Now()
+}
+
+type latencies struct {
+	mutex  sync.Mutex
+	values []time.Duration
+}
+
+func (l *latencies) record(start time.Time) {
+	latency := time.Since(start)
+	l.mutex.Lock()
+	l.values = append(l.values, latency)
+	l.mutex.Unlock()
+}
+
+// drain returns p50 and p99 in nanoseconds, or zeros if there are no values, and discards the values.
+func (l *latencies) drain() (p50, p99 int64) {
+	l.mutex.Lock()
+	values := l.values
+	l.values = nil
+	l.mutex.Unlock()
+	if len(values) == 0 {
+		return 0, 0
+	}
+	slices.Sort(values)
+	return int64(values[len(values)/2]), int64(values[len(values)*99/100])
 }
 
 var hotHolders atomic.Int32

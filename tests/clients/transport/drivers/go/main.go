@@ -48,12 +48,13 @@ func (c *client) get() *leasehold.Locks {
 
 // handle is an acquire and its lock, a read, a watch, or a load.
 type handle struct {
-	name   string
-	ctx    context.Context
-	cancel context.CancelFunc
-	lock   *leasehold.Lock // set before "held" is reported
-	finish chan string
-	cycles atomic.Int64
+	name      string
+	ctx       context.Context
+	cancel    context.CancelFunc
+	lock      *leasehold.Lock // set before "held" is reported
+	finish    chan string
+	cycles    atomic.Int64
+	latencies latencies
 }
 
 func main() {
@@ -120,6 +121,8 @@ func (h *handle) execute(c *client, command string, words []string) {
 		go h.load(words)
 	case "count":
 		report(h.name, "cycles", fmt.Sprint(h.cycles.Load(), time.Since(epoch).Nanoseconds()))
+	case "latency":
+		report(h.name, "latency", fmt.Sprint(h.latencies.drain()))
 	default:
 		panic("unknown command " + command)
 	}
