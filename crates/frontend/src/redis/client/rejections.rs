@@ -15,7 +15,7 @@ use crate::calls::RedisRejection;
 /// Unsupported commands that libraries send to detect features, and whose failure they tolerate.
 const PROBES: [&str; 10] =
     ["cluster", "config", "delex", "delifeq", "module", "pubsub", "spublish", "ssubscribe", "wait", "waitaof"];
-/// Kinds of rejection that a retry does not resolve, and whose redacted message quotes no keys or values.
+/// Kinds of rejection that recur until the client changes, and whose redacted message quotes no keys or values.
 const PERSISTENT_KINDS: &[&str] = &[
     "another_database",
     "changes_owner",

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::print_notice;
 
 use super::server::{Connection, Frame, Server, command};
 
 /// A node counts a closed connection until its last commands have completed.
 const POLLS_MAX: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// An unreachable node lengthens the pause by this much.
+const OTHER_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects, and checks that the server is a node.
 pub(super) async fn connect(server: &Server) -> Result<Connection<'_>, Failure> {
@@ -20,13 +23,18 @@ pub(super) async fn connect(server: &Server) -> Result<Connection<'_>, Failure> 
     Err(server.failure(Exit::Usage, "this is not a Leasehold node: use the Redis port of a node, not a proxy"))
 }
 
-/// Fails if any node has a Redis client besides this command. Another node is skipped if it cannot be reached.
+/// Fails if any node has a Redis client besides this command. Skips nodes that are not ready or unreachable.
 pub(super) async fn ensure_none(node: &mut Connection<'_>) -> Result<(), Failure> {
     let others = other_nodes(node).await?;
-    let mut others: Vec<_> = join_all(others.iter().map(Server::connect)).await.into_iter().flatten().collect();
     ensure_alone(node).await?;
-    for other in &mut others {
-        ensure_alone(other).await?;
+    for other in join_all(others.iter().map(Server::connect)).await {
+        match other {
+            Ok(mut other) => ensure_alone(&mut other).await?,
+            Err(failure) if failure.exit == Exit::Unavailable => {
+                print_notice(&format!("cannot check the clients of another node: {}", failure.message));
+            }
+            Err(failure) => return Err(failure),
+        }
     }
     Ok(())
 }
@@ -40,6 +48,7 @@ async fn other_nodes(node: &mut Connection<'_>) -> Result<Vec<Server>, Failure> 
         let Frame::Array(fields) = sentinel else { return None };
         let Some(Frame::BulkString(address)) = fields.get(1) else { return None };
         let mut server = node.server.clone();
+        server.timeout = server.timeout.min(OTHER_NODE_TIMEOUT);
         server.url.address = String::from_utf8_lossy(address).into_owned();
         Some(server)
     };
