@@ -6,7 +6,7 @@
 //! | Waiting | Delay with the default heartbeat |
 //! | --- | --- |
 //! | A request that needs this commit | None |
-//! | A watch, or a holder that listens for the loss of its lock | 1 ms |
+//! | A watch, a waiter or a listening holder, or recently a request | 1 ms |
 //! | Nobody | 20 ms |
 
 use std::pin::Pin;
@@ -24,6 +24,9 @@ use crate::types::clock::deadline_after;
 /// The delays of a notice, as fractions of the heartbeat interval.
 const SHORT_DELAY_DIVISOR: u32 = 100;
 const LONG_DELAY_DIVISOR: u32 = 5;
+/// For this many entries after an urgent commit, the delay is short. A follower's client will probably need the next
+/// commit too, and requesting it costs a round trip.
+const RECENT_ENTRIES: u64 = 64;
 
 /// The log index up to which followers must be notified of commits immediately. Cheap to clone.
 #[derive(Clone, Default)]
@@ -81,6 +84,7 @@ impl CommitNotices {
 struct SentIndexes {
     entry: u64,
     commit: u64,
+    is_first: bool,
 }
 
 struct NoticeCoalescer<S> {
@@ -98,7 +102,9 @@ struct NoticeCoalescer<S> {
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> NoticeCoalescer<S> {
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
-        if let Some(sent) = self.last_sent
+        // After the first request, openraft may have to end the stream.
+        if let Some(sent) = self.last_sent.filter(|sent| !sent.is_first)
+            && *self.urgent_commit.borrow() + RECENT_ENTRIES < sent.entry
             && *self.without_subscribers.borrow_and_update()
         {
             self.wait_for_entry(sent).await;
@@ -122,7 +128,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> NoticeCoalescer
         }
         let entry = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let [entry, commit] = [entry, request.leader_commit].map(|id| id.map_or(0, |id| id.index));
-        self.last_sent = Some(SentIndexes { entry, commit });
+        self.last_sent = Some(SentIndexes { entry, commit, is_first: self.last_sent.is_none() });
         Some(request)
     }
 
@@ -219,30 +225,28 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn follower_without_subscribers_gets_only_entries_and_urgent_commits_promptly() {
-        let (appended, appended_index) = watch::channel(3);
+        let (appended, appended_index) = watch::channel(103);
         let heartbeat = Duration::from_millis(100);
         let notices = CommitNotices { urgent_commit: UrgentCommitIndex::default(), appended_index, heartbeat };
         let (send, input) = mpsc::unbounded_channel();
         let without_subscribers = watch::Sender::new(true);
         let mut requests =
             Box::pin(notices.coalesce(UnboundedReceiverStream::new(input), without_subscribers.subscribe()));
-        send.send(append_request(3, false)).unwrap();
-        assert_eq!(next_request(&mut requests).await, Some((3, 0, Duration::ZERO)));
+        let mut delay_of = async |committed, with_entry, meanwhile: &dyn Fn()| {
+            send.send(append_request(committed, with_entry)).unwrap();
+            let (sent, ()) = tokio::join!(next_request(&mut requests), async { meanwhile() });
+            sent.unwrap().2
+        };
+        let is_short = |delay: Duration| !delay.is_zero() && delay < heartbeat / 10;
+        assert_eq!(delay_of(102, false, &|| ()).await, Duration::ZERO);
+        assert!(is_short(delay_of(103, false, &|| ()).await), "after a probe");
         // A follower that is two entries behind gets both.
-        appended.send_replace(5);
-        for committed in [3, 4] {
-            send.send(append_request(committed, true)).unwrap();
-            assert_eq!(next_request(&mut requests).await, Some((committed, 1, Duration::ZERO)));
-        }
-        send.send(append_request(5, false)).unwrap();
-        let (.., after) = next_request(&mut requests).await.unwrap();
-        assert!(after >= heartbeat / LONG_DELAY_DIVISOR && after < heartbeat / 4, "{after:?}");
-        send.send(append_request(6, false)).unwrap();
-        let (sent, ()) = tokio::join!(next_request(&mut requests), async { notices.urgent_commit.raise_to(6) });
-        assert_eq!(sent, Some((6, 0, Duration::ZERO)));
-        // A new subscriber ends the long delay.
-        send.send(append_request(7, false)).unwrap();
-        let (sent, _) = tokio::join!(next_request(&mut requests), async { without_subscribers.send_replace(false) });
-        assert!(sent.unwrap().2 < heartbeat / 10, "{sent:?}");
+        assert_eq!(delay_of(103, true, &|| _ = appended.send_replace(105)).await, Duration::ZERO);
+        assert_eq!(delay_of(104, true, &|| ()).await, Duration::ZERO);
+        assert!((heartbeat / 5..heartbeat / 4).contains(&delay_of(105, false, &|| ()).await));
+        assert!(is_short(delay_of(106, false, &|| _ = without_subscribers.send_replace(false)).await));
+        without_subscribers.send_replace(true);
+        assert_eq!(delay_of(107, false, &|| notices.urgent_commit.raise_to(107)).await, Duration::ZERO);
+        assert!(is_short(delay_of(108, false, &|| ()).await), "after an urgent commit");
     }
 }

@@ -12,8 +12,7 @@ pub trait ApplyObserver: Send + Sync + 'static {
     fn count_local_waits(&self, _events: &[Event]) -> usize {
         0
     }
-    /// Returns whether a client is waiting for events, other than the end of its own wait. If not, a follower may learn
-    /// of commits later.
+    /// Returns whether a client is waiting for events. If not, a follower may learn of commits later.
     fn has_subscribers(&self) -> bool {
         true
     }

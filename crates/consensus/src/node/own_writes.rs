@@ -2,7 +2,7 @@
 //!
 //! A follower receives the outcome of a forwarded command before it applies the entry. A client's next request would
 //! therefore see the state before its own write, and need a read barrier, which costs two round trips between nodes.
-//! The leader is about to report the commit anyway, so waiting for that needs no round trip.
+//! Waiting for the leader to report the commit costs at most one, and usually none.
 //!
 //! This is only an optimization. It does not make a read linearizable.
 

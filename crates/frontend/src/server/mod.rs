@@ -125,7 +125,7 @@ impl ApplyObserver for FrontendObserver {
     }
 
     fn has_subscribers(&self) -> bool {
-        self.event_bus.has_subscribers() || !self.hold_subscribers.is_empty()
+        self.event_bus.has_subscribers() || !self.hold_subscribers.is_empty() || !self.waits.is_empty()
     }
 
     fn reset(&self, state: &StateMachine) {
