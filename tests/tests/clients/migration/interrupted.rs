@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions};
 use leasehold_testkit::clients::{Program, RedisServer, RespConnection, tools};
-use leasehold_testkit::cluster::{Cluster, Proxy, eventually, leasehold_binary};
+use leasehold_testkit::cluster::{Cluster, ClusterOptions, Proxy, eventually, leasehold_binary};
 use leasehold_tests::acquire_cluster_permit;
 
 use crate::contention::WORKLOAD_TIMEOUT;
@@ -106,7 +106,10 @@ impl Servers {
 async fn second_run_completes_an_interrupted_copy() -> Result<()> {
     let Some(redis) = tools::find_redis_server()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
-    let (cluster, redis) = (Cluster::start(options_with_redis()).await?, RedisServer::start(&redis).await?);
+    // On a busy machine, the 512 concurrent scripts of a copy delay the heartbeats of a debug build for over a second.
+    let tuning = vec!["election-min = \"5s\"".to_owned(), "election-max = \"6s\"".to_owned()];
+    let options = ClusterOptions { tuning, ..options_with_redis() };
+    let (cluster, redis) = (Cluster::start(options).await?, RedisServer::start(&redis).await?);
     let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
     let connection = RespConnection::connect(&redis.address()).await?;
     let mut servers = Servers { cluster, client, redis, connection };

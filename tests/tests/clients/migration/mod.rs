@@ -117,7 +117,9 @@ async fn moves_without_the_copy_violate_every_check() -> Result<()> {
 async fn rehearsal_and_double_locking_print_what_the_page_shows() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let Some(page) = Page::set_up().await? else { return Ok(()) };
-    let rehearsal = page.block("Rehearse", "sh")?.text.replace("30s", "10s");
+    // Without its bytecode, redis-py can take a third of the run to start.
+    let compile = "export PYTHONPYCACHEPREFIX=\"$PWD/bytecode\" PYTHONDONTWRITEBYTECODE=; python3 -c 'import redis'";
+    let rehearsal = format!("{compile}\n{}", page.block("Rehearse", "sh")?.text);
     let printed = page.shell(&format!("cp -r '{REPO_ROOT}/examples/bank' . && cd bank\n{rehearsal}"))?;
     page.check_output("Rehearse", &printed)?;
 
