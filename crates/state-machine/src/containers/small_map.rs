@@ -38,7 +38,7 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
                 let is_last = list.last().is_none_or(|(last, _)| *last < key);
                 let index = if is_last { list.len() } else { list.partition_point(|(other, _)| *other < key) };
                 // Grow by a quarter, because doubling would leave a third of the memory unused. This matters because
-                // each hold that has ended still has two deadlines in these maps.
+                // each hold that has ended is still recorded in two of these maps.
                 if list.len() == list.capacity() && list.len() >= SLOW_GROWTH_THRESHOLD {
                     list.reserve_exact(list.len() / 4);
                 }

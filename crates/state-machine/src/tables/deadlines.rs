@@ -80,7 +80,7 @@ pub(crate) struct DeadlineIndex {
     non_session_leases: DeadlineQueue<u64>,
     /// Ended requests. There can be millions of them.
     requests: DeadlineQueue<RequestId>,
-    /// Every hold has an instance of its own, so there can be millions of these too.
+    /// Separate from `other_items`, because no client waits for their expiry.
     instances: DeadlineQueue<u64>,
     other_items: DeadlineQueue<ExpiryItem>,
 }

@@ -1,7 +1,7 @@
 //! The requests and the instance of each client.
 //!
-//! Every hold has a random client id, and is remembered for a minute. Under load, each lookup of a new or expiring id
-//! therefore misses the CPU caches. Requests and instances share one index, so that a command pays for that only once.
+//! Holds are spread randomly over 65,536 client ids, and each is remembered for a minute. Under load, the first lookup
+//! of a client therefore misses the CPU caches. Requests and instances share one index, so that happens only once.
 
 use super::rows::{ClientInstance, Request};
 use crate::RequestId;
