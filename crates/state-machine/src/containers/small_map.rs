@@ -9,8 +9,6 @@ const SLOW_GROWTH_THRESHOLD: usize = 16;
 
 #[derive(Debug)]
 pub(crate) enum SmallMap<K, V = ()> {
-    /// Saves an allocation, and a cache miss for each lookup.
-    One((K, V)),
     /// Sorted by key.
     List(Vec<(K, V)>),
     Tree(BTreeMap<K, V>),
@@ -26,13 +24,6 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     /// Inserts an entry. The key must not be present.
     pub(crate) fn insert_new(&mut self, key: K, value: V) {
         match self {
-            Self::List(list) if list.capacity() == 0 => *self = Self::One((key, value)),
-            &mut Self::One(first) => {
-                let second = (key, value);
-                let mut list = Vec::with_capacity(4);
-                list.extend(if first.0 < key { [first, second] } else { [second, first] });
-                *self = Self::List(list);
-            }
             // Keys usually arrive in ascending order.
             Self::List(list) if list.len() < LIST_LEN_MAX => {
                 let is_last = list.last().is_none_or(|(last, _)| *last < key);
@@ -55,7 +46,6 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
 
     pub(crate) fn get(&self, key: K) -> Option<V> {
         match self {
-            Self::One((only, value)) => (*only == key).then_some(*value),
             Self::List(list) => find_index(list, key).map(|index| list[index].1),
             Self::Tree(tree) => tree.get(&key).copied(),
         }
@@ -64,13 +54,6 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     /// Returns whether the key was present.
     pub(crate) fn remove(&mut self, key: K) -> bool {
         match self {
-            Self::One((only, _)) => {
-                let is_present = *only == key;
-                if is_present {
-                    *self = Self::default();
-                }
-                is_present
-            }
             Self::List(list) => {
                 let Some(index) = find_index(list, key) else { return false };
                 list.remove(index);
@@ -92,7 +75,6 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
 
     pub(crate) fn is_empty(&self) -> bool {
         match self {
-            Self::One(_) => false,
             Self::List(list) => list.is_empty(),
             Self::Tree(tree) => tree.is_empty(),
         }
@@ -100,7 +82,6 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
 
     pub(crate) fn first_key(&self) -> Option<K> {
         match self {
-            Self::One((only, _)) => Some(*only),
             Self::List(list) => list.first().map(|(key, _)| *key),
             Self::Tree(tree) => tree.first_key_value().map(|(key, _)| *key),
         }
@@ -109,12 +90,13 @@ impl<K: Copy + Ord, V: Copy> SmallMap<K, V> {
     /// Iterates over the values with keys in `from..to`, in key order.
     pub(crate) fn values_in_range(&self, from: K, to: K) -> impl Iterator<Item = V> {
         let (list, tree) = match self {
-            Self::One(only) => (std::slice::from_ref(only), None),
-            Self::List(list) => (list.as_slice(), None),
-            Self::Tree(tree) => (&[][..], Some(tree.range(from..to).map(|(_, value)| *value))),
+            Self::List(list) => {
+                let first = list.partition_point(|(key, _)| *key < from);
+                (Some(list[first..].iter().take_while(move |(key, _)| *key < to).map(|(_, value)| *value)), None)
+            }
+            Self::Tree(tree) => (None, Some(tree.range(from..to).map(|(_, value)| *value))),
         };
-        let list = list[list.partition_point(|(key, _)| *key < from)..].iter();
-        list.take_while(move |(key, _)| *key < to).map(|(_, value)| *value).chain(tree.into_iter().flatten())
+        list.into_iter().flatten().chain(tree.into_iter().flatten())
     }
 }
 
@@ -150,7 +132,6 @@ mod tests {
             assert_eq!((small.first_key(), small.is_empty()), (map.keys().next().copied(), map.is_empty()));
             assert_eq!(small.get(key), map.get(&key).copied());
             let is_small = matches!(&small, SmallMap::List(list) if list.capacity() <= 16 * list.len().max(1));
-            let is_small = is_small || matches!(small, SmallMap::One(_));
             assert!(is_small || map.len() >= LIST_LEN_MAX / 4, "step {step}: {} members", map.len());
             assert!(small.values_in_range(90, 400).eq(map.range(90..400).map(|(_, value)| *value)), "step {step}");
         }
