@@ -88,12 +88,18 @@ fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
     }
 }
 
-/// At a round trip of 256 ms, a kill interrupts the first election after all nodes have restarted.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
-fn interrupted_election_counts_as_an_outage() {
-    let (output, summary) = run_sim(&["--seed", "1519", "--once"]).unwrap();
-    assert!(output.status.success(), "{}", violations_text(&summary));
+fn delayed_election_counts_as_an_outage() {
+    for seed in [
+        // At a round trip of 256 ms, a kill interrupts the first election after all nodes have restarted.
+        "1519",
+        // At 300 ms, the leader exits on a disk error, and is back before a follower has tried to connect to it.
+        "202",
+    ] {
+        let (output, summary) = run_sim(&["--seed", seed, "--once"]).unwrap();
+        assert!(output.status.success(), "seed {seed}: {}", violations_text(&summary));
+    }
 }
 
 /// Few ordinary seeds reach this case, so this test uses more clients, and runs seeds until one does.

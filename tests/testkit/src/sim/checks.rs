@@ -49,8 +49,9 @@ impl InjectedFault {
             // The checker allows time for each new term, but an election that is interrupted may not start one.
             return next_begin;
         }
-        let is_leader_killed = (self.fault, self.role) == (SimFault::Kill, TargetRole::Leader);
-        if is_leader_killed && end < begin.plus_ms(ROUND_TRIPS_PER_EXIT_PROBE * round_trip_ms) {
+        let leader_exits =
+            self.role == TargetRole::Leader && matches!(self.fault, SimFault::Kill | SimFault::FailingDisk);
+        if leader_exits && end < begin.plus_ms(ROUND_TRIPS_PER_EXIT_PROBE * round_trip_ms) {
             // No connection is refused, so the followers wait for their election timeout (RULES.md, M70).
             return begin.plus_ms(ROUND_TRIPS_PER_ELECTION_TIMEOUT * round_trip_ms);
         }
@@ -196,8 +197,10 @@ mod tests {
             (TargetRole::Leader, 432, 0, 432),
             (TargetRole::Follower, 432, 300, 432),
         ] {
-            let kill = InjectedFault { fault: SimFault::Kill, role };
-            assert_eq!(kill.outage_end(at(0), at(down_ms), None, round_trip_ms), at(outage_ms));
+            for fault in [SimFault::Kill, SimFault::FailingDisk] {
+                let end = InjectedFault { fault, role }.outage_end(at(0), at(down_ms), None, round_trip_ms);
+                assert_eq!(end, at(outage_ms), "{fault:?}");
+            }
         }
     }
 
