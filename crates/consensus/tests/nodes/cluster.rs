@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use leasehold_consensus::clock::{Clock, TimeSource, deadline_after};
@@ -25,10 +25,17 @@ use crate::slow_link::{self, PauseSignal};
 /// Timeout for any single operation in a test.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-struct NoopObserver;
+/// Ignores all events.
+#[derive(Default)]
+pub(crate) struct Observer {
+    pub(crate) without_subscribers: AtomicBool,
+}
 
-impl ApplyObserver for NoopObserver {
+impl ApplyObserver for Observer {
     fn on_applied(&self, _: Vec<Event>, _: &StateMachine) {}
+    fn has_subscribers(&self) -> bool {
+        !self.without_subscribers.load(Ordering::Relaxed)
+    }
     fn reset(&self, _: &StateMachine) {}
 }
 
@@ -64,6 +71,8 @@ pub(crate) struct Cluster {
     pub(crate) allow_join: bool,
     /// Restore options, by node.
     pub(crate) restore_options: BTreeMap<u64, RestoreOptions>,
+    /// Shared by all nodes.
+    pub(crate) observer: Arc<Observer>,
     clock_skews_s: BTreeMap<u64, Arc<AtomicI64>>,
     disks: SlowDisks,
     next_request: u64,
@@ -142,6 +151,7 @@ impl Cluster {
             tuning,
             allow_join: false,
             restore_options,
+            observer: Arc::default(),
             clock_skews_s,
             disks,
             next_request: 1,
@@ -240,7 +250,7 @@ impl Cluster {
             storage: self.disks.storage_for(id),
             dialer: Dialer::tcp(),
         };
-        let node = Node::start(options, listener, Arc::new(NoopObserver)).await?;
+        let node = Node::start(options, listener, self.observer.clone()).await?;
         self.nodes.insert(id, node);
         Ok(())
     }

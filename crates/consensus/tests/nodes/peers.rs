@@ -1,5 +1,6 @@
 //! Tests of which peer messages a node accepts.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
@@ -87,6 +88,22 @@ async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
     let (own, id) = (peer.target_identity.incarnation, peer.target_identity.cluster_id.clone().unwrap());
     assert_rejected(peer.send_read_index(own ^ 1, own, &id).await, "is registered with data directory");
     assert_rejected(peer.send_read_index(own, own, "0123456789abcdef").await, "belongs to cluster");
+}
+
+/// The leader delays commit notices only for a follower that reports no subscribers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn append_response_reports_whether_the_node_has_subscribers() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.acquire(1, "before").await;
+    cluster.wait_for_catch_up().await;
+    let sender = FakePeer::dial(&cluster, 2).await.target_identity;
+    let vote = Some(Vote { leader: Some(LeaderId { term: 0, node: 2 }), committed: true });
+    for without_subscribers in [true, false] {
+        cluster.observer.without_subscribers.store(without_subscribers, Ordering::Relaxed);
+        let heartbeat = stream::iter([AppendRequest { vote, ..Default::default() }]);
+        let mut responses = FakePeer::dial(&cluster, 3).await.append(&sender, heartbeat).await.unwrap();
+        assert_eq!(responses.message().await.unwrap().unwrap().without_subscribers, without_subscribers);
+    }
 }
 
 /// After a data directory has been rolled back, a former leader can announce a commit that the new leader's log lacks.
