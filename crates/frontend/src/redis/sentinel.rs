@@ -18,4 +18,4 @@ pub(super) use self::master_watcher::{MASTER_CHANNELS, MasterEvent, MasterWatche
 pub(super) use self::monitor::{PROPAGATION_DELAY, SentinelMonitor};
 
 /// The master name, as in Redis's own examples. Most clients require one.
-pub(super) const MASTER_NAME: &str = "mymaster";
+pub const MASTER_NAME: &str = "mymaster";

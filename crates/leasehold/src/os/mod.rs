@@ -12,8 +12,7 @@ mod system;
 
 pub(crate) use system::{
     CAN_ADOPT_ORPHANS, Process, abstract_address, all_processes, become_subreaper, current_exe, die_with_parent,
-    exec_ignoring_sigpipe, hostname, offer_pipes, parent_of, receive_pipes, set_parent_death_signal,
-    start_notify_relay,
+    exec_ignoring_sigpipe, offer_pipes, parent_of, receive_pipes, set_parent_death_signal, start_notify_relay,
 };
 
 /// A row of the process table.
@@ -22,4 +21,9 @@ pub(crate) struct ProcessEntry {
     pub(crate) parent: Pid,
     /// The process group, if it is needed to find orphans (see [`CAN_ADOPT_ORPHANS`]).
     pub(crate) group: Option<Pid>,
+}
+
+/// Returns the hostname of this machine or container, or an empty string if it cannot be read.
+pub(crate) fn hostname() -> String {
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }

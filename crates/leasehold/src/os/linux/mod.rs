@@ -67,8 +67,3 @@ pub(crate) fn exec_ignoring_sigpipe(
 pub(crate) fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
     SocketAddr::from_abstract_name(name)
 }
-
-/// Returns the hostname of this machine or container, or an empty string if it cannot be read.
-pub(crate) fn hostname() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
-}

@@ -58,8 +58,3 @@ pub(crate) fn abstract_address(_: &[u8]) -> io::Result<SocketAddr> {
 pub(crate) fn start_notify_relay() -> Option<String> {
     None
 }
-
-/// Returns the hostname, or an empty string if it cannot be read.
-pub(crate) fn hostname() -> String {
-    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
-}

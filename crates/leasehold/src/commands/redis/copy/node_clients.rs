@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::print_notice;
+use leasehold_frontend::SENTINEL_MASTER_NAME;
 
 use super::server::{Connection, Frame, Server, command};
 
@@ -40,7 +41,7 @@ pub(super) async fn ensure_none(node: &mut Connection<'_>) -> Result<(), Failure
 }
 
 async fn other_nodes(node: &mut Connection<'_>) -> Result<Vec<Server>, Failure> {
-    let Frame::Array(sentinels) = node.call(command(&["SENTINEL", "SENTINELS", "mymaster"])).await? else {
+    let Frame::Array(sentinels) = node.call(command(&["SENTINEL", "SENTINELS", SENTINEL_MASTER_NAME])).await? else {
         return Err(node.invalid_reply());
     };
     let to_server = |sentinel: &Frame| {
