@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-// These tests cover what only Go has. The behaviour that all clients share is tested in tests/clients/transport.
+// These tests cover what only Go has. The behaviour that all clients share is tested in tests/clients.
 
 const testTimeout = 30 * time.Second
 

@@ -29,7 +29,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
 
   before(async () => {
     Object.assign(process.env, { LEASEHOLD_CHROMIUM: program, LEASEHOLD_PROFILE: profile });
-    const { Browser } = await import("../../tests/clients/browser/browser.js");
+    const { Browser } = await import("../../tests/programs/browser/browser.js");
     node = spawn(process.execPath, [fileURLToPath(new URL("fake.js", import.meta.url)), "0", "locked"]);
     address = `${(await once(node.stdout, "data"))[0]}`.trim();
     browser = new Browser();

@@ -23,7 +23,7 @@ async def get(app, path):
 class FastApiTest(unittest.TestCase):
     def setUp(self):
         if not importlib.util.find_spec("fastapi"):
-            dev_node.skip_loudly("the Python client is not tested with FastAPI: run tests/clients/install")
+            dev_node.skip_loudly("the Python client is not tested with FastAPI: run tests/programs/install")
         self.locks, self.async_locks = (client(dev_node.address(), namespace="fastapi") for client in (Locks, AsyncLocks))
         self.steps, self.may_return = [], threading.Event()
 

@@ -1,4 +1,4 @@
-"""What the Python API adds to the contract in tests/clients/transport."""
+"""What the Python API adds to the contract in tests/clients."""
 
 import asyncio
 import json

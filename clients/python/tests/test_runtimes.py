@@ -85,7 +85,7 @@ class RuntimeTest(unittest.TestCase):
 
     def test_lock_is_renewed_while_a_greenlet_is_cpu_bound(self):
         if not importlib.util.find_spec("gevent"):
-            dev_node.skip_loudly("the Python client is not tested with gevent: run tests/clients/install")
+            dev_node.skip_loudly("the Python client is not tested with gevent: run tests/programs/install")
         for patches_threads in "True", "False":
             self.assertEqual(self.run_program(BUSY_GREENLET_PROGRAM, patches_threads), ["True"])
 

@@ -18,7 +18,7 @@ const USAGE = `locks.request("orders", () => "held").then(console.log);`;
 
 test("a webpack bundle takes a lock", NEEDS_NODE, async (context) => {
   if (!existsSync(WEBPACK)) {
-    const problem = "webpack is not installed (tests/clients/install installs it)";
+    const problem = "webpack is not installed (tests/programs/install installs it)";
     assert.ok(!IS_REQUIRED, `${problem}, and LEASEHOLD_CLIENTS_REQUIRED requires node`);
     console.error(`SKIPPED: ${problem}`);
     return context.skip();

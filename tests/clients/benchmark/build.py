@@ -10,10 +10,10 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-from transport.harness.build import DRIVERS, ROOT, build
+from harness.build import DRIVERS, ROOT, build
 
-TESTS = ROOT / "tests/clients"
-PLUGINS = TESTS / "benchmark/plugins"
+PROGRAMS = ROOT / "tests/programs"
+PLUGINS = ROOT / "tests/clients/benchmark/plugins"
 INSTALLED = ROOT / "target/tools"
 TOOLS = INSTALLED / "speed"
 ETCD_MODULE = "go.etcd.io/etcd/server/v3"
@@ -47,7 +47,7 @@ def version(*command: str | Path) -> str:
 
 
 def pins(table: str) -> dict[str, str]:
-    return dict(line.split() for line in subprocess.check_output([TESTS / "pins", table], text=True).splitlines())
+    return dict(line.split() for line in subprocess.check_output([PROGRAMS / "pins", table], text=True).splitlines())
 
 
 def find_redis(name: str) -> str:
@@ -77,7 +77,7 @@ def go_plugins(with_etcd: bool) -> list[Path]:
     required = (PLUGINS / "go.mod").read_text()
     for module, number in (pins("go") | pins("go-speed")).items():
         if f"\t{module} " in required and f"\t{module} {number}\n" not in required:
-            sys.exit(f"go.mod has another {module} than versions.toml: run `tests/clients/newer --lock`")
+            sys.exit(f"go.mod has another {module} than versions.toml: run `tests/programs/newer --lock`")
     sources = ["redis.go", "etcd.go"] if with_etcd else ["redis.go"]
     run("go", "list", "-mod=readonly", "-deps", "-f={{/* no output */}}", *sources)
     return [PLUGINS / name for name in [*sources, "go.mod", "go.sum"]]
@@ -88,17 +88,17 @@ async def driver(language: str, checkout: Path, out: Path, with_etcd: bool) -> P
         plugins = go_plugins(with_etcd)
         versions = f"Go {version('go', 'version')}, redsync {pins('go')['github.com/go-redsync/redsync/v4'].lstrip('v')}"
     elif language == "java":
-        run(TESTS / "install", "java")
+        run(PROGRAMS / "install", "java")
         plugins = [PLUGINS / "RedisPlugin.java", INSTALLED / "redisson/libraries"]
         versions = f"Java {version('java', '--version')}, Redisson {pins('maven-redisson')['org.redisson:redisson']}"
     elif language == "python":
-        run(TESTS / "install", "python")
+        run(PROGRAMS / "install", "python")
         # Only redis-py and what it requires: it would also load optional packages, such as OpenTelemetry.
         packages = next(INSTALLED.glob("python/lib/*/site-packages"))
         plugins = [PLUGINS / "redis_plugin.py", packages / "redis", *packages.glob("async_timeout")]
         versions = f"Python {version(sys.executable, '--version')}, redis-py {pins('python')['redis']}"
     else:
-        run(TESTS / "install", "node")
+        run(PROGRAMS / "install", "node")
         plugins = [PLUGINS / "redis-plugin.mjs", INSTALLED / "redlock/node_modules"]
         versions = f"Node.js {version('node', '--version')}, redlock {pins('npm')['redlock']}"
     command = await build("asyncio" if language == "python" else language, checkout, ROOT / DRIVERS, out, plugins, optimize=True)

@@ -11,9 +11,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from transport.harness.checks import Failure, Hang, require
-from transport.harness.driver import Driver, DriverProcess
-from transport.harness.transcript import Transcript
+from harness.checks import Failure, Hang, require
+from harness.driver import Driver, DriverProcess
+from harness.transcript import Transcript
 
 from .build import Program
 from .rows import SYSTEMS, Row

@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 
-from transport.harness.checks import Failure, Hang, until
-from transport.harness.cluster import Cluster
-from transport.harness.processes import kill, start_logged
+from harness.checks import Failure, Hang, until
+from harness.cluster import Cluster
+from harness.processes import kill, start_logged
 
 from .rows import SYSTEMS
 

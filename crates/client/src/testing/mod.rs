@@ -1,7 +1,7 @@
 //! An in-memory replacement for a cluster, for users' unit tests.
 //!
 //! The real client runs on top of it: only the far end of its stream is replaced. The contract in
-//! `tests/clients/transport` runs the same scenarios against the fake and against a node.
+//! `tests/clients` runs the same scenarios against the fake and against a node.
 
 mod calls;
 mod events;

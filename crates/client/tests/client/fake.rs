@@ -1,4 +1,4 @@
-//! Tests of the controls of `Fake`. `tests/clients/transport` compares its lock semantics with those of a node.
+//! Tests of the controls of `Fake`. `tests/clients` compares its lock semantics with those of a node.
 
 use std::sync::mpsc;
 use std::time::Duration;

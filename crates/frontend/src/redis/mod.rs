@@ -23,7 +23,7 @@
 //!               (if the keys have changed: read barrier, evaluate again)
 //! ```
 //!
-//! `tests/tests/clients/redis_clients.rs` runs the published libraries against a cluster. It uses timestamps and
+//! `tests/system/tests/interop/redis_clients.rs` runs the published libraries against a cluster. It uses timestamps and
 //! fencing tokens to check the periods in which these and other clients held each lock.
 
 mod accounts;

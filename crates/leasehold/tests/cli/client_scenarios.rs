@@ -1,4 +1,4 @@
-//! Features that only the Rust client has, or that the contract in `tests/clients/transport` cannot reach. Each
+//! Features that only the Rust client has, or that the contract in `tests/clients` cannot reach. Each
 //! scenario runs against both the fake and a real node, so that they cannot drift apart.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests for `leasehold redis import` and `export` with a real Redis. `tests/tests/clients/migration` tests them under
+//! Tests for `leasehold redis import` and `export` with a real Redis. `tests/system/tests/interop/migration` tests them under
 //! load.
 
 use std::fs;

@@ -1,7 +1,7 @@
 import Redis from "ioredis";
 import Redlock from "redlock";
 
-/** @type {(address: string, ttlMs: number) => import("../../transport/drivers/typescript/load.mjs").LoadClient} */
+/** @type {(address: string, ttlMs: number) => import("../../drivers/typescript/load.mjs").LoadClient} */
 export function connect(address, ttlMs) {
   const redis = new Redis(`redis://${address}`);
   const redlock = new Redlock([redis]);

@@ -1,7 +1,7 @@
 //! Support for running unmodified third-party clients: a child process wrapper, a real Redis server and a raw RESP
 //! connection.
 //!
-//! The clients are not installed by default. [`tools`] detects them, and `tests/clients/install` installs them.
+//! The clients are not installed by default. [`tools`] detects them, and `tests/programs/install` installs them.
 
 mod program;
 mod redis_server;

@@ -29,13 +29,13 @@ impl Launcher {
     }
 }
 
-/// Returns the directory of the client programs, `tests/clients`.
+/// Returns the directory of the client programs, `tests/programs`.
 #[must_use]
 pub fn programs_dir() -> PathBuf {
-    workspace_root().join("tests/clients")
+    workspace_root().join("tests/programs")
 }
 
-/// Finds a Python that can import `modules`. Tries `LEASEHOLD_PYTHON`, the one set up by `tests/clients/install`, and
+/// Finds a Python that can import `modules`. Tries `LEASEHOLD_PYTHON`, the one set up by `tests/programs/install`, and
 /// the system Python.
 pub fn find_python(modules: &[&str]) -> Result<Option<Launcher>> {
     let imports = format!("import {}", modules.join(", "));
@@ -50,7 +50,7 @@ pub fn find_python(modules: &[&str]) -> Result<Option<Launcher>> {
     require_or_skip("python", &format!("no Python has the modules {}", modules.join(", ")), found)
 }
 
-/// Finds a Node.js that can load `packages` from `LEASEHOLD_NODE_PATH` or from where `tests/clients/install` put them.
+/// Finds a Node.js that can load `packages` from `LEASEHOLD_NODE_PATH` or from where `tests/programs/install` put them.
 pub fn find_nodejs(packages: &[&str]) -> Result<Option<Launcher>> {
     let path =
         std::env::var_os("LEASEHOLD_NODE_PATH").map_or_else(|| tools_dir().join("redlock/node_modules"), PathBuf::from);
@@ -82,7 +82,7 @@ pub fn find_browser() -> Result<Option<Launcher>> {
     Ok(node)
 }
 
-/// Finds a Go client program in `LEASEHOLD_GO_CLIENTS` or where `tests/clients/install` built it.
+/// Finds a Go client program in `LEASEHOLD_GO_CLIENTS` or where `tests/programs/install` built it.
 pub fn find_go_program(program: &str) -> Result<Option<Launcher>> {
     let dir = std::env::var_os("LEASEHOLD_GO_CLIENTS").map_or_else(|| tools_dir().join("go"), PathBuf::from);
     let path = dir.join(program);
@@ -91,7 +91,7 @@ pub fn find_go_program(program: &str) -> Result<Option<Launcher>> {
 }
 
 /// Finds Java, with the client programs and their libraries on the class path. They are loaded from
-/// `LEASEHOLD_JAVA_CLIENTS` or from where `tests/clients/install` built them.
+/// `LEASEHOLD_JAVA_CLIENTS` or from where `tests/programs/install` built them.
 pub fn find_java() -> Result<Option<Launcher>> {
     let dir = std::env::var_os("LEASEHOLD_JAVA_CLIENTS").map_or_else(|| tools_dir().join("java"), PathBuf::from);
     find_java_programs(&dir)
@@ -144,7 +144,7 @@ fn require_or_skip<T>(tool: &str, missing: &str, found: Option<T>) -> Result<Opt
         if required == "1" || required.split_whitespace().any(|required| required == tool) {
             bail!("{missing}, and {REQUIRED_TOOLS_ENV_VAR} is {required:?}");
         }
-        crate::report_skipped(&format!("{missing} (tests/clients/install installs it)"));
+        crate::report_skipped(&format!("{missing} (tests/programs/install installs it)"));
     }
     Ok(found)
 }

@@ -58,7 +58,7 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         fuzz_tier(),
         ignored_tests_tier("waiters", "cluster"),
         ignored_tests_tier("sim-cases", "sim"),
-        ignored_tests_tier("libraries", "clients"),
+        ignored_tests_tier("libraries", "interop"),
         ignored_tests_tier("runbooks", "manual"),
         packages_tier(),
         rustdoc_tier(),
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn every_failpoint_test_is_in_a_slice() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/failpoints");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../system/tests/failpoints");
         let filters: Vec<&str> =
             FAILPOINT_TEST_FILTERS.iter().flat_map(|(_, tests)| tests.split_whitespace()).collect();
         let mut tests = 0;

@@ -8,7 +8,7 @@ import java.time.Duration;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** Tests the controls of the fake. tests/clients/transport compares its behaviour with a node's. */
+/** Tests the controls of the fake. tests/clients compares its behaviour with a node's. */
 @Timeout(60)
 class FakeLocksTest {
     private final FakeLocks fake = new FakeLocks();

@@ -1,0 +1,16 @@
+//! Tests the non-Rust clients, third-party libraries and a browser against real nodes.
+//!
+//! A test is skipped if its tools are missing. `tests/programs/install` installs them.
+
+mod checker;
+mod console;
+mod contention;
+mod dapr;
+mod differential;
+mod migration;
+mod pinned_versions;
+mod redis_clients;
+mod redis_differential;
+mod rolling_restart;
+mod tls_clients;
+mod transport;

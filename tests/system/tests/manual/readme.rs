@@ -1,0 +1,101 @@
+//! Runs the commands and programs in the README and docs/clients.md verbatim.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use leasehold_testkit::cluster::leasehold_binary;
+use leasehold_tests::{DevNode, code_blocks, lock_default_ports, programs};
+use serde_json::{Deserializer, Value};
+
+fn repo_root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+/// Returns the code block that follows the line starting with `prefix`.
+fn code_block_after(prefix: &str) -> Result<String> {
+    let read = |page| std::fs::read_to_string(repo_root().join(page));
+    let readme = read("README.md")? + &read("docs/clients.md")?;
+    let found = code_blocks(&readme).into_iter().find(|block| block.preceding_line.starts_with(prefix));
+    Ok(found.with_context(|| format!("neither page has a block after {prefix:?}"))?.text)
+}
+
+/// Returns the first number in `text` that looks like a fencing token.
+fn find_token(text: &str) -> Result<String> {
+    let digits = |word: &&str| word.len() > 10 && word.bytes().all(|byte| byte.is_ascii_digit());
+    Ok(text.split_whitespace().find(digits).with_context(|| format!("no token in {text}"))?.to_owned())
+}
+
+#[test]
+fn readme_cli_commands_succeed() -> Result<()> {
+    let dev = DevNode::start()?;
+    let mut token = String::from("TOKEN");
+    let mut command_count = 0;
+    for line in code_block_after("From the command line:")?.lines() {
+        let output = dev.run_shell(&line.replace("TOKEN   ", &format!("{token}   ")))?;
+        if line.starts_with("leasehold acquire") {
+            token = find_token(&output)?;
+        }
+        if line.starts_with("leasehold lock") {
+            ensure!(output.starts_with("holding orders under token "), "{output}");
+        }
+        command_count += 1;
+    }
+    ensure!(command_count >= 5, "only {command_count} commands were found");
+    Ok(())
+}
+
+#[test]
+fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
+    if Command::new("curl").arg("--version").output().is_err() {
+        leasehold_testkit::report_skipped("curl is not installed; its commands in docs/clients.md are not run");
+        return Ok(());
+    }
+    let output = DevNode::start()?.run_shell(&code_block_after("Acquire a lock from any language")?)?;
+    let responses = Deserializer::from_str(&output).into_iter::<Value>().collect::<Result<Vec<_>, _>>()?;
+    let [acquired, renewed, released] = &responses[..] else { anyhow::bail!("not three answers: {output}") };
+    ensure!(acquired["state"] == "held" && renewed["state"] == "held" && released["released"] == true, "{output}");
+    ensure!(acquired["locks"] == renewed["locks"], "the locks differ: {output}");
+    Ok(())
+}
+
+#[test]
+fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
+    let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let python = programs::python_command(&code_block_after("In [Python")?, &[], dir.path())?;
+    let typescript = programs::typescript_command(&code_block_after("In [TypeScript")?, dir.path())?;
+    for mut program in [python, typescript].into_iter().flatten() {
+        let output = dev.run_program(&mut program)?;
+        ensure!(output.starts_with("fencing token "), "{output}");
+        ensure!(dev.holder_token("orders").is_none(), "the lock is still held");
+    }
+    Ok(())
+}
+
+#[test]
+fn readme_rust_snippet_matches_compiled_example() -> Result<()> {
+    let example = std::fs::read_to_string(repo_root().join("crates/client/examples/first_lock.rs"))?;
+    for line in code_block_after("In [Rust]")?.lines() {
+        ensure!(example.lines().any(|there| there.trim() == line), "first_lock.rs lacks {line:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn demo_command_prints_expected_steps() -> Result<()> {
+    let _ports = lock_default_ports();
+    let mut demo = Command::new(leasehold_binary()?)
+        .args(["demo", "--exit"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()?;
+    let mut output = String::new();
+    demo.stdout.take().context("a pipe")?.read_to_string(&mut output)?;
+    demo.stderr.take().context("a pipe")?.read_to_string(&mut output)?;
+    ensure!(demo.wait()?.success(), "{output}");
+    for step in ["kill -9", "still token", "bob, first in the queue", "caught up"] {
+        ensure!(output.contains(step), "{step:?} missing from:\n{output}");
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Reads the recipes from docs/recipes.md.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use leasehold_tests::{CodeBlock, code_blocks};
+
+/// The recipe headings. Each recipe has its own test.
+pub(crate) const SCHEDULER_HEADING: &str = "One scheduler for several hosts";
+pub(crate) const MIGRATIONS_HEADING: &str = "Migrations at pod startup";
+pub(crate) const CRON_HEADING: &str = "Cron jobs and scripts";
+pub(crate) const DEPLOY_HEADING: &str = "Deploys and Terraform";
+pub(crate) const LEADER_HEADING: &str = "Leader election";
+pub(crate) const METRICS_HEADING: &str = "Lock metrics with OpenTelemetry";
+
+pub(crate) fn page_code_blocks(page: &str) -> Result<Vec<CodeBlock>> {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
+    Ok(code_blocks(&std::fs::read_to_string(file)?))
+}
+
+/// The code blocks of a recipe that have not been used yet.
+pub(crate) struct Recipe(VecDeque<CodeBlock>);
+
+impl Recipe {
+    pub(crate) fn read(heading: &str) -> Result<Self> {
+        Ok(Self(page_code_blocks("recipes.md")?.into_iter().filter(|block| block.heading == heading).collect()))
+    }
+
+    /// Returns the next block, which must be in `language`.
+    pub(crate) fn next_block(&mut self, language: &str) -> Result<String> {
+        let next = self.0.pop_front().with_context(|| format!("docs/recipes.md has no {language} here any more"))?;
+        ensure!(next.language == language, "not {language}, but {}:\n{}", next.language, next.text);
+        Ok(next.text)
+    }
+}
+
+impl Drop for Recipe {
+    fn drop(&mut self) {
+        assert!(self.0.is_empty() || std::thread::panicking(), "no test runs this: {:?}", self.0);
+    }
+}
+
+#[test]
+fn every_recipe_is_tested() -> Result<()> {
+    let on_page: BTreeSet<String> = page_code_blocks("recipes.md")?.into_iter().map(|block| block.heading).collect();
+    let tested = BTreeSet::from(
+        [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING, METRICS_HEADING]
+            .map(str::to_owned),
+    );
+    ensure!(on_page == tested, "the page has {on_page:?}, the tests {tested:?}");
+    Ok(())
+}
