@@ -16,10 +16,8 @@ execFileSync(process.execPath, [join(here, "node_modules/typescript/bin/tsc"), "
 for (const file of scripts()) {
   const text = readFileSync(join(out, file), "utf8");
   // Reduce the compiler's indentation, which makes the files a third smaller.
-  writeFileSync(
-    join(out, file),
-    text.replace(/^(?: {4})+/gm, (blanks) => " ".repeat(blanks.length / 4)),
-  );
+  const compact = text.replace(/^(?: {4})+/gm, (blanks) => " ".repeat(blanks.length / 4));
+  writeFileSync(join(out, file), `// @generated from console/src by console/build.js. Do not edit.\n${compact}`);
 }
 
 const { version } = JSON.parse(readFileSync(join(preact, "package.json"), "utf8"));

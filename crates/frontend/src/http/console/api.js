@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { Store } from "./cell.js";
 export class ApiError extends Error {
  status;

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { adminCredential, call, isOriginRejected, signInReason, readCredential } from "./api.js";
 import { ClusterView, Health } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";

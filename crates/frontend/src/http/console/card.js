@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { LockName } from "./list.js";
 import { h } from "./preact.js";
 import { href } from "./route.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { useLayoutEffect, useState } from "./hooks.js";
 export class Store {
  current;

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 const CYCLE_AGE_MS_MIN = 10_000;
 const SAME_OWNER_MAX = 20;
 export const lockId = ({ namespace, name }) => `${namespace}\n${name}`;

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { Fragment, h } from "./preact.js";
 import { UNREACHABLE_MESSAGE } from "./poll.js";
 import { RejectionList } from "./rejections.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { adminCredential, readCredential, ApiError } from "./api.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { readCredential, ApiError, send } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";

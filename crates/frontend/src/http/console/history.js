@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { useState } from "./hooks.js";
 import { formatMode } from "./list.js";
 import { Fragment, h } from "./preact.js";

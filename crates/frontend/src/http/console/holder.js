@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { useRef } from "./hooks.js";
 import { h } from "./preact.js";
 import { Details, Duration, Text } from "./text.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
 import { href, navigate, route } from "./route.js";

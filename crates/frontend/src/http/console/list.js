@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { lockId, WaitGraph } from "./chain.js";
 import { useMemo, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";

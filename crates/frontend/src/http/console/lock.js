@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { call } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { Events } from "./events.js";

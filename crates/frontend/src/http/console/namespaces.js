@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { signInReason } from "./api.js";
 import { Store } from "./cell.js";
 import { useLayoutEffect, useState } from "./hooks.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { Card, Columns, LockLink, MissingNodes } from "./card.js";
 import { lockId } from "./chain.js";
 import { longestWait } from "./list.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 export function axisMax(peak) {
  const magnitude = 10 ** Math.floor(Math.log10(Math.max(1, peak)));
  return magnitude * ([1, 2, 5].find((factor) => factor * magnitude >= peak) ?? 10);

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { call, signInReason, readCredential, ApiError } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
 import { recordNamespaces } from "./namespaces.js";

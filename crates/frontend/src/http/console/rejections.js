@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { h } from "./preact.js";
 import { Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { lockId, WaitGraph } from "./chain.js";
 import { Events } from "./events.js";
 import { useMemo } from "./hooks.js";

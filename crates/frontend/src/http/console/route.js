@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { Store } from "./cell.js";
 const DEFAULT_ROUTE = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
 const KEYS = Object.keys(DEFAULT_ROUTE);

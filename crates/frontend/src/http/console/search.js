@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { call, readCredential } from "./api.js";
 import { lockId, WaitGraph } from "./chain.js";
 import { useEffect, useMemo, useRef, useState } from "./hooks.js";

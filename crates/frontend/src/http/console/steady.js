@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { useRef, useState } from "./hooks.js";
 const TOUCH_MS = 15_000;
 export function useStableRows(items, keyOf, queryKey) {

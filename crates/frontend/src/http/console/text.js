@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { h } from "./preact.js";
 import { route } from "./route.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { Card, Columns, LockLink } from "./card.js";
 import { lockId } from "./chain.js";
 import { formatPreciseDuration, formatTimestamp, outcome } from "./history.js";

@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 import { MissingNodes } from "./card.js";
 import { useState } from "./hooks.js";
 import { axisMax, barPath, linePath } from "./plot.js";

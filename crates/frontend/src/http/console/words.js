@@ -1,3 +1,4 @@
+// @generated from console/src by console/build.js. Do not edit.
 const INVISIBLE = /(?! )[\p{Cc}\p{Cf}\p{Cs}\p{Z}\u0300-\u036f]|^ +| +$/gu;
 const JOINERS = /^[\u200c\u200d]$/;
 function escapeCodePoints(text) {
