@@ -1,5 +1,5 @@
-//! Defines the tiers (kinds of long-running test) and divides each into slices that can run separately. A slice that
-//! runs in CI should take about a minute on two cores, or longer if it needs its own build.
+//! Defines the tiers (kinds of long-running test) and divides each into slices that can run separately. A scheduled
+//! slice should take about a minute on two cores, or longer if it needs its own build.
 
 use anyhow::Result;
 use leasehold_model_check::scenarios::{ScenarioSize, all_scenarios};
@@ -11,7 +11,7 @@ use crate::seeded::load_patches;
 pub struct LongTier {
     /// The name used on the command line.
     pub name: &'static str,
-    /// The separately runnable parts of the tier. CI rotates through them, one per commit.
+    /// The separately runnable parts of the tier. The scheduled workflow rotates through them.
     pub slices: Vec<Slice>,
 }
 
@@ -22,8 +22,8 @@ pub struct Slice {
     pub name: String,
     /// The commands, which run in order until one fails.
     pub steps: Vec<SliceStep>,
-    /// Whether the slice is part of the CI rotation. Other slices need too much time or memory for CI.
-    pub runs_in_ci: bool,
+    /// Whether the slice is part of the rotation. Other slices need too much time or memory for CI.
+    pub is_scheduled: bool,
 }
 
 /// A command in a slice.
@@ -44,6 +44,8 @@ const SEEDS_PER_SLICE: u64 = 10;
 const CHAOS_SLICE_COUNT: u64 = 100;
 const CHAOS_RUNS_PER_SLICE: u64 = 4;
 const PATCHES_PER_SLICE: usize = 2;
+/// The most slices of one tier that a scheduled run executes.
+const SLICES_PER_RUN: usize = 10;
 /// Total time for all fuzz targets of a slice.
 const FUZZ_SECONDS: &str = "60";
 
@@ -66,14 +68,14 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
     ])
 }
 
-/// Returns the slice that CI runs for a commit, given its commit count. Rotates through the tiers and through the
-/// slices of each tier, so that every CI slice eventually runs.
-#[must_use]
-pub fn slice_for_commit(tiers: &[LongTier], commit_count: usize) -> &Slice {
-    let tiers: Vec<&LongTier> = tiers.iter().filter(|tier| tier.slices.iter().any(|slice| slice.runs_in_ci)).collect();
-    let tier = tiers[commit_count % tiers.len()];
-    let slices: Vec<&Slice> = tier.slices.iter().filter(|slice| slice.runs_in_ci).collect();
-    slices[commit_count / tiers.len() % slices.len()]
+impl LongTier {
+    /// Returns the slices for the scheduled run with this number. Consecutive runs cover all scheduled slices.
+    #[must_use]
+    pub fn slices_for_run(&self, run_number: usize) -> Vec<&Slice> {
+        let scheduled: Vec<&Slice> = self.slices.iter().filter(|slice| slice.is_scheduled).collect();
+        let run_count = scheduled.len().div_ceil(SLICES_PER_RUN);
+        scheduled.chunks(SLICES_PER_RUN).nth(run_number % run_count).unwrap_or_default().to_vec()
+    }
 }
 
 fn split_args(text: &str) -> Vec<String> {
@@ -81,7 +83,7 @@ fn split_args(text: &str) -> Vec<String> {
 }
 
 fn new_slice(tier: &str, name: &str, steps: Vec<SliceStep>) -> Slice {
-    Slice { name: format!("{tier}/{name}"), steps, runs_in_ci: true }
+    Slice { name: format!("{tier}/{name}"), steps, is_scheduled: true }
 }
 
 /// Returns a step that builds `programs`. It passes `--workspace`, as the tests do, so that the compiled dependencies
@@ -153,7 +155,7 @@ fn model_check_tier() -> LongTier {
     let small = search("small", split_args("--small"));
     let large = all_scenarios(ScenarioSize::Large).into_iter().map(|scenario| {
         let slice = search(&scenario.name.replace(' ', "-"), vec![scenario.name.to_owned()]);
-        Slice { runs_in_ci: false, ..slice }
+        Slice { is_scheduled: false, ..slice }
     });
     LongTier { name: "model-check", slices: std::iter::once(small).chain(large).collect() }
 }
@@ -183,13 +185,10 @@ fn packages_tier() -> LongTier {
 }
 
 fn rustdoc_tier() -> LongTier {
-    // In CI, Clippy has already checked the dependencies in this directory.
-    let run =
-        "doc --locked --workspace --no-deps --target-dir target/clippy --config build.rustdocflags=['-Dwarnings']";
+    let run = "doc --locked --workspace --no-deps --config build.rustdocflags=['-Dwarnings']";
     LongTier { name: "rustdoc", slices: vec![new_slice("rustdoc", "all", vec![SliceStep::Cargo(split_args(run))])] }
 }
 
-/// Each slice needs its own build, so none runs in CI.
 fn portability_tier() -> LongTier {
     let type_check = |system| SliceStep::Script("tests/scripts/type-check", split_args(system));
     let tests = "test --locked --workspace --features leasehold/posix-fallbacks --test cli -- \
@@ -199,7 +198,7 @@ fn portability_tier() -> LongTier {
         ("oldest-rust", type_check("linux")),
         ("fallbacks", SliceStep::Cargo(split_args(tests))),
     ];
-    let slices = slices.map(|(name, step)| Slice { runs_in_ci: false, ..new_slice("portability", name, vec![step]) });
+    let slices = slices.map(|(name, step)| new_slice("portability", name, vec![step]));
     LongTier { name: "portability", slices: slices.into() }
 }
 
@@ -228,18 +227,24 @@ mod tests {
     }
 
     #[test]
-    fn commits_rotate_through_all_ci_slices_and_alternate_tiers() {
-        let tiers = long_tiers().unwrap();
-        let slices = || tiers.iter().flat_map(|tier| &tier.slices);
-        let names: BTreeSet<&str> = slices().map(|slice| slice.name.as_str()).collect();
-        assert_eq!(names.len(), slices().count(), "slice names are unique");
-        let longest = tiers.iter().map(|tier| tier.slices.len()).max().unwrap();
-        let seen: BTreeSet<&str> =
-            (0..longest * tiers.len()).map(|number| slice_for_commit(&tiers, 1000 + number).name.as_str()).collect();
-        let runs_in_ci: BTreeSet<&str> =
-            slices().filter(|slice| slice.runs_in_ci).map(|slice| slice.name.as_str()).collect();
-        assert_eq!(seen, runs_in_ci);
-        let kind = |number| slice_for_commit(&tiers, number).name.split('/').next().map(str::to_owned);
-        assert_ne!(kind(1), kind(2));
+    fn consecutive_runs_cover_every_scheduled_slice() {
+        for tier in long_tiers().unwrap() {
+            let names: BTreeSet<&str> = tier.slices.iter().map(|slice| slice.name.as_str()).collect();
+            assert_eq!(names.len(), tier.slices.len(), "slice names are unique");
+            let runs = 1_000..1_000 + tier.slices.len().div_ceil(SLICES_PER_RUN);
+            let seen: BTreeSet<&String> =
+                runs.flat_map(|number| tier.slices_for_run(number)).map(|slice| &slice.name).collect();
+            let scheduled = tier.slices.iter().filter(|slice| slice.is_scheduled);
+            assert_eq!(seen, scheduled.map(|slice| &slice.name).collect());
+        }
+    }
+
+    #[test]
+    fn scheduled_workflow_lists_every_tier() {
+        let path = crate::seeded::workspace_root().join(".github/workflows/scheduled.yml");
+        let workflow = std::fs::read_to_string(path).unwrap();
+        let after_key = workflow.lines().map(str::trim).skip_while(|line| *line != "tier:").skip(1);
+        let listed: Vec<&str> = after_key.map_while(|line| line.strip_prefix("- ")).collect();
+        assert_eq!(listed, long_tiers().unwrap().iter().map(|tier| tier.name).collect::<Vec<_>>());
     }
 }

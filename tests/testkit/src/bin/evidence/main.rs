@@ -5,14 +5,13 @@
 
 #![expect(clippy::print_stdout, reason = "a program that prints what it found")]
 
-use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use clap::Parser;
 use leasehold_testkit::cluster::{last_lines, profile_dir};
 use leasehold_testkit::evidence::{
-    LongTier, Slice, SliceResults, long_tiers, run_slice, slice_for_commit, source_fingerprint, summary_table,
+    LongTier, Slice, SliceResults, long_tiers, run_slice, source_fingerprint, summary_table,
 };
 use leasehold_testkit::seeded::workspace_root;
 
@@ -24,9 +23,9 @@ const LOG_TAIL_LINES: usize = 60;
 struct EvidenceArgs {
     /// Tiers or individual slices to run (default: all)
     names: Vec<String>,
-    /// Run only the slice that CI runs for the commit at HEAD
-    #[arg(long, conflicts_with = "names")]
-    of_commit: bool,
+    /// Run only the slices of the scheduled workflow's run with this number
+    #[arg(long, value_name = "NUMBER")]
+    scheduled_run: Option<usize>,
     /// Also rerun slices that have already passed on these sources
     #[arg(long)]
     again: bool,
@@ -44,7 +43,7 @@ async fn main() -> Result<ExitCode> {
     std::fs::create_dir_all(&dir)?;
     let tiers = long_tiers()?;
     let mut results = SliceResults::read(&dir.join("results.json"), &source_fingerprint(&workspace)?)?;
-    let selected = selected_slices(&arguments, &tiers, &workspace)?;
+    let selected = selected_slices(&arguments, &tiers)?;
     if arguments.list {
         for slice in selected {
             let outcome = results.outcomes.get(&slice.name);
@@ -79,25 +78,18 @@ async fn main() -> Result<ExitCode> {
 }
 
 /// Returns the slices selected on the command line.
-fn selected_slices<'a>(arguments: &EvidenceArgs, tiers: &'a [LongTier], workspace: &Path) -> Result<Vec<&'a Slice>> {
-    if arguments.of_commit {
-        let count = std::process::Command::new("git")
-            .args(["rev-list", "--count", "HEAD"])
-            .current_dir(workspace)
-            .output()
-            .context("git does not start")?;
-        ensure!(count.status.success(), "{}", String::from_utf8_lossy(&count.stderr));
-        return Ok(vec![slice_for_commit(tiers, String::from_utf8(count.stdout)?.trim().parse()?)]);
-    }
+fn selected_slices<'a>(arguments: &EvidenceArgs, tiers: &'a [LongTier]) -> Result<Vec<&'a Slice>> {
     let all = || tiers.iter().flat_map(|tier| tier.slices.iter().map(move |slice| (tier, slice)));
     for name in &arguments.names {
         if !all().any(|(tier, slice)| tier.name == name || slice.name == *name) {
             let names = tiers.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
-            bail!("no part and no slice is named {name:?}; parts: {names}; slices: --list");
+            bail!("unknown tier or slice {name:?}: the tiers are {names}, and --list shows the slices");
         }
     }
     let is_selected = |tier: &LongTier, slice: &Slice| {
-        arguments.names.is_empty() || arguments.names.iter().any(|name| tier.name == name || slice.name == *name)
+        let is_in_run = |number| tier.slices_for_run(number).iter().any(|other| other.name == slice.name);
+        let is_named = arguments.names.iter().any(|name| tier.name == name || slice.name == *name);
+        (is_named || arguments.names.is_empty()) && arguments.scheduled_run.is_none_or(is_in_run)
     };
     Ok(all().filter(|(tier, slice)| is_selected(tier, slice)).map(|(_, slice)| slice).collect())
 }

@@ -1,0 +1,50 @@
+# Runs a rotating part of each long tier every night. To repeat a job locally: .ci/scheduled TIER RUN_NUMBER
+name: scheduled
+on:
+  schedule:
+    - cron: "23 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+env:
+  # The baselines of the instruction counts apply only to this version.
+  RUSTUP_TOOLCHAIN: 1.95.0
+jobs:
+  tier:
+    strategy:
+      fail-fast: false
+      matrix:
+        tier:
+          - simulation
+          - seeded-bugs
+          - instruction-counts
+          - failpoints
+          - chaos
+          - model-check
+          - fuzz
+          - waiters
+          - sim-cases
+          - libraries
+          - runbooks
+          - packages
+          - rustdoc
+          - portability
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
+      - uses: mamba-org/setup-micromamba@v2
+      # Root injects network and disk faults.
+      - run: sudo --preserve-env=HOME,RUSTUP_TOOLCHAIN env "PATH=$PATH" .ci/scheduled ${{ matrix.tier }} ${{ github.run_number }}
+      - if: failure()
+        run: sudo chown -R "$USER" target
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.tier }}
+          path: |
+            target/evidence
+            target/chaos
