@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 const FILE_HEADER: &str = "\
-# Instructions per operation of each benchmark of tests/instructions (rules: docs/development.md).
+# Instructions per operation of each benchmark of tests/instructions (rules: tests/README.md).
 # Written by: cargo instructions --renew. Lower them whenever they can be; raise one only in a commit that says why.
 ";
 

@@ -4,7 +4,7 @@
 //! Timings on shared machines are noisy, but instruction counts are stable. This crate's binary runs itself under
 //! `valgrind --tool=callgrind`, one process per benchmark, and compares the counts with `baselines.toml`. The
 //! benchmarks live in the binary and require the `counted` feature. The counting and comparison logic lives in this
-//! library so that it can be tested. See docs/development.md for the policy.
+//! library so that it can be tested. See tests/README.md for the policy.
 
 mod baselines;
 mod callgrind;

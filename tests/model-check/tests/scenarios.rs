@@ -23,7 +23,7 @@ fn assert_scenarios_pass(scenario_list: Vec<Scenario>) {
 }
 
 /// Scenarios that this test skips, because they take longer than all others combined: a minute on two cores. They run
-/// with the long-running tests instead (docs/development.md).
+/// with the long-running tests instead (tests/README.md).
 const SLOW_SCENARIOS: [&str; 9] = [
     "permits",
     "several locks",

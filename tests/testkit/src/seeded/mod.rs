@@ -1,5 +1,5 @@
 //! Seeded bugs: patches that each break one rule of the product, and the test tiers that must catch them
-//! (docs/development.md, "Long tiers").
+//! (tests/README.md, "Long tiers").
 //!
 //! Each file in `tests/testkit/seeded-bugs` contains one patch: a header that names the broken rule and the impact on
 //! users, followed by a unified diff. Patches are applied to a copy of the sources ([`ScratchWorkspace`]), so the
