@@ -11,6 +11,17 @@ from pathlib import Path
 import dev_node
 
 README = Path(__file__).resolve().parents[1] / "README.md"
+OUTPUTS = [
+    "working with token N\n",
+    "writing with token N\n",
+    "updating the stock\n",
+    "writing the report\n",
+    "the leader is at 10.0.0.7:8080\n",
+    "using GPU 0\n",
+    "withdrawing\n",
+    "granted jobs/a\n",
+    "",
+]
 # Commits only this client to a bare repository, and has git use that in place of the README's URL.
 INSTALL_SCRIPT = """
 python="$1" checkout="$2" repository="$PWD/leasehold.git"
@@ -28,18 +39,18 @@ class ReadmeTest(unittest.TestCase):
     def test_every_example_runs(self):
         address = dev_node.address()
         examples = re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8"), re.S)
-        self.assertGreaterEqual(len(examples), 3)
+        self.assertEqual(len(examples), len(OUTPUTS))
         programs = [
             subprocess.Popen(
                 [sys.executable, "-c", example], env={**os.environ, "LEASEHOLD_HTTP": address}, stdout=subprocess.PIPE, text=True
             )
             for example in examples
         ]
-        for example, program in zip(examples, programs):
+        for example, program, expected in zip(examples, programs, OUTPUTS):
             with self.subTest(example):
                 output, _ = program.communicate(timeout=60)
                 self.assertEqual(program.returncode, 0)
-                self.assertTrue(output)
+                self.assertEqual(re.sub(r"token \d+", "token N", output), expected)
 
     def test_install_command_works_with_a_bare_repository(self):
         (command,) = re.findall(r"^pip install .*", README.read_text(encoding="utf-8"), re.M)

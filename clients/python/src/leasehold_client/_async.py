@@ -41,11 +41,7 @@ class AsyncLocks(BaseLocks):
     ) -> "AsyncLock":
         """Describes a lock, or several to acquire atomically. Use it in `async with`, as a decorator, or via `acquire` and `release`.
 
-        `timeout` is the longest wait in seconds: None waits indefinitely, 0 is a try-lock. `ttl` overrides the lease TTL. `metadata` is
-        shown to other clients. After a loss, the lock cannot be acquired for `lock_delay` seconds. A release waits until the lock has been
-        held for `at_least` seconds. With `min_hold`, the release returns immediately, and the cluster keeps the lock unavailable until that
-        long after the grant, even after a crash. `value` is published to `leader` and `get`. A `reentrant` lock can be nested in another
-        one of the same client, name and mode, in the same thread or task; the options of the outermost one apply.
+        Call it for each use. `Locks.lock` describes the options.
         """
         return AsyncLock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant)
 

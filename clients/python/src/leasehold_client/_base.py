@@ -98,7 +98,10 @@ class BaseLock:
 
     @property
     def slot(self) -> int:
-        """The number of the permit, from 0 to `limit - 1`. No other holder of the semaphore has the same one."""
+        """The number of the permit, from 0 to `limit - 1`. No other holder of the semaphore has the same one.
+
+        Raises LeaseholdError unless the grant is exactly one permit.
+        """
         for slot in self.slots.values():
             return slot
         raise LeaseholdError(f"{self}: the grant has no slot: request exactly one permit; if you did, {UPGRADE_HINT}")

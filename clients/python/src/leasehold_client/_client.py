@@ -40,7 +40,13 @@ class BaseLocks:
         Omitted settings come from the environment: LEASEHOLD_HTTP (default 127.0.0.1:7402), LEASEHOLD_NAMESPACE, LEASEHOLD_TOKEN_FILE or
         LEASEHOLD_TOKEN, and LEASEHOLD_TLS_CA (a file with the output of `leasehold secret ca`). `owner` is shown to other clients and
         defaults to user@host:pid. `ttl` is the lease TTL in seconds: how long a lock stays held after a crash, a pause or loss of contact.
-        `on_lock` receives a `LockReport` when an acquire ends and when a held lock ends. It is called on a separate thread.
+        `on_lock` receives a `LockReport` when an acquire ends and when a held lock ends. It is called on a separate thread. Re-entries are
+        not reported.
+
+        The default port is 7402, or 80 or 443 with a scheme. With `tls_ca`, addresses without a scheme use TLS.
+
+        The access token is sent only over TLS or to localhost. Its file is reread when a node rejects the token. LEASEHOLD_TOKEN is ignored
+        unless it starts with `lht_`, because `leasehold lock` passes a fencing token in the same variable.
         """
         if on_lock is not None and (not callable(on_lock) or inspect.iscoroutinefunction(on_lock)):
             raise TypeError(f"on_lock={on_lock!r}: expected a function that takes a LockReport and is not an `async def`")

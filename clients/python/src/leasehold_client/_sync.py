@@ -42,11 +42,20 @@ class Locks(BaseLocks):
     ) -> "Lock":
         """Describes a lock, or several to acquire atomically. Use it in `with`, as a decorator, or via `acquire` and `release`.
 
-        `timeout` is the longest wait in seconds: None waits indefinitely, 0 is a try-lock. `ttl` overrides the lease TTL. `metadata` is
-        shown to other clients. After a loss, the lock cannot be acquired for `lock_delay` seconds. A release waits until the lock has been
-        held for `at_least` seconds. With `min_hold`, the release returns immediately, and the cluster keeps the lock unavailable until that
-        long after the grant, even after a crash. `value` is published to `leader` and `get`. A `reentrant` lock can be nested in another
-        one of the same client, name and mode, in the same thread or task; the options of the outermost one apply.
+        Call it for each use. Times are in seconds.
+
+        - `timeout` limits the time in the queue: None waits indefinitely, and 0 is a try-lock. The first attempt may always take 3 s.
+        - `ttl` overrides the client's TTL.
+        - `metadata` (up to 1 KiB) is shown to other clients. `value` (up to 4 KiB) is published to `leader` and `get`.
+        - `lock_delay` is how long the lock cannot be acquired after a loss.
+        - `min_hold` makes the cluster keep the lock unavailable to everyone for that long after the grant, even after a release or a crash.
+          The release returns immediately. The limit is the cluster's `ttl-max`, 24 h by default. A force-release ends the reservation
+          early. Watches do not report the end of a reservation.
+        - `at_least` makes the release wait until the lock has been held for that long, except on KeyboardInterrupt, SystemExit or
+          cancellation. Prefer `min_hold`.
+        - `reentrant` re-enters a reentrant lock of the same client and name that this thread or task holds in the same mode. An exclusive
+          lock also covers a shared one. The options of the outermost lock apply, and a longer `min_hold` raises ValueError. A child task
+          waits like any other task. Up to Python 3.11, `asyncio.wait_for(inner(), ...)` creates a child task.
         """
         return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant)
 
@@ -97,7 +106,11 @@ class Loss(threading.Event):
 
 
 class Lock(BaseLock):
-    """A lock that is renewed in the background until it is released. Any thread may release it."""
+    """A lock that is renewed in the background until it is released. Any thread may release it.
+
+    Leaving a `with` block raises LockLost if the lock was lost, unless the block raises something else. A release that no node has
+    confirmed after 3 s is logged, and retried in the background.
+    """
 
     _lost: Optional[Loss] = None
 

@@ -47,4 +47,4 @@ class Refused(LeaseholdError):
     def __init__(self, message: str, reason: str) -> None:
         super().__init__(message, reason)
         self.reason = reason
-        """A machine-readable code, such as `INVALID_FIELD`, `TOKEN_NEEDED` or `LIMIT_REACHED`."""
+        """A machine-readable code, such as `TOKEN_NEEDED` or `LIMIT_REACHED`. See docs/reference/errors.md in the Leasehold repository."""

@@ -1,4 +1,4 @@
-"""The fake's transport: serves the calls of docs/http.md from a lock table, on the engine thread."""
+"""The fake's transport: serves the calls of docs/reference/http.md from a lock table, on the engine thread."""
 
 from __future__ import annotations
 
