@@ -10,14 +10,18 @@ import type { LockOptions, WaitingOptions, Wanted } from "./lock-options.js";
 export interface Locker {
   /**
    * Acquires one lock, or several atomically, calls `work`, and releases them when `work` returns or throws. Resolves to the
-   * result of `work`, or rejects with a `LockLostError` if a lock was lost before `work` finished.
+   * result of `work`, or rejects with a `LockLostError` if a lock was lost before `work` finished. If `lock.signal` aborted a call in
+   * `work`, that call's error is the `cause`.
+   *
+   * A request that is nested in another for the same lock warns and waits forever: use {@link LockClient.reentrant}.
    */
   request<T>(locks: Wanted | readonly Wanted[], work: (lock: Lock) => T): Promise<Awaited<T>>;
   request<T>(locks: Wanted | readonly Wanted[], options: WaitingOptions, work: (lock: Lock) => T): Promise<Awaited<T>>;
   request<T>(locks: Wanted | readonly Wanted[], options: LockOptions, work: (lock: Lock | null) => T): Promise<Awaited<T>>;
   /**
    * Acquires one lock, or several atomically. They are held until you call `release` or an `await using` block ends. Leaving
-   * that block throws a `LockLostError` if a lock was lost.
+   * that block throws a `LockLostError` if a lock was lost. If the block also throws, JavaScript wraps both errors in a
+   * `SuppressedError`, whose `error` is the `LockLostError`.
    */
   acquire(locks: Wanted | readonly Wanted[], options?: WaitingOptions): Promise<Lock>;
   acquire(locks: Wanted | readonly Wanted[], options: LockOptions): Promise<Lock | null>;
@@ -27,7 +31,11 @@ export interface Locker {
 export interface LockClient extends Locker, AsyncDisposable {
   /**
    * Returns a new handle whose locks are reentrant: requesting a lock that the handle holds succeeds immediately, and the last release
-   * frees it. All code that uses the handle counts as one holder, so create one per task.
+   * frees it. All code that uses the handle counts as one holder, so create one per task. Concurrent tasks that share a handle do not
+   * exclude each other, and may get the same permit and slot.
+   *
+   * A re-entry keeps the outer token and options. It throws if the lock was lost, if the outer request does not cover it, or if it has a
+   * longer `minHoldMs`.
    */
   reentrant(): Locker;
   /** Reads a lock without acquiring it. */
@@ -58,7 +66,7 @@ export interface Lock extends AsyncDisposable {
   readonly mode: Mode;
   /**
    * The fencing token of the first lock, which increases with every grant. Send it with every write, and have the storage
-   * reject any token below the highest it has seen.
+   * reject any token below the highest it has seen. JSON has no `bigint`: convert with `String(lock.token)` and `BigInt(text)`.
    */
   readonly token: bigint;
   /** The {@link Grant.slot} of the first lock. */
@@ -85,7 +93,10 @@ export interface ReadOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A stream for one `for await` loop. It resumes on another node after a failure, and retries until it is closed or the loop is left. */
+/**
+ * A stream for one `for await` loop. It resumes on another node after a failure, and retries until it is closed or the loop is left.
+ * In a browser, and beyond 100 watches, it polls twice a second.
+ */
 export interface Watch<T> extends AsyncIterableIterator<T>, AsyncDisposable {
   /** Ends the loop without an error, even while it waits. */
   close(): void;

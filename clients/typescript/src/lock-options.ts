@@ -28,6 +28,9 @@ export interface LockOptions extends LockMode {
   /**
    * The cluster keeps the lock unavailable for this long after the grant, even if it is released earlier or this process dies. A short
    * cron job then does not run again on a host whose clock is behind. Needs format level 5.
+   *
+   * The limit is the cluster's `ttl-max`, 24 h by default. A force-release ends the reservation early. Watches do not report the end of a
+   * reservation.
    */
   readonly minHoldMs?: number | undefined;
   /** Text of up to 4 KiB that `get` and `leader` return with the holder, such as its address. */

@@ -39,7 +39,21 @@ interface Overrides {
   readonly held?: MultiMap<Renewer>;
 }
 
-/** A Leasehold client. The API follows `navigator.locks`. Omitted options come from the environment. */
+/**
+ * A Leasehold client. The API follows `navigator.locks`. Omitted options come from the environment.
+ *
+ * All locks share one WebSocket, preferably to the leader. If a node or proxy rejects it, the client uses plain requests, and waiters
+ * beyond the first 100 (4 in a browser) notice their grants late.
+ *
+ * In Node.js, a lock that is never released keeps the process running. So does a release without a response, for up to 5 s. A normal exit
+ * waits up to 3 s for background releases. After `process.exit()` or an unhandled `SIGTERM`, a lock stays held until its TTL expires, as
+ * does one that is granted to a process that died while queued.
+ *
+ * Deno needs `--allow-net`, and `--allow-env` to read the environment.
+ *
+ * A browser can send requests to the node that served the page, or to nodes that list the page's origin in `http-origins`. A page keeps
+ * its locks in a background tab, and releases them when it is closed. If the whole browser exits, they expire.
+ */
 export class Locks extends BaseLocker implements LockClient {
   readonly #overrides: Overrides;
   readonly #onLock: LocksOptions["onLock"];

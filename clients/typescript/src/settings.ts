@@ -7,6 +7,7 @@ import type { LockReport } from "./lock-report.js";
 export interface LocksOptions {
   /**
    * The HTTP addresses of the nodes: `"10.0.0.1:7402"`, `"https://locks.example.org"`, or several, as an array or in one string.
+   * Each is `[http://|https://]HOST[:PORT][/PREFIX]`. List every node, or one name with all their addresses.
    * Default: `LEASEHOLD_HTTP`, or `127.0.0.1:7402`; in a browser, the page's origin.
    */
   readonly nodes?: string | readonly string[];
@@ -30,7 +31,10 @@ export interface LocksOptions {
    * Default: `console.warn`.
    */
   readonly onWait?: (message: string) => void;
-  /** Called when an acquire ends, and when a held lock ends. Its errors are logged, and locking does not wait for its promise. */
+  /**
+   * Called when an acquire ends, and when a held lock ends, but not for re-entries. Its errors are logged, and locking does not wait for
+   * its promise. It must not block the event loop.
+   */
   readonly onLock?: (report: LockReport) => void;
 }
 

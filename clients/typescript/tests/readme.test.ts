@@ -32,14 +32,16 @@ test("the README examples compile and run", async (context) => {
   if (NEEDS_NODE.skip) return context.skip("the examples were only compiled");
   await using node = await startRealNode();
   const outputs = [];
-  for (const name of names) outputs.push((await node.run(process.execPath, `${name}.js`)).replace(/\d+n|[\d.]+ ms/g, "N"));
+  for (const name of names) outputs.push((await node.run(process.execPath, `${name}.js`)).replace(/\d+n/g, "N"));
   assert.deepEqual(outputs, [
-    "working under fencing token N\n",
+    "working with token N\n",
     "",
-    "using GPU 0\nrunning the job\n",
+    "acquired\n",
+    "writing the report\n",
+    "the leader is at 10.0.0.7:8080\n",
+    "using GPU 0\n",
+    "withdrawing\n",
+    "granted jobs/a\n",
     "",
-    "true [ 'web-1:8080' ]\ngranted services/api\nthe leader is at web-1:8080\n",
-    "",
-    "orders acquired: waited N, held N\norders released: waited N, held N\n",
   ]);
 });

@@ -38,7 +38,10 @@ export class DeadlockError extends Error {
 /** The cluster rejected the request, or no node is available. The lock is not held. */
 export class ClusterError extends Error {
   override readonly name = "ClusterError";
-  /** `unreachable`, or an error code of the HTTP API, such as `LIMIT_REACHED`. */
+  /**
+   * `unreachable` if no node was available for 10 s (3 s with `ifAvailable`). Otherwise an error code of the HTTP API, such as
+   * `LIMIT_REACHED`: see docs/reference/errors.md in the Leasehold repository.
+   */
   readonly reason: string;
 
   /** @internal */

@@ -7,7 +7,10 @@ import { createMemoryNetwork } from "./memory-network.js";
 
 const LOSS_NOTE = "FakeLocks.lose";
 
-/** A client for unit tests: the real client, connected to its own in-memory lock table. It uses no sockets or environment variables. */
+/**
+ * A client for unit tests: the real client, connected to its own in-memory lock table. It uses no sockets or environment variables, runs
+ * in real time, and has a node's default limits.
+ */
 export class FakeLocks extends Locks {
   readonly #table: LockTable;
   readonly #held: MultiMap<Renewer>;
