@@ -11,7 +11,7 @@ import (
 )
 
 // Close ends all waits and watchers, cancels the contexts of all locks, releases the locks, and closes the connections. It also waits for
-// releases started by [Lock.ReleaseInBackground].
+// releases started by [Lock.ReleaseInBackground]. Waits end with [ErrClosed], and the contexts' cause is [ErrReleased].
 //
 // Work gets the same time to stop as after a loss (see [Lock.Context]): Close waits that long for the release of each lock whose context
 // is in use. A callback of [Locks.Do] or [Locks.Elect] that needs longer keeps its lock until it returns, and Close returns an error.

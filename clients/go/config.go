@@ -17,7 +17,8 @@ import (
 // such as the one that `leasehold dev` starts.
 type Config struct {
 	// Nodes lists the HTTP addresses of all nodes, each as [http://|https://]HOST[:PORT][/PREFIX]. The client prefers the leader and
-	// fails over to the other nodes. An element may contain several addresses, separated by commas, semicolons or whitespace.
+	// fails over to the other nodes. An element may contain several addresses, separated by commas, semicolons or whitespace. One host
+	// name with the addresses of all nodes also works.
 	Nodes []string
 	// TLSCA is the path of the cluster's CA certificate, as printed by `leasehold secret ca`. If it is set, addresses without a scheme
 	// use TLS.

@@ -15,7 +15,8 @@ var (
 	ErrLost = errors.New("the lock was lost")
 	// ErrReleased is the cancellation cause of [Lock.Context] after [Lock.Release].
 	ErrReleased = errors.New("the lock was released")
-	// ErrUnavailable means that no node could grant, release or read the lock. Try again later.
+	// ErrUnavailable means that no node could grant, release or read the lock. Try again later. An acquire returns it after 10 s, or
+	// after 3 s for a try-lock, and then holds nothing.
 	ErrUnavailable = errors.New("the cluster is unavailable")
 	// ErrDeadlock means that waiting for the lock would block forever. See [DeadlockError].
 	ErrDeadlock = errors.New("waiting would deadlock")
@@ -122,6 +123,9 @@ func (e *LostError) Error() string {
 func (e *LostError) Is(target error) bool { return target == ErrLost }
 
 // DeadlockError describes a wait that would never end. It matches [ErrDeadlock].
+//
+// An acquire returns it if its context already holds the lock: use a [Reentrant] handle instead. With a derived context, such as a
+// timeout, the acquire logs a warning and waits. Goroutines have no identity, so a deadlock between them is not detected.
 type DeadlockError struct {
 	Name string
 	// Cycle lists the waits that form the deadlock. It is empty if the context passed to Acquire already holds the lock.

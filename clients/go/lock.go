@@ -34,7 +34,8 @@ const (
 
 // Context returns the context for the work that the lock protects. It is canceled when the lock is lost or released, or when the context
 // passed to Acquire is done. Use [context.Cause] to distinguish these cases: after a loss it returns a [*LostError]. The context's Err
-// method also checks the clock, so it is accurate even right after a process pause. Err on a derived context may lag.
+// method also checks the clock, so it is accurate even right after a process pause. Err on a derived context may lag. A loss does not cancel
+// the context passed to Acquire.
 //
 // If the cluster is unreachable, the context is canceled a sixth of the [TTL] (at most 5 s) before the lease expires. Work that
 // stops within this margin never overlaps with the next holder's.

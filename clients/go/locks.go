@@ -21,6 +21,9 @@ const (
 )
 
 // Locks is a client for a Leasehold cluster. It is safe for concurrent use. Its locks share connections, so a program needs only one.
+//
+// All locks use one WebSocket, to the leader if [Config] lists it. If a node or proxy rejects the upgrade, the client sends plain requests,
+// which are slower, and only 100 waiters are then notified at once.
 type Locks struct {
 	config    Config
 	configErr error // set if the config is invalid

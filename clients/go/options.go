@@ -74,7 +74,7 @@ func MinHold(duration time.Duration) Option {
 }
 
 // AtLeast makes [Lock.Release] block until the lock has been held for the given time, unless the lock is lost or the context passed to
-// Acquire is done. Prefer [MinHold], which does not block and outlasts the process.
+// Acquire is done. It blocks even if the work failed. Prefer [MinHold], which does not block and outlasts the process.
 func AtLeast(duration time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.atLeast = duration })
 }

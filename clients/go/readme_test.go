@@ -33,7 +33,10 @@ var locks = leasehold.New(leasehold.FromEnv())
 
 func process(ctx context.Context, token int64) error { return ctx.Err() }
 
-func report(ctx context.Context) error { return ctx.Err() }
+func work(ctx context.Context) error {
+	log.Print("working")
+	return ctx.Err()
+}
 
 var snippets = map[string]func(context.Context) error{
 %s}
@@ -47,24 +50,24 @@ func main() {
 
 // buildReadmePrograms compiles the Go code blocks of this README and docs/clients.md in a separate module, as a user would. It returns
 // the paths of the complete program and of the program with all other blocks.
-func buildReadmePrograms(t *testing.T) (job, snippets string) {
+func buildReadmePrograms(t *testing.T) (first, snippets string) {
 	t.Helper()
 	client, err := os.Getwd()
 	must(t, err)
-	names := []string{"first", "job", "elect", "follow", "get", "slot", "nested", "metrics", "fake", "top-level"}
+	names := []string{"first", "acquire", "wait", "job", "elect", "slot", "nested", "follow", "fake", "top-level"}
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, checkout.Path(t, "docs/clients.md")), -1)
 	if len(blocks) != len(names) {
 		t.Fatalf("got %d code blocks, want %v", len(blocks), names)
 	}
 	for i, name := range names {
-		if name == "job" {
-			job = blocks[i][1]
+		if name == "first" {
+			first = blocks[i][1]
 		} else {
 			snippets += fmt.Sprintf("%q: func(ctx context.Context) error {\n%s},\n", name, blocks[i][1])
 		}
 	}
 	dir := t.TempDir()
-	for name, program := range map[string]string{"job": job, "snippets": fmt.Sprintf(snippetsTemplate, snippets)} {
+	for name, program := range map[string]string{"first": first, "snippets": fmt.Sprintf(snippetsTemplate, snippets)} {
 		must(t, os.Mkdir(filepath.Join(dir, name), 0o700))
 		must(t, os.WriteFile(filepath.Join(dir, name, "main.go"), []byte(program), 0o600))
 	}
@@ -72,7 +75,7 @@ func buildReadmePrograms(t *testing.T) (job, snippets string) {
 	runCommand(t, dir, "go", "mod", "edit", "-replace", "leasehold="+client)
 	runCommand(t, dir, "go", "get", "leasehold")
 	runCommand(t, dir, "go", "build", "-o", "bin/", "./...")
-	return filepath.Join(dir, "bin", "job"), filepath.Join(dir, "bin", "snippets")
+	return filepath.Join(dir, "bin", "first"), filepath.Join(dir, "bin", "snippets")
 }
 
 func readFile(t *testing.T, path string) string {
@@ -97,17 +100,19 @@ func runCommand(t *testing.T, dir, program string, arguments ...string) string {
 }
 
 func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
-	job, snippets := buildReadmePrograms(t)
+	first, snippets := buildReadmePrograms(t)
 	fake := newTestFake(t)
 	locks := fake.Client(Config{})
 	t.Setenv("LEASEHOLD_HTTP", serve(t, fakeHandler(fake)))
 
-	for _, name := range []string{"first", "top-level", "nested"} {
+	startProcess(t, first).waitFor(t, "working with token ")
+	for _, name := range []string{"acquire", "top-level"} {
 		startProcess(t, snippets, name).waitFor(t, "result: <nil>")
 	}
-	startProcess(t, job).waitFor(t, "writing the report under token ")
-	waitForLock(t, locks, "nightly-report", func(info LockInfo) bool { return !info.IsHeld() })
-	startProcess(t, job).waitFor(t, "nightly-report is not available: it is reserved for another ")
+	for _, name := range []string{"wait", "job", "nested"} {
+		startProcess(t, snippets, name).waitFor(t, "(?s)working.*result: <nil>")
+	}
+	startProcess(t, snippets, "job").waitFor(t, "report is not available: it is reserved for another ")
 
 	leader := startProcess(t, snippets, "elect")
 	leader.waitFor(t, "scheduling")
@@ -118,10 +123,9 @@ func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
 	leader.waitFor(t, "context canceled")
 	waitForLock(t, locks, "scheduler", LockInfo.IsFree)
 
-	fake.MakeBusy("orders")
-	startProcess(t, snippets, "get").waitFor(t, "held by another-client for ")
-	acquire(t, locks, "devices", Permits(1, 10))
-	startProcess(t, snippets, "slot").waitFor(t, "using device 1")
-	startProcess(t, snippets, "metrics").waitFor(t, "(?s)invoices. acquired .*invoices. released ")
+	fake.MakeBusy("stock")
+	startProcess(t, snippets, "wait").waitFor(t, "busy, try again later")
+	acquire(t, locks, "gpus", Permits(1, 10))
+	startProcess(t, snippets, "slot").waitFor(t, "using GPU 1")
 	startProcess(t, snippets, "fake").waitFor(t, "(?s)orders is held by another-client.*result: leasehold: lost orders")
 }
