@@ -7,7 +7,8 @@ import leasehold.client.internal.testing.MemoryTransport;
 /**
  * An in-memory cluster for unit tests. Its clients are ordinary {@link Locks} that open no sockets.
  *
- * <p>It runs in real time and has a single namespace. It does not simulate access control or quotas.
+ * <p>It runs in real time and has a single namespace. It validates requests as a node does, but does not simulate
+ * access control or quotas.
  */
 public final class FakeLocks implements AutoCloseable {
     private final MemoryTransport transport = new MemoryTransport();

@@ -164,6 +164,9 @@ public final class HeldLock implements AutoCloseable {
      * process exits. The cluster never shortens a lease, so if the process exits during the delay, the lock also stays
      * held for the rest of its TTL.
      *
+     * <p>This method does not block. Call it after a scheduled job has succeeded: unlike a minimum hold, that lets
+     * another host retry a job that failed.
+     *
      * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
      * @see LockRequest#minHold
      */

@@ -203,6 +203,7 @@ public final class LockRequest {
      *
      * <p>If the returned future is cancelled or times out, the request leaves the queue. A task that has already
      * started keeps the lock until it ends, even after {@link Locks#close}, and should stop on {@link HeldLock#loss}.
+     * Put a timeout on the returned future itself: on a later stage, it neither ends the wait nor prevents the task.
      */
     public <T> CompletableFuture<T> callAsync(Function<HeldLock, ? extends CompletionStage<T>> task) {
         Objects.requireNonNull(task, "task");

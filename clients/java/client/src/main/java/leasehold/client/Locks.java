@@ -29,6 +29,11 @@ import leasehold.client.internal.hold.Settings;
  * }</pre>
  *
  * <p>Locks that are still held when the JVM shuts down are released.
+ *
+ * <p>All locks share one WebSocket, preferably to the leader. If a proxy rejects it, only 100 waiters get their lock
+ * without a polling delay.
+ *
+ * <p>Only a {@link #reentrantLock} is reentrant. With other locks, a thread that waits for itself logs a warning.
  */
 public final class Locks implements AutoCloseable {
     private final Engine engine;
@@ -195,7 +200,7 @@ public final class Locks implements AutoCloseable {
 
         /**
          * Sets the addresses of all nodes, each as {@code [http://|https://]HOST[:PORT][/PREFIX]}. Default: {@code
-         * LEASEHOLD_HTTP}, or {@code 127.0.0.1:7402}.
+         * LEASEHOLD_HTTP}, or {@code 127.0.0.1:7402}. The default port is 7402, or that of the scheme.
          */
         public Builder nodes(String... addresses) {
             nodes.addAll(List.of(addresses));
@@ -265,6 +270,7 @@ public final class Locks implements AutoCloseable {
         /**
          * Sets a hook for metrics and logs, which is called when an acquire ends and when a held lock ends. Calls are
          * made in order on one of the client's threads. A hook that throws or blocks does not affect the locks.
+         * {@link Locks#close} waits up to 1 s for pending calls.
          */
         public Builder onLock(Consumer<LockReport> action) {
             hook = Objects.requireNonNull(action, "action");

@@ -24,7 +24,9 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  * is interrupted. A task that hangs keeps its lock, unless {@link #enforcingLockAtMostFor} is used.
  *
  * <p>{@code lockAtLeastFor} is a {@linkplain LockRequest#minHold minimum hold}, so it survives a crash. If the cluster
- * rejects that, the provider logs one warning and uses {@link HeldLock#closeAfter} when the task ends.
+ * rejects that, the provider logs one warning and uses {@link HeldLock#closeAfter} when the task ends. That fallback
+ * does not survive a crash, lasts at least the remaining TTL if the process exits, and cannot exceed {@code ttl-max}.
+ * It also applies to a {@code lockAtLeastFor} that a running task extends.
  */
 public final class LeaseholdLockProvider implements ExtensibleLockProvider {
     private static final Duration TTL_MIN = Duration.ofMillis(100);

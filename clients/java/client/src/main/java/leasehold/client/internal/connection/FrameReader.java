@@ -9,7 +9,7 @@ import java.net.ProtocolException;
 
 /** Reads a server's WebSocket frames, and reassembles fragmented messages. */
 final class FrameReader {
-    /** The message size limit documented in docs/http.md. */
+    /** The message size limit documented in docs/reference/http.md. */
     private static final int MESSAGE_BYTES_MAX = 2 << 20;
 
     private static final int CONTROL_BYTES_MAX = 125;
