@@ -1,4 +1,4 @@
-//! Makes every call with every credential, and compares the results with the table in docs/security.md.
+//! Makes every call with every credential, and compares the results with the table in docs/reference/permissions.md.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::client::Client;
 use super::probes::{Api, Probe, STORE_NAME, map_database_request, next_probe_id};
 use crate::server::{Server, with_timeout};
 
-const SECURITY_DOC: &str = include_str!("../../../../../docs/security.md");
+const PERMISSIONS_DOC: &str = include_str!("../../../../../docs/reference/permissions.md");
 const TABLE_HEADER: &str =
     "| Operation | Calls | No valid token | Other namespace | `read` | `use` | `admin` | `admin` for `*` | Secret |";
 
@@ -28,8 +28,11 @@ struct PermissionRow {
 }
 
 fn permission_table() -> Vec<PermissionRow> {
-    let lines =
-        SECURITY_DOC.lines().skip_while(|line| *line != TABLE_HEADER).skip(2).take_while(|line| line.starts_with('|'));
+    let lines = PERMISSIONS_DOC
+        .lines()
+        .skip_while(|line| *line != TABLE_HEADER)
+        .skip(2)
+        .take_while(|line| line.starts_with('|'));
     let row = |line: &'static str| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
         PermissionRow {
@@ -39,7 +42,7 @@ fn permission_table() -> Vec<PermissionRow> {
         }
     };
     let rows: Vec<PermissionRow> = lines.map(row).collect();
-    assert!(!rows.is_empty(), "docs/security.md has no table that begins with {TABLE_HEADER}");
+    assert!(!rows.is_empty(), "docs/reference/permissions.md has no table that begins with {TABLE_HEADER}");
     rows
 }
 
@@ -61,7 +64,7 @@ fn permission_table_lists_every_call() {
     // `Connect` only carries other calls.
     let listed: BTreeSet<&str> = permission_table().into_iter().flat_map(|row| row.calls).chain(["Connect"]).collect();
     let missing: Vec<String> = calls.filter(|call| !listed.contains(call.as_str())).collect();
-    assert!(missing.is_empty(), "add {missing:?} to the table in docs/security.md, and to probes.rs");
+    assert!(missing.is_empty(), "add {missing:?} to the table in docs/reference/permissions.md, and to probes.rs");
 }
 
 /// Makes every call as `client`, and returns the results that differ from `column` of the table. `other` holds the

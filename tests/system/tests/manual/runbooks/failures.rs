@@ -1,4 +1,4 @@
-//! The procedures in docs/runbook.md.
+//! The procedures in docs/runbook.md and docs/reference/operations.md.
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
@@ -233,22 +233,33 @@ pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut R
     let before = deployment.canary_token().context("no canary lock")?;
     deployment.machine(2).kill()?;
     deployment.machine(3).kill()?;
-    deployment.machine(1).stop()?;
-    deployment.run(1, &runbook.expect_command("leasehold cluster backup --data-dir")?).await?;
+    for prefix in ["systemctl stop", "leasehold cluster backup --data-dir"] {
+        deployment.run(1, &runbook.expect_command(prefix)?).await?;
+    }
     let move_aside = [runbook.expect_command("date")?, runbook.expect_command("mv /var/lib/leasehold")?];
     for id in 1..=3 {
         for command in &move_aside {
             deployment.run(id, command).await?;
         }
     }
-    // The runbook sets an environment variable with `systemctl edit`; pass the equivalent flag instead. This test's
-    // lock holders have stopped, so `--holders-stopped` is safe.
-    runbook.expect_command("systemctl edit")?;
-    let restore = "leasehold serve --config /etc/leasehold/leasehold.toml --restore leasehold.backup --holders-stopped";
-    deployment.start_node(1, restore)?;
-    deployment.run(2, START_COMMAND).await?;
-    deployment.run(3, START_COMMAND).await?;
+    for prefix in ["mkdir", "printf", "systemctl daemon-reload", "systemctl start"] {
+        deployment.run(1, &runbook.expect_command(prefix)?).await?;
+    }
+    let start = runbook.expect_command("systemctl enable")?;
+    deployment.run(2, &start).await?;
+    deployment.run(3, &start).await?;
+    let status_command = runbook.expect_command("leasehold cluster status")?;
+    let reports_grace_period = || async {
+        let output = deployment.run_in_shell(1, &status_command).await.ok()?;
+        output.contains("starts granting locks in").then_some(())
+    };
+    eventually(CLUSTER_TIMEOUT, "the status reports the grace period", reports_grace_period).await?;
+    // This test's lock holders have stopped, so it is safe to end the grace period.
+    for prefix in ["echo Environment=LEASEHOLD_GRACE_PERIOD", "systemctl daemon-reload", "systemctl restart"] {
+        deployment.run(1, &runbook.expect_command(prefix)?).await?;
+    }
     deployment.wait_until_ready(1).await?;
+    deployment.run_remaining_commands(1, runbook).await?;
     deployment.wait_until_healthy().await?;
     deployment.run(1, "systemctl restart leasehold").await?;
     deployment.wait_until_healthy().await?;

@@ -1,5 +1,5 @@
-//! Follows the runbooks in docs/run.md, docs/runbook.md and docs/security.md on real clusters, running the documented
-//! commands in order.
+//! Follows the runbooks in docs/run.md, docs/runbook.md, docs/security.md and docs/reference/operations.md on real
+//! clusters, running the documented commands in order.
 //!
 //! After each runbook, the cluster must be healthy, tolerate as many node failures as its size allows, and still have a
 //! lock that was acquired earlier. The test fails if a documented command is not run or differs from the one that the
@@ -23,10 +23,12 @@ use anyhow::{Context, Result, ensure};
 use leasehold_tests::acquire_cluster_permit;
 
 use deployment::Deployment;
-use page::{DEPLOYMENT_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};
+use page::{DEPLOYMENT_PAGE, OPERATIONS_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};
 
 /// Runbooks that give instructions but contain no commands.
 const RUNBOOKS_WITHOUT_COMMANDS: [&str; 1] = ["Frequent elections or slow writes"];
+/// This runbook needs separate hosts, so tests/scripts/production follows it.
+const ZONE_RUNBOOK: &str = "A zone is gone";
 
 async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     match runbook.heading.as_str() {
@@ -39,7 +41,7 @@ async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Resu
         "Frequent elections or slow writes" => Box::pin(failures::tune_for_slow_disks(deployment)).await,
         "A node lost its data" => Box::pin(failures::recover_from_data_loss(deployment, runbook)).await,
         "State divergence" => Box::pin(failures::recover_from_divergence(deployment, runbook)).await,
-        "A node was rolled back" => Box::pin(failures::recover_from_rollback(deployment, runbook)).await,
+        "Lost log entries" => Box::pin(failures::recover_from_rollback(deployment, runbook)).await,
         "Corrupt data directory" => Box::pin(failures::recover_from_corruption(deployment, runbook)).await,
         "Nodes of different clusters" => Box::pin(failures::recover_from_cluster_mismatch(deployment, runbook)).await,
         "Loss of quorum" => Box::pin(failures::recover_from_quorum_loss(deployment, runbook)).await,
@@ -59,6 +61,7 @@ async fn run_and_check(deployment: &mut Deployment, runbook: &mut Runbook) -> Re
 #[expect(clippy::print_stderr, reason = "prints which runbooks were run")]
 async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<Item = Runbook>) -> Result<()> {
     let mut problems = Vec::new();
+    let runbooks = runbooks.filter(|it| it.heading != ZONE_RUNBOOK);
     for mut runbook in
         runbooks.filter(|it| it.has_commands() || RUNBOOKS_WITHOUT_COMMANDS.contains(&it.heading.as_str()))
     {
@@ -108,7 +111,8 @@ async fn failure_recovery_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut deployment = Deployment::new()?;
     bootstrap_cluster(&mut deployment).await?;
-    run_all_runbooks(deployment, read_runbooks(RUNBOOK_PAGE)?.into_iter()).await
+    let runbooks = read_runbooks(RUNBOOK_PAGE)?.into_iter().chain(read_runbooks(OPERATIONS_PAGE)?);
+    run_all_runbooks(deployment, runbooks).await
 }
 
 /// Takes longer than 5 s: all nodes are restarted six times.

@@ -1,4 +1,4 @@
-//! Parses the runbooks in docs/run.md, docs/runbook.md and docs/security.md, and the commands in them.
+//! Parses the runbooks in the manual, and the commands in them.
 
 use std::collections::VecDeque;
 
@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub(crate) const DEPLOYMENT_PAGE: &str = "docs/run.md";
 pub(crate) const RUNBOOK_PAGE: &str = "docs/runbook.md";
+pub(crate) const OPERATIONS_PAGE: &str = "docs/reference/operations.md";
 pub(crate) const SECURITY_PAGE: &str = "docs/security.md";
 
 /// Inline code counts as a command if it starts with one of these programs. Commands in fenced blocks are recognized
@@ -123,6 +124,7 @@ pub(crate) fn parse_runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
             runbooks.push(Runbook { page, heading, line: number, commands: VecDeque::new() });
         } else if let Some(runbook) = runbooks.last_mut() {
             match fence {
+                Some("sh") if line.starts_with('#') => {}
                 Some("sh") => match line.strip_suffix('\\') {
                     Some(part) => continued.push_str(part),
                     None => runbook.add_command(number, &(std::mem::take(&mut continued) + line)),
@@ -141,7 +143,7 @@ pub(crate) fn parse_runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
 #[test]
 fn commands_are_extracted_from_blocks_and_inline_code() {
     let page = "# Page\n## One\nRun `leasehold get a`, not `a b`, as `date` and `leasehold` say.\n```sh\na \\\n  b\nc\n```\n\
-                ```yaml\nd\n```\n### Two\n| `curl x` | `leasehold lock` | `iostat -x 1` |\n";
+                ```sh\n# On node 1\n```\n```yaml\nd\n```\n### Two\n| `curl x` | `leasehold lock` | `iostat -x 1` |\n";
     let commands = |heading: &str| {
         let mut found = parse_runbooks(DEPLOYMENT_PAGE, page)
             .into_iter()
