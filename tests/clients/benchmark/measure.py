@@ -118,7 +118,7 @@ async def compare(
 async def soak(servers: Servers, program: Program, row: Row, seconds: int) -> None:
     """Prints a Markdown table with one line per interval. Rounds the duration up to whole intervals."""
     pids = servers.pids("Leasehold")
-    print(f"{row}. The leader at the start is node {await servers.clusters['Leasehold'].leader() + 1}.\n")
+    print(f"{row}. The leader at the start is node {(await servers.clusters['Leasehold'].leader()).number}.\n")
     print("| Seconds | Cycles/s | × first interval | Server CPU, µs per cycle | Resident memory of nodes 1, 2, 3, MiB |")
     print("| ---: | ---: | ---: | ---: | ---: |", flush=True)
     async with spawn(servers, program, row) as load:

@@ -6,25 +6,21 @@ import asyncio
 import http.client
 import socket
 from collections.abc import Callable
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 from harness.checks import Failure, Hang, until
 from harness.cluster import Cluster
-from harness.processes import kill, start_logged
+from launcher.cluster import Address, free_addresses
+from launcher.processes import kill, start_logged
 
 from .rows import SYSTEMS
 
 NODES = range(3)
 
 
-def free_addresses(count: int) -> list[str]:
-    with ExitStack() as stack:
-        return [f"127.0.0.1:{stack.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}" for _ in range(count)]
-
-
-def is_healthy(etcd_address: str) -> bool:
-    connection = http.client.HTTPConnection(etcd_address, timeout=5)
+def is_healthy(etcd_address: Address) -> bool:
+    connection = http.client.HTTPConnection(*etcd_address, timeout=5)
     try:
         connection.request("GET", "/health")
         return connection.getresponse().status == 200
@@ -34,10 +30,9 @@ def is_healthy(etcd_address: str) -> bool:
         connection.close()
 
 
-def is_listening(address: str) -> bool:
-    host, port = address.split(":")
+def is_listening(address: Address) -> bool:
     with socket.socket() as probe:
-        return probe.connect_ex((host, int(port))) == 0
+        return probe.connect_ex(address) == 0
 
 
 class Servers:
@@ -45,7 +40,7 @@ class Servers:
 
     def __init__(self, cleanup: AsyncExitStack, directory: Path) -> None:
         self._cleanup, self._directory = cleanup, directory
-        self._addresses: dict[str, list[str]] = {}
+        self._addresses: dict[str, list[Address]] = {}
         self.clusters: dict[str, Cluster] = {}
         # Each node's process and log, by server.
         self._nodes: dict[str, list[tuple[asyncio.subprocess.Process, Path]]] = {}
@@ -63,13 +58,13 @@ class Servers:
         """Returns the addresses that a client of this system is configured with."""
         server = SYSTEMS[system].server
         if server not in self.clusters:
-            return self._addresses[server]
+            return list(map(str, self._addresses[server]))
         nodes, leader = self.clusters[server].nodes, await self.clusters[server].leader()
-        follower = (leader + 1) % len(NODES)
+        follower = leader.number % len(NODES)
         if SYSTEMS[system].library == "redis":
-            return [nodes[follower if "follower" in system else leader].redis]
+            return [str((nodes[follower] if "follower" in system else leader).redis)]
         # A follower comes first, so the client has to find the leader.
-        return ["{}:{}".format(*node.http) for node in nodes[follower:] + nodes[:follower]]
+        return [str(node.http) for node in nodes[follower:] + nodes[:follower]]
 
     def check(self) -> None:
         """Fails if a server has exited: figures from two nodes must not pass for those from three."""
@@ -81,14 +76,14 @@ class Servers:
     async def _start_leasehold(self, server: str, binary: str) -> None:
         self.clusters[server] = cluster = Cluster(Path(binary), self._directory / server, secure=False)
         await cluster.start(len(NODES), self._cleanup, "--redis-listen=127.0.0.1:0", default_timeouts=True)
-        self._nodes[server] = [(cluster.process(node), cluster.log(node)) for node in cluster.nodes]
+        self._nodes[server] = [(node.process, node.log) for node in cluster.nodes]
 
     async def _start_redis(self, server: str, binary: str) -> None:
         self._addresses[server] = free_addresses(len(NODES) if server == "Redlock" else 1)
         durable = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
-        for host, port in (address.split(":") for address in self._addresses[server]):
+        for host, port in self._addresses[server]:
             (directory := self._directory / f"{server}-{port}").mkdir()
-            await self._spawn(server, [binary, "--bind", host, "--port", port, "--dir", str(directory), *durable])
+            await self._spawn(server, [binary, "--bind", host, "--port", str(port), "--dir", str(directory), *durable])
         await self._wait(server, is_listening)
 
     async def _start_etcd(self, server: str, binary: str) -> None:
@@ -109,7 +104,7 @@ class Servers:
         self._cleanup.push_async_callback(kill, process)
         nodes.append((process, log))
 
-    async def _wait(self, server: str, is_ready: Callable[[str], bool]) -> None:
+    async def _wait(self, server: str, is_ready: Callable[[Address], bool]) -> None:
         def are_ready() -> bool:
             self.check()
             return all(map(is_ready, self._addresses[server]))

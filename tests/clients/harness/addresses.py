@@ -7,8 +7,10 @@ import shutil
 import socket
 from pathlib import Path
 
+from launcher.cluster import free_addresses
+from launcher.processes import CommandError, output
+
 from .checks import Skipped
-from .processes import CommandError, output
 
 _MOUNT = 'for file in "$0"/*; do [ ! -e "/etc/${file##*/}" ] || mount --bind "$file" "/etc/${file##*/}" || exit; done; exec "$@"'
 
@@ -20,9 +22,7 @@ def private_ips(count: int) -> list[str]:
 
 
 def free_port(ip: str) -> int:
-    with socket.socket() as probe:
-        probe.bind((ip, 0))
-        return int(probe.getsockname()[1])
+    return free_addresses(1, ip)[0].port
 
 
 def write_hosts(directory: Path, names: dict[str, list[str]]) -> str:

@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 from typing import Sequence
 
+from launcher.processes import output
+
 from .checks import Skipped
-from .processes import output
 
 ROOT = Path(__file__).resolve().parents[3]
 DRIVERS = "tests/clients/drivers"

@@ -13,9 +13,10 @@ import signal
 from dataclasses import dataclass
 from typing import Any, AsyncIterator, Sequence, Union
 
+from launcher.processes import environment, kill
+
 from .checks import bounded, require, until
 from .cluster import LONG_TTL_MS
-from .processes import environment, kill
 from .transcript import Transcript
 
 # A name, or a list of names and of pairs of a name and its mode: "shared", or "PERMITS/LIMIT".

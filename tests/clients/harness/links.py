@@ -8,6 +8,8 @@ import os
 import socket
 from pathlib import Path
 
+from launcher.cluster import Address
+
 
 def _local_addresses(pid: int) -> set[tuple[str, int]]:
     """Returns the local addresses of a process's sockets. It can take over 100 ms."""
@@ -29,9 +31,8 @@ class Links:
         self._healed = asyncio.Event()
         cleanup.callback(self.heal)
 
-    async def relay(self, number: int, address: str) -> str:
+    async def relay(self, number: int, address: Address) -> Address:
         """Returns the address at which the other nodes reach this node."""
-        ip, port = address.split(":")
 
         async def forward(key: tuple[int, str, int], source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
             with contextlib.closing(target), contextlib.suppress(OSError):
@@ -49,13 +50,13 @@ class Links:
                 if isolated := self._isolated:
                     is_cut = number == isolated[0] or key[1:] in await asyncio.to_thread(_local_addresses, isolated[1])
                     self._is_cut[key] = is_cut
-                node_reader, node_writer = await asyncio.open_connection(ip, int(port))
+                node_reader, node_writer = await asyncio.open_connection(*address)
                 await asyncio.gather(forward(key, reader, node_writer), forward(key, node_reader, writer))
             self._is_cut.pop(key, None)
 
-        server = await asyncio.start_server(serve, ip, 0)
+        server = await asyncio.start_server(serve, address.ip, 0)
         self._cleanup.callback(server.close)
-        return f"{ip}:{server.sockets[0].getsockname()[1]}"
+        return Address(*server.sockets[0].getsockname())
 
     def isolate(self, number: int, pid: int) -> None:
         """Silently drops everything that the node sends to its peers or receives from them."""

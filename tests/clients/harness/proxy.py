@@ -15,8 +15,9 @@ import time
 from dataclasses import dataclass, field
 from typing import Any, Awaitable, Callable
 
+from launcher.cluster import Node
+
 from . import wire
-from .cluster import Node
 from .wire import Frame, Head
 
 
@@ -216,7 +217,7 @@ class Proxy:
         if call == "connect" and self.upgrade == "drop":
             return False
 
-        node_reader, node_writer = await self.node.connect_http()
+        node_reader, node_writer = await asyncio.open_connection(*self.node.http, ssl=self.node.tls)
         with contextlib.closing(node_writer):
             node_writer.write(head.raw.replace(path.encode(), f"/v1/{call}".encode(), 1) + body)
             reply, reply_body = await wire.read_http(node_reader)

@@ -15,10 +15,12 @@ import traceback
 from pathlib import Path
 from typing import Sequence
 
+from launcher import processes
+from launcher.processes import CommandError
+
 from . import checks
 from .build import ROOT, TOOLCHAINS
 from .checks import Failure, Hang, Skipped
-from .processes import CommandError
 from .suite import Options, Suite
 from .trial import ALL_APIS, MIXED, Scenario, Trial
 
@@ -40,7 +42,7 @@ def main(scenarios: Sequence[Scenario]) -> int:
     parser.add_argument("--verbose", action="store_true", help="also list the scenarios that pass")
     parser.add_argument("--jobs", type=int, default=10, help="scenarios that run at once (default: %(default)s)")
     parser.add_argument(
-        "--deadline", type=float, default=checks.DEADLINE_S, help="seconds until a step counts as hung (default: %(default)s)"
+        "--deadline", type=float, default=processes.DEADLINE_S, help="seconds until a step counts as hung (default: %(default)s)"
     )
     given = parser.parse_args()
     if given.list:
@@ -62,7 +64,7 @@ def main(scenarios: Sequence[Scenario]) -> int:
         parser.error(f"the server {str(binary)!r} does not exist: run `cargo build`, or set LEASEHOLD_BIN")
     if given.jobs < 1:
         parser.error("--jobs must be at least 1")
-    checks.DEADLINE_S = given.deadline
+    processes.DEADLINE_S = given.deadline
     options = Options(binary, given.checkout, given.rust_driver, given.released_server, given.released_clients, given.verbose)
     try:
         return asyncio.run(_run(options, [scenario for scenario in scenarios if scenario.name in names], languages, given.jobs))

@@ -8,8 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Awaitable, Callable, Sequence
 
+from launcher.cluster import Node
+
 from .addresses import silent_name_server, with_host_names, write_hosts
-from .cluster import Cluster, Node
+from .cluster import Cluster
 from .driver import Driver
 from .proxy import Proxy
 from .suite import Suite

@@ -51,12 +51,12 @@ async def mutual_exclusion(trial: Trial) -> None:
             for proxy in trial.proxies:
                 proxy.cut()
             await progress("all connections were reset")
-        leader = cluster.nodes[await cluster.leader()]
-        await cluster.stop(leader, signal.SIGKILL)
+        leader = await cluster.leader()
+        await leader.stop(signal.SIGKILL)
         await progress("the leader was killed")
         await cluster.restart(leader, trial.cleanup)
         for kind in ("frozen", "partitioned"):
-            with cluster.fault(cluster.nodes[await cluster.leader()], kind):
+            with cluster.fault(await cluster.leader(), kind):
                 await progress(f"the leader is {kind}")
             await cluster.until_ready()
         for node in cluster.nodes:

@@ -50,7 +50,7 @@ async def no_quorum(trial: Trial) -> None:
     nodes = ",".join(map(trial.address, cluster.nodes))
     drivers = [await one.driver(nodes) for one in trial.each_language() if one.uses_http]
     for node in cluster.nodes[1:]:
-        cluster.process(node).send_signal(signal.SIGSTOP)
+        node.process.send_signal(signal.SIGSTOP)
     for waiter in [driver.start("orders") for driver in drivers]:
         await waiter.expect("unavailable", containing="quorum")
     for read in [(await trial.new_client(driver, nodes)).command("get", "orders") for driver in drivers]:

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from harness.addresses import free_port, private_ips
 from harness.checks import Skipped, require, until
-from harness.processes import CommandError, kill, output, start_logged
 from harness.trial import MIXED, Scenario, Trial
+from launcher.processes import CommandError, kill, output, start_logged
 
 from .steps import basic_operations, require_renewed
 

@@ -52,7 +52,7 @@ async def handover(trial: Trial, kind: str) -> None:
     gaps: dict[str, list[float]] = collections.defaultdict(list)
     for _ in range(ROUNDS):
         await asyncio.sleep(SETTLE_S + random.random())
-        with cluster.fault(cluster.nodes[await cluster.leader()], kind):
+        with cluster.fault(await cluster.leader(), kind):
             firsts = {name: len(moments) - 1 for name, moments in times.items()}
             await until("all clients continue", lambda: all(len(times[name]) > first + 30 for name, first in firsts.items()))
         for name, first in firsts.items():
@@ -87,7 +87,7 @@ async def ping_cost(trial: Trial) -> None:
         transports.append(transport)
 
     def cpu_s() -> float:
-        fields = Path(f"/proc/{cluster.process(node).pid}/stat").read_text().rpartition(")")[2].split()
+        fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     await asyncio.sleep(1)

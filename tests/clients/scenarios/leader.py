@@ -6,8 +6,9 @@ import contextlib
 from functools import partial
 
 from harness.checks import until
-from harness.processes import CommandError
 from harness.trial import ALL, Scenario, Trial
+from launcher.cluster import Node
+from launcher.processes import CommandError
 
 from .steps import require_held, several_addresses
 
@@ -23,12 +24,12 @@ async def follows_leader(trial: Trial, one_name: bool) -> None:
             await driver.cycle(trial.unique("new"))
         # Followers may still see a renewal or a probe.
         used = [index for index, proxy in enumerate(proxies) if proxy.traffic - before[index] >= cycles]
-        return used == [await cluster.leader()]
+        return used == [cluster.nodes.index(await cluster.leader())]
 
-    async def has_moved(old: int) -> bool:
+    async def has_moved(old: Node) -> bool:
         # A transfer can time out under load.
         with contextlib.suppress(CommandError):
-            await cluster.cli("cluster", "transfer-leader", str((old + 1) % 3 + 1))
+            await cluster.cli("cluster", "transfer-leader", str(old.number % 3 + 1))
         return await cluster.leader() != old
 
     await until("the client finds the leader", uses_leader, 0.2)

@@ -27,7 +27,7 @@ async def rolling_restarts(trial: Trial) -> None:
     async def restart_all() -> None:
         for node in cluster.nodes * ROUNDS:
             trial.step(f"restart {trial.address(node)}")
-            await cluster.stop(node)
+            await node.stop()
             await cluster.restart(node, trial.cleanup)
             target = cycles + CYCLES_PER_RESTART
             await until("the client makes progress", lambda: cycles >= target)
@@ -64,7 +64,7 @@ async def majority_restart(trial: Trial) -> None:
     await cluster.hold("job")
     connections = len(proxy.connections)
     for node in others:
-        await cluster.stop(node)
+        await node.stop()
     await until("the client has noticed the outage, and reconnects", lambda: len(proxy.connections) > connections)
     await cluster.restart(others[0], trial.cleanup)
     await cluster.release(first)

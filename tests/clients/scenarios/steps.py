@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from harness.addresses import private_ips
 from harness.checks import require, until
-from harness.cluster import LONG_TTL_MS, Cluster, Node
+from harness.cluster import LONG_TTL_MS, Cluster
 from harness.driver import Driver, Handle
 from harness.proxy import Proxy
 from harness.trial import Trial
+from launcher.cluster import Node
 
 
 async def one_node(trial: Trial) -> tuple[Cluster, Proxy, Driver]:

@@ -16,9 +16,9 @@ from functools import partial
 from pathlib import Path
 from typing import Callable
 
-from harness.processes import kill, output
+from launcher.processes import kill, output, start_logged
 
-from .node import SCRATCH, Node, spawn, until
+from .node import SCRATCH, Node, until
 from .systems import System
 
 # The interfaces have an MTU of 1,500 bytes, and no ICMP message reports the drop.
@@ -80,7 +80,7 @@ async def cut_link(target: Target) -> None:
     other = target.other_follower
     # Followers need not exchange any packets, so a connection attempt provides the evidence.
     connect = f"while timeout 1 bash -c ': </dev/tcp/{other.address}/{target.system.http_port}'; do sleep 0.2; done"
-    await spawn(SCRATCH / "connect.log", *target.node.enter_network, "sh", "-c", connect)
+    await start_logged(SCRATCH / "connect.log", *target.node.enter_network, "sh", "-c", connect)
     await drop(target, inbound=f"ip saddr {other.address}", outbound=f"ip daddr {other.address}")
 
 
@@ -111,15 +111,15 @@ async def slow_disk(target: Target) -> None:
     # A cgroup only limits the rate of writes, which adds no latency under a light load.
     trace = SCRATCH / "syncs.log"
     flags = f"-f -p {target.node.process.pid} -s 0 -e trace={SYNC_CALLS} -e inject={SYNC_CALLS}:delay_enter={SYNC_DELAY_US}"
-    await spawn(trace, "strace", *flags.split())
+    await start_logged(trace, "strace", *flags.split())
     await until("ten syncs are delayed", lambda: trace.read_text().count("(DELAYED)") >= 10)
 
 
 async def restart(target: Target) -> None:
-    await target.node.stop()
+    await target.node.stop_or_kill()
     await target.node.process.wait()
     await asyncio.sleep(DOWNTIME_S)
-    target.node.start()
+    target.node.supervise()
     await until("the node grants again", lambda: target.system.grant(target.node))
 
 
@@ -134,7 +134,7 @@ async def starve_cpu(target: Target) -> None:
     group = Path("/sys/fs/cgroup", "" if is_v2 else "cpu", f"leasehold-sick-node-{secrets.token_hex(4)}")
     group.mkdir()
     target.cleanup.callback(group.rmdir)
-    for process in (target.node.process, await spawn(SCRATCH / "busy.log", "sh", "-c", "while :; do :; done")):
+    for process in (target.node.process, await start_logged(SCRATCH / "busy.log", "sh", "-c", "while :; do :; done")):
         target.cleanup.push_async_callback(kill, process)
         (group / "cgroup.procs").write_text(str(process.pid))
     quota = group / ("cpu.max" if is_v2 else "cpu.cfs_quota_us")

@@ -4,39 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
-import time
-from collections.abc import Awaitable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Callable
 
-from harness.processes import Word, environment, output
+from launcher import cluster, processes
+from launcher.cluster import Address
+from launcher.processes import output
 
 # A tmpfs that ends with the trial. The disk images are in it, so that concurrent trials do not compete for one disk.
 SCRATCH = Path("/run")
 # As in deploy/systemd/leasehold.service.
-RESTART_DELAY_S, STOP_TIMEOUT_S = 3, 20
+STOP_TIMEOUT_S = 20
 REQUEST_TIMEOUT_S = 3
-SETUP_TIMEOUT_S = 60
+
+until = partial(processes.until, interval_s=0.25)
 
 
 class SetupError(Exception):
     """The trial did not reach the state that it is meant to measure."""
 
 
-class Node:
-    process: asyncio.subprocess.Process
-    _supervisor: asyncio.Task[None]
-
-    def __init__(self, number: int, logs: Path) -> None:
-        self.number = number
-        self.name = f"node-{number}"
-        self.address = f"10.77.{number}.2"
-        self.disk = SCRATCH / self.name
-        self.log = logs / f"{self.name}.log"
+class Node(cluster.Node):
+    def __init__(self, number: int, logs: Path, http_port: int) -> None:
+        self.address = ip = f"10.77.{number}.2"
+        super().__init__(number, logs, Address(ip, 7400), Address(ip, 7401), Address(ip, http_port))
+        self.disk, self.timeout_s = SCRATCH / self.name, REQUEST_TIMEOUT_S
         self.enter_network = ["nsenter", f"--net=/run/netns/{self.name}"]
-        self.command: Sequence[Word] = ()
-        self.exit_codes: list[int] = []
 
     async def create(self) -> None:
         name, router = self.name, f"10.77.{self.number}.1"
@@ -54,64 +47,20 @@ class Node:
         ):
             await output(*command.split())
 
-    def start(self) -> None:
-        self._supervisor = asyncio.create_task(self._supervise())
-
-    async def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
-        self._supervisor.cancel()
-        with contextlib.suppress(ProcessLookupError):
-            self.process.terminate()
-            try:
-                await asyncio.wait_for(self.process.wait(), timeout_s)
-            except asyncio.TimeoutError:
-                # There is no wait for the exit, because a process cannot exit while its disk hangs.
+    async def stop_or_kill(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
+        try:
+            await asyncio.wait_for(self.stop(), timeout_s)
+        except asyncio.TimeoutError:
+            # There is no wait for the exit, because a process cannot exit while its disk hangs.
+            with contextlib.suppress(ProcessLookupError):
                 self.process.kill()
 
-    async def http(self, port: int, path: str, fields: object = None) -> tuple[int, str]:
-        """Sends a request on a new connection. Returns the status, which is 0 without a response, and the body."""
-        method, body = ("GET", "") if fields is None else ("POST", json.dumps(fields))
-        headers = f"Host: {self.address}:{port}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
 
-        async def exchange() -> bytes:
-            reader, writer = await asyncio.open_connection(self.address, port)
-            with contextlib.closing(writer):
-                writer.write(f"{method} {path} HTTP/1.0\r\n{headers}\r\n{body}".encode())
-                return await reader.read()
-
-        try:
-            head, _, reply = (await asyncio.wait_for(exchange(), REQUEST_TIMEOUT_S)).decode().partition("\r\n\r\n")
-        except (OSError, asyncio.TimeoutError):
-            return 0, ""
-        return int(head.split()[1]) if head else 0, reply
-
-    async def _supervise(self) -> None:
-        while True:
-            self.process = await spawn(self.log, *self.enter_network, *self.command)
-            self.exit_codes.append(await self.process.wait())
-            await asyncio.sleep(RESTART_DELAY_S)
-
-
-async def create_nodes(logs: Path) -> list[Node]:
+async def create_nodes(logs: Path, http_port: int) -> list[Node]:
     await output("mount", "-t", "tmpfs", "tmpfs", SCRATCH)
     await output("ip", "link", "set", "lo", "up")
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-    nodes = [Node(number, logs) for number in (1, 2, 3)]
+    nodes = [Node(number, logs, http_port) for number in (1, 2, 3)]
     for node in nodes:
         await node.create()
     return nodes
-
-
-async def spawn(log: Path, *command: Word) -> asyncio.subprocess.Process:
-    """Starts a process that appends to `log`. It ends with the PID namespace of the trial at the latest."""
-    with log.open("ab") as file:
-        return await asyncio.create_subprocess_exec(*command, env=environment(), stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file)
-
-
-async def until(description: str, condition: Callable[[], bool | Awaitable[bool]]) -> None:
-    deadline = time.monotonic() + SETUP_TIMEOUT_S
-    while time.monotonic() < deadline:
-        result = condition()
-        if result if isinstance(result, bool) else await result:
-            return
-        await asyncio.sleep(0.25)
-    raise SetupError(f"timed out waiting until {description}")

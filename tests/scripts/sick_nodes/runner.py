@@ -13,7 +13,7 @@ import tempfile
 from dataclasses import asdict
 from pathlib import Path
 
-from harness.processes import output
+from launcher.processes import output
 
 from . import trial
 from .faults import FAULTS

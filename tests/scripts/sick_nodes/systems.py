@@ -14,11 +14,11 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from harness.processes import Word, environment
+from launcher.cluster import ROOT, Cluster, find_binary
+from launcher.processes import Word, environment
 
-from .node import Node
+from .node import SCRATCH, Node
 
-ROOT = Path(__file__).resolve().parents[3]
 TTL_S = 10
 # Makes the log entry of every probe larger than one packet.
 PROBE_VALUE = secrets.token_hex(800)
@@ -63,7 +63,7 @@ class System(ABC):
     async def can_stop(self, node: Node) -> bool: ...
 
     async def readiness(self, node: Node) -> int:
-        status, body = await node.http(self.http_port, "/readyz")
+        status, body = await node.request("/readyz")
         logging.info("/readyz of %s: %d %r", node.name, status, body)
         return status
 
@@ -71,20 +71,17 @@ class System(ABC):
         return ",".join(f"{node.address}:{port}" for node in self.nodes)
 
     async def _post(self, node: Node, path: str, **fields: object) -> Any:
-        status, body = await node.http(self.http_port, path, fields)
+        status, body = await node.request(path, fields)
         return json.loads(body) if status == 200 else {}
 
 
 class Leasehold(System):
     title = "Leasehold"
-    binary = Path(os.environ.get("LEASEHOLD_BIN", ROOT / "target/release/leasehold"))
+    binary = find_binary("release")
     http_port, ports = 7402, "7400-7402"
 
     def server_command(self, node: Node) -> list[Word]:
-        peers = ",".join(f"{peer.number}={peer.address}:7401" for peer in self.nodes)
-        flags = f"--node-id {node.number} --bootstrap --peers {peers} --data-dir {node.disk}/data"
-        flags += f" --listen {node.address}:7400 --peer-listen {node.address}:7401 --http-listen {node.address}:7402"
-        return [self.binary, "serve", *flags.split()]
+        return Cluster(self.binary, SCRATCH, self.nodes).serve_command(node)
 
     def holder_commands(self, suffix: str) -> dict[str, list[Word]]:
         cli, python = f"cli-{suffix}", f"python-{suffix}"
@@ -106,11 +103,8 @@ class Leasehold(System):
         return bool(reply) and not reply["holders"]
 
     async def raft_state(self, node: Node) -> RaftState | None:
-        status, body = await node.http(self.http_port, "/metrics")
-        if status != 200:
-            return None
-        metrics = dict(line.split(" ", 1) for line in body.splitlines() if line.startswith("leasehold_"))
-        return RaftState(int(metrics["leasehold_term"]), metrics["leasehold_is_leader"] == "1")
+        metrics = await node.metrics()
+        return RaftState(int(metrics["leasehold_term"]), metrics["leasehold_is_leader"] == "1") if metrics else None
 
     async def health(self) -> str:
         code = await _exit_code(self.binary, "cluster", "health", "--endpoints", self._addresses(7400))

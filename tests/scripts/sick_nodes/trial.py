@@ -13,10 +13,10 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.processes import output
+from launcher.processes import output, start_logged
 
 from .faults import FAULTS, Target
-from .node import Node, SetupError, create_nodes, spawn, until
+from .node import Node, SetupError, create_nodes, until
 from .systems import SYSTEMS, System
 
 GAP_S_MAX = 3
@@ -95,7 +95,7 @@ async def run(plan: Plan) -> Outcome:
     assert os.getpid() == 1, "a trial changes mounts and firewall rules, so it needs its own namespaces"
     _cancel_when_runner_exits()
     fault, role = plan.cell.split("/")
-    system = SYSTEMS[plan.system](await create_nodes(Path(plan.logs)))
+    system = SYSTEMS[plan.system](await create_nodes(Path(plan.logs), SYSTEMS[plan.system].http_port))
     await _start_cluster(system)
     first_term, (leader, follower, other_follower) = await _term_and_ranking(system, system.nodes)
     sick, healthy = (leader, [follower, other_follower]) if role == "leader" else (follower, [leader, other_follower])
@@ -148,7 +148,7 @@ def _cancel_when_runner_exits() -> None:
 async def _start_cluster(system: System) -> None:
     for node in system.nodes:
         node.command = system.server_command(node)
-        node.start()
+        node.supervise()
 
     async def is_healthy() -> bool:
         return all(await asyncio.gather(*map(system.grant, system.nodes))) and await system.health() == "healthy"
@@ -179,7 +179,7 @@ async def _start_holders(system: System, first_nodes: dict[str, Node], logs: Pat
             "nft", f"add rule holders out meta skgid {gid} ip daddr != {node.address} tcp dport {system.ports} reject with tcp reset"
         )
         for lock, command in system.holder_commands(suffix).items():
-            holders[lock] = await spawn(logs / f"{lock}.log", "setpriv", f"--regid={gid}", "--clear-groups", *command)
+            holders[lock] = await start_logged(logs / f"{lock}.log", "setpriv", f"--regid={gid}", "--clear-groups", *command)
     await until("all locks are held", lambda: all(re.search(f"(?m)^{lock}", (logs / f"{lock}.log").read_text()) for lock in holders))
     return holders
 
@@ -187,6 +187,6 @@ async def _start_holders(system: System, first_nodes: dict[str, Node], logs: Pat
 async def _measure_stop(system: System, node: Node) -> float:
     logging.info("stopping %s", node.name)
     probes = Probes(system, [other for other in system.nodes if other is not node])
-    await node.stop(APPROVED_STOP_TIMEOUT_S)
+    await node.stop_or_kill(APPROVED_STOP_TIMEOUT_S)
     await asyncio.sleep(AFTER_STOP_S)
     return probes.finish()[0]

@@ -1,14 +1,23 @@
-"""Child processes."""
+"""Child processes, and waits with a deadline."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import os
+import time
 from pathlib import Path
-from typing import Union
+from typing import Awaitable, Callable, TypeVar, Union
 
+T = TypeVar("T")
 Word = Union[str, Path]
+
+# Only detects a hang. No test comes near it, even on a loaded machine.
+DEADLINE_S = 60.0
+
+
+class Hang(Exception):
+    """Something did not happen before the deadline."""
 
 
 class CommandError(Exception):
@@ -37,9 +46,12 @@ async def output(*command: Word, cwd: Path | None = None, **variables: str) -> s
     return out.decode()
 
 
-async def start_logged(log: Path, *command: Word) -> asyncio.subprocess.Process:
-    with log.open("wb") as file:
-        return await asyncio.create_subprocess_exec(*command, env=environment(), stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file)
+async def start_logged(log: Path, *command: Word, new_session: bool = False) -> asyncio.subprocess.Process:
+    """Starts a process that appends its output to `log`."""
+    with log.open("ab") as file:
+        return await asyncio.create_subprocess_exec(
+            *command, env=environment(), stdin=asyncio.subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=new_session
+        )
 
 
 async def kill(process: asyncio.subprocess.Process) -> None:
@@ -48,3 +60,21 @@ async def kill(process: asyncio.subprocess.Process) -> None:
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, 9)
     await process.wait()
+
+
+async def bounded(what: str, work: Awaitable[T]) -> T:
+    try:
+        return await asyncio.wait_for(work, DEADLINE_S)
+    except asyncio.TimeoutError:
+        raise Hang(f"timed out waiting until {what}") from None
+
+
+async def until(what: str, condition: Callable[[], Union[object, Awaitable[object]]], interval_s: float = 0.03) -> None:
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        result = condition()
+        if await result if isinstance(result, Awaitable) else result:
+            return
+        if time.monotonic() > deadline:
+            raise Hang(f"timed out waiting until {what}")
+        await asyncio.sleep(interval_s)
