@@ -1,5 +1,5 @@
-// Types and calls for the HTTP API in docs/http.md. Responses match the output of `leasehold … -o json`. Fencing tokens are 64-bit
-// integers, so they are encoded as strings.
+// Types and calls for the HTTP API in docs/reference/http.md. Responses match the output of `leasehold … -o json`.
+// Fencing tokens are 64-bit integers, so they are encoded as strings.
 
 import { Store } from "./cell.js";
 

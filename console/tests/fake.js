@@ -1,4 +1,4 @@
-// A fake node for previewing and testing the console. It serves the page, and the API in docs/http.md on in-memory locks.
+// A fake node for previewing and testing the console. It serves the page, and the API in docs/reference/http.md on in-memory locks.
 //
 //   node tests/fake.js PORT [SCENARIO | HOST:PORT]
 //

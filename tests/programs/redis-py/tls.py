@@ -1,4 +1,4 @@
-"""redis-py over TLS, as docs/redis.md shows it. LEASEHOLD_REDIS names the servers, LEASEHOLD_TLS_CA the certificate."""
+"""redis-py over TLS, as in docs/reference/redis.md. LEASEHOLD_REDIS names the servers, LEASEHOLD_TLS_CA the certificate."""
 
 import os
 import uuid

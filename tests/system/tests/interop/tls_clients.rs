@@ -72,7 +72,7 @@ impl TlsFixture {
     }
 }
 
-/// Returns the TLS environment variables described in docs/dapr.md.
+/// Returns the TLS environment variables described in docs/reference/http.md.
 fn dapr_tls_env(fixture: &TlsFixture) -> [(&'static str, String); 4] {
     let (node, ca_file) = (fixture.cluster.node(1), fixture.ca_file.to_string_lossy().into_owned());
     [
