@@ -19,7 +19,9 @@ HOLDS_PER_PHASE = 15
 async def mutual_exclusion(trial: Trial) -> None:
     cluster = await trial.own_cluster()
     trials = trial.each_language()
-    proxies = {one: [await one.proxy(node) for node in cluster.nodes] for one in trials}
+    proxies = {}
+    for one in trials:
+        proxies[one] = [await one.proxy(node) for node in cluster.nodes]
     # A client with all addresses moves to the leader, so another one per language uses only one node.
     drivers = [await one.driver(",".join(proxy.address for proxy in proxies[one])) for one in trials]
     pinned = [await one.driver(proxies[one][number % 3].address) for number, one in enumerate(trials)]
