@@ -1,4 +1,4 @@
-//! Runs the commands and programs in the README and docs/clients.md verbatim.
+//! Runs the commands and programs in the README, docs/clients.md and docs/concepts.md verbatim.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
+use leasehold_tests::transcript::IdMap;
 use leasehold_tests::{DevNode, code_blocks, lock_default_ports, programs};
 use serde_json::{Deserializer, Value};
 
@@ -63,14 +64,28 @@ fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
 #[test]
 fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
+    let readme = programs::python_command(&code_block_after("In your application")?, &[], &dir.path().join("readme"))?;
     let python = programs::python_command(&code_block_after("In [Python")?, &[], dir.path())?;
     let typescript = programs::typescript_command(&code_block_after("In [TypeScript")?, dir.path())?;
-    for mut program in [python, typescript].into_iter().flatten() {
+    for mut program in [readme, python, typescript].into_iter().flatten() {
         let output = dev.run_program(&mut program)?;
         ensure!(output.starts_with("fencing token "), "{output}");
         ensure!(dev.holder_token("orders").is_none(), "the lock is still held");
     }
     Ok(())
+}
+
+#[test]
+fn namespace_example_matches_actual_output() -> Result<()> {
+    let mut blocks = code_blocks(&std::fs::read_to_string(repo_root().join("docs/concepts.md"))?);
+    blocks.retain(|block| block.heading == "Namespaces");
+    let [acquire, list, expected] = &blocks[..] else { anyhow::bail!("expected three blocks: {blocks:?}") };
+    let dev = DevNode::start()?;
+    for line in acquire.text.lines() {
+        // With `--try`, a conflict fails the test instead of waiting for the first lease to expire.
+        dev.run_shell(&format!("{line} --try"))?;
+    }
+    IdMap::default().compare(&expected.text, &dev.run_shell(&list.text)?)
 }
 
 #[test]

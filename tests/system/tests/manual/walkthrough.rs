@@ -191,7 +191,7 @@ impl PageRunner {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tutorial_matches_actual_output() -> Result<()> {
-    run_page("docs/tutorial.md", 7).await
+    run_page("docs/tutorial.md", 8).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

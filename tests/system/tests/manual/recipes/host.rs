@@ -20,11 +20,17 @@ pub(crate) struct Host {
 impl Host {
     /// Starts a program in its own directory, with empty standard input.
     pub(crate) fn start(name: &str, dir: &Path, dev: &DevNode, mut program: Command) -> Result<Self> {
+        dev.configure_env(&mut program)?;
+        Self::start_unconfigured(name, dir, program)
+    }
+
+    /// Like [`Self::start`], but does not point the program at a node.
+    pub(crate) fn start_unconfigured(name: &str, dir: &Path, mut program: Command) -> Result<Self> {
         let home = dir.join(name);
         fs::create_dir_all(&home)?;
         let log_path = home.join("said");
         let output = File::create(&log_path)?;
-        dev.configure_env(&mut program)?.current_dir(&home).process_group(0);
+        program.current_dir(&home).process_group(0);
         program.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
         Ok(Self { name: name.to_owned(), child: program.spawn()?, log_path })
     }

@@ -143,7 +143,8 @@ impl FencedStorage for StorageService {
 /// Returns the recipe's SQL, Python and TypeScript blocks.
 fn recipe_blocks() -> Result<[String; 3]> {
     let mut recipe = Recipe::read(LEADER_HEADING)?;
-    Ok([recipe.next_block("sql")?, recipe.next_block("python")?, recipe.next_block("ts")?])
+    let mut reference = Recipe::read_from("reference/clients.md", LEADER_HEADING)?;
+    Ok([recipe.next_block("sql")?, recipe.next_block("python")?, reference.next_block("ts")?])
 }
 
 /// Takes longer than 5 s: it includes an outage, and the locks of paused or killed replicas must expire.

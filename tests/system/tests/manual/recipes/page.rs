@@ -24,12 +24,17 @@ pub(crate) struct Recipe(VecDeque<CodeBlock>);
 
 impl Recipe {
     pub(crate) fn read(heading: &str) -> Result<Self> {
-        Ok(Self(page_code_blocks("recipes.md")?.into_iter().filter(|block| block.heading == heading).collect()))
+        Self::read_from("recipes.md", heading)
+    }
+
+    /// Reads the part of a recipe that is on another page.
+    pub(crate) fn read_from(page: &str, heading: &str) -> Result<Self> {
+        Ok(Self(page_code_blocks(page)?.into_iter().filter(|block| block.heading == heading).collect()))
     }
 
     /// Returns the next block, which must be in `language`.
     pub(crate) fn next_block(&mut self, language: &str) -> Result<String> {
-        let next = self.0.pop_front().with_context(|| format!("docs/recipes.md has no {language} here any more"))?;
+        let next = self.0.pop_front().with_context(|| format!("the recipe has no further {language} block"))?;
         ensure!(next.language == language, "not {language}, but {}:\n{}", next.language, next.text);
         Ok(next.text)
     }
