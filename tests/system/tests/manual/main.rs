@@ -1,7 +1,9 @@
 //! Runs the commands and programs in the manual and in `deploy` verbatim.
 
 mod cluster_script;
+mod curl_sessions;
 mod deploy;
+mod observe_page;
 mod readme;
 mod recipes;
 mod redis_page;

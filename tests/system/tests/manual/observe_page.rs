@@ -1,0 +1,28 @@
+//! Runs the commands of docs/observe.md against `leasehold dev`, and checks the columns of the tables that they print.
+
+use anyhow::{Result, ensure};
+use leasehold_tests::{DevNode, code_blocks};
+
+/// Returns the words of each header line. The rows are not compared, because their counts and times vary.
+fn table_headers(output: &str) -> Vec<Vec<&str>> {
+    let is_header = |line: &&str| !line.is_empty() && line.chars().all(|c| c.is_ascii_uppercase() || c == ' ');
+    output.lines().filter(is_header).map(|line| line.split_whitespace().collect()).collect()
+}
+
+#[test]
+fn observe_page_commands_print_the_documented_tables() -> Result<()> {
+    let dev = DevNode::start()?;
+    // The page starts with a lock that is held.
+    dev.run_shell("leasehold acquire stock --ttl 1h")?;
+    let blocks = code_blocks(include_str!("../../../../docs/observe.md"));
+    let mut table_count = 0;
+    for (index, commands) in blocks.iter().enumerate().filter(|(_, block)| block.language == "sh") {
+        let printed = dev.run_shell(&commands.text.replace("--held-longer-than 10s", "--held-longer-than 1ms"))?;
+        let Some(expected) = blocks.get(index + 1).filter(|block| block.language == "text") else { continue };
+        let headers = table_headers(&expected.text);
+        ensure!(table_headers(&printed).starts_with(&headers), "{}prints\n{printed}", commands.text);
+        table_count += headers.len();
+    }
+    ensure!(table_count >= 7, "only {table_count} tables were found");
+    Ok(())
+}
