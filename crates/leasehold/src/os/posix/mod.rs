@@ -1,4 +1,4 @@
-//! The fallbacks for systems other than Linux. docs/choose.md lists what they do not guarantee.
+//! The fallbacks for systems other than Linux. docs/reference/macos.md lists what they do not guarantee.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
