@@ -3,15 +3,30 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{BackgroundProcess, Cluster, RunOutput, eventually, leasehold, report_skipped, run};
+use crate::support::{BackgroundProcess, Cluster, RunOutput, TIMEOUT, eventually, leasehold, report_skipped, run};
 
-/// Runs a workload for one second and returns its JSON report.
-fn run_bench(cluster: &Cluster, line: &str) -> Value {
-    let mut command = cluster.command(["bench"]);
-    command.args(line.split_whitespace()).args(["--seconds", "1", "--warm-up", "100ms", "-o", "json"]);
-    let run = run(&mut command);
-    assert_eq!(run.code, 0, "{line}: {run:?}");
-    run.json()
+/// Runs a workload, checks that its JSON report measures all `operations`, and returns the report.
+///
+/// A busy machine may not complete every operation within one second. The duration therefore doubles until all have
+/// been measured. Any other defect in a report fails the test at once.
+fn run_and_check_bench(cluster: &Cluster, line: &str, operations: &[&str]) -> Value {
+    let mut seconds = 1;
+    loop {
+        let mut command = cluster.command(["bench"]);
+        command.args(line.split_whitespace());
+        command.args(["--seconds", &seconds.to_string(), "--warm-up", "100ms", "-o", "json"]);
+        let run = run(&mut command);
+        let report = run.json();
+        let is_empty = report["count"] == 0;
+        assert_eq!(run.code, if is_empty { 69 } else { 0 }, "{line}: {run:?}");
+        assert_consistent_counts(&report, seconds);
+        let is_measured = |operation: &&str| report["latency_ms"][operation]["count"].as_u64().is_some_and(|n| n > 0);
+        if (!is_empty && operations.iter().all(is_measured)) || seconds >= TIMEOUT.as_secs() {
+            assert_measured(&report, operations);
+            return report;
+        }
+        seconds *= 2;
+    }
 }
 
 /// Returns the JSON output of `ls` and `session ls`.
@@ -24,12 +39,15 @@ fn assert_no_locks_or_sessions(cluster: &Cluster) {
     assert_eq!((locks.as_array().unwrap().len(), sessions.as_array().unwrap().len()), (0, 0), "{locks} {sessions}");
 }
 
-fn assert_valid_report(report: &Value, operations: &[&str]) {
-    assert!(report["count"].as_u64().unwrap() > 0 && report["throughput_per_s"].as_f64().unwrap() > 0.0, "{report}");
+fn assert_consistent_counts(report: &Value, seconds: u64) {
     assert_eq!((&report["error_count"], &report["sessions_lost"]), (&0.into(), &0.into()), "{report}");
     let slots = report["over_time"]["counts"].as_array().unwrap();
-    assert_eq!(slots.len(), 10, "{report}");
+    assert_eq!(slots.len() as u64, 10 * seconds, "{report}");
     assert_eq!(slots.iter().map(|slot| slot.as_u64().unwrap()).sum::<u64>(), report["count"].as_u64().unwrap());
+}
+
+fn assert_measured(report: &Value, operations: &[&str]) {
+    assert!(report["count"].as_u64().unwrap() > 0 && report["throughput_per_s"].as_f64().unwrap() > 0.0, "{report}");
     for operation in operations {
         let latency = &report["latency_ms"][operation];
         let at = |key: &str| latency[key].as_f64().unwrap_or_else(|| panic!("{operation} {key} in {report}"));
@@ -43,11 +61,8 @@ fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
     let cluster = Cluster::start_three_nodes();
     for transport in ["", "--unary"] {
         for target in ["all", "leader", "follower"] {
-            let report = run_bench(
-                &cluster,
-                &format!("uncontended --concurrency 6 --connections 2 --target {target} {transport}"),
-            );
-            assert_valid_report(&report, &["acquire", "release"]);
+            let line = format!("uncontended --concurrency 6 --connections 2 --target {target} {transport}");
+            let report = run_and_check_bench(&cluster, &line, &["acquire", "release"]);
             let nodes = match target {
                 "all" => 3,
                 "leader" => 1,
@@ -59,7 +74,7 @@ fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
     assert_no_locks_or_sessions(&cluster);
 }
 
-/// Takes longer than 5 s: each workload runs for a second.
+/// Takes longer than 5 s: each workload runs for at least a second.
 #[test]
 fn every_workload_reports_results_and_cleans_up() {
     let cluster = Cluster::start();
@@ -76,7 +91,7 @@ fn every_workload_reports_results_and_cleans_up() {
         ("sessions --sessions 50 --ttl 3s --renew-interval 100ms --connections 2", &["renew"]),
         ("expiry --ttl 300ms --concurrency 4 --background 4", &["lag", "background"]),
     ] {
-        assert_valid_report(&run_bench(&cluster, line), operations);
+        run_and_check_bench(&cluster, line, operations);
         assert_no_locks_or_sessions(&cluster);
     }
     assert!(std::fs::read_to_string(svg).unwrap().contains("handover"));
