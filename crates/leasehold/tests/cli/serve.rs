@@ -12,8 +12,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::support::{eventually, eventually_with_message, report_skipped};
 
 fn leasehold() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
-    command.env_remove("LEASEHOLD_LOG").stdin(Stdio::null());
+    let mut command = crate::support::leasehold();
+    command.env_remove("LEASEHOLD_LOG");
     command
 }
 

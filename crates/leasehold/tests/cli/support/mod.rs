@@ -17,6 +17,7 @@ use tempfile::TempDir;
 pub(crate) mod certificates;
 pub(crate) mod processes;
 pub(crate) mod pty;
+mod signals;
 
 /// The maximum time that a test waits before it fails. Generous enough for a heavily loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,6 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns a command for the binary, with the inherited client settings removed from its environment.
 pub(crate) fn leasehold() -> Command {
+    signals::reset_for_children();
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
     for name in leasehold_variables() {
         command.env_remove(name);
@@ -166,6 +168,7 @@ impl Cluster {
 
     /// Starts only the first `count` nodes of a new cluster of `total` nodes. Does not wait for a leader.
     pub(crate) fn start_subset(count: usize, total: usize, flags: &[&str]) -> Self {
+        signals::reset_for_children();
         let program = Some(Path::new(env!("CARGO_BIN_EXE_leasehold")));
         let options = LocalClusterOptions { program, node_flags: flags, ..Default::default() };
         let mut local = LocalCluster::prepare(total as u64, options).unwrap();

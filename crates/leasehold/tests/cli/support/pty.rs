@@ -12,7 +12,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::process::setsid;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use super::eventually_with_message;
+use super::{eventually_with_message, signals};
 
 /// The environment variable with the path of the pty that the shell opens as its controlling terminal.
 const TERMINAL_VARIABLE: &str = "LEASEHOLD_TEST_TERMINAL";
@@ -51,6 +51,7 @@ pub(crate) fn exec_shell_if_requested() {
 impl Terminal {
     /// Opens a pty, starts an interactive shell on it, and waits for the prompt.
     pub(crate) fn open(variables: &[(&str, &str)]) -> Self {
+        signals::reset_for_children();
         let master: OwnedFd = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
         grantpt(&master).unwrap();
         unlockpt(&master).unwrap();
