@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use leasehold_platform::net::Dialer;
 use leasehold_state_machine::{Event, LEVEL_MAX, StateMachine};
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
 use crate::apply::observer::ApplyObserver;
@@ -17,7 +18,7 @@ use crate::options::{NodeOptions, Tuning};
 use crate::storage::Storage;
 use crate::storage::identity::IdentityFile;
 use crate::types::Member;
-use crate::types::clock::Clock;
+use crate::types::clock::{Clock, TimeSource};
 
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -26,6 +27,36 @@ pub(crate) struct NoopObserver;
 impl ApplyObserver for NoopObserver {
     fn on_applied(&self, _: Vec<Event>, _: &StateMachine) {}
     fn reset(&self, _: &StateMachine) {}
+}
+
+/// A time source that changes only when the test changes it. Both readings start at zero.
+#[derive(Default)]
+pub(crate) struct ManualTime {
+    monotonic: Mutex<Duration>,
+    unix_time: Mutex<Duration>,
+}
+
+impl ManualTime {
+    /// Advances both readings.
+    pub(crate) fn advance(&self, duration: Duration) {
+        *self.monotonic.lock() += duration;
+        *self.unix_time.lock() += duration;
+    }
+
+    /// Steps the wall clock and leaves the monotonic reading unchanged.
+    pub(crate) fn set_unix_time(&self, time: Duration) {
+        *self.unix_time.lock() = time;
+    }
+}
+
+impl TimeSource for ManualTime {
+    fn monotonic(&self) -> Duration {
+        *self.monotonic.lock()
+    }
+
+    fn unix_time(&self) -> Duration {
+        *self.unix_time.lock()
+    }
 }
 
 /// Starts node 1 in `data_dir` and waits for the bootstrap. Returns the node and its membership record.

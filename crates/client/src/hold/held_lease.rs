@@ -170,35 +170,23 @@ impl ParentLease {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering};
-
     use futures_util::FutureExt as _;
+    use tokio::time::advance;
 
     use super::*;
-    use crate::clock::TimeSource;
 
-    #[derive(Default)]
-    struct ManualTime(AtomicU64);
-
-    impl TimeSource for Arc<ManualTime> {
-        fn boottime(&self) -> Duration {
-            Duration::from_millis(self.0.load(Ordering::Relaxed))
-        }
-    }
-
-    fn one_second_lease(kind: LeaseKind) -> (HeldLease, Clock, Arc<ManualTime>) {
-        let time = Arc::new(ManualTime::default());
-        let clock = Clock::new(Arc::new(time.clone()));
+    fn one_second_lease(kind: LeaseKind) -> (HeldLease, Clock) {
+        let clock = Clock::tokio();
         let ttl = Duration::from_secs(1);
-        (HeldLease::new(kind, "ab".into(), ttl, clock.now().after(ttl)), clock, time)
+        (HeldLease::new(kind, "ab".into(), ttl, clock.now().after(ttl)), clock)
     }
 
-    #[test]
-    fn lease_is_lost_at_deadline_and_stays_lost() {
-        let (lease, clock, time) = one_second_lease(LeaseKind::OwnLease);
-        time.0.store(999, Ordering::Relaxed);
+    #[tokio::test(start_paused = true)]
+    async fn lease_is_lost_at_deadline_and_stays_lost() {
+        let (lease, clock) = one_second_lease(LeaseKind::OwnLease);
+        advance(Duration::from_millis(999)).await;
         assert!(lease.is_held(&clock));
-        time.0.store(1_000, Ordering::Relaxed);
+        advance(Duration::from_millis(1)).await;
         assert!(!lease.is_held(&clock));
         assert!(lease.loss_token().is_cancelled());
         lease.extend_deadline(clock.now().after(Duration::from_secs(5)));
@@ -206,20 +194,20 @@ mod tests {
         assert_eq!(lease.loss(), Some(Loss::Expired));
     }
 
-    #[test]
-    fn stale_response_does_not_shorten_deadline() {
-        let (lease, clock, time) = one_second_lease(LeaseKind::OwnLease);
+    #[tokio::test(start_paused = true)]
+    async fn stale_response_does_not_shorten_deadline() {
+        let (lease, clock) = one_second_lease(LeaseKind::OwnLease);
         let start = clock.now();
         lease.extend_deadline(start.after(Duration::from_millis(1_500)));
         lease.extend_deadline(start.after(Duration::from_millis(1_200)));
-        time.0.store(1_400, Ordering::Relaxed);
+        advance(Duration::from_millis(1_400)).await;
         assert!(lease.is_held(&clock));
         assert_eq!(lease.deadline(), start.after(Duration::from_millis(1_500)));
     }
 
     #[test]
     fn grant_older_than_force_release_triggers_recheck() {
-        let (lease, _, _) = one_second_lease(LeaseKind::Session);
+        let (lease, _) = one_second_lease(LeaseKind::Session);
         let recheck_requested = || lease.recheck_notify.notified().now_or_never().is_some();
         lease.record_force_release_count(1);
         assert!(recheck_requested());
@@ -231,7 +219,7 @@ mod tests {
 
     #[test]
     fn first_loss_reason_is_kept() {
-        let (lease, _, _) = one_second_lease(LeaseKind::Session);
+        let (lease, _) = one_second_lease(LeaseKind::Session);
         lease.mark_ended(LossReason::Expired);
         lease.mark_lost(Loss::Closed);
         assert_eq!(lease.loss(), Some(Loss::SessionEnded { reason: Some(LossReason::Expired) }));

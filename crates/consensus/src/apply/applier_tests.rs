@@ -1,7 +1,5 @@
 //! Tests of how applying an entry affects the clocks.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use leasehold_state_machine::{LEVEL_MAX, LeaderStamp, LogTime};
 use tempfile::TempDir;
 
@@ -10,30 +8,17 @@ use crate::apply::recovery::recover;
 use crate::options::DeferralThresholds;
 use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
-use crate::testing::NoopObserver;
-use crate::types::clock::{Clock, TimeSource};
+use crate::testing::{ManualTime, NoopObserver};
+use crate::types::clock::Clock;
 use crate::types::{RaftId, leader_id};
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
 const START_MS: u64 = 100_000;
 
-/// A time source that the test advances manually.
-struct ManualMillisClock(AtomicU64);
-
-impl TimeSource for ManualMillisClock {
-    fn monotonic(&self) -> Duration {
-        Duration::from_millis(self.0.load(Ordering::Relaxed))
-    }
-
-    fn unix_time(&self) -> Duration {
-        self.monotonic()
-    }
-}
-
 /// The applier of a newly elected leader, at log time 0.
 struct LeaderFixture {
     applier: Applier,
-    time: Arc<ManualMillisClock>,
+    time: Arc<ManualTime>,
     next_index: u64,
     _temp_dir: TempDir,
 }
@@ -43,7 +28,8 @@ impl LeaderFixture {
         let temp_dir = TempDir::new().unwrap();
         let dir = DataDir::lock(temp_dir.path()).unwrap();
         let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX, DeferralThresholds::default()).await.unwrap();
-        let time = Arc::new(ManualMillisClock(AtomicU64::new(START_MS)));
+        let time = Arc::new(ManualTime::default());
+        time.advance(Duration::from_millis(START_MS));
         let published =
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshot_dir(), recovered.snapshot, &published);
@@ -60,7 +46,7 @@ impl LeaderFixture {
     }
 
     fn advance_ms(&self, ms: u64) {
-        self.time.0.fetch_add(ms, Ordering::Relaxed);
+        self.time.advance(Duration::from_millis(ms));
     }
 
     /// Returns the log time that the leader would stamp on a new entry.

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_state_machine::{
     Batch, BootstrapCluster, ClusterId, Command, EndHold, EntryId, LEVEL_MAX, LeaderStamp, Limits, LogTime, Operation,
@@ -21,38 +20,25 @@ use crate::apply::snapshots::SnapshotStore;
 use crate::apply::throttle::UNTHROTTLED_ROWS_MAX;
 use crate::storage::Storage;
 use crate::storage::data_dir::DataDir;
-use crate::testing::{NoopObserver, TEST_TIMEOUT};
+use crate::testing::{ManualTime, NoopObserver, TEST_TIMEOUT};
 use crate::types::RaftId;
-use crate::types::clock::{Clock, TimeSource};
+use crate::types::clock::Clock;
 
 const LEADER: LeaderStamp = LeaderStamp { term: 1, node: 1 };
-
-#[derive(Default)]
-struct ManualSecondsClock(AtomicU64);
-
-impl TimeSource for ManualSecondsClock {
-    fn monotonic(&self) -> Duration {
-        Duration::from_secs(self.0.load(Ordering::Relaxed))
-    }
-
-    fn unix_time(&self) -> Duration {
-        self.monotonic()
-    }
-}
 
 /// The state and storage of a node, without Raft.
 struct DeferralFixture {
     published: Arc<PublishedState>,
     checkpointer: Arc<Checkpointer>,
     applier: Applier,
-    time: Arc<ManualSecondsClock>,
+    time: Arc<ManualTime>,
 }
 
 impl DeferralFixture {
     async fn open(path: &Path) -> Self {
         let dir = DataDir::lock(path).unwrap();
         let recovered = recover(&dir, Storage::on_disk(), LEVEL_MAX, DeferralThresholds::default()).await.unwrap();
-        let time = Arc::new(ManualSecondsClock::default());
+        let time = Arc::new(ManualTime::default());
         let published =
             PublishedState::new(Clock::new(time.clone()), recovered.state, 0, LEVEL_MAX, Arc::new(NoopObserver));
         let snapshots = SnapshotStore::new(dir.snapshot_dir(), recovered.snapshot, &published);
@@ -138,7 +124,7 @@ async fn scattered_requests_are_checkpointed_only_after_load_ends() {
     let stats = DeferralStats { is_deferring: true, deferred_checkpoints: 2, backlog_flushes: 0 };
     assert_eq!(node.checkpointer.deferral_stats(), stats);
 
-    node.time.0.store(DeferralThresholds::default().flush_delay.as_secs(), Ordering::Relaxed);
+    node.time.advance(DeferralThresholds::default().flush_delay);
     let stop = CancellationToken::new();
     let task = node.checkpointer.run(Duration::from_millis(5), stop.clone(), |error| panic!("{error}"));
     let caught_up = async {

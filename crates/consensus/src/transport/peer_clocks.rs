@@ -246,7 +246,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
-    use crate::types::clock::TimeSource;
+    use crate::testing::ManualTime;
 
     const DAYS_PER_YEAR: u32 = 365;
 
@@ -302,19 +302,6 @@ mod tests {
         assert_eq!(estimated_day(&[950, 950, 1_001]), Some(950), "the tokens are already ahead");
     }
 
-    /// Monotonic and wall-clock time.
-    struct ManualTime(Mutex<(Duration, Duration)>);
-
-    impl TimeSource for ManualTime {
-        fn monotonic(&self) -> Duration {
-            self.0.lock().0
-        }
-
-        fn unix_time(&self) -> Duration {
-            self.0.lock().1
-        }
-    }
-
     /// Node 1, whose clock shows day 1000.
     struct ClockFixture {
         time: Arc<ManualTime>,
@@ -324,8 +311,9 @@ mod tests {
     impl ClockFixture {
         /// Records two readings each from nodes 2 and 3, whose clocks show `days`.
         fn new(days: [u32; 2]) -> Self {
-            let time = Arc::new(ManualTime(Mutex::new((Duration::ZERO, day_to_time(1_000)))));
-            let clock = Clock::new(Arc::clone(&time) as Arc<dyn TimeSource>);
+            let time = Arc::new(ManualTime::default());
+            time.set_unix_time(day_to_time(1_000));
+            let clock = Clock::new(time.clone());
             let fixture = Self { time, clocks: PeerClocks::new(clock) };
             [2, 3, 2, 3]
                 .into_iter()
@@ -351,7 +339,7 @@ mod tests {
         fixture.clocks.mark_unreachable(|node| node == 3);
         assert_eq!(fixture.estimated_day(), Some(1_000));
         assert!(!fixture.clocks.readings.lock().is_skew_logged);
-        *fixture.time.0.lock() = (DAY, day_to_time(1_001));
+        fixture.time.advance(DAY);
         fixture.record_reading(RaftId(2), 1_026);
         assert_eq!(fixture.estimated_day(), Some(1_026));
         assert!(fixture.clocks.readings.lock().is_skew_logged);
@@ -366,7 +354,7 @@ mod tests {
         assert_eq!(uncorrected.estimated_day(), Some(1_002));
 
         let corrected = ClockFixture::new([1_000, 1_000]);
-        corrected.time.0.lock().1 = day_to_time(1_002);
+        corrected.time.set_unix_time(day_to_time(1_002));
         assert_eq!(corrected.estimated_day(), None);
         corrected.record_reading(RaftId(2), 1_002);
         assert_eq!(corrected.estimated_day(), Some(1_002), "two agreeing clocks are enough");
