@@ -5,8 +5,6 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_state_machine::{ChangeAccess, Role};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -14,8 +12,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::server::{
-    Server, acquire_request, code_and_reason, eventually, expect_granted, open_session_request, release_request,
-    renew_request, request_id, session_acquire_request, session_id, with_timeout,
+    HttpResponse, Server, acquire_request, code_and_reason, eventually, expect_granted, open_session_request,
+    release_request, renew_request, request_id, round_trip, session_acquire_request, session_id, with_timeout,
 };
 
 /// An interceptor that adds a bearer token to each call.
@@ -259,17 +257,12 @@ async fn stream_authorizes_each_operation_as_its_principal() {
     );
 }
 
-/// Acquires a lock through Dapr's HTTP API. Returns the status and the body.
-async fn lock_over_http(server: &Server, resource: &str, header: &str) -> (String, String) {
+/// Acquires a lock through Dapr's HTTP API.
+async fn lock_over_http(server: &Server, resource: &str, header: &str) -> HttpResponse {
     let body = format!(r#"{{"resourceId":"{resource}","lockOwner":"me","expiryInSeconds":60}}"#);
     let head = "POST /v1.0-alpha1/lock/store HTTP/1.1\r\nhost: test\r\nconnection: close\r\n";
     let request = format!("{head}{header}content-length: {}\r\n\r\n{body}", body.len());
-    let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
-    let status = response.split(' ').nth(1).unwrap().to_owned();
-    (status, response.split("\r\n\r\n").nth(1).unwrap().to_owned())
+    round_trip(server.http_addr, request.as_bytes()).await
 }
 
 #[tokio::test]
@@ -280,13 +273,13 @@ async fn dapr_accepts_token_in_dapr_header_or_as_bearer() {
     server.grant_access("other", "lht_other", Role::Use, &["other"]).await;
     server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     for (header, status, expected) in [
-        ("dapr-api-token: lht_app\r\n", "200", "true"),
-        ("authorization: Bearer lht_app\r\n", "200", "false"),
-        ("dapr-api-token: lht_other\r\n", "403", "namespace default, only to other"),
-        ("dapr-api-token: lht_nobody\r\n", "401", "revoked"),
-        ("", "401", "token"),
+        ("dapr-api-token: lht_app\r\n", 200, "true"),
+        ("authorization: Bearer lht_app\r\n", 200, "false"),
+        ("dapr-api-token: lht_other\r\n", 403, "namespace default, only to other"),
+        ("dapr-api-token: lht_nobody\r\n", 401, "revoked"),
+        ("", 401, "token"),
     ] {
-        let (code, body) = lock_over_http(&server, "r", header).await;
-        assert!(code == status && body.contains(expected), "{header}: {code} {body}");
+        let response = lock_over_http(&server, "r", header).await;
+        assert!(response.status == status && response.body.contains(expected), "{header}: {response:?}");
     }
 }

@@ -95,7 +95,7 @@ async fn waits_do_not_block_later_operations() {
 
 /// Returns the number of completed calls with these labels, regardless of result.
 async fn count_calls(server: &Server, labels: &str) -> u64 {
-    let metrics = http_get(server.http_addr, "/metrics").await;
+    let metrics = http_get(server.http_addr, "/metrics").await.body;
     let counts = metrics.lines().filter(|line| line.starts_with(&format!("leasehold_calls_total{labels}")));
     counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
 }

@@ -96,8 +96,8 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     assert!(leasehold_platform::net::is_tls_required(&rejected), "{rejected:?}");
 
     // Health probes and metrics scrapers have no certificates, so their routes allow plaintext.
-    assert!(http_get(server.http_addr, "/livez").await.starts_with("HTTP/1.1 200"));
-    let metrics = http_get(server.http_addr, "/metrics").await;
+    assert_eq!(http_get(server.http_addr, "/livez").await.status, 200);
+    let metrics = http_get(server.http_addr, "/metrics").await.body;
     for series in [
         r#"leasehold_plaintext_connections_total{door="redis",api="redis"} 1"#,
         r#"leasehold_plaintext_connections_total{door="grpc",api="grpc"} "#,

@@ -121,7 +121,7 @@ async fn stream_ping_fails_while_node_has_no_leader() {
 }
 
 async fn wait_until_stopping(server: &Server) {
-    while !http_get(server.http_addr, "/readyz").await.contains("stopping") {
+    while !http_get(server.http_addr, "/readyz").await.body.contains("stopping") {
         tokio::task::yield_now().await;
     }
 }

@@ -1,26 +1,15 @@
 //! Health, version, metrics and reflection endpoints, as used by load balancers, probes and grpcurl.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use leasehold_frontend::FrontendOptions;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::Code;
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_check_response::ServingStatus as PbStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use crate::server::{Server, eventually, http_get, with_timeout};
-
-async fn round_trip(address: SocketAddr, request: &str) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
-    response
-}
+use crate::server::{Server, eventually, http_get, round_trip, with_timeout};
 
 fn health_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.into() }
@@ -41,11 +30,11 @@ async fn ready_node_reports_healthy_over_grpc_and_http() {
     assert_eq!(health.check(health_request("nonsense")).await.unwrap_err().code(), Code::NotFound);
     let mut unknown = health.watch(health_request("nonsense")).await.unwrap().into_inner();
     assert_eq!(unknown.message().await.unwrap().unwrap().status, i32::from(PbStatus::ServiceUnknown));
-    assert!(http_get(server.http_addr, "/readyz").await.starts_with("HTTP/1.1 200"));
-    assert!(http_get(server.http_addr, "/livez").await.starts_with("HTTP/1.1 200"));
-    let version = http_get(server.http_addr, "/version").await;
+    assert_eq!(http_get(server.http_addr, "/readyz").await.status, 200);
+    assert_eq!(http_get(server.http_addr, "/livez").await.status, 200);
+    let version = http_get(server.http_addr, "/version").await.body;
     assert!(version.contains(r#""name":"leasehold""#) && version.contains(env!("CARGO_PKG_VERSION")), "{version}");
-    assert!(http_get(server.http_addr, "/nonsense").await.starts_with("HTTP/1.1 404"));
+    assert_eq!(http_get(server.http_addr, "/nonsense").await.status, 404);
 }
 
 #[tokio::test]
@@ -54,9 +43,9 @@ async fn leaderless_node_is_live_but_not_ready() {
     let response =
         with_timeout(HealthClient::new(server.channel()).check(health_request(""))).await.unwrap().into_inner();
     assert!(has_status(&response, ServingStatus::NotServing));
-    assert!(http_get(server.http_addr, "/livez").await.starts_with("HTTP/1.1 200"));
+    assert_eq!(http_get(server.http_addr, "/livez").await.status, 200);
     let readyz = http_get(server.http_addr, "/readyz").await;
-    assert!(readyz.starts_with("HTTP/1.1 503") && readyz.contains("not ready"), "{readyz}");
+    assert!(readyz.status == 503 && readyz.body.contains("not ready"), "{readyz:?}");
 }
 
 /// HAProxy's default check is `OPTIONS` over HTTP/1.0, without a host header.
@@ -64,9 +53,9 @@ async fn leaderless_node_is_live_but_not_ready() {
 async fn health_endpoints_accept_get_head_and_options() {
     let server = Server::start_without_quorum(FrontendOptions::default()).await;
     for method in ["GET", "HEAD", "OPTIONS"] {
-        for (path, status) in [("/livez", "200"), ("/readyz", "503"), ("/v1.0/healthz", "500")] {
-            let response = round_trip(server.http_addr, &format!("{method} {path} HTTP/1.0\r\n\r\n")).await;
-            assert_eq!(response.split(' ').nth(1), Some(status), "{method} {path}: {response}");
+        for (path, status) in [("/livez", 200), ("/readyz", 503), ("/v1.0/healthz", 500)] {
+            let response = round_trip(server.http_addr, format!("{method} {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
+            assert_eq!(response.status, status, "{method} {path}: {response:?}");
         }
     }
 }

@@ -97,12 +97,12 @@ async fn metric_reports_limit_usage_ratio() {
     let server = Server::start().await;
     set_limits(&server, "default", &[("leases_max", Some(4))]).await.unwrap();
     let (grant, _) = server.hold_lock("a").await;
-    let text = http_get(server.http_addr, "/metrics").await;
+    let text = http_get(server.http_addr, "/metrics").await.body;
     assert!(text.contains("\n# TYPE leasehold_limit_use_ratio gauge\n"), "{text}");
     assert!(text.contains("\nleasehold_limit_use_ratio{namespace=\"default\",limit=\"leases_max\"} 0.25\n"), "{text}");
     assert!(text.contains("\nleasehold_limit_use_ratio{namespace=\"\",limit=\"instances_max\"} 0.000001\n"), "{text}");
     server.release("a", grant.token).await;
-    let text = http_get(server.http_addr, "/metrics").await;
+    let text = http_get(server.http_addr, "/metrics").await.body;
     assert!(!text.contains("namespace=\"default\",limit"), "namespaces without leases are omitted: {text}");
 }
 

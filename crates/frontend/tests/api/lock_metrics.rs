@@ -14,7 +14,7 @@ use crate::server::{Server, acquire_request, eventually, expect_granted, http_ge
 
 async fn scrape(server: &Server) -> String {
     eventually("ready", || server.node.readiness() == Readiness::Ready).await;
-    http_get(server.http_addr, "/metrics").await
+    http_get(server.http_addr, "/metrics").await.body
 }
 
 async fn track(server: &Server, pattern: &str, without_metrics: bool) {

@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use leasehold_frontend::{FrontendOptions, RedisOptions, SetWithoutTtl};
 use leasehold_proto::v1;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::server::{
-    Server, ServerConfig, acquire_request, expect_granted, http_get, open_session_request, spawn_waiter, with_timeout,
+    HttpResponse, Server, ServerConfig, acquire_request, expect_granted, http_get, open_session_request, send_raw,
+    spawn_waiter, wait_until_ready, with_timeout,
 };
 
 /// Returns the value of the sample with this name and these labels.
@@ -27,8 +26,8 @@ async fn metrics_count_calls_by_api_and_result() {
     let rejected = server.lock_client().acquire(acquire_request("counted", None)).await.unwrap();
     assert!(rejected.into_inner().result.is_some());
     server.lock_client().get(v1::GetRequest::default()).await.unwrap_err();
-    let text = http_get(server.http_addr, "/metrics").await;
-    assert!(text.contains("content-type: text/plain; version=0.0.4"), "{text}");
+    let HttpResponse { head, body: text, .. } = http_get(server.http_addr, "/metrics").await;
+    assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
     for line in [
         r#"leasehold_calls_total{door="grpc",call="acquire",result="ok",api="grpc"}"#,
         r#"leasehold_calls_total{door="grpc",call="acquire",result="held",api="grpc"}"#,
@@ -44,7 +43,7 @@ async fn metrics_report_checkpoint_deferral() {
     let mut config = ServerConfig::default();
     config.tuning.deferral.random_ids_per_second_min = 0;
     let server = config.start().await;
-    let sample = async |series| sample_value(&http_get(server.http_addr, "/metrics").await, series).unwrap();
+    let sample = async |series| sample_value(&http_get(server.http_addr, "/metrics").await.body, series).unwrap();
     with_timeout(async { while sample("leasehold_checkpoints_deferred_total").await < 1.0 {} }).await;
     assert!(sample("leasehold_checkpoint_deferring").await > 0.0);
 }
@@ -55,9 +54,8 @@ async fn metrics_report_cluster_and_lock_state() {
     server.open_session(1).await;
     let (grant, _) = server.hold_lock("a").await;
     let waiting = spawn_waiter(&server, acquire_request("a", Some(30_000))).await;
-    // The frontend polls the node's readiness only periodically.
-    with_timeout(async { while !http_get(server.http_addr, "/readyz").await.starts_with("HTTP/1.1 200") {} }).await;
-    let text = http_get(server.http_addr, "/metrics").await;
+    wait_until_ready(&server).await;
+    let text = http_get(server.http_addr, "/metrics").await.body;
     for (series, expected) in [
         ("leasehold_ready", 1.0),
         ("leasehold_is_leader", 1.0),
@@ -94,7 +92,8 @@ async fn metrics_report_cluster_and_lock_state() {
     }
     // Log time advances while a waiter is queued.
     let wait_for_nonzero_gauge = async {
-        while sample_value(&http_get(server.http_addr, "/metrics").await, "leasehold_longest_wait_seconds").unwrap()
+        while sample_value(&http_get(server.http_addr, "/metrics").await.body, "leasehold_longest_wait_seconds")
+            .unwrap()
             <= 0.0
         {}
     };
@@ -104,7 +103,7 @@ async fn metrics_report_cluster_and_lock_state() {
 
     server.release("a", grant.token).await;
     expect_granted(with_timeout(waiting).await.unwrap().unwrap());
-    let text = http_get(server.http_addr, "/metrics").await;
+    let text = http_get(server.http_addr, "/metrics").await.body;
     assert_eq!(sample_value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(1.0), "{text}");
     assert_eq!(sample_value(&text, r#"leasehold_lock_wait_seconds_bucket{le="+Inf"}"#), Some(1.0), "{text}");
     assert_eq!(sample_value(&text, "leasehold_longest_wait_seconds"), Some(0.0), "{text}");
@@ -114,7 +113,7 @@ async fn metrics_report_cluster_and_lock_state() {
 async fn legacy_metric_names_and_labels_match_the_current_ones() {
     let server = Server::start().await;
     server.hold_lock("legacy").await;
-    let text = http_get(server.http_addr, "/metrics").await;
+    let text = http_get(server.http_addr, "/metrics").await.body;
     let samples = |name: &str| text.lines().filter_map(|line| line.strip_prefix(name)).collect::<Vec<_>>();
     for (current, legacy) in [
         ("leasehold_is_leader", "leasehold_leads"),
@@ -141,16 +140,12 @@ async fn replayed_entries_are_not_counted() {
     let dir = server.crash_image();
     drop(server);
     let again = crate::server::ServerConfig { temp_dir: Arc::clone(&dir), ..Default::default() }.start().await;
-    let text = http_get(again.http_addr, "/metrics").await;
+    let text = http_get(again.http_addr, "/metrics").await.body;
     assert_eq!(sample_value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(0.0), "{text}");
 }
 
 async fn redis_command(address: SocketAddr, command: &str) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(format!("{command}\r\nQUIT\r\n").as_bytes()).await.unwrap();
-    let mut response = String::new();
-    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
-    response
+    send_raw(address, format!("{command}\r\nQUIT\r\n").as_bytes()).await
 }
 
 /// Returns the metric names and types listed in docs/reference/metrics.md.
@@ -173,7 +168,7 @@ async fn documented_metrics_match_exported_metrics() {
     server.lock_client().open_session(open_session_request(1)).await.unwrap();
     assert!(redis_command(server.redis_addr, "SET a me NX").await.starts_with("+OK"));
     assert!(redis_command(server.redis_addr, "DEL a").await.starts_with("-"));
-    let text = http_get(server.http_addr, "/metrics").await;
+    let text = http_get(server.http_addr, "/metrics").await.body;
     let exported = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let exported: Vec<(String, String)> = exported.map(|(name, kind)| (name.to_owned(), kind.to_owned())).collect();
     let names: BTreeSet<_> = exported.iter().cloned().collect();

@@ -8,12 +8,10 @@ use leasehold_proto::v1::access_service_client::AccessServiceClient;
 use leasehold_proto::v1::change_access_request::Change;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_state_machine::TokenHash;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::server::{Server, code_and_reason, with_timeout};
+use crate::server::{Server, code_and_reason, send_raw, with_timeout};
 
 /// Starts a node with a cluster secret and a Redis password. Also returns a channel authenticated with the secret.
 async fn start_server(plaintext: PlaintextMode) -> (Server, Channel) {
@@ -50,12 +48,8 @@ fn require_tokens(on: bool, dry_run: bool) -> Change {
 
 /// Authenticates with the configured Redis password and acquires a lock.
 async fn set_over_redis(server: &Server, name: &str) -> String {
-    let mut stream = TcpStream::connect(server.redis_addr).await.unwrap();
     let commands = format!("AUTH sesame\r\nSET {name} me NX PX 60000\r\nQUIT\r\n");
-    stream.write_all(commands.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
-    response
+    send_raw(server.redis_addr, commands.as_bytes()).await
 }
 
 #[tokio::test]

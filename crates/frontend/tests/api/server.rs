@@ -361,11 +361,55 @@ pub(crate) fn invalid_field<T: std::fmt::Debug>(result: Result<T, Status>) -> St
     status.get_details_bad_request().expect("a BadRequest").field_violations[0].field.clone()
 }
 
-pub(crate) async fn http_get(address: SocketAddr, path: &str) -> String {
+/// Sends raw bytes on a new connection and reads until EOF.
+pub(crate) async fn send_raw(address: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.write_all(request).await.unwrap();
     let mut response = String::new();
     with_timeout(stream.read_to_string(&mut response)).await.unwrap();
     response
+}
+
+#[derive(Debug)]
+pub(crate) struct HttpResponse {
+    pub(crate) status: u16,
+    /// The status line and the headers, in lowercase.
+    pub(crate) head: String,
+    pub(crate) body: String,
+}
+
+/// Sends a raw HTTP request. The request must make the server close the connection after its response.
+pub(crate) async fn round_trip(address: SocketAddr, request: &[u8]) -> HttpResponse {
+    let text = send_raw(address, request).await;
+    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
+    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
+    HttpResponse { status, head: head.to_lowercase(), body: body.to_owned() }
+}
+
+pub(crate) async fn http_get(address: SocketAddr, path: &str) -> HttpResponse {
+    let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
+    let response = round_trip(address, request.as_bytes()).await;
+    assert!(response.head.starts_with("http/1.1 "), "{response:?}");
+    response
+}
+
+/// Polls a health endpoint until its status is no longer `unready_status`, and returns that response. The frontend
+/// reads the node's readiness only periodically, so it may reject calls for a moment after the node is ready.
+pub(crate) async fn poll_while_unready(address: SocketAddr, path: &str, unready_status: u16) -> HttpResponse {
+    with_timeout(async {
+        loop {
+            let response = http_get(address, path).await;
+            if response.status != unready_status {
+                return response;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await
+}
+
+/// Waits until `/readyz` reports that the frontend accepts calls.
+pub(crate) async fn wait_until_ready(server: &Server) {
+    let response = poll_while_unready(server.http_addr, "/readyz", 503).await;
+    assert_eq!(response.status, 200, "{response:?}");
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::server::{Server, ServerConfig, eventually, http_get, with_timeout};
+use crate::server::{Server, ServerConfig, eventually, wait_until_ready};
 
 /// The fault that a proxy injects into inbound peer connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,14 +59,7 @@ impl ThreeNodeCluster {
             members.push(Member { server: setup.launch_member(id, listener, peers.clone()).await, link });
         }
         for Member { server, .. } in &members {
-            // The frontend polls the node's readiness, so it may reject calls for a moment after the node is ready.
-            let is_ready = async || http_get(server.http_addr, "/readyz").await.starts_with("HTTP/1.1 200");
-            with_timeout(async {
-                while !is_ready().await {
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
-            })
-            .await;
+            wait_until_ready(server).await;
             // Every frontend performs one read barrier at startup, which must not be attributed to a test's calls.
             eventually("the startup read barrier", || server.node.read_index_count() > 0).await;
         }

@@ -10,7 +10,7 @@ use leasehold_proto::v1::operation::Operation;
 use leasehold_state_machine::{ExclusiveHolder, HolderSummary};
 use serde_json::json;
 
-use crate::http::client::{call, hold_id, raw_request, round_trip};
+use crate::http::client::{call, fetch_json, hold_id, raw_request};
 use crate::http::websocket::WebSocketClient;
 use crate::resp::{RespClient, Value};
 use crate::server::{Server, acquire_request, release_request, renew_request, request_id};
@@ -199,7 +199,7 @@ impl Client {
             let line = format!("POST /v1.0-alpha1/{}/{STORE}", if class == Class::New { "lock" } else { "unlock" });
             let body =
                 json!({"resourceId": resource_id, "lockOwner": lock_owner, "expiryInSeconds": expiry_in_seconds});
-            let response = round_trip(server.http_addr, &raw_request(&line, "", body.to_string().as_bytes())).await;
+            let response = fetch_json(server.http_addr, &raw_request(&line, "", body.to_string().as_bytes())).await;
             return json_reply(&response.head, &response.json);
         }
         let mut client = DaprClient::new(server.channel());

@@ -51,7 +51,7 @@ async fn start_server(policy: Policy, level_max: u32) -> Server {
 
 async fn bring_into_effect(policy: Policy, server: &Server) {
     match policy {
-        Policy::GracePeriod => while !http_get(server.http_addr, "/readyz").await.contains("was restored") {},
+        Policy::GracePeriod => while !http_get(server.http_addr, "/readyz").await.body.contains("was restored") {},
         Policy::Limits => {
             // Below level 6, `apply` checks the hold count of a hash lock against the limit on values.
             let level = server.node.state().level();

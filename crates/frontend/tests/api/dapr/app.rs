@@ -5,13 +5,11 @@ use std::net::SocketAddr;
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_proto::dapr;
 use leasehold_proto::dapr::dapr_client::DaprClient;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use crate::server::{Server, with_timeout};
+use crate::server::{Server, poll_while_unready, round_trip, with_timeout};
 
 pub(super) const STORE_NAME: &str = "lockstore";
 
@@ -27,12 +25,6 @@ pub(super) enum CallError {
     Grpc(Status),
     /// The status code and body.
     Http(u16, String),
-}
-
-#[derive(Debug)]
-pub(super) struct HttpResponse {
-    pub(super) status: u16,
-    pub(super) body: String,
 }
 
 /// Returns options with one store that is open to all clients.
@@ -52,17 +44,6 @@ pub(super) fn grpc_and_http_apps(server: &Server) -> [DaprApp; 2] {
     ]
 }
 
-/// Sends a raw request and reads the response until EOF.
-pub(super) async fn round_trip(address: SocketAddr, request: &[u8]) -> HttpResponse {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(request).await.unwrap();
-    let mut response = String::new();
-    with_timeout(stream.read_to_string(&mut response)).await.unwrap();
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    HttpResponse { status, body: body.to_owned() }
-}
-
 pub(super) fn post_request(path: &str, headers: &[(&'static str, String)], body: &str) -> Vec<u8> {
     let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     let length = body.len();
@@ -71,23 +52,10 @@ pub(super) fn post_request(path: &str, headers: &[(&'static str, String)], body:
     format!("{head}{body}").into_bytes()
 }
 
-pub(super) async fn http_get(address: SocketAddr, path: &str) -> HttpResponse {
-    round_trip(address, format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").as_bytes()).await
-}
-
 /// Waits until the node reports healthy, as applications do before their first call.
 pub(super) async fn wait_until_healthy(address: SocketAddr) {
     for path in ["/v1.0/healthz", "/v1.0/healthz/outbound"] {
-        // The node updates its health status only periodically.
-        let response = with_timeout(async {
-            loop {
-                let response = http_get(address, path).await;
-                if response.status != 500 {
-                    return response;
-                }
-            }
-        });
-        let response = response.await;
+        let response = poll_while_unready(address, path, 500).await;
         assert_eq!((response.status, response.body.as_str()), (204, ""), "{path}");
     }
 }

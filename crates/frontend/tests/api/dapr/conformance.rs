@@ -5,10 +5,8 @@ use leasehold_proto::dapr;
 use leasehold_proto::dapr::dapr_client::DaprClient;
 use leasehold_proto::dapr::unlock_response::Status;
 
-use super::app::{
-    DaprApp, default_options, grpc_and_http_apps, http_get, post_request, round_trip, wait_until_healthy,
-};
-use crate::server::{Server, acquire_request, with_timeout};
+use super::app::{DaprApp, default_options, grpc_and_http_apps, post_request, wait_until_healthy};
+use crate::server::{Server, acquire_request, http_get, round_trip, with_timeout};
 
 const SUCCESS: i32 = Status::Success as i32;
 const LOCK_DOES_NOT_EXIST: i32 = Status::LockDoesNotExist as i32;

@@ -5,8 +5,8 @@ use leasehold_proto::dapr::dapr_client::DaprClient;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
-use super::app::{STORE_NAME, default_options, http_get, post_request};
-use crate::server::{Server, with_timeout};
+use super::app::{STORE_NAME, default_options, post_request};
+use crate::server::{Server, http_get, with_timeout};
 
 /// Returns whether the metrics report an abandoned try-lock on this API.
 async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {

@@ -5,10 +5,8 @@ use std::time::Duration;
 use leasehold_frontend::{AppIdSource, DaprOptions, DaprStore, FrontendOptions};
 use tonic::Code;
 
-use super::app::{
-    DaprApp, STORE_NAME, default_options, grpc_and_http_apps, options_with_dapr, post_request, round_trip,
-};
-use crate::server::Server;
+use super::app::{DaprApp, STORE_NAME, default_options, grpc_and_http_apps, options_with_dapr, post_request};
+use crate::server::{Server, round_trip};
 
 /// The arguments of a call, and the substrings that its error message must contain.
 struct ErrorCase {

@@ -3,8 +3,8 @@
 use leasehold_frontend::{AppIdSource, DaprListener, DaprOptions, DaprStore, DaprToken, KeyPrefix};
 use tonic::Code;
 
-use super::app::{CallError, DaprApp, STORE_NAME, grpc_and_http_apps, http_get, options_with_dapr, wait_until_healthy};
-use crate::server::Server;
+use super::app::{CallError, DaprApp, STORE_NAME, grpc_and_http_apps, options_with_dapr, wait_until_healthy};
+use crate::server::{Server, http_get};
 
 fn dapr_store(name: &str, change: impl FnOnce(&mut DaprStore)) -> DaprStore {
     let mut store = DaprStore { app_id: None, ..DaprStore::with_dev_defaults(name) };

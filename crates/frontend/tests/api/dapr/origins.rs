@@ -2,8 +2,8 @@
 
 use leasehold_frontend::FrontendOptions;
 
-use super::app::{STORE_NAME, default_options, post_request, round_trip};
-use crate::server::Server;
+use super::app::{STORE_NAME, default_options, post_request};
+use crate::server::{Server, round_trip};
 
 #[tokio::test]
 async fn console_loads_under_any_name_but_calls_need_an_own_name() {

@@ -4,8 +4,8 @@ use leasehold_frontend::FrontendOptions;
 use leasehold_platform::net::{PlaintextMode, TlsPolicy};
 use leasehold_platform::tls::{ClusterSecret, NodeTls};
 
-use super::client::{raw_request, response_head, round_trip};
-use crate::server::Server;
+use super::client::{fetch_json, raw_request};
+use crate::server::{Server, round_trip};
 
 #[tokio::test]
 async fn nonstandard_request_forms_are_accepted() {
@@ -16,7 +16,7 @@ async fn nonstandard_request_forms_are_accepted() {
         ("POST /v1/locks/", "content-type: text/plain\r\n", "\u{feff}{\"PAGE-SIZE\": 5.0}\r\n"),
         ("POST /v1/locks", "", ""),
     ] {
-        let response = round_trip(server.http_addr, &raw_request(line, headers, body.as_bytes())).await;
+        let response = fetch_json(server.http_addr, &raw_request(line, headers, body.as_bytes())).await;
         assert_eq!(response.status, 200, "{line} {body}: {response:?}");
     }
 }
@@ -62,7 +62,7 @@ async fn malformed_request_gets_specific_error() {
         ),
         ("POST /v1/locks", "origin: https://evil.example\r\n", "{}", 403, "FOREIGN_PAGE", "http-origins"),
     ] {
-        let response = round_trip(server.http_addr, &raw_request(line, headers, body.as_bytes())).await;
+        let response = fetch_json(server.http_addr, &raw_request(line, headers, body.as_bytes())).await;
         assert_eq!((response.status, response.reason()), (status, reason), "{line} {}", &body[..body.len().min(80)]);
         assert!(response.message().contains(expected), "{response:?}");
     }
@@ -76,13 +76,13 @@ async fn cors_allows_only_listed_origins() {
     let server = Server::start_with(FrontendOptions { http_origins, ..FrontendOptions::default() }).await;
     let allowed = "access-control-allow-origin: https://locks.example.org";
     let preflight_headers = "origin: https://locks.example.org\r\naccess-control-request-method: POST\r\n";
-    let head = response_head(server.http_addr, &raw_request("OPTIONS /v1/locks", preflight_headers, b"")).await;
+    let head = round_trip(server.http_addr, &raw_request("OPTIONS /v1/locks", preflight_headers, b"")).await.head;
     assert!(head.starts_with("http/1.1 204") && head.contains(allowed) && head.contains("content-type"), "{head}");
     let post_headers = "origin: https://locks.example.org\r\ncontent-type: application/json\r\n";
-    let response = round_trip(server.http_addr, &raw_request("POST /v1/locks", post_headers, b"{}")).await;
+    let response = fetch_json(server.http_addr, &raw_request("POST /v1/locks", post_headers, b"{}")).await;
     assert!(response.status == 200 && response.head.contains(allowed), "{response:?}");
     let foreign = preflight_headers.replace("locks", "evil");
-    let head = response_head(server.http_addr, &raw_request("OPTIONS /v1/locks", &foreign, b"")).await;
+    let head = round_trip(server.http_addr, &raw_request("OPTIONS /v1/locks", &foreign, b"")).await.head;
     assert!(head.starts_with("http/1.1 403") && !head.contains("allow-origin"), "{head}");
 }
 
@@ -91,6 +91,6 @@ async fn tls_only_port_rejects_plaintext() {
     let tls = NodeTls::from_secrets(&[ClusterSecret::generate().unwrap()], Vec::new()).unwrap();
     let security = Some(TlsPolicy::new(tls, PlaintextMode::Rejected));
     let server = Server::start_with(FrontendOptions { security, ..FrontendOptions::default() }).await;
-    let rejected = round_trip(server.http_addr, &raw_request("POST /v1/locks", "", b"{}")).await;
+    let rejected = fetch_json(server.http_addr, &raw_request("POST /v1/locks", "", b"{}")).await;
     assert_eq!((rejected.status, rejected.reason()), (403, "ONLY_TLS"));
 }

@@ -4,11 +4,9 @@ use std::net::SocketAddr;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use super::schema::find_violation;
-use crate::server::{Server, with_timeout};
+use crate::server::{Server, round_trip};
 
 pub(crate) static OPENAPI_SPEC: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(include_str!("../../../src/http/v1/openapi.json")).unwrap());
@@ -38,34 +36,18 @@ pub(crate) fn raw_request(line: &str, headers: &str, body: &[u8]) -> Vec<u8> {
     [head.as_bytes(), body].concat()
 }
 
-/// Sends raw bytes and reads until EOF.
-async fn send_raw(address: SocketAddr, request: &[u8]) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    stream.write_all(request).await.unwrap();
-    let mut text = String::new();
-    with_timeout(stream.read_to_string(&mut text)).await.unwrap();
-    text
-}
-
-/// Sends a raw request and returns the status line and headers in lowercase.
-pub(crate) async fn response_head(address: SocketAddr, request: &[u8]) -> String {
-    send_raw(address, request).await.split("\r\n\r\n").next().unwrap().to_lowercase()
-}
-
 /// Sends a raw request and parses the JSON response.
-pub(crate) async fn round_trip(address: SocketAddr, request: &[u8]) -> JsonResponse {
-    let text = send_raw(address, request).await;
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    let json = serde_json::from_str(body).unwrap_or_else(|_| panic!("no JSON: {text:?}"));
-    JsonResponse { status, head: head.to_lowercase(), json }
+pub(crate) async fn fetch_json(address: SocketAddr, request: &[u8]) -> JsonResponse {
+    let response = round_trip(address, request).await;
+    let json = serde_json::from_str(&response.body).unwrap_or_else(|_| panic!("no JSON: {response:?}"));
+    JsonResponse { status: response.status, head: response.head, json }
 }
 
 /// Calls an endpoint with `token`, or anonymously if it is empty, and validates the response against the spec.
 pub(crate) async fn call_with_token(server: &Server, token: &str, name: &str, body: &Value) -> JsonResponse {
     let header = if token.is_empty() { String::new() } else { format!("authorization: Bearer {token}\r\n") };
     let sent = raw_request(&format!("POST /v1/{name}"), &header, body.to_string().as_bytes());
-    let response = round_trip(server.http_addr, &sent).await;
+    let response = fetch_json(server.http_addr, &sent).await;
     let post = &OPENAPI_SPEC["paths"][format!("/v1/{name}")]["post"];
     let status_key = if response.status == 200 { "200" } else { "default" };
     let schema = &resolve_ref(&post["responses"][status_key])["content"]["application/json"]["schema"];

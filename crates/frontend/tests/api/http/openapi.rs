@@ -6,7 +6,7 @@ use leasehold_frontend::FrontendOptions;
 use leasehold_platform::settings::Secret;
 use serde_json::{Value, json};
 
-use super::client::{OPENAPI_SPEC, call_with_token, hold_body, hold_id, raw_request, resolve_ref, round_trip};
+use super::client::{OPENAPI_SPEC, call_with_token, fetch_json, hold_body, hold_id, raw_request, resolve_ref};
 use super::schema::find_violation;
 use crate::history::track_all_locks;
 use crate::server::{Server, open_session_request, session_id};
@@ -14,9 +14,9 @@ use crate::server::{Server, open_session_request, session_id};
 #[tokio::test]
 async fn node_serves_openapi_spec_listing_all_endpoints() {
     let server = Server::start().await;
-    let spec = round_trip(server.http_addr, &raw_request("GET /v1/openapi.json", "", b"")).await;
+    let spec = fetch_json(server.http_addr, &raw_request("GET /v1/openapi.json", "", b"")).await;
     assert_eq!((spec.status, &spec.json), (200, &*OPENAPI_SPEC));
-    let unknown = round_trip(server.http_addr, &raw_request("POST /v1/", "", b"{}")).await;
+    let unknown = fetch_json(server.http_addr, &raw_request("POST /v1/", "", b"{}")).await;
     let described: BTreeSet<&str> = OPENAPI_SPEC["paths"].as_object().unwrap().keys().map(String::as_str).collect();
     let known = unknown.message().split([' ', ',']).filter(|word| word.starts_with("/v1/"));
     assert_eq!(known.collect::<BTreeSet<_>>(), described);

@@ -5,7 +5,7 @@ use leasehold_platform::settings::Secret;
 use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::{Value, json};
 
-use super::client::{call_with_token, raw_request, round_trip};
+use super::client::{call_with_token, fetch_json, raw_request};
 use crate::server::{Server, ServerConfig, open_session_request, session_id};
 
 async fn start_with_password() -> Server {
@@ -94,7 +94,7 @@ async fn token_is_rejected_at_level_without_access_control() {
 async fn token_in_url_is_rejected_and_not_echoed() {
     let server = start_with_password().await;
     for line in ["POST /v1/force-release?token=sesame", "GET /v1/locks?access_token=sesame", "POST /v1/sesame"] {
-        let rejected = round_trip(server.http_addr, &raw_request(line, "", b"{}")).await;
+        let rejected = fetch_json(server.http_addr, &raw_request(line, "", b"{}")).await;
         assert!(rejected.status >= 400 && !rejected.json.to_string().contains("sesame"), "{line}: {rejected:?}");
         assert!(
             rejected.reason() == "UNKNOWN_CALL" || rejected.message().contains("Authorization: Bearer"),

@@ -13,7 +13,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role as Side;
 
-use super::client::{call_ok, hold_body, hold_id, raw_request, round_trip};
+use super::client::{call_ok, fetch_json, hold_body, hold_id, raw_request};
 use crate::server::{Server, eventually, with_timeout};
 
 pub(crate) struct WebSocketClient(WebSocketStream<TcpStream>);
@@ -164,7 +164,7 @@ async fn upgrade_requires_valid_token_and_listed_origin() {
     ] {
         assert_eq!(WebSocketClient::open_with_headers(&server, &headers).await.err(), Some(status), "{headers}");
     }
-    let plain = round_trip(server.http_addr, &raw_request("GET /v1/connect", bearer, b"")).await;
+    let plain = fetch_json(server.http_addr, &raw_request("GET /v1/connect", bearer, b"")).await;
     assert_eq!((plain.status, plain.reason()), (426, "NOT_WEBSOCKET"));
 
     let mut sockets = Vec::new();
