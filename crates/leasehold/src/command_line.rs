@@ -253,7 +253,8 @@ fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) ->
         let mut argument = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
         argument.push(&value.text);
         // clap does not validate defaults, so first parse the value with a command that has only this flag.
-        let flag_parser = Command::new("flag").no_binary_name(true).arg(flag.clone().requires(Resettable::<Id>::Reset));
+        let lone_flag = flag.clone().requires(Resettable::<Id>::Reset).conflicts_with(Resettable::<Id>::Reset);
+        let flag_parser = Command::new("flag").no_binary_name(true).arg(lone_flag);
         flag_parser.try_get_matches_from([argument]).map_err(|error| {
             let message = error.to_string();
             let message = message.split("\n\n").next().unwrap_or_default();

@@ -62,6 +62,15 @@ fn endpoints_variable_is_stripped_of_quotes_and_whitespace() {
 }
 
 #[test]
+fn every_variable_is_parsed_without_the_other_flags() {
+    let mut names = BTreeSet::new();
+    collect_variables(&Cli::command(), &mut names);
+    assert!(names.contains("LEASEHOLD_HOLDERS_STOPPED"), "{names:?}");
+    let variables: Vec<_> = names.iter().map(|name| (name.as_str(), "true")).collect();
+    assert!(parse_with_env("secret", &variables).is_ok());
+}
+
+#[test]
 fn invalid_variable_is_rejected_only_by_commands_that_use_it() {
     let invalid_variables = [("LEASEHOLD_NAMESPACE", "\"prod"), ("LEASEHOLD_NODE_ID", "'one'")];
     let error = parse_with_env("ls", &invalid_variables).unwrap_err();
