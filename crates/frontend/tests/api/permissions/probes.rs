@@ -1,4 +1,4 @@
-//! A probe for each call in the permission table of docs/security.md, which tests whether a client can use that call.
+//! A probe for each call in the table of docs/reference/permissions.md, which tests whether a client can use it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
