@@ -8,9 +8,9 @@
 //! 3. The caller applies the effect with one replicated command. If the keys have changed since it read them, it
 //!    rereads them and evaluates again, so an effect is never partially applied.
 //!
-//! This crate's tests and `tests/fuzz` test it in isolation. `tests/system/tests/interop/redis_differential.rs` compares its
-//! replies byte for byte with those of a real redis-server, and `differential/known_differences.rs` next to it lists
-//! all intentional differences.
+//! This crate's tests and `tests/fuzz` test it in isolation. `tests/system/tests/interop/redis_differential.rs`
+//! compares its replies byte for byte with those of a real redis-server, and `differential/known_differences.rs` next
+//! to it lists all intentional differences.
 
 mod command;
 mod companion;

@@ -7,8 +7,8 @@
 //! An acquired lock is released again unless its response is delivered. A gRPC response counts as delivered when the
 //! handler returns it, and an HTTP response when the connection reads its body.
 //!
-//! `tests/system/tests/interop/dapr.rs` runs Dapr's published Python SDK against a cluster. It uses timestamps and fencing
-//! tokens to check the periods in which the SDK and other clients held each lock.
+//! `tests/system/tests/interop/dapr.rs` runs Dapr's published Python SDK against a cluster. It uses timestamps and
+//! fencing tokens to check the periods in which the SDK and other clients held each lock.
 
 mod body;
 mod client;

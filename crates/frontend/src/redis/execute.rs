@@ -6,7 +6,7 @@
 //! a log command, rejections, and programs that read more keys than they modify.
 //!
 //! The log command does not verify keys that a script only reads. A script is therefore atomic only over the locks that
-//! it modifies, as documented in docs/redis.md.
+//! it modifies, as documented in docs/reference/redis.md.
 //!
 //! # Authorization
 //!

@@ -1,5 +1,5 @@
-//! Tests for `leasehold redis import` and `export` with a real Redis. `tests/system/tests/interop/migration` tests them under
-//! load.
+//! Tests for `leasehold redis import` and `export` with a real Redis. `tests/system/tests/interop/migration` tests them
+//! under load.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};

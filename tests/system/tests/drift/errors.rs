@@ -1,4 +1,5 @@
-//! Generates docs/reference/errors.md from the error reasons in the code and their explanations in [`EXPLANATIONS_PATH`].
+//! Generates docs/reference/errors.md from the error reasons in the code and their explanations in
+//! [`EXPLANATIONS_PATH`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

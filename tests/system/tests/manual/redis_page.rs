@@ -1,5 +1,5 @@
-//! Runs the commands and programs of docs/redis.md and tests/system/transcripts/redis.md against `leasehold dev`, and compares
-//! the output.
+//! Runs the commands and programs of docs/redis.md and tests/system/transcripts/redis.md against `leasehold dev`, and
+//! compares the output.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
