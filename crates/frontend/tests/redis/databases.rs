@@ -54,7 +54,7 @@ async fn lock_commands_are_rejected_after_failed_select() {
     assert!(client.call("EXISTS k").await.expect_error().contains("database -1"));
     assert_eq!(client.call("RESET").await, Value::Status("RESET".into()));
     assert_eq!(client.call("EXISTS k").await, Value::Integer(1));
-    let metrics = http_get(server.http_addr, "/metrics").await;
+    let metrics = http_get(server.http_addr, "/metrics").await.body;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"another_database\"}"), "{metrics}");
 }
 

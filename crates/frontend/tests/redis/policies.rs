@@ -66,7 +66,7 @@ async fn missing_ttl_or_owner_check_is_rejected_by_default() {
     }
     assert!(client.call("PTTL k").await.expect_integer() > 300_000);
     assert_eq!(client.call("SET k you NX").await, Value::Nil, "a held lock returns nil even without a TTL");
-    let metrics = http_get(server.http_addr, "/metrics").await;
+    let metrics = http_get(server.http_addr, "/metrics").await.body;
     for kind in ["set_without_ttl", "del_without_owner_check", "expire_without_owner_check"] {
         assert!(metrics.contains(&format!("leasehold_redis_refused_total{{kind=\"{kind}\"}}")), "{metrics}");
     }
@@ -110,7 +110,7 @@ async fn allowed_unsafe_commands_are_executed_counted_and_audited() {
             assert!(line.contains(&field), "no {field} in {line}");
         }
     }
-    let metrics = http_get(server.http_addr, "/metrics").await;
+    let metrics = http_get(server.http_addr, "/metrics").await.body;
     let labels = r#"{what="del_without_owner_check",operation="del_without_owner_check"}"#;
     assert!(metrics.contains(&format!("leasehold_redis_unchecked_total{labels}")), "{metrics}");
 }

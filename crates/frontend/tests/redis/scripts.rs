@@ -84,7 +84,7 @@ async fn unsupported_script_is_rejected_without_side_effects() {
     let loaded = client.call_args(&[b"SCRIPT", b"LOAD", b"this is no program"]).await;
     assert!(loaded.expect_error().contains(&leasehold_redis::sha1(b"this is no program").to_string()), "{loaded:?}");
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
-    let metrics = http_get(server.http_addr, "/metrics").await;
+    let metrics = http_get(server.http_addr, "/metrics").await.body;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"not_understood\"}"), "{metrics}");
     let series = r#"leasehold_calls_total{door="redis",call="script",result="refused",api="redis"}"#;
     assert!(metrics.contains(series), "{metrics}");
