@@ -10,7 +10,7 @@ env:
   # The baselines of the instruction counts apply only to this version.
   RUSTUP_TOOLCHAIN: 1.95.0
 jobs:
-  tier:
+  slices:
     strategy:
       fail-fast: false
       matrix:
