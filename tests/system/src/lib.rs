@@ -9,4 +9,4 @@ pub mod transcript;
 
 pub use code_blocks::{CodeBlock, code_blocks};
 pub use dev_node::{DevNode, lock_default_ports};
-pub use run::{TestRun, acquire_cluster_permit, test_seed};
+pub use run::{TestRun, acquire_all_cluster_permits, acquire_cluster_permit, test_seed};

@@ -19,7 +19,8 @@ const PROGRESS_GRANTS_MIN: u64 = 15;
 const REPLAYABLE_ENTRIES_MIN: usize = 2;
 
 /// Limits the number of concurrent clusters so that two cores can keep up. A cluster is idle most of the time.
-static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(3);
+const CLUSTERS_MAX: u32 = 3;
+static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(CLUSTERS_MAX as usize);
 
 /// Waits until this test binary may start another cluster.
 ///
@@ -28,6 +29,15 @@ static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(3);
 /// Never panics, because the semaphore is never closed.
 pub async fn acquire_cluster_permit() -> SemaphorePermit<'static> {
     CLUSTER_PERMITS.acquire().await.expect("the semaphore is never closed")
+}
+
+/// Waits until no other cluster of this test binary is running. For a test that needs both cores.
+///
+/// # Panics
+///
+/// Never panics, because the semaphore is never closed.
+pub async fn acquire_all_cluster_permits() -> SemaphorePermit<'static> {
+    CLUSTER_PERMITS.acquire_many(CLUSTERS_MAX).await.expect("the semaphore is never closed")
 }
 
 /// Returns the seed from `LEASEHOLD_SEED`, or a random one, and prints the command that reproduces the run.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use leasehold_testkit::clients::{Program, tools};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_tests::acquire_all_cluster_permits;
 
 const PASSWORD: &str = "of-the-operators";
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
@@ -15,7 +15,8 @@ const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_finds_and_force_releases_most_contended_lock() -> Result<()> {
     let Some(browser) = tools::find_browser()? else { return Ok(()) };
-    let _permit = acquire_cluster_permit().await;
+    // A browser beside other clusters starves the nodes, and the console then correctly reports them as degraded.
+    let _permits = acquire_all_cluster_permits().await;
     let extra_args = vec!["--console-password".to_owned(), PASSWORD.to_owned(), "--tls-names=node.test".to_owned()];
     let cluster = Cluster::start(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
     let tracked = Command::new(leasehold_binary()?)
