@@ -50,7 +50,8 @@ async fn fill_disk_and_recover(deployment: &mut Deployment, disk: &Disk) -> Resu
     load.finish("a full disk").await?;
     deployment.machine(3).stop()?;
     deployment.run(3, &format!("rm /var/lib/leasehold && cp -a {mount}/leasehold /var/lib/")).await?;
-    deployment.run(3, START_COMMAND).await.map(drop)
+    deployment.run(3, START_COMMAND).await?;
+    deployment.wait_until_ready(3).await
 }
 
 pub(crate) async fn restore_fault_tolerance(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
