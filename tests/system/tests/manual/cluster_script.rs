@@ -1,10 +1,11 @@
 //! Tests `deploy/local/cluster.sh` through its command line.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{LOCAL_CLUSTER_PORTS, free_port_block, leasehold_binary};
+use leasehold_testkit::seeded::workspace_root;
 use tempfile::TempDir;
 
 struct ClusterScript {
@@ -16,7 +17,7 @@ struct ClusterScript {
 
 impl ClusterScript {
     fn run(&self, arguments: &[&str]) -> Result<Output> {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/local/cluster.sh");
+        let script = workspace_root().join("deploy/local/cluster.sh");
         let mut command = Command::new("bash");
         command.arg(script).args(arguments).env("LEASEHOLD_LOCAL_DIR", self.dir.path().join("c"));
         command.env("LEASEHOLD_LOCAL_PORT", self.port.to_string()).env("LEASEHOLD_BIN", leasehold_binary()?);

@@ -3,15 +3,11 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
-
-fn repo_root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
+use leasehold_testkit::seeded::workspace_root;
 
 /// Runs a tool and returns whether it succeeded, along with its output. If the tool is not installed, reports
 /// `skip_reason` and returns `None`.
@@ -39,7 +35,7 @@ fn promtool_accepts_alert_rules_and_their_tests() -> Result<()> {
         ["test", "rules", "locks-test.yaml"],
     ] {
         let mut promtool = Command::new("promtool");
-        promtool.args(arguments).current_dir(repo_root().join("deploy/monitoring"));
+        promtool.args(arguments).current_dir(workspace_root().join("deploy/monitoring"));
         let Some((has_passed, output)) = run_if_installed(&mut promtool, "no alert rule is checked")? else { break };
         ensure!(has_passed, "{arguments:?}: {output}");
     }
@@ -48,7 +44,7 @@ fn promtool_accepts_alert_rules_and_their_tests() -> Result<()> {
 
 #[test]
 fn systemd_unit_is_valid() -> Result<()> {
-    let unit = fs::read_to_string(repo_root().join("deploy/systemd/leasehold.service"))?;
+    let unit = fs::read_to_string(workspace_root().join("deploy/systemd/leasehold.service"))?;
     let dir = tempfile::tempdir()?;
     let verify = |text: &str| {
         let path = dir.path().join("leasehold.service");
@@ -68,9 +64,9 @@ fn systemd_unit_is_valid() -> Result<()> {
 
 #[test]
 fn kubernetes_manifest_is_valid() -> Result<()> {
-    let text = fs::read_to_string(repo_root().join("deploy/kubernetes/leasehold.yaml"))?;
+    let text = fs::read_to_string(workspace_root().join("deploy/kubernetes/leasehold.yaml"))?;
     let dir = tempfile::tempdir()?;
-    let tool = repo_root().join("target/tools/kubernetes/bin/kubernetes-validate");
+    let tool = workspace_root().join("target/tools/kubernetes/bin/kubernetes-validate");
     let validate = |text: &str| {
         let path = dir.path().join("leasehold.yaml");
         fs::write(&path, text)?;
@@ -88,7 +84,7 @@ fn kubernetes_manifest_is_valid() -> Result<()> {
 
 #[test]
 fn helm_chart_is_valid_and_renders_committed_manifest() -> Result<()> {
-    let chart = repo_root().join("tests/scripts/chart");
+    let chart = workspace_root().join("tests/scripts/chart");
     let checked =
         run_if_installed(Command::new(chart).env("LEASEHOLD_BIN", leasehold_binary()?), "the chart is not checked")?;
     let Some((has_passed, output)) = checked else { return Ok(()) };
@@ -102,7 +98,7 @@ fn helm_chart_is_valid_and_renders_committed_manifest() -> Result<()> {
 fn image_tags_match_crate_version() -> Result<()> {
     let image = concat!("leasehold:", env!("CARGO_PKG_VERSION"));
     for path in ["deploy/kubernetes/leasehold.yaml", "deploy/container/compose.yaml", "deploy/container/Dockerfile"] {
-        let text = fs::read_to_string(repo_root().join(path))?;
+        let text = fs::read_to_string(workspace_root().join(path))?;
         let images: Vec<&str> = text.split_whitespace().filter(|word| word.starts_with("leasehold:")).collect();
         ensure!(
             images.iter().filter(|word| word.len() > "leasehold:".len()).all(|word| *word == image),
@@ -117,7 +113,7 @@ fn image_tags_match_crate_version() -> Result<()> {
 /// fail.
 #[test]
 fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
-    let text = fs::read_to_string(repo_root().join("deploy/container/compose.yaml"))?;
+    let text = fs::read_to_string(workspace_root().join("deploy/container/compose.yaml"))?;
     let (shared, services) = text.split_once("\nservices:\n").context("no services key")?;
     ensure!(!shared.contains("build:") && services.matches("build:").count() == 1, "expected one build key: {text}");
     ensure!(shared.contains("\n  pull_policy: never\n"), "an image with that name could be pulled: {text}");
@@ -126,7 +122,7 @@ fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
 
 #[test]
 fn compose_publishes_every_client_port_of_every_node() -> Result<()> {
-    let text = fs::read_to_string(repo_root().join("deploy/container/compose.yaml"))?;
+    let text = fs::read_to_string(workspace_root().join("deploy/container/compose.yaml"))?;
     for (node, port) in (0..3).flat_map(|node| [7400, 7402, 7403].map(|port| (node, port))) {
         let mapping = format!("\"127.0.0.1:{}:{port}\"", port + 10 * node);
         ensure!(text.contains(&mapping), "{mapping} is not published");
@@ -137,7 +133,7 @@ fn compose_publishes_every_client_port_of_every_node() -> Result<()> {
 /// Runs a script of tests/scripts, which must either finish or report that it was skipped.
 #[expect(clippy::print_stderr, reason = "the test harness captures it")]
 fn run_script(name: &str, arguments: &[&str]) -> Result<()> {
-    let mut script = Command::new(repo_root().join("tests/scripts").join(name));
+    let mut script = Command::new(workspace_root().join("tests/scripts").join(name));
     script.args(arguments).env("LEASEHOLD_BIN", leasehold_binary()?);
     let Some((has_passed, output)) = run_if_installed(&mut script, "the script is not run")? else { return Ok(()) };
     eprint!("{output}");

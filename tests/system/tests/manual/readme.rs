@@ -1,22 +1,18 @@
 //! Runs the commands and programs in the README, docs/clients.md and docs/concepts.md verbatim.
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
+use leasehold_testkit::seeded::workspace_root;
 use leasehold_tests::transcript::IdMap;
 use leasehold_tests::{DevNode, code_blocks, lock_default_ports, programs};
 use serde_json::{Deserializer, Value};
 
-fn repo_root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
 /// Returns the code block that follows the line starting with `prefix`.
 fn code_block_after(prefix: &str) -> Result<String> {
-    let read = |page| std::fs::read_to_string(repo_root().join(page));
+    let read = |page| std::fs::read_to_string(workspace_root().join(page));
     let readme = read("README.md")? + &read("docs/clients.md")?;
     let found = code_blocks(&readme).into_iter().find(|block| block.preceding_line.starts_with(prefix));
     Ok(found.with_context(|| format!("neither page has a block after {prefix:?}"))?.text)
@@ -77,7 +73,7 @@ fn readme_python_and_typescript_programs_acquire_and_release() -> Result<()> {
 
 #[test]
 fn namespace_example_matches_actual_output() -> Result<()> {
-    let mut blocks = code_blocks(&std::fs::read_to_string(repo_root().join("docs/concepts.md"))?);
+    let mut blocks = code_blocks(&std::fs::read_to_string(workspace_root().join("docs/concepts.md"))?);
     blocks.retain(|block| block.heading == "Namespaces");
     let [acquire, list, expected] = &blocks[..] else { anyhow::bail!("expected three blocks: {blocks:?}") };
     let dev = DevNode::start()?;
@@ -90,7 +86,7 @@ fn namespace_example_matches_actual_output() -> Result<()> {
 
 #[test]
 fn readme_rust_snippet_matches_compiled_example() -> Result<()> {
-    let example = std::fs::read_to_string(repo_root().join("crates/client/examples/first_lock.rs"))?;
+    let example = std::fs::read_to_string(workspace_root().join("crates/client/examples/first_lock.rs"))?;
     for line in code_block_after("In [Rust]")?.lines() {
         ensure!(example.lines().any(|there| there.trim() == line), "first_lock.rs lacks {line:?}");
     }

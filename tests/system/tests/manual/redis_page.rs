@@ -2,12 +2,12 @@
 //! compares the output.
 
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::clients::tools;
 use leasehold_testkit::cluster::leasehold_binary;
+use leasehold_testkit::seeded::workspace_root;
 use leasehold_tests::{lock_default_ports, transcript::IdMap};
 
 /// The ports used in the documentation, each with the label under which `leasehold dev` prints the actual port.
@@ -113,7 +113,7 @@ fn redis_page_and_transcript_match_actual_output() -> Result<()> {
 
 /// Runs a page, which must have at least `blocks_min` blocks of commands.
 fn run_page(path: &str, blocks_min: usize) -> Result<()> {
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path))?;
+    let page = std::fs::read_to_string(workspace_root().join(path))?;
     let dev = RedisDevNode::start()?;
     let mut ids = IdMap::default();
     let mut block_count = 0;

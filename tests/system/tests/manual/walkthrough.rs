@@ -5,7 +5,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{LOCAL_CLUSTER_PORTS, free_port_block, leasehold_binary};
+use leasehold_testkit::seeded::workspace_root;
 use leasehold_tests::acquire_cluster_permit;
 use leasehold_tests::transcript::{Block, IdMap, Terminal, parse_blocks};
 use tempfile::TempDir;
@@ -25,10 +26,6 @@ const RETRY_TIMEOUT_WHEN_UPDATING: Duration = Duration::from_secs(3);
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The base port in the documentation. All other ports are offsets from it.
 const DOCUMENTED_BASE_PORT: u16 = 7400;
-
-fn repo_root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
 
 /// A shell that runs the commands of a page.
 struct Shell {
@@ -46,7 +43,7 @@ impl Shell {
         let binary = leasehold_binary()?;
         let path = format!("{}:{}", binary.parent().context("a folder")?.display(), std::env::var("PATH")?);
         let mut process = Command::new("sh")
-            .current_dir(repo_root())
+            .current_dir(workspace_root())
             .env("PATH", path)
             .env("LEASEHOLD_LOCAL_DIR", data)
             .env("LEASEHOLD_LOCAL_PORT", port.to_string())
@@ -202,7 +199,7 @@ async fn walkthrough_transcript_matches_actual_output() -> Result<()> {
 /// Runs a page, which must have at least `blocks_min` blocks of commands.
 async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
     let _permit = acquire_cluster_permit().await;
-    let file = repo_root().join(path);
+    let file = workspace_root().join(path);
     let page = std::fs::read_to_string(&file)?;
     let blocks = parse_blocks(&page)?;
     let (port, data) = (free_port_block(LOCAL_CLUSTER_PORTS)?, tempfile::tempdir()?);
@@ -228,7 +225,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
         }
     }
     // Stop all nodes, even if a block failed.
-    let script = repo_root().join("deploy/local/cluster.sh");
+    let script = workspace_root().join("deploy/local/cluster.sh");
     let down = Command::new("bash").arg(script).arg("down").env("LEASEHOLD_LOCAL_DIR", &data).output();
     result?;
     down?;

@@ -1,9 +1,9 @@
 //! Reads the recipes from docs/recipes.md.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use leasehold_testkit::seeded::workspace_root;
 use leasehold_tests::{CodeBlock, code_blocks};
 
 /// The recipe headings. Each recipe has its own test.
@@ -15,7 +15,7 @@ pub(crate) const LEADER_HEADING: &str = "Leader election";
 pub(crate) const METRICS_HEADING: &str = "Lock metrics with OpenTelemetry";
 
 pub(crate) fn page_code_blocks(page: &str) -> Result<Vec<CodeBlock>> {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page);
+    let file = workspace_root().join("docs").join(page);
     Ok(code_blocks(&std::fs::read_to_string(file)?))
 }
 

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use leasehold_client::{Acquisition, Client, ClientOptions, Token, Wait};
 use leasehold_platform::net::Dialer;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, StatusClient, dialer_from_secret, eventually, leasehold_binary};
+use leasehold_testkit::seeded::workspace_root;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -57,15 +58,11 @@ pub(crate) struct Deployment {
 /// The directory in which the documented commands run.
 const WORK_DIR: &str = "desk";
 
-fn repo_root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
 /// Creates a work directory with symlinks to everything in the repository root, so that files created by commands do
 /// not end up in the repository.
 fn set_up_work_dir(work_dir: &Path) -> Result<()> {
     std::fs::create_dir(work_dir)?;
-    for entry in std::fs::read_dir(repo_root().canonicalize()?)? {
+    for entry in std::fs::read_dir(workspace_root().canonicalize()?)? {
         let entry = entry?;
         std::os::unix::fs::symlink(entry.path(), work_dir.join(entry.file_name()))?;
     }
@@ -154,7 +151,7 @@ impl Deployment {
     /// Starts a node with a documented `leasehold serve` command.
     pub(crate) fn start_node(&mut self, id: u64, command: &str) -> Result<()> {
         let (command, path) = (self.rewrite_for_machine(id, command)?, self.path_env(id)?);
-        self.machine(id).start_with_command(&command, &path, &repo_root())
+        self.machine(id).start_with_command(&command, &path, &workspace_root())
     }
 
     /// Emulates systemd by running the unit's `ExecStart` command, with the environment from the restore's drop-in.

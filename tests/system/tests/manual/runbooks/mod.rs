@@ -17,9 +17,8 @@ mod machine;
 mod maintenance;
 mod page;
 
-use std::path::Path;
-
 use anyhow::{Context, Result, ensure};
+use leasehold_testkit::seeded::workspace_root;
 use leasehold_tests::acquire_cluster_permit;
 
 use deployment::Deployment;
@@ -80,7 +79,7 @@ async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<It
 
 /// Parses each section of a page as a runbook.
 fn read_runbooks(page: &'static str) -> Result<Vec<Runbook>> {
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(page))?;
+    let text = std::fs::read_to_string(workspace_root().join(page))?;
     Ok(parse_runbooks(page, &text))
 }
 
