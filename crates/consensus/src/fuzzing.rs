@@ -6,7 +6,7 @@ use bytes::Bytes;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, Outcome, codec};
 use openraft::entry::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse};
 use prost::Message;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
@@ -142,8 +142,8 @@ fn check_append_response(bytes: &[u8]) -> bool {
 fn check_vote_request(bytes: &[u8]) -> bool {
     let Ok(message) = pb::VoteRequest::decode(bytes) else { return false };
     let pre_vote = message.pre_vote;
-    let Ok(request) = convert::vote_request_from_pb(message) else { return false };
-    let round_tripped = convert::vote_request_from_pb(convert::vote_request_to_pb(&request, pre_vote));
+    let Ok(request) = convert::vote_request_from_pb(message, sample_vote()) else { return false };
+    let round_tripped = convert::vote_request_from_pb(convert::vote_request_to_pb(&request, pre_vote), sample_vote());
     assert_eq!(round_tripped, Ok(request));
     true
 }
@@ -199,7 +199,7 @@ fn peer_message_seeds() -> Vec<Vec<u8>> {
         leader_commit: Some(log_id(2)),
     };
     let mut request = VoteRequest::new(sample_vote(), Some(log_id(9)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(sample_vote());
     let command = leasehold_state_machine::Command {
         principal: None,
         not_after: None,
@@ -226,8 +226,8 @@ fn peer_message_seeds() -> Vec<Vec<u8>> {
     ];
     let responses = [
         Ok(Some(log_id(4))),
-        Err(StreamAppendError::Conflict(log_id(4))),
-        Err(StreamAppendError::HigherVote(sample_vote())),
+        Err(AppendError::Conflict { log_id: log_id(4), hint: None }),
+        Err(AppendError::HigherVote(sample_vote())),
     ];
     seeds.extend(responses.into_iter().map(|response| (1, convert::append_result_to_pb(response).encode_to_vec())));
     seeds.into_iter().map(|(kind, bytes)| [vec![kind], bytes].concat()).collect()

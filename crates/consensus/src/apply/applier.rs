@@ -33,7 +33,7 @@ use crate::storage::descriptors::{self, retry_while_exhausted, to_io_error};
 use crate::storage::format_level::UnsupportedLevel;
 use crate::types::runtime::spawn_blocking;
 use crate::types::{
-    BatchBytes, LogId, Member, Outcomes, RaftId, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
+    BatchBytes, LogId, Outcomes, Payload, RaftId, StoredMembership, TypeConfig, entry_id, log_id, stored_membership,
 };
 
 /// Maximum time that each entry waits for a snapshot build to finish, once that build has blocked checkpoint writes for
@@ -136,7 +136,7 @@ impl Applier {
         Ok(())
     }
 
-    fn apply_entry(&self, id: LogId, payload: &EntryPayload<BatchBytes, RaftId, Member>) -> io::Result<Outcomes> {
+    fn apply_entry(&self, id: LogId, payload: &Payload) -> io::Result<Outcomes> {
         let entry = entry_id(id);
         self.published.raise_state_index_bound(entry.index);
         let outcomes = match payload {
@@ -209,6 +209,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
                 tokio::time::sleep(wait).await;
             }
             self.checkpointer.checkpoint_during_replay(changed).await?;
+            // openraft passes a backlog in one call, which must not keep other tasks from running.
+            tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }

@@ -61,11 +61,11 @@ impl LeaderFixture {
             .0
     }
 
-    fn apply(&mut self, payload: &EntryPayload<BatchBytes, RaftId, Member>) {
+    fn apply(&mut self, payload: &Payload) {
         self.apply_from_leader(LEADER, payload);
     }
 
-    fn apply_from_leader(&mut self, leader: LeaderStamp, payload: &EntryPayload<BatchBytes, RaftId, Member>) {
+    fn apply_from_leader(&mut self, leader: LeaderStamp, payload: &Payload) {
         let leader_id = leader_id(leader);
         self.applier.apply_entry(LogId { leader_id, index: self.next_index }, payload).unwrap();
         self.next_index += 1;

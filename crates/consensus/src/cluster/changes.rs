@@ -1,9 +1,9 @@
 //! Membership changes. Only the leader makes them, one at a time.
 //!
-//! openraft changes voters in two steps. Between them the configuration is joint: decisions need a majority of both the
-//! old and the new voters. openraft leaves the second step to the caller of the first, which may have crashed or been
-//! canceled. Every leader therefore completes any joint configuration that it finds. It never reverts one, because that
-//! could produce two disjoint majorities.
+//! openraft adds or removes a voter in one step, but replaces one in two. Between them the configuration is joint:
+//! decisions need a majority of both the old and the new voters. openraft leaves the second step to the caller of the
+//! first, which may have crashed or been canceled. Every leader therefore completes any joint configuration that it
+//! finds. It never reverts one, because that could produce two disjoint majorities.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,6 +68,10 @@ impl MembershipChanger {
     }
 
     async fn propose(&self, expected_membership: &StoredMembership, change: MembershipChange) {
+        // openraft would reject the change, and log an error for every attempt.
+        if !self.leadership.is_established_leader() {
+            return;
+        }
         let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *expected_membership.log_id() };
         let changing = Box::pin(self.leadership.raft.change_membership_if(change, false, [unchanged]));
         match tokio::time::timeout(CHANGE_TIMEOUT, changing).await {
@@ -98,7 +102,7 @@ impl MembershipChanger {
     /// Completes joint configurations and removes dead learners whenever this node is the leader. Returns once openraft
     /// has stopped.
     pub(crate) async fn run(&self) {
-        let mut changes = self.leadership.raft.server_metrics();
+        let mut changes = self.leadership.server_changes();
         loop {
             self.update_leader_since();
             let pause = match self.committed_membership() {
@@ -136,7 +140,8 @@ impl MembershipChanger {
     async fn finish_joint_config(&self) {
         // The initiator may still be running, so wait for the lock.
         let _guard = self.change_lock.lock().await;
-        if let Some(joint) = self.committed_membership().filter(|committed| is_joint(committed.membership())) {
+        let joint = self.committed_membership().filter(|committed| is_joint(committed.membership()));
+        if let Some(joint) = joint.filter(|_| self.leadership.is_established_leader()) {
             tracing::info!(membership = %joint.membership(), "completing a membership change");
             // An empty change makes openraft advance to the new voter set.
             self.propose(&joint, ChangeMembers::AddVoterIds(BTreeSet::new())).await;
@@ -147,7 +152,7 @@ impl MembershipChanger {
     /// back joins again.
     async fn remove_dead_learners(&self, committed: &StoredMembership) {
         let is_dead = |learner: &RaftId| self.time_since_contact(*learner) >= DEAD_MEMBER_TIMEOUT;
-        let dead: BTreeSet<RaftId> = committed.membership().learner_ids().filter(is_dead).collect();
+        let dead: BTreeSet<RaftId> = committed.membership().non_write_voter_ids().filter(is_dead).collect();
         if !dead.is_empty() {
             let nodes: Vec<NodeNumber> = dead.iter().map(|id| id.number()).collect();
             tracing::info!(?nodes, "removing nodes that became unreachable while joining");
@@ -166,7 +171,7 @@ pub(crate) fn promotion_change(membership: &Membership, learner: RaftId) -> Memb
     ChangeMembers::Batch(vec![
         ChangeMembers::AddVoterIds(BTreeSet::from([learner])),
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(is_other).collect()),
-        ChangeMembers::RemoveNodes(membership.learner_ids().filter(is_other).collect()),
+        ChangeMembers::RemoveNodes(membership.non_write_voter_ids().filter(is_other).collect()),
     ])
 }
 
@@ -175,7 +180,7 @@ pub(crate) fn removal_change(membership: &Membership, number: NodeNumber) -> Mem
     let belongs_to_node = |id: &RaftId| id.number() == number;
     ChangeMembers::Batch(vec![
         ChangeMembers::RemoveVoters(membership.voter_ids().filter(belongs_to_node).collect()),
-        ChangeMembers::RemoveNodes(membership.learner_ids().filter(belongs_to_node).collect()),
+        ChangeMembers::RemoveNodes(membership.non_write_voter_ids().filter(belongs_to_node).collect()),
     ])
 }
 

@@ -67,7 +67,7 @@ impl NodeRemover {
 }
 
 /// Returns an error unless the reachable voters are a majority of the remaining voters. They must also be a majority of
-/// the current voters, which have to commit the change.
+/// the current voters, without which the leader accepts no change.
 fn check_quorum_after_removal(number: NodeNumber, voters: &[(RaftId, bool)]) -> Result<(), String> {
     let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| id.number() != number).collect();
     let has_majority = |voters: &[(RaftId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
@@ -102,7 +102,6 @@ mod tests {
         assert!(error_for(1, &[true]).contains("the only node"));
     }
 
-    /// Otherwise the change would start, hang until the lost node came back, and then remove that node.
     #[test]
     fn removal_without_current_quorum_is_rejected() {
         let error = check_quorum_after_removal(2, &[(RaftId(1), true), (RaftId(2), false)]).unwrap_err();

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use leasehold_proto::peer as pb;
-use openraft::async_runtime::WatchReceiver as _;
 use tonic::Code;
 
 use crate::leader::stalls::StallMonitor;
@@ -32,7 +31,8 @@ const ECHOES_PER_CONNECTION: u64 = 8;
 /// Runs until openraft stops.
 pub(crate) async fn run(monitor: &StallMonitor) {
     let raft = &monitor.leadership.raft;
-    let (mut running, mut peers, mut changes) = (FuturesUnordered::new(), BTreeSet::new(), raft.server_metrics());
+    let (mut running, mut peers, mut changes) =
+        (FuturesUnordered::new(), BTreeSet::new(), monitor.leadership.server_changes());
     loop {
         for (id, member) in membership::peers(raft).into_iter().filter(|(id, _)| peers.insert(*id)) {
             running.push(async move {

@@ -13,10 +13,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::apply::published::PublishedState;
 use crate::leader::lag::CommitHistory;
-use crate::raft::Raft;
 use crate::raft::network::Network;
 use crate::raft::peer_stats::PeerStats;
 use crate::raft::progress::StallLimits;
+use crate::raft::{Raft, server_changes};
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
 use crate::types::{LeaderId, LogId, Member, NodeNumber, RaftId, Role};
@@ -34,6 +34,7 @@ pub(crate) struct Leadership {
     /// so that its clients move to another node.
     pub(super) cannot_follow: AtomicBool,
     known_leader: KnownLeader,
+    server_changes: watch::Receiver<()>,
     commit_history: Mutex<CommitHistory>,
     /// The latest leader that sent this node a commit index, and that index.
     reported_commit: Mutex<Option<(LeaderId, u64)>>,
@@ -107,6 +108,7 @@ impl Leadership {
             election_max,
             cannot_follow: AtomicBool::new(false),
             known_leader,
+            server_changes: server_changes::watch(raft),
             commit_history,
             reported_commit,
             last_contact_ms,
@@ -116,7 +118,7 @@ impl Leadership {
         });
         let watcher = Arc::clone(&this);
         spawn(async move {
-            let (mut changes, mut unconfirmed) = (watcher.raft.server_metrics(), None);
+            let (mut changes, mut unconfirmed) = (watcher.server_changes(), None);
             while !stop.is_cancelled() {
                 watcher.refresh_known_leader(&mut unconfirmed);
                 tokio::select! {
@@ -128,6 +130,11 @@ impl Leadership {
             watcher.known_leader.set(None);
         });
         this
+    }
+
+    /// Subscribes to changes of this node's vote, role, leader and membership. The channel closes when openraft stops.
+    pub(crate) fn server_changes(&self) -> watch::Receiver<()> {
+        self.server_changes.clone()
     }
 
     fn refresh_known_leader(&self, unconfirmed: &mut Option<UnconfirmedLeadership>) {
@@ -169,6 +176,14 @@ impl Leadership {
     /// After this long without contact, the leader is considered unknown.
     fn scaled_contact_timeout(&self) -> Duration {
         self.network.transport.timing.scale_timeout(2 * self.election_max)
+    }
+
+    /// Returns whether this node is the leader, has committed an entry of its term, and is in contact with a quorum.
+    pub(crate) fn is_established_leader(&self) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let has_committed = metrics.local_committed.is_some_and(|last| last.leader_id == metrics.vote.leader_id);
+        metrics.state.is_leader() && has_committed && !self.network.has_lost_quorum.load(Ordering::Relaxed)
     }
 
     pub(crate) fn stall_limits(&self) -> StallLimits {

@@ -118,7 +118,7 @@ impl Proposer {
 
     async fn run(mut self) {
         let stop = self.stop.clone();
-        let mut leadership = self.leadership.raft.server_metrics();
+        let mut leadership = self.leadership.server_changes();
         while !stop.is_cancelled() {
             let leader = self.sync_leadership();
             if leader.is_none() {
@@ -176,7 +176,7 @@ impl Proposer {
 
     /// Returns this node's leader id if it is the leader. The leader clock may not have started yet.
     fn current_leader_stamp(&self) -> Option<LeaderStamp> {
-        // Use the server metrics, which are the ones that wake this task. `as_leader` reads other metrics that openraft
+        // Use the server metrics, whose changes wake this task. `as_leader` reads other metrics that openraft
         // publishes later. It could therefore miss a new leadership on wake-up, and this task would go back to sleep.
         let metrics = self.leadership.raft.server_metrics();
         let metrics = metrics.borrow_watched();

@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::LogTime;
-use openraft::LinearizerOption;
+use openraft::ReadPolicy;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::leadership::Leadership;
 use crate::leader::queue::PROPOSALS_MAX;
-use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::transport::ConnectionPurpose;
 use crate::types::RaftId;
 use crate::types::runtime::spawn;
@@ -44,7 +43,7 @@ pub(crate) struct ReadIndexHandle {
 }
 
 impl ReadIndexHandle {
-    pub(crate) fn start(leadership: Arc<Leadership>, quorum: Arc<QuorumChecker>, stop: CancellationToken) -> Self {
+    pub(crate) fn start(leadership: Arc<Leadership>, stop: CancellationToken) -> Self {
         let (sender, mut receiver) = mpsc::channel(PROPOSALS_MAX);
         spawn(async move {
             let mut round: Vec<oneshot::Sender<Option<ReadPoint>>> = Vec::new();
@@ -54,7 +53,7 @@ impl ReadIndexHandle {
                 }
                 debug_assert!(round.len() == count, "no reader is left over from an earlier round");
                 let timeout = leadership.network.transport.timing.call_timeout(ROUND_TIMEOUT);
-                let result = tokio::time::timeout(timeout, request_read_point(&leadership, &quorum)).await;
+                let result = tokio::time::timeout(timeout, request_read_point(&leadership)).await;
                 let point = result.ok().flatten();
                 for waiter in round.drain(..) {
                     // The reader may have been canceled.
@@ -101,10 +100,10 @@ pub(crate) async fn wait_for_barrier<A: Future<Output = Option<ReadPoint>>>(
     }
 }
 
-async fn request_read_point(leadership: &Leadership, quorum: &QuorumChecker) -> Option<ReadPoint> {
+async fn request_read_point(leadership: &Leadership) -> Option<ReadPoint> {
     let (leader, member) = leadership.current_leader()?;
     if leader == *leadership.raft.node_id() {
-        return confirm_as_leader(leadership, quorum).await;
+        return confirm_as_leader(leadership).await;
     }
     let transport = &leadership.network.transport;
     let mut client = transport.member_client(leader, &member, ConnectionPurpose::Control).ok()?;
@@ -118,19 +117,9 @@ async fn request_read_point(leadership: &Leadership, quorum: &QuorumChecker) -> 
 }
 
 /// Computes a read point on the leader, after a quorum has confirmed its leadership during this call.
-pub(crate) async fn confirm_as_leader(leadership: &Leadership, quorum: &QuorumChecker) -> Option<ReadPoint> {
+pub(crate) async fn confirm_as_leader(leadership: &Leadership) -> Option<ReadPoint> {
     let Leadership { raft, published, .. } = leadership;
-    // Read the vote first. If this node starts a new leadership after this line, the read index below is still correct,
-    // but the quorum will not confirm this older vote.
-    let vote = quorum.own_vote().await?;
-    debug_assert!(vote.leader_id.node_id == *raft.node_id(), "a leader confirms only its own vote");
-    // Only the read index is needed from openraft, so it may rely on any acknowledgement within the leader lease. This
-    // call must precede `confirm_leadership`, because it fails on a leader that has lost its quorum. Such a leader must
-    // not send heartbeats, which would keep its followers from electing a new leader.
-    let linearizer = raft.get_read_linearizer(LinearizerOption::new(None, true)).await.ok()?;
-    if !quorum.confirm_leadership(vote).await {
-        return None;
-    }
+    let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
     let has_deadline = published.earliest_deadline().is_some();
     let log_time = published
         .log_clock

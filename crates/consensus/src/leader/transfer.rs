@@ -17,8 +17,8 @@ use crate::types::{RaftId, Role, Vote};
 const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long proposals are paused while the successor catches up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long to wait for a new leader. If the successor is not elected, the other nodes elect a leader within one or two
-/// election timeouts.
+/// How long to wait for a new leader. If the successor is not elected, this node or another one is elected within one or
+/// two election timeouts.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What caused a transfer.
@@ -48,6 +48,8 @@ impl Leadership {
 /// the leader.
 pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     let Some(successor) = best_successor(leadership) else { return };
+    // If the transfer stalls, this node must not be elected again just before it exits.
+    leadership.raft.runtime_config().elect(false);
     let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
     // A command that is in flight during the transfer is resent, which can leave the outcome of a release unknown.
     let _pause = ProposalPause::new(leadership);
@@ -66,7 +68,7 @@ pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
 /// Transfers leadership to `to`, or by default to the best follower, if this node is the leader. Returns the leader
 /// afterward, if known.
 ///
-/// Once a transfer has started, openraft accepts no entries until there is a new leader. This function therefore first
+/// Once a transfer has started, openraft accepts no entries until the next election. This function therefore first
 /// pauses proposals until the successor has the whole log. If that takes too long, this node remains the leader.
 pub(crate) async fn transfer_leadership(
     leadership: &Leadership,
@@ -131,16 +133,17 @@ async fn wait_until_caught_up(raft: &Raft, successor: RaftId) {
     }
 }
 
-/// Starts the transfer and waits until another node is the leader.
+/// Starts the transfer and waits until an election has ended. If the transfer stalls, this node may win it.
 async fn run_transfer(leadership: &Leadership, successor: RaftId, initiator: TransferInitiator) {
     leadership.network.is_manual_transfer.store(initiator == TransferInitiator::Operator, Ordering::Release);
     let raft = &leadership.raft;
-    let own = *raft.node_id();
     let mut changes = raft.server_metrics();
+    let before = changes.borrow_watched().vote;
+    let is_elected = |vote: Vote| vote.committed && (vote != before || vote.leader_id.node_id != *raft.node_id());
     if raft.trigger().transfer_leader(successor).await.is_err() {
         return;
     }
-    while changes.borrow_watched().current_leader.is_none_or(|leader| leader == own) {
+    while !is_elected(changes.borrow_watched().vote) {
         if changes.changed().await.is_err() {
             return;
         }

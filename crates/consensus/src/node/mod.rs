@@ -64,7 +64,6 @@ use crate::node::peer_queries::QueryHandler;
 use crate::node::raise_level::{LevelChange, RaiseLevelError};
 use crate::node::status::{ClusterStatus, Readiness};
 use crate::options::NodeOptions;
-use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::raft::network::Network;
 use crate::raft::{Raft, membership};
 use crate::storage::backup::Backup;
@@ -93,7 +92,6 @@ struct RaftInstance {
     leadership: Arc<Leadership>,
     stalls: Arc<StallMonitor>,
     failover: Arc<FailoverDriver>,
-    quorum_checker: Arc<QuorumChecker>,
     proposer: ProposerHandle,
     forwarder: Forwarder,
     read_index: ReadIndexHandle,

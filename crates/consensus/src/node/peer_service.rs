@@ -31,8 +31,7 @@ use crate::leader::{echo, forward, read_index};
 use crate::node::peer_queries::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::compat::commit_bound::CommitBound;
-use crate::raft::compat::stale_quorum::QuorumChecker;
-use crate::raft::compat::{heartbeat_sync, snapshot_install};
+use crate::raft::compat::heartbeat_sync;
 use crate::raft::network::Network;
 use crate::storage::identity::{Identity, IdentityFile};
 use crate::storage::log::LogStore;
@@ -52,7 +51,6 @@ pub(crate) struct PeerService {
     pub(crate) published: Arc<PublishedState>,
     pub(crate) identity: Arc<IdentityFile>,
     pub(crate) leadership: Arc<Leadership>,
-    pub(crate) quorum_checker: Arc<QuorumChecker>,
     pub(crate) failover: Arc<FailoverDriver>,
     pub(crate) stalls: Arc<StallMonitor>,
     pub(crate) proposer: ProposerHandle,
@@ -185,7 +183,7 @@ impl PeerService {
         })?;
         self.integrity.check_entries(vote.leader_id, file.header.last_entry)?;
         let snapshot = applier::to_raft_snapshot(file).map_err(|error| Status::internal(error.to_string()))?;
-        let response = snapshot_install::install(&self.raft, vote, snapshot).await.map_err(fatal_status)?;
+        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(fatal_status)?;
         failpoint!("peer_snapshot::answer::before", pass);
         Ok(InstallSnapshotResponse { vote: Some(convert::vote_to_pb(response.vote)) })
     }
@@ -352,7 +350,8 @@ impl Peer for PeerService {
         self.check_sender(request.metadata())?;
         let message = request.into_inner();
         let pre_vote = message.pre_vote;
-        let vote = convert::vote_request_from_pb(message).map_err(malformed_status)?;
+        let own_vote = self.raft.server_metrics().borrow_watched().vote;
+        let vote = convert::vote_request_from_pb(message, own_vote).map_err(malformed_status)?;
         self.integrity.check_vote(&vote)?;
         let response = async {
             self.failover.revoke_void_lease().await;
@@ -450,7 +449,7 @@ impl Peer for PeerService {
 
     async fn read_index(&self, request: Request<pb::ReadIndexRequest>) -> RpcResult<pb::ReadIndexResponse> {
         self.check_sender(request.metadata())?;
-        let confirm = async { Ok(read_index::confirm_as_leader(&self.leadership, &self.quorum_checker).await) };
+        let confirm = async { Ok(read_index::confirm_as_leader(&self.leadership).await) };
         let point = self.run_until_stopped(confirm).await?;
         if let Some(point) = point {
             self.published.urgent_commit.raise_to(point.index);

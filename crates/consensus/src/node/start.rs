@@ -33,7 +33,6 @@ use crate::node::disk::DiskSampler;
 use crate::node::peer_listener::PeerListener;
 use crate::node::peer_queries::QueryHandler;
 use crate::options::NodeOptions;
-use crate::raft::compat::stale_quorum::QuorumChecker;
 use crate::raft::network::Network;
 use crate::raft::{Raft, config};
 use crate::storage::data_dir::DataDir;
@@ -167,8 +166,7 @@ impl RaftInstance {
         let leadership = Leadership::start(&raft, published, network, tuning.election_max, known_leader, stop.clone());
         let bootstrap_command = context.bootstrap_command.clone();
         let proposer = Proposer::start(Arc::clone(&leadership), Arc::clone(identity), bootstrap_command, stop.clone());
-        let quorum_checker = Arc::new(QuorumChecker::new(raft.clone(), Arc::clone(network)));
-        let read_index = ReadIndexHandle::start(Arc::clone(&leadership), Arc::clone(&quorum_checker), stop.clone());
+        let read_index = ReadIndexHandle::start(Arc::clone(&leadership), stop.clone());
         let integrity = Integrity::new(raft.clone(), Arc::clone(published), context.log.clone(), Arc::clone(transport));
         let stalls = StallMonitor::new(Arc::clone(&leadership), context.log.clone());
         let instance = Arc::new(Self {
@@ -179,7 +177,6 @@ impl RaftInstance {
             membership_changer: MembershipChanger::new(Arc::clone(&leadership)),
             raft,
             leadership,
-            quorum_checker,
             proposer,
             read_index,
             stop,

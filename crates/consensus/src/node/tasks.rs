@@ -53,7 +53,6 @@ impl RaftInstance {
             published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             leadership: Arc::clone(&self.leadership),
-            quorum_checker: Arc::clone(&self.quorum_checker),
             failover: Arc::clone(&self.failover),
             stalls: Arc::clone(&self.stalls),
             proposer: self.proposer.clone(),
@@ -168,14 +167,13 @@ impl RaftInstance {
     }
 
     async fn stop_on_raft_exit(self: Arc<Self>) {
-        // All metrics channels close when openraft stops. Watch the server metrics, which rarely change. The full
-        // metrics have the reason for the stop, but change with every entry.
-        let mut metrics = self.raft.server_metrics();
+        // The full metrics have the reason for the stop, but change with every entry.
+        let mut changes = self.leadership.server_changes();
         loop {
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
-                changed = metrics.changed() => if changed.is_err() { break },
+                changed = changes.changed() => if changed.is_err() { break },
             }
         }
         let error = self.raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);

@@ -6,19 +6,19 @@
 use std::sync::Arc;
 
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::raft::compat::stream_end::AppendTracker;
+use crate::raft::append_tracker::AppendTracker;
 use crate::raft::network::{APPEND_TIMEOUT, PeerLink, RaftResult, unreachable_error};
 use crate::raft::peer_stats::PeerStats;
 use crate::types::{TypeConfig, histogram};
 
 /// A heartbeat stream to one peer. A caller takes ownership of it to send a heartbeat, and puts it back after the
-/// response. If the caller is canceled in between, the stream is dropped, so a later heartbeat never receives this
+/// response. If the heartbeat fails or is canceled, the stream is dropped, so a later heartbeat never receives this
 /// one's response.
 pub(crate) struct HeartbeatStream {
     requests: mpsc::Sender<AppendEntriesRequest<TypeConfig>>,
@@ -36,10 +36,8 @@ impl HeartbeatStream {
         let sent_at = histogram::now();
         let (requests, receiver) = mpsc::channel(1);
         requests.try_send(first).expect("the channel has room");
-        let tracker = AppendTracker::new(link.stats(), APPEND_TIMEOUT);
-        let responses = link
-            .open_append_stream(tracker.track_requests(ReceiverStream::new(receiver), Arc::clone(&link.network)))
-            .await?;
+        let tracker = AppendTracker::new(ReceiverStream::new(receiver), link.stats(), APPEND_TIMEOUT);
+        let responses = link.open_append_stream(tracker.requests(Arc::clone(&link.network))).await?;
         Ok(Self { requests, responses, tracker, sent_at, stats: link.stats() })
     }
 
@@ -49,7 +47,7 @@ impl HeartbeatStream {
     }
 
     /// Waits for the response to the last heartbeat.
-    pub(crate) async fn next_response(&mut self) -> RaftResult<StreamAppendResult<TypeConfig>> {
+    pub(crate) async fn next_response(&mut self) -> RaftResult<AppendResult<TypeConfig>> {
         let response =
             self.tracker.next_response(&mut self.responses).await.unwrap_or_else(|| Err(stream_closed_error()));
         if matches!(response, Ok(Ok(_))) {

@@ -26,8 +26,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use rustix::io::Errno;
@@ -39,9 +39,7 @@ use tonic::{Code, Status};
 use crate::apply::commit_notices::CommitNotices;
 use crate::apply::snapshots::SnapshotStore;
 use crate::raft::acknowledgements::{PeerAck, PeerAcks};
-use crate::raft::compat::late_ack::AckFences;
-use crate::raft::compat::open_backoff::{self, ReconnectBackoff};
-use crate::raft::compat::stream_end::{AppendTracker, PERSIST_TIMEOUT};
+use crate::raft::append_tracker::{AppendTracker, PERSIST_TIMEOUT};
 use crate::raft::heartbeats::HeartbeatStream;
 use crate::raft::memory::MemoryStatus;
 use crate::raft::peer_stats::{PeerStats, PeerStatsMap};
@@ -52,6 +50,8 @@ use crate::types::{Member, RaftId, TypeConfig, Vote};
 /// The timeout for an outstanding append. It is extended while the peer still responds to heartbeats, because a busy
 /// follower may need longer to write the entries to disk.
 pub(crate) const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+const BACKOFF_INITIAL: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(160);
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// The timeout for sending one snapshot chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +62,7 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 const RESPONSES_BEFORE_ABORT_MIN: u64 = 1_000;
 
 pub(crate) type RaftResult<T> = Result<T, RPCError<TypeConfig>>;
-pub(crate) type AppendRpcResult = RaftResult<StreamAppendResult<TypeConfig>>;
+pub(crate) type AppendRpcResult = RaftResult<AppendResult<TypeConfig>>;
 type VoteRpcResult = RaftResult<VoteResponse<TypeConfig>>;
 
 /// Creates the links that openraft requests, and holds the state that they share.
@@ -80,7 +80,6 @@ pub(crate) struct Network {
     pub(crate) is_campaign_delayed: AtomicBool,
     /// The term in which this node is stepping down, or 0.
     suspended_term: AtomicU64,
-    ack_fences: AckFences,
     commit_notices: CommitNotices,
 }
 
@@ -90,7 +89,7 @@ impl Network {
         snapshots: Arc<SnapshotStore>,
         commit_notices: CommitNotices,
     ) -> Arc<Self> {
-        let (peer_stats, memory_status, acks, has_lost_quorum, is_manual_transfer, ack_fences) = Default::default();
+        let (peer_stats, memory_status, acks, has_lost_quorum, is_manual_transfer) = Default::default();
         Arc::new(Self {
             transport,
             snapshots,
@@ -101,7 +100,6 @@ impl Network {
             is_manual_transfer,
             is_campaign_delayed: AtomicBool::new(false),
             suspended_term: AtomicU64::new(0),
-            ack_fences,
             commit_notices,
         })
     }
@@ -119,7 +117,7 @@ impl Network {
 
     pub(crate) fn new_link(self: &Arc<Self>, target: RaftId, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
         let (network, member) = (Arc::clone(self), member.clone());
-        PeerLink { network, target, member, purpose, backoff: ReconnectBackoff::default(), heartbeats: None }
+        PeerLink { network, target, member, purpose, heartbeats: None }
     }
 }
 
@@ -153,7 +151,6 @@ pub(crate) struct PeerLink {
     target: RaftId,
     member: Member,
     purpose: ConnectionPurpose,
-    backoff: ReconnectBackoff,
     heartbeats: Option<HeartbeatStream>,
 }
 
@@ -222,7 +219,7 @@ impl PeerLink {
     }
 
     /// Sends the heartbeats from `input`. Keeps the heartbeat stream open unless one fails or is rejected.
-    pub(crate) async fn send_heartbeats<S>(&mut self, mut input: S) -> RaftResult<Vec<AppendRpcResult>>
+    async fn send_heartbeats<S>(&mut self, mut input: S) -> RaftResult<Vec<AppendRpcResult>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
     {
@@ -296,23 +293,14 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + openraft::OptionalSend + Unpin + 'static,
     {
-        let fence = self.network.ack_fences.for_peer(self.target);
         if self.purpose == ConnectionPurpose::Control {
-            return Box::pin(async move {
-                let results = self.send_heartbeats(input).await?;
-                fence.record_conflicts(&results).await;
-                Ok(stream::iter(results).boxed())
-            });
+            return Box::pin(async move { Ok(stream::iter(self.send_heartbeats(input).await?).boxed()) });
         }
         Box::pin(async move {
-            self.backoff.wait().await;
-            let acks = fence.into_filter().await;
-            let tracker = AppendTracker::new(self.stats(), PERSIST_TIMEOUT);
             let input = Arc::clone(&self.network.transport.timing).scope_stream(input);
             let requests = self.network.commit_notices.coalesce(input, self.stats().watch_without_subscribers());
-            let opened = self.open_append_stream(tracker.track_requests(requests, Arc::clone(&self.network))).await;
-            self.backoff.record(opened.is_ok());
-            let responses = opened?;
+            let tracker = AppendTracker::new(requests, self.stats(), PERSIST_TIMEOUT);
+            let responses = self.open_append_stream(tracker.requests(Arc::clone(&self.network))).await?;
             let this: &'s Self = self;
             let results = stream::unfold(Some((responses, tracker, 0)), move |open| async move {
                 let (mut responses, tracker, response_count) = open?;
@@ -336,7 +324,7 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
                 let should_continue = matches!(result, Ok(Ok(_)));
                 Some((result, should_continue.then_some((responses, tracker, response_count + 1))))
             });
-            Ok(acks.apply(results).boxed())
+            Ok(results.boxed())
         })
     }
 }
@@ -356,7 +344,7 @@ impl NetVote<TypeConfig> for PeerLink {
 
 impl NetBackoff<TypeConfig> for PeerLink {
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(open_backoff::delays()))
+        Some(Backoff::new(std::iter::successors(Some(BACKOFF_INITIAL), |delay| Some((*delay * 2).min(BACKOFF_MAX)))))
     }
 }
 

@@ -42,7 +42,7 @@ pub(crate) const TO_HEADER: &str = "leasehold-to";
 /// The sender's peer address.
 pub(crate) const ADDRESS_HEADER: &str = "leasehold-address";
 
-/// Marks an append stream as carrying heartbeats, whose responses do not wait for the log to be synced. See
+/// Marks an append stream as carrying heartbeats, whose responses do not wait for earlier I/O. See
 /// `raft::compat::heartbeat_sync`.
 pub(crate) const HEARTBEATS_HEADER: &str = "leasehold-heartbeats";
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::codec;
 use openraft::entry::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse};
 
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Role, Term, TypeConfig, Vote, decode_membership};
 
@@ -86,14 +86,14 @@ pub(crate) fn append_from_pb(request: pb::AppendRequest) -> Result<AppendEntries
 }
 
 /// A follower's response to an append: the last durable log id, or the reason for rejecting the entries.
-pub(crate) type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 
 pub(crate) fn append_result_to_pb(result: AppendResult) -> pb::AppendResponse {
     use pb::append_response::Result as R;
     let result = match result {
         Ok(last) => R::Matched(pb::Matched { last: last.map(log_id_to_pb) }),
-        Err(StreamAppendError::Conflict(id)) => R::Conflict(log_id_to_pb(id)),
-        Err(StreamAppendError::HigherVote(vote)) => R::HigherVote(vote_to_pb(vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => R::Conflict(log_id_to_pb(log_id)),
+        Err(AppendError::HigherVote(vote)) => R::HigherVote(vote_to_pb(vote)),
     };
     pb::AppendResponse { result: Some(result), ..Default::default() }
 }
@@ -102,8 +102,8 @@ pub(crate) fn append_result_from_pb(response: pb::AppendResponse) -> Result<Appe
     use pb::append_response::Result as R;
     Ok(match response.result.ok_or_else(|| missing_field("result"))? {
         R::Matched(matched) => Ok(matched.last.map(log_id_from_pb).transpose()?),
-        R::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_pb(id)?)),
-        R::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_pb(Some(vote))?)),
+        R::Conflict(id) => Err(AppendError::Conflict { log_id: log_id_from_pb(id)?, hint: None }),
+        R::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_pb(Some(vote))?)),
     })
 }
 
@@ -111,14 +111,19 @@ pub(crate) fn vote_request_to_pb(request: &VoteRequest<TypeConfig>, pre_vote: bo
     pb::VoteRequest {
         vote: Some(vote_to_pb(request.vote)),
         last: request.last_log_id.map(log_id_to_pb),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
         pre_vote,
     }
 }
 
-pub(crate) fn vote_request_from_pb(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
+/// A request does not say which leader transferred its leadership, so a transfer overrides the lease of `own_vote`,
+/// whichever leader that is. No guarantee depends on leases.
+pub(crate) fn vote_request_from_pb(
+    request: pb::VoteRequest,
+    own_vote: Vote,
+) -> Result<VoteRequest<TypeConfig>, MalformedMessage> {
     let mut vote = VoteRequest::new(vote_from_pb(request.vote)?, request.last.map(log_id_from_pb).transpose()?);
-    vote.leadership_transfer = request.leadership_transfer;
+    vote.leadership_transfer_from = request.leadership_transfer.then_some(own_vote);
     Ok(vote)
 }
 

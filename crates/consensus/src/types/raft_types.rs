@@ -19,7 +19,7 @@ use crate::types::{RaftId, Term};
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<Term, RaftId>;
 pub(crate) type LogId = openraft::impls::LogId<LeaderId>;
 pub(crate) type Vote = openraft::impls::Vote<LeaderId>;
-pub(crate) type Payload = EntryPayload<BatchBytes, RaftId, Member>;
+pub(crate) type Payload = EntryPayload<BatchBytes, Membership>;
 pub(crate) type Entry = openraft::impls::Entry<LeaderId, Payload>;
 pub(crate) type Membership = openraft::Membership<RaftId, Member>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
@@ -39,15 +39,12 @@ pub(crate) struct Member {
 }
 
 /// Decodes a membership from a log, a snapshot or a peer. Rejects a membership without voters, because openraft would
-/// treat any set of nodes as a quorum. Also rejects voters that are not members, because they would be unreachable.
+/// treat any set of nodes as a quorum. openraft itself rejects voters that are not members.
 pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError> {
     let membership: Membership = codec::decode(bytes)?;
     let configs = membership.get_joint_config();
     if configs.is_empty() || configs.iter().any(BTreeSet::is_empty) {
         return Err(DecodeError::Malformed("a membership without voters".to_owned()));
-    }
-    if let Some(voter) = membership.voter_ids().find(|voter| membership.get_node(voter).is_none()) {
-        return Err(DecodeError::Malformed(format!("voter {voter} is not in the member list")));
     }
     Ok(membership)
 }
@@ -98,6 +95,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = Term;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<RaftId, Member>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = Runtime;
@@ -180,7 +179,8 @@ mod tests {
     #[test]
     fn voter_missing_from_members_is_rejected() {
         assert!(
-            decode_error(vec![BTreeSet::from([RaftId(1)]), BTreeSet::from([RaftId(1), RaftId(2)])]).contains("voter 2")
+            decode_error(vec![BTreeSet::from([RaftId(1)]), BTreeSet::from([RaftId(1), RaftId(2)])])
+                .contains("Node 2 not found")
         );
     }
 

@@ -6,8 +6,6 @@
 //! - A separate runtime for Raft: 1.1 with one client, 0.9 to 0.95 with 64.
 //! - tokio without its LIFO slot: 0.8. Its single-threaded scheduler: 0.9 to 1.04.
 //! - Custom channels around openraft: 0.98 to 1.01, despite 9 % fewer instructions.
-//! - Fewer wake-ups when idle: openraft's timer causes 50 of 115 per second, and a longer heartbeat needs longer
-//!   election timeouts.
 
 use std::convert::Infallible;
 use std::future::Future;

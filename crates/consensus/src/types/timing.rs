@@ -4,7 +4,9 @@
 //! slows that clock down. Heartbeat interval, election timeout and leader lease then grow by the same factor, and keep
 //! the proportions that openraft validated. On a fast network the factor is 1.
 //!
-//! No guarantee depends on this clock: reads confirm a quorum, and log time has its own clock (RULES.md, M45).
+//! No guarantee depends on this clock's rate: reads confirm a quorum, and log time has its own clock (RULES.md, M45).
+//! However, openraft compares its readings to find the acknowledgements that confirm a read. The clock must therefore
+//! never go back, and openraft must always run within `scope` or `scope_stream`, because the real clock is ahead.
 
 use std::cmp::Ordering;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
@@ -159,6 +161,14 @@ impl openraft::Instant for RaftInstant {
     fn now() -> Self {
         AdaptiveTiming::with_current(|timing| timing.0.lock().to_raft_instant(histogram::now()))
             .unwrap_or_else(Self::now_unscaled)
+    }
+
+    fn checked_add(&self, duration: Duration) -> Option<Self> {
+        Some(Self { scaled_time: self.scaled_time.checked_add(duration)?, ..*self })
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<Self> {
+        Some(Self { scaled_time: self.scaled_time.checked_sub(duration)?, ..*self })
     }
 
     /// Returns the real time since the clock was read, and works in any task. openraft itself uses this only in its

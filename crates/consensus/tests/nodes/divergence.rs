@@ -108,15 +108,16 @@ async fn diverged_leader_stops() {
     cluster.acquire(1, "held").await;
     cluster.wait_for_catch_up().await;
     stop_all_and_corrupt(&mut cluster, 1).await;
-    // Give the other nodes long election timeouts, so that node 1 becomes the leader.
+    // Give node 2 long election timeouts, so that node 1 becomes the leader. No majority can disagree with node 1 until
+    // node 3 is back.
     let quick = cluster.tuning.clone();
-    let (election_min, election_max) = (Duration::from_secs(3), Duration::from_secs(4));
+    let (election_min, election_max) = (Duration::from_millis(2_900), Duration::from_secs(3));
     cluster.tuning = Tuning { election_min, election_max, ..quick.clone() };
     cluster.restart(2).await;
-    cluster.restart(3).await;
     cluster.tuning = quick;
     cluster.restart(1).await;
     assert_eq!(cluster.wait_for_leader().await, 1);
+    cluster.restart(3).await;
     wait_for_divergence(&mut cluster, 1).await;
     assert_restart_fails(&mut cluster, 1).await;
     cluster.acquire(2, "under another leader").await;

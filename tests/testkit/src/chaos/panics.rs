@@ -9,14 +9,11 @@ use anyhow::Result;
 /// Known panic locations in dependencies, each with the log messages that show that the node handled the panic.
 ///
 /// sled panics if a power cut or another fault corrupted the checkpoint, or if its disk is gone. The node then rebuilds
-/// the checkpoint or stops. openraft panics if two tasks concurrently query why a node is stopping.
-const HANDLED_PANICS: [(&str, &[&str]); 2] = [
-    (
-        "/sled-0.34",
-        &["the checkpoint cannot be used", "failed to write the checkpoint", "sled panicked while", "failed earlier"],
-    ),
-    ("/src/raft/raft_inner.rs", &["stopping this node", "stopped", "no longer accepts entries"]),
-];
+/// the checkpoint or stops.
+const HANDLED_PANICS: [(&str, &[&str]); 1] = [(
+    "/sled-0.34",
+    &["the checkpoint cannot be used", "failed to write the checkpoint", "sled panicked while", "failed earlier"],
+)];
 /// Log messages that mark the start of a new process.
 const STARTUP_MESSAGES: [&str; 2] = ["connections are not encrypted", "node started"];
 /// Maximum number of panics reported per log file.

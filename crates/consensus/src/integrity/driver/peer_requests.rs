@@ -109,7 +109,7 @@ mod tests {
         let follower = Follower::start().await;
         let mut append = append_request(1, None, 0..=30);
         append.leader_commit = Some(log_id(1, 10));
-        follower.raft.append_entries(append).await.unwrap();
+        follower.raft.append_entries(append).await.unwrap().unwrap();
         follower.wait_until_applied(10).await;
         // A snapshot has replaced the state, and the log has not been purged yet.
         *follower.published.state.write() = follower.snapshot_at(log_id(2, 40)).snapshot.load().unwrap();

@@ -1,20 +1,19 @@
-//! Lets a follower respond to a heartbeat without waiting for its disk.
+//! Lets a follower respond to a heartbeat while it installs a snapshot.
 //!
-//! openraft responds only once all earlier entries are on disk. A disk that pauses for half a second would then cost the
-//! leader its leadership, and delay every read.
+//! openraft queues the response behind the installation, which takes seconds for a large state. If the leader needs
+//! this follower for its quorum, that would cost it its leadership, and delay every read.
 //!
-//! Tested by `leader_stays_and_serves_reads_while_follower_disks_stall`. Remove this file when
-//! openraft acknowledges an append without entries before earlier entries are synced.
+//! Tested below. The test fails once this file can be removed.
 
 use futures_util::{Stream, StreamExt as _};
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::oneshot;
 
 use crate::raft::Raft;
 use crate::types::{TypeConfig, Vote};
 
-type HeartbeatResult = Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>;
+type HeartbeatResult = Result<AppendResult<TypeConfig>, Fatal<TypeConfig>>;
 
 /// Responds to a stream of heartbeats on a follower.
 pub(crate) fn handle_heartbeats<S>(raft: Raft, heartbeats: S) -> impl Stream<Item = HeartbeatResult> + Send
@@ -34,14 +33,7 @@ async fn handle_heartbeat(raft: Raft, heartbeat: AppendEntriesRequest<TypeConfig
     let (vote, matching) = (heartbeat.vote, heartbeat.prev_log_id);
     tokio::select! {
         biased;
-        handled = raft.append_entries(heartbeat) => match handled {
-            Ok(AppendEntriesResponse::HigherVote(higher)) => Ok(Err(StreamAppendError::HigherVote(higher))),
-            Ok(AppendEntriesResponse::Conflict) => {
-                Ok(Err(StreamAppendError::Conflict(matching.expect("only a known entry can be missing"))))
-            }
-            Ok(AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) => Ok(Ok(matching)),
-            Err(error) => Err(error.into_fatal().unwrap_or(Fatal::Stopped)),
-        },
+        handled = raft.append_entries(heartbeat) => handled.map_err(|error| error.into_fatal().unwrap_or(Fatal::Stopped)),
         true = is_following(&raft, vote) => Ok(Ok(matching)),
     }
 }
@@ -56,4 +48,31 @@ async fn is_following(raft: &Raft, vote: Vote) -> bool {
         })
         .await;
     requested.is_ok() && receiver.await.unwrap_or(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::poll;
+
+    use super::*;
+    use crate::testing::TEST_TIMEOUT;
+    use crate::testing::follower::{Follower, append_request, log_id, vote};
+
+    #[tokio::test]
+    async fn heartbeat_is_acknowledged_while_snapshot_is_installed() {
+        let follower = Follower::start().await;
+        let raft = &follower.raft;
+        let _blocks_installation = follower.checkpoint.pin();
+        let mut install = pin!(raft.install_full_snapshot(vote(1), follower.snapshot_at(log_id(1, 10))));
+        while raft.with_raft_state(|state| state.local_committed().is_none()).await.unwrap() {
+            assert!(poll!(&mut install).is_pending());
+        }
+        let mut queued = pin!(raft.append_entries(append_request(1, None, [])));
+        assert!(poll!(&mut queued).is_pending());
+        let response = tokio::time::timeout(TEST_TIMEOUT, handle_heartbeat(raft.clone(), append_request(1, None, [])));
+        assert_eq!(response.await, Ok(Ok(Ok(None))));
+        assert!(poll!(&mut queued).is_pending(), "openraft no longer needs this workaround");
+    }
 }

@@ -1,22 +1,19 @@
-//! Tracks the requests and responses of one append stream, so that a stream that ends early is reported as an error.
-//!
-//! openraft treats a stream that ends without an error as fully acknowledged. [`AppendTracker::next_response`]
-//! describes the consequences. openraft also shares one request source among all streams to a peer, so an abandoned
-//! stream must be canceled.
-//!
-//! Tested by `peer_shutdown_mid_stream_returns_error`. Remove the early-end check when openraft restarts replication
-//! after a stream that ends with unacknowledged requests.
+//! Tracks the requests and responses of one append stream, so that a stream that stalls or ends early is reported as an
+//! error.
 
 use std::future::ready;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use leasehold_failpoints::failpoint;
 use leasehold_proto::peer as pb;
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Status, Streaming};
 
@@ -34,9 +31,10 @@ pub(crate) struct AppendTracker {
     peer_stats: Arc<PeerStats>,
     /// How long a response may take while the peer still responds to heartbeats.
     response_timeout: Duration,
-    /// Ends the request stream. The HTTP/2 connection keeps polling a stream's requests even when its responses are no
-    /// longer read. openraft generates the requests of all streams to a peer from shared state, so the old stream would
-    /// consume requests that are meant for the next one.
+    /// The source of the requests. The HTTP/2 connection does not own it, because it stops polling if the peer stops
+    /// reading. The source may hold openraft's log reader at that time, and purges wait for that reader.
+    input: Arc<Mutex<BoxStream<'static, AppendEntriesRequest<TypeConfig>>>>,
+    /// Wakes the HTTP/2 connection once `input` is gone.
     cancel: CancellationToken,
     _cancel_guard: DropGuard,
 }
@@ -51,22 +49,23 @@ struct StreamProgress {
 }
 
 impl AppendTracker {
-    pub(crate) fn new(peer_stats: Arc<PeerStats>, response_timeout: Duration) -> Self {
-        let cancel = CancellationToken::new();
+    pub(crate) fn new(
+        input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
+        peer_stats: Arc<PeerStats>,
+        response_timeout: Duration,
+    ) -> Self {
+        let (input, cancel) = (Arc::new(Mutex::new(input.boxed())), CancellationToken::new());
         let guard = cancel.clone().drop_guard();
-        Self { progress: Arc::default(), peer_stats, response_timeout, cancel, _cancel_guard: guard }
+        Self { progress: Arc::default(), peer_stats, response_timeout, input, cancel, _cancel_guard: guard }
     }
 
     /// Converts openraft's requests to their wire format, and counts them as they are sent. Each request also carries
     /// the quorum and memory status from `network`.
-    pub(crate) fn track_requests<S>(
-        &self,
-        input: S,
-        network: Arc<Network>,
-    ) -> impl Stream<Item = pb::AppendRequest> + Send + use<S>
-    where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
-    {
+    pub(crate) fn requests(&self, network: Arc<Network>) -> impl Stream<Item = pb::AppendRequest> + Send + use<> {
+        let input = Arc::downgrade(&self.input);
+        let input = stream::poll_fn(move |cx| {
+            input.upgrade().map_or(Poll::Ready(None), |input| input.lock().poll_next_unpin(cx))
+        });
         let (sent, end) = (Arc::clone(&self.progress), Arc::clone(&self.progress));
         let requests = input.map(move |request| {
             failpoint!("peer_append::send::before", pass);
@@ -95,10 +94,7 @@ impl AppendTracker {
     /// Returns the next response, or `None` at the end of the stream.
     ///
     /// Returns an error if an outstanding response times out, or if the stream ends before all requests were sent and
-    /// acknowledged, as happens when the peer stops. openraft treats an end without an error as the completion of
-    /// everything that it sent, and then resumes with the last range that it planned to send, however old. Some of
-    /// those entries may have been purged by then. openraft would wait for them forever, and never send the entries
-    /// that follow the snapshot that it sent instead.
+    /// acknowledged, as happens when the peer stops. openraft then backs off before it opens another stream.
     pub(crate) async fn next_response(&self, responses: &mut Streaming<pb::AppendResponse>) -> Option<AppendRpcResult> {
         let mut next = pin!(responses.message());
         let mut waited = Duration::ZERO;

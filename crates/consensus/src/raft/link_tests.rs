@@ -10,21 +10,19 @@ use leasehold_platform::net::Dialer;
 use leasehold_state_machine::{LEVEL_MAX, StateMachine};
 use openraft::errors::RPCError;
 use openraft::network::{NetStreamAppend, RPCOption, RaftNetworkFactory};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError};
+use openraft::raft::AppendEntriesRequest;
 use tempfile::TempDir;
+use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::sync::{mpsc, oneshot};
 
 use crate::apply::published::PublishedState;
 use crate::apply::snapshots::SnapshotStore;
-use crate::raft::compat::stale_quorum::{VoteCheck, run_vote_checks};
 use crate::raft::network::{Network, PeerLink};
 use crate::storage::identity::IdentityFile;
 use crate::testing::{self, Node, NoopObserver, TEST_TIMEOUT};
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::clock::Clock;
-use crate::types::runtime::spawn;
 use crate::types::timing::AdaptiveTiming;
 use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
 
@@ -92,8 +90,9 @@ async fn fully_acknowledged_stream_ends_without_error() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropping_response_stream_drops_request_stream() {
+/// The runtime has one thread, so the connection does not run between the drop and the check.
+#[tokio::test]
+async fn dropping_response_stream_drops_request_stream_at_once() {
     let LinkFixture { node, mut link, _dirs, .. } = link_fixture().await;
     let (held, mut released) = oneshot::channel::<()>();
     let requests = stream::once(ready(append_request())).chain(stream::pending()).map(move |request| {
@@ -104,7 +103,7 @@ async fn dropping_response_stream_drops_request_stream() {
     tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
     assert_eq!(released.try_recv(), Err(TryRecvError::Empty), "the requests are still open");
     drop(responses);
-    tokio::time::timeout(TEST_TIMEOUT, released).await.expect("the requests should be dropped").unwrap_err();
+    assert_eq!(released.try_recv(), Err(TryRecvError::Closed));
     node.shutdown().await;
 }
 
@@ -137,55 +136,4 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
     assert!(matches!(response, Some(Ok(Err(_)))), "{response:?}");
     drop(responses);
     node.shutdown().await;
-}
-
-/// From the leader's perspective, this follower acknowledged entries, was rolled back, and then rejected a heartbeat.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ack_arriving_after_heartbeat_conflict_is_rejected() {
-    let LinkFixture { node, mut link, mut heartbeat_link, _dirs } = link_fixture().await;
-    let mut overtaken = link.stream_append(stream::once(ready(append_request())), rpc_option()).await.unwrap();
-    let mut conflict =
-        heartbeat_link.stream_append(stream::once(ready(conflicting_request())), rpc_option()).await.unwrap();
-    assert!(matches!(conflict.next().await, Some(Ok(Err(StreamAppendError::Conflict(_))))));
-    let stale = overtaken.next().await;
-    assert!(!matches!(stale, Some(Ok(Ok(_)))), "{stale:?}");
-    drop(overtaken);
-    let fresh = link.stream_append(stream::once(ready(append_request())), rpc_option()).await.unwrap().next().await;
-    assert!(matches!(fresh, Some(Ok(_))), "{fresh:?}");
-    node.shutdown().await;
-}
-
-/// An acknowledgement is guaranteed to have reached openraft's core only once openraft polls for the next one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn heartbeat_conflict_waits_for_ack_in_progress() {
-    let LinkFixture { node, mut link, mut heartbeat_link, _dirs } = link_fixture().await;
-    let mut responses = link.stream_append(stream::once(ready(append_request())), rpc_option()).await.unwrap();
-    assert!(matches!(responses.next().await, Some(Ok(Ok(_)))));
-    let mut conflict = heartbeat_link.stream_append(stream::once(ready(conflicting_request())), rpc_option());
-    assert!(tokio::time::timeout(Duration::from_millis(100), &mut conflict).await.is_err());
-    assert!(responses.next().await.is_none());
-    assert!(matches!(conflict.await.unwrap().next().await, Some(Ok(Err(StreamAppendError::Conflict(_))))));
-    node.shutdown().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn vote_check_succeeds_only_for_peers_current_vote() {
-    let LinkFixture { node, heartbeat_link, _dirs, .. } = link_fixture().await;
-    let (checks, receiver) = mpsc::channel(1);
-    spawn(run_vote_checks(heartbeat_link, receiver));
-    // Once the node has seen the later vote, a check for the earlier vote must fail, although it succeeded before.
-    let (earlier, later) = (append_request().vote, conflicting_request().vote);
-    for (vote, expected) in [(earlier, true), (later, true), (earlier, false)] {
-        let (reply, response) = oneshot::channel();
-        assert!(checks.send(VoteCheck { vote, reply }).await.is_ok());
-        assert_eq!(response.await, Ok(expected));
-    }
-    node.shutdown().await;
-}
-
-/// Returns an append whose previous entry is not in the node's log.
-fn conflicting_request() -> AppendEntriesRequest<TypeConfig> {
-    let leader_id = LeaderId { term: Term(HIGH_TERM + 1_000), node_id: RaftId(2) };
-    let prev_log_id = Some(LogId { leader_id, index: 1_000_000 });
-    AppendEntriesRequest { vote: Vote { leader_id, committed: true }, prev_log_id, ..append_request() }
 }
