@@ -135,7 +135,7 @@ pub(crate) async fn wait_for_dns(dialer: &Dialer, address: &str, timeout: Durati
 }
 
 fn no_response_message(timeout: Duration) -> String {
-    format!("connected, but no response within {timeout:?}: is the process stopped or overloaded?")
+    format!("connected, but no response within {timeout:?}: the process may be stopped or overloaded")
 }
 
 async fn dial(
