@@ -59,6 +59,7 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
 
 /// Takes longer than 5 s: runs a short simulation for each fault.
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn cluster_serves_and_reports_faults_that_heartbeats_do_not_reveal() {
     for fault in ["closed-ports:leader", "mtu-black-hole:leader", "disk-pause:leader", "bridge:leader"] {
         let args = format!("--seed 1 --once --steps 1 --round-trip 0 --only kill --persistent {fault}");
@@ -104,6 +105,7 @@ fn delayed_election_counts_as_an_outage() {
 
 /// Few ordinary seeds reach this case, so this test uses more clients, and runs seeds until one does.
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn request_waits_for_reservation_in_some_seed() {
     let is_reached = |seed: u64| {
         let args =
@@ -174,6 +176,7 @@ fn hold_violations_at_format_level_3_are_detected() {
 
 /// Takes longer than 5 s: runs several full simulations, each twice.
 #[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
 fn websocket_holds_keep_guarantees_under_faults() {
     let (output, summary) = run_sim(&["--seeds", "2", "--seed", "1", "--steps", "8000", "--websocket"]).unwrap();
     assert!(output.status.success(), "{}", violations_text(&summary));

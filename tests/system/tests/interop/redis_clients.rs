@@ -182,18 +182,21 @@ async fn npm_redlock_is_compatible_on_every_node() -> Result<()> {
 
 /// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn redsync_and_redislock_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::redsync()?).await
 }
 
 /// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn dapr_redis_lock_component_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::dapr_redis_lock()?).await
 }
 
 /// Takes longer than 5 s: a JVM starts for each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn spring_integration_and_shedlock_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::java()?).await
 }
@@ -280,6 +283,7 @@ async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<
 
 /// Takes longer than 5 s: nodes are killed and restarted while programs in four languages contend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn libraries_fail_over_through_sentinel() -> Result<()> {
     let master = ("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER);
     let mut programs: Vec<_> = installed_libraries()?.into_iter().map(|library| (library, vec![master])).collect();

@@ -243,6 +243,7 @@ async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = 
 ///
 /// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn two_redis_servers_return_identical_replies() -> Result<()> {
     let Some(server) = tools::find_redis_server()? else { return Ok(()) };
     let random_seed = test_seed("two_redis_servers_return_identical_replies");
@@ -265,6 +266,7 @@ async fn single_node_replies_match_redis() -> Result<()> {
 
 /// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
 async fn three_node_cluster_replies_match_redis() -> Result<()> {
     let random_seed = test_seed("three_node_cluster_replies_match_redis");
     compare_with_nodes("three_node_cluster_replies_match_redis", 3, (101..=103).chain([random_seed])).await
