@@ -35,11 +35,7 @@ async fn snapshot_from_former_leader_commits_nothing() {
 async fn snapshot_behind_queued_io_is_installed() {
     let follower = Follower::start().await;
     let raft = &follower.raft;
-    let checkpoint_pin = follower.checkpoint.pin();
-    let mut first = pin!(raft.install_full_snapshot(vote(1), follower.snapshot_at(log_id(1, 10))));
-    while raft.with_raft_state(|state| state.local_committed().is_none()).await.unwrap() {
-        assert!(poll!(&mut first).is_pending());
-    }
+    let checkpoint_pin = follower.block_snapshot_installation(log_id(1, 10)).await;
     let appends = [
         append_request(1, Some(log_id(1, 10)), 11..=30),
         append_request(2, Some(log_id(1, 15)), []),

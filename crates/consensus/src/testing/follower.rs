@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_platform::net::Dialer;
-use leasehold_state_machine::storage::{Checkpoint, SnapshotFile};
+use leasehold_state_machine::storage::{Checkpoint, CheckpointPin, SnapshotFile};
 use leasehold_state_machine::{LEVEL_MAX, StateMachine};
 use openraft::entry::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -27,6 +27,7 @@ use crate::storage::log::LogStore;
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::clock::Clock;
+use crate::types::runtime::spawn;
 use crate::types::timing::AdaptiveTiming;
 use crate::types::{Entry, LeaderId, LogId, RaftId, Term, TypeConfig, Vote, entry_id};
 
@@ -66,6 +67,17 @@ impl Follower {
         let mut state = StateMachine::new();
         state.apply_blank(entry_id(last));
         to_raft_snapshot(SnapshotFile::write_from_state(self.dir.path(), &mut state).unwrap()).unwrap()
+    }
+
+    /// Starts to install a snapshot that ends at `last`. The installation cannot finish until the pin is dropped.
+    pub(crate) async fn block_snapshot_installation(&self, last: LogId) -> CheckpointPin {
+        let checkpoint_pin = self.checkpoint.pin();
+        let (raft, snapshot) = (self.raft.clone(), self.snapshot_at(last));
+        let install = spawn(async move { raft.install_full_snapshot(vote(1), snapshot).await });
+        while self.raft.with_raft_state(|state| state.local_committed().is_none()).await.unwrap() {
+            assert!(!install.is_finished());
+        }
+        checkpoint_pin
     }
 
     pub(crate) async fn wait_until_applied(&self, index: u64) {

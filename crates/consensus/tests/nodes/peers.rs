@@ -7,7 +7,8 @@ use futures_util::{Stream, stream};
 use leasehold_consensus::Tuning;
 use leasehold_proto::peer::peer_client::PeerClient;
 use leasehold_proto::peer::{
-    AppendRequest, AppendResponse, IdentifyRequest, IdentifyResponse, LeaderId, LogId, ReadIndexRequest, Vote,
+    AppendRequest, AppendResponse, HandOverRequest, IdentifyRequest, IdentifyResponse, LeaderId, LogId,
+    ReadIndexRequest, Vote,
 };
 use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
@@ -51,14 +52,19 @@ impl FakePeer {
         from: &IdentifyResponse,
         heartbeats: impl Stream<Item = AppendRequest> + Send + 'static,
     ) -> Result<Streaming<AppendResponse>, Status> {
-        let mut request = Request::new(heartbeats);
+        let mut request = self.request_from(from, heartbeats);
+        request.metadata_mut().insert("leasehold-heartbeats", "1".parse().unwrap());
+        Ok(self.client.append(request).await?.into_inner())
+    }
+
+    fn request_from<T>(&self, from: &IdentifyResponse, message: T) -> Request<T> {
+        let mut request = Request::new(message);
         let metadata = request.metadata_mut();
         for (header, node) in [("leasehold-from", from), ("leasehold-to", &self.target_identity)] {
             metadata.insert(header, format!("{}-{:016x}", node.node_id, node.incarnation).parse().unwrap());
         }
         metadata.insert("leasehold-cluster", from.cluster_id.as_ref().unwrap().parse().unwrap());
-        metadata.insert("leasehold-heartbeats", "1".parse().unwrap());
-        Ok(self.client.append(request).await?.into_inner())
+        request
     }
 }
 
@@ -162,4 +168,30 @@ async fn node_can_lead_after_log_conflict_is_repaired() {
         cluster.acquire(3, &format!("after {needs_vote_of_3}")).await;
         cluster.wait_for_catch_up().await;
     }
+}
+
+/// The successor stops after it was chosen. openraft accepts no entries from the start of a transfer until an election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stalled_transfer_ends_with_an_election() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    // If log time advances just after the successor stops, the transfer is cancelled before it starts.
+    for round in 0..5 {
+        let before = cluster.acquire(1, &format!("before {round}")).await;
+        let leader = cluster.wait_for_leader().await;
+        let (successor, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        let mut peer = FakePeer::dial(&cluster, leader).await;
+        let sender = FakePeer::dial(&cluster, other).await.target_identity;
+        let term = cluster.nodes[&leader].metrics().await.term;
+        cluster.wait_for_catch_up().await;
+        cluster.stop(successor).await;
+        let request = peer.request_from(&sender, HandOverRequest { to: successor });
+        assert_ne!(peer.client.hand_over(request).await.unwrap().into_inner().leader, Some(successor));
+        assert!(cluster.acquire(other, &format!("after {round}")).await > before);
+        if cluster.nodes[&leader].metrics().await.term > term {
+            return;
+        }
+        cluster.restart(successor).await;
+        cluster.wait_until_ready(successor).await;
+    }
+    panic!("no transfer started");
 }

@@ -37,6 +37,14 @@ fn unresolvable_hostname_is_reported() {
     }
 }
 
+/// The kernel accepts connections for a stopped process, as it does for this listener.
+#[test]
+fn hung_node_is_reported_while_the_command_keeps_trying() {
+    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+    let output = run_against(&hung.local_addr().unwrap().to_string(), &["get", "a", "--timeout", "6s"]);
+    assert_unavailable(&output, &["the process may be stopped or overloaded. Still trying"]);
+}
+
 /// The node is still waiting for its peers, so no request can have taken effect.
 #[test]
 fn unformed_cluster_error_reports_that_nothing_changed() {

@@ -58,17 +58,13 @@ mod tests {
 
     use super::*;
     use crate::testing::TEST_TIMEOUT;
-    use crate::testing::follower::{Follower, append_request, log_id, vote};
+    use crate::testing::follower::{Follower, append_request, log_id};
 
     #[tokio::test]
     async fn heartbeat_is_acknowledged_while_snapshot_is_installed() {
         let follower = Follower::start().await;
         let raft = &follower.raft;
-        let _blocks_installation = follower.checkpoint.pin();
-        let mut install = pin!(raft.install_full_snapshot(vote(1), follower.snapshot_at(log_id(1, 10))));
-        while raft.with_raft_state(|state| state.local_committed().is_none()).await.unwrap() {
-            assert!(poll!(&mut install).is_pending());
-        }
+        let _checkpoint_pin = follower.block_snapshot_installation(log_id(1, 10)).await;
         let mut queued = pin!(raft.append_entries(append_request(1, None, [])));
         assert!(poll!(&mut queued).is_pending());
         let response = tokio::time::timeout(TEST_TIMEOUT, handle_heartbeat(raft.clone(), append_request(1, None, [])));
