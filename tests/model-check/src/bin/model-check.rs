@@ -24,7 +24,7 @@ fn main() -> ExitCode {
     let is_selected =
         |scenario: &Scenario| names.is_empty() || names.iter().any(|name| scenario.name.contains(name.as_str()));
     if !scenarios.iter().any(is_selected) {
-        eprintln!("no world is named so; there are: {}", scenario_names.join(", "));
+        eprintln!("no scenario has that name; choose from: {}", scenario_names.join(", "));
         return ExitCode::from(USAGE_EXIT_CODE);
     }
     let threads = std::thread::available_parallelism().map_or(1, usize::from);

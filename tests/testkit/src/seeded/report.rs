@@ -10,7 +10,7 @@ pub struct SeededBugReport {
     rows: Vec<(Patch, PatchVerdict)>,
 }
 
-const COLUMN_HEADERS: [&str; 5] = ["planted bug", "rule", "caught by", "tests, s", "with builds, s"];
+const COLUMN_HEADERS: [&str; 5] = ["seeded bug", "rule", "caught by", "tests, s", "with builds, s"];
 
 impl SeededBugReport {
     pub fn add(&mut self, patch: &Patch, verdict: PatchVerdict) {
@@ -26,7 +26,7 @@ impl SeededBugReport {
     #[must_use]
     pub fn summary(&self) -> String {
         let caught = self.rows.iter().filter(|(_, verdict)| verdict.detection.is_some()).count();
-        format!("{caught} of {} planted bugs were caught", self.rows.len())
+        format!("{caught} of {} seeded bugs were caught", self.rows.len())
     }
 
     /// Formats the report for a terminal.

@@ -117,7 +117,7 @@ fn invariant_name(problem: &str) -> String {
 pub struct ReproductionReport(Vec<(String, Reproducer, Reproduction)>);
 
 const COLUMN_HEADERS: [&str; 6] =
-    ["fault", "planted bug", "seed", "same seed without the fault", "what broke", "seeds, s"];
+    ["fault", "seeded bug", "seed", "same seed without the fault", "what broke", "seeds, s"];
 
 impl ReproductionReport {
     pub fn add(&mut self, patch: &Patch, reproducer: Reproducer, reproduction: Reproduction) {

@@ -92,7 +92,7 @@ impl TierRunner {
             let mut test_time = Duration::ZERO;
             let outcome = self.run_tier(scratch, tier, &TestSelector::default(), &mut test_time).await?;
             if let TierOutcome::Caught(cause) = outcome {
-                bail!("{} fails without any planted bug: {cause}\n{}", tier.name, self.stdout_tail());
+                bail!("{} fails without any seeded bug: {cause}\n{}", tier.name, self.stdout_tail());
             }
             durations.push((*tier, test_time));
         }

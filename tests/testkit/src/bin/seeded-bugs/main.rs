@@ -155,7 +155,7 @@ fn select_patches(arguments: &SeededBugsArgs) -> Result<Vec<Patch>> {
         return Ok(select_for_commit(all, count, commit));
     }
     for name in &arguments.only {
-        ensure!(all.iter().any(|patch| patch.name == *name), "no planted bug is named {name}");
+        ensure!(all.iter().any(|patch| patch.name == *name), "no seeded bug is named {name}");
     }
     let mut selected: Vec<(Vec<PathBuf>, Patch)> = Vec::new();
     for patch in all {

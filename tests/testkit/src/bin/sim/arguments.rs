@@ -8,7 +8,7 @@ use std::str::FromStr;
 use leasehold_state_machine::LEVEL_MAX;
 use leasehold_testkit::sim::{PersistentFault, SimFault, SimOptions};
 
-/// Printed when the arguments are invalid.
+/// Printed for `--help`, and when the arguments are invalid.
 pub(super) const USAGE: &str =
     "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
@@ -98,7 +98,7 @@ impl Arguments {
                 "--once" => arguments.run_once = true,
                 "--stop-at-first" => arguments.stop_at_first = true,
                 "--one" => arguments.is_child = true,
-                other => return Err(format!("{other}: unknown")),
+                other => return Err(format!("unknown argument {other}")),
             }
         }
         if arguments.trace.is_some() && arguments.seeds != 1 {
