@@ -63,7 +63,7 @@ async def _typescript(client: Path, out: Path) -> list[str]:
     candidates = (client / "node_modules", ROOT / "clients/typescript/node_modules")
     modules = next((path for path in candidates if (path / "typescript").is_dir()), None)
     if modules is None:
-        raise Skipped("the TypeScript compiler is not installed (tests/programs/install installs it)")
+        raise Skipped("the TypeScript compiler is not installed (run tests/programs/install node)")
     package = out / "node_modules/leasehold"
     package.mkdir(parents=True)
     shutil.copy(client / "package.json", package)
