@@ -17,6 +17,10 @@ fn observe_page_commands_print_the_documented_tables() -> Result<()> {
     let blocks = code_blocks(include_str!("../../../../docs/observe.md"));
     let mut table_count = 0;
     for (index, commands) in blocks.iter().enumerate().filter(|(_, block)| block.language == "sh") {
+        // A rate limit needs a principal, and so a cluster with a secret.
+        if commands.text.starts_with("leasehold rate-limit") {
+            continue;
+        }
         let printed = dev.run_shell(&commands.text.replace("--held-longer-than 10s", "--held-longer-than 1ms"))?;
         let Some(expected) = blocks.get(index + 1).filter(|block| block.language == "text") else { continue };
         let headers = table_headers(&expected.text);
