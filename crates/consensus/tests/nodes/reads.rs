@@ -1,5 +1,6 @@
 //! Tests of linearizable reads through any node.
 
+use std::pin::pin;
 use std::sync::mpsc;
 
 use leasehold_consensus::Tuning;
@@ -9,8 +10,7 @@ use tokio::task::block_in_place;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
-/// The number of grants made while the read is pending. Together they take much longer than a read that only waits for
-/// the leader.
+/// The number of grants made while the read is pending. Together they take longer than getting a read index.
 const CONCURRENT_GRANTS: usize = 20;
 
 /// The round that confirms a read index also carries the commit index, so a follower has usually applied it when the
@@ -26,7 +26,17 @@ async fn follower_read_waits_until_acknowledged_writes_are_applied() {
     block_in_place(|| follower_runtime.block_on(cluster.restart(follower)));
     cluster.acquire(follower, "before").await;
 
+    // The blocked applier can stall the follower's other tasks. Such a read never gets its read index, and shows nothing.
+    let attempts = async { while !read_with_stalled_applier(&mut cluster, leader, follower).await {} };
+    tokio::time::timeout(TIMEOUT, attempts).await.expect("no read got its read index while the applier was stalled");
+    block_in_place(|| follower_runtime.block_on(cluster.stop(follower)));
+    follower_runtime.shutdown_background();
+}
+
+/// Checks that a read waits for the applier, and returns whether it got its read index in the meantime.
+async fn read_with_stalled_applier(cluster: &mut Cluster, leader: u64, follower: u64) -> bool {
     let node = cluster.nodes[&follower].clone();
+    let earlier_reads = node.read_index_count();
     let (release, released) = mpsc::channel::<()>();
     let (locked_tx, locked_rx) = oneshot::channel();
     let blocker = std::thread::spawn({
@@ -39,18 +49,22 @@ async fn follower_read_waits_until_acknowledged_writes_are_applied() {
         }
     });
     locked_rx.await.unwrap();
-    let token = cluster.acquire(leader, "acknowledged").await;
-    let reader = node.clone();
-    let read = tokio::spawn(async move { reader.read_barrier(deadline_after(TIMEOUT)).await });
-    for number in 0..CONCURRENT_GRANTS {
-        cluster.acquire(leader, &format!("meanwhile-{number}")).await;
+    let lock = format!("acknowledged-{earlier_reads}");
+    let token = cluster.acquire(leader, &lock).await;
+    let mut read = pin!(node.read_barrier(deadline_after(TIMEOUT)));
+    let grants = async {
+        for number in 0..CONCURRENT_GRANTS {
+            cluster.acquire(leader, &format!("{lock}-{number}")).await;
+        }
+    };
+    tokio::select! {
+        result = &mut read => panic!("the read returned too early: {result:?}"),
+        () = grants => {}
     }
-    let early = read.is_finished();
+    let has_read_index = node.read_index_count() > earlier_reads;
     drop(release);
     blocker.join().unwrap();
-    assert!(!early, "the read returned too early");
-    read.await.unwrap().unwrap();
-    assert!(is_held_with_token(&node, "acknowledged", token));
-    block_in_place(|| follower_runtime.block_on(cluster.stop(follower)));
-    follower_runtime.shutdown_background();
+    read.await.unwrap();
+    assert!(is_held_with_token(&node, &lock, token));
+    has_read_index
 }
