@@ -81,7 +81,9 @@ impl ThreeNodeCluster {
 async fn run_proxy(listener: TcpListener, target: SocketAddr, mut link: watch::Receiver<LinkState>) {
     while let Ok((from, _)) = listener.accept().await {
         link.mark_unchanged();
-        tokio::spawn(relay(from, TcpStream::connect(target).await.unwrap(), link.clone()));
+        // The node may have stopped. A panic would block the thread of the other nodes while it prints its backtrace.
+        let Ok(to) = TcpStream::connect(target).await else { continue };
+        tokio::spawn(relay(from, to, link.clone()));
     }
 }
 
