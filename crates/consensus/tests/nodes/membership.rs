@@ -1,6 +1,7 @@
 //! Tests of membership changes. Nodes that lost their data rejoin, and their old data directories are rejected.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{Readiness, RemoveError, StopReason, SubmitError, Tuning};
@@ -8,6 +9,7 @@ use leasehold_state_machine::LEVEL_MIN;
 use tokio::net::TcpListener;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
+use crate::slow_disk::SlowDisks;
 
 /// Returns the number and Raft id of each node, as reported by node `via`.
 async fn member_ids(cluster: &Cluster, via: u64) -> Vec<(u64, u64)> {
@@ -252,6 +254,34 @@ async fn removing_unknown_node_fails_even_after_retry() {
     let (removed, ()) = tokio::join!(node.remove(9, deadline_after(TIMEOUT)), cluster.restart(other));
     let unknown = removed.unwrap_err().to_string();
     assert!(unknown.contains("has no node 9"), "{unknown}");
+}
+
+/// openraft rejects a membership change from such a leader, and logs an error for every attempt. The test has one
+/// thread, so that it captures the logs of its own nodes only.
+#[tokio::test]
+async fn removal_waits_without_errors_until_new_leader_has_committed() {
+    let disks = SlowDisks::default();
+    let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
+    cluster.acquire(1, "founded").await;
+    cluster.wait_for_tolerance(1, 1).await;
+    let log_file = tempfile::NamedTempFile::new().unwrap();
+    let read_log = || std::fs::read_to_string(log_file.path()).unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log_file.reopen().unwrap()).finish();
+    let _guard = tracing::subscriber::set_default(subscriber);
+
+    let old_leader = cluster.wait_for_leader().await;
+    let new_leader = old_leader % 3 + 1;
+    disks.pause_after_election((1..=3).filter(|id| *id != new_leader));
+    cluster.transfer_leader(new_leader).await;
+    let resume_after_retry = async {
+        while read_log().matches("removing a node from the cluster").count() < 2 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        disks.pause([]);
+    };
+    let removal = async { tokio::join!(remove_node(&cluster, new_leader, old_leader), resume_after_retry).0 };
+    tokio::time::timeout(TIMEOUT, removal).await.unwrap_or_else(|_| panic!("no retry in:\n{}", read_log())).unwrap();
+    assert!(!read_log().contains("ERROR"), "{}", read_log());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

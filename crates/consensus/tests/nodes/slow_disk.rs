@@ -11,31 +11,50 @@ use leasehold_consensus::storage::{
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 use tokio::sync::watch;
 
-/// The disks of a cluster, with the set of nodes whose disks are paused.
+#[derive(Default)]
+struct Pause {
+    nodes: BTreeSet<u64>,
+    /// Whether a disk pauses only at the first append after its next vote.
+    waits_for_election: bool,
+}
+
+/// The disks of a cluster.
 #[derive(Clone, Default)]
-pub(crate) struct SlowDisks(watch::Sender<BTreeSet<u64>>);
+pub(crate) struct SlowDisks(watch::Sender<Pause>);
 
 impl SlowDisks {
     /// Pauses the disks of these nodes, and resumes all others.
     pub(crate) fn pause(&self, nodes: impl IntoIterator<Item = u64>) {
-        self.0.send_replace(nodes.into_iter().collect());
+        self.0.send_replace(Pause { nodes: nodes.into_iter().collect(), waits_for_election: false });
+    }
+
+    /// Lets these nodes elect the next leader, and pauses their disks before they store any of its entries.
+    #[allow(dead_code, reason = "not used by the Redis suite, which shares this file")]
+    pub(crate) fn pause_after_election(&self, nodes: impl IntoIterator<Item = u64>) {
+        self.0.send_replace(Pause { nodes: nodes.into_iter().collect(), waits_for_election: true });
     }
 
     pub(crate) fn storage_for(&self, node: u64) -> Storage {
-        Storage::new(Arc::new(SlowDisk { node, paused_nodes: self.0.subscribe(), inner: Storage::on_disk() }))
+        Storage::new(Arc::new(SlowDisk { node, pause: self.0.subscribe(), inner: Storage::on_disk() }))
     }
 }
 
 struct SlowDisk {
     node: u64,
-    paused_nodes: watch::Receiver<BTreeSet<u64>>,
+    pause: watch::Receiver<Pause>,
     inner: Storage,
 }
 
 impl Backend for SlowDisk {
     fn open_log(&self, dir: &Path) -> io::Result<Box<dyn Wal>> {
         let log = Arc::new(Mutex::new(self.inner.backend().open_log(dir)?));
-        Ok(Box::new(SlowLog { node: self.node, paused_nodes: self.paused_nodes.clone(), log }))
+        Ok(Box::new(SlowLog {
+            node: self.node,
+            pause: self.pause.clone(),
+            has_voted: false,
+            has_appended_since_vote: false,
+            log,
+        }))
     }
 
     fn open_marker(&self, path: &Path) -> io::Result<Box<dyn MarkerStorage>> {
@@ -53,11 +72,19 @@ impl Backend for SlowDisk {
 
 struct SlowLog {
     node: u64,
-    paused_nodes: watch::Receiver<BTreeSet<u64>>,
+    pause: watch::Receiver<Pause>,
+    /// Whether the node has voted while a pause was waiting for an election.
+    has_voted: bool,
+    has_appended_since_vote: bool,
     log: Arc<Mutex<Box<dyn Wal>>>,
 }
 
 impl SlowLog {
+    fn is_paused(&self) -> bool {
+        let pause = self.pause.borrow();
+        pause.nodes.contains(&self.node) && (!pause.waits_for_election || self.has_appended_since_vote)
+    }
+
     fn with_wal<T>(&self, action: impl FnOnce(&mut dyn Wal) -> T) -> T {
         action(&mut **self.log.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -73,6 +100,7 @@ impl Wal for SlowLog {
     }
 
     fn append(&mut self, entries: &mut dyn Iterator<Item = (StoredLogId, StoredPayload)>) -> io::Result<()> {
+        self.has_appended_since_vote = self.has_voted;
         self.with_wal(|log| log.append(entries))
     }
 
@@ -85,6 +113,7 @@ impl Wal for SlowLog {
     }
 
     fn save_vote(&mut self, vote: StoredVote) -> io::Result<()> {
+        self.has_voted = self.pause.borrow().waits_for_election;
         self.with_wal(|log| log.save_vote(vote))
     }
 
@@ -93,13 +122,13 @@ impl Wal for SlowLog {
     }
 
     fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
-        if !self.paused_nodes.borrow().contains(&self.node) {
+        if !self.is_paused() {
             return self.with_wal(|log| log.sync(done));
         }
-        let (node, mut paused, log) = (self.node, self.paused_nodes.clone(), Arc::clone(&self.log));
+        let (node, mut pause, log) = (self.node, self.pause.clone(), Arc::clone(&self.log));
         tokio::spawn(async move {
             // The disk also resumes when the test ends and drops the sender.
-            drop(paused.wait_for(|paused| !paused.contains(&node)).await);
+            drop(pause.wait_for(|pause| !pause.nodes.contains(&node)).await);
             // On error, `done` is dropped, which fails its waiters.
             log.lock().unwrap_or_else(PoisonError::into_inner).sync(done)
         });
