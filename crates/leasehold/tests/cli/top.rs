@@ -45,7 +45,8 @@ fn rate_limits_are_set_listed_removed_and_audited() {
     let cluster = &mut fixture.cluster;
     assert_fails(cluster.run(["rate-limit", "set", "typo", "5"]), 64, "access ls");
     for per_second in ["9", "5"] {
-        cluster.run(["rate-limit", "set", "batch", per_second]).expect_success();
+        let printed = cluster.run(["rate-limit", "set", "batch", per_second]).expect_success();
+        assert_eq!(printed.stdout, format!("PRINCIPAL  ACQUIRES PER SECOND PER NODE\nbatch      {per_second}\n"));
     }
     assert_eq!(
         cluster.run(["rate-limit", "ls", "-o", "json"]).json(),

@@ -17,7 +17,7 @@ fn observe_page_commands_print_the_documented_tables() -> Result<()> {
     let blocks = code_blocks(include_str!("../../../../docs/observe.md"));
     let mut table_count = 0;
     for (index, commands) in blocks.iter().enumerate().filter(|(_, block)| block.language == "sh") {
-        // A rate limit needs a principal, and so a cluster with a secret.
+        // A rate limit needs a principal, and so a cluster with a secret. The CLI's own tests check its table.
         if commands.text.starts_with("leasehold rate-limit") {
             continue;
         }
