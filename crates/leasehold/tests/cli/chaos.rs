@@ -167,12 +167,17 @@ fn no_process_survives_the_tool_even_if_it_is_frozen() {
 #[test]
 fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
     let workspace = Workspace::new();
-    let program = ["leasehold", "lock", "a", "--", "yes", "<script>"];
-    let start = |faults, check| {
+    // Reading endless output takes a whole core from the other tests, so only one run prints it.
+    let (endless, brief) = ("yes '<script>'", "echo '<script>'; sleep 1000");
+    let start = |faults, check, script| {
         let flags = ["--duration=10s", "--copies=1", "--seed=1", "--faults", faults, "--check", check];
-        BackgroundProcess::start(&mut workspace.chaos(&flags, &program))
+        BackgroundProcess::start(&mut workspace.chaos(&flags, &["leasehold", "lock", "a", "--", "sh", "-c", script]))
     };
-    let runs = [start("delay", "true"), start("delay", "echo wrong sum; false"), start("freeze-holder", "true")];
+    let runs = [
+        start("delay", "true", endless),
+        start("delay", "echo wrong sum; false", brief),
+        start("freeze-holder", "true", brief),
+    ];
     let [passed, failed, inconclusive] = runs.map(BackgroundProcess::wait);
     assert_eq!((passed.code, failed.code, inconclusive.code), (0, 1, 2), "{passed:?} {failed:?} {inconclusive:?}");
     assert!(failed.stdout.contains("  wrong sum\n") && failed.stdout.contains("--check 'echo wrong sum; false' --"));
