@@ -266,6 +266,8 @@ async fn removal_waits_without_errors_until_new_leader_has_committed() {
     cluster.wait_for_tolerance(1, 1).await;
     let log_file = tempfile::NamedTempFile::new().unwrap();
     let read_log = || std::fs::read_to_string(log_file.path()).unwrap();
+    // With only one subscriber, tracing disables a log line for all threads if another test reaches it first.
+    let _second_subscriber = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let subscriber = tracing_subscriber::fmt().with_writer(log_file.reopen().unwrap()).finish();
     let _guard = tracing::subscriber::set_default(subscriber);
 
