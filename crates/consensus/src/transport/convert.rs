@@ -4,7 +4,7 @@ use bytes::Bytes;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::codec;
 use openraft::entry::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, ConflictHint, VoteRequest, VoteResponse};
 
 use crate::types::{BatchBytes, Entry, LeaderId, LogId, RaftId, Role, Term, TypeConfig, Vote, decode_membership};
 
@@ -90,19 +90,27 @@ pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 
 pub(crate) fn append_result_to_pb(result: AppendResult) -> pb::AppendResponse {
     use pb::append_response::Result as R;
-    let result = match result {
-        Ok(last) => R::Matched(pb::Matched { last: last.map(log_id_to_pb) }),
-        Err(AppendError::Conflict { log_id, hint: _ }) => R::Conflict(log_id_to_pb(log_id)),
-        Err(AppendError::HigherVote(vote)) => R::HigherVote(vote_to_pb(vote)),
+    let (result, hint) = match result {
+        Ok(last) => (R::Matched(pb::Matched { last: last.map(log_id_to_pb) }), None),
+        Err(AppendError::Conflict { log_id, hint }) => (R::Conflict(log_id_to_pb(log_id)), hint),
+        Err(AppendError::HigherVote(vote)) => (R::HigherVote(vote_to_pb(vote)), None),
     };
-    pb::AppendResponse { result: Some(result), ..Default::default() }
+    let conflict_hint =
+        hint.map(|hint| pb::ConflictHint { log_ids: hint.log_ids.into_iter().map(log_id_to_pb).collect() });
+    pb::AppendResponse { result: Some(result), conflict_hint, ..Default::default() }
 }
 
 pub(crate) fn append_result_from_pb(response: pb::AppendResponse) -> Result<AppendResult, MalformedMessage> {
     use pb::append_response::Result as R;
     Ok(match response.result.ok_or_else(|| missing_field("result"))? {
         R::Matched(matched) => Ok(matched.last.map(log_id_from_pb).transpose()?),
-        R::Conflict(id) => Err(AppendError::Conflict { log_id: log_id_from_pb(id)?, hint: None }),
+        R::Conflict(id) => {
+            let log_ids = response.conflict_hint.map(|hint| hint.log_ids.into_iter().map(log_id_from_pb).collect());
+            Err(AppendError::Conflict {
+                log_id: log_id_from_pb(id)?,
+                hint: log_ids.transpose()?.map(ConflictHint::new),
+            })
+        }
         R::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_pb(Some(vote))?)),
     })
 }
@@ -156,5 +164,20 @@ pub(crate) fn role_from_pb(role: pb::Role) -> Role {
         pb::Role::Follower => Role::Follower,
         pb::Role::Candidate => Role::Candidate,
         pb::Role::Learner | pb::Role::Unspecified => Role::Learner,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::follower::log_id;
+
+    /// Without the hint, a new leader bisects the whole log, in one round trip per step.
+    #[test]
+    fn conflict_keeps_its_hint() {
+        for log_ids in [None, Some(Vec::new()), Some(vec![log_id(1, 7), log_id(2, 9)])] {
+            let conflict = Err(AppendError::Conflict { log_id: log_id(3, 20), hint: log_ids.map(ConflictHint::new) });
+            assert_eq!(append_result_from_pb(append_result_to_pb(conflict.clone())), Ok(conflict));
+        }
     }
 }

@@ -181,7 +181,7 @@ pub struct AppendRequest {
     #[prost(uint64, tag = "6")]
     pub voter_without_memory: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendResponse {
     #[prost(bool, tag = "4")]
     pub without_memory: bool,
@@ -189,6 +189,8 @@ pub struct AppendResponse {
     pub progress: ::core::option::Option<Progress>,
     #[prost(bool, tag = "6")]
     pub without_subscribers: bool,
+    #[prost(message, optional, tag = "7")]
+    pub conflict_hint: ::core::option::Option<ConflictHint>,
     #[prost(oneof = "append_response::Result", tags = "1, 2, 3")]
     pub result: ::core::option::Option<append_response::Result>,
 }
@@ -203,6 +205,11 @@ pub mod append_response {
         #[prost(message, tag = "3")]
         HigherVote(super::Vote),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ConflictHint {
+    #[prost(message, repeated, tag = "1")]
+    pub log_ids: ::prost::alloc::vec::Vec<LogId>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Matched {
