@@ -6,6 +6,7 @@ pub mod broken_pipe;
 pub mod connection;
 pub mod connectivity;
 pub mod exit;
+pub mod health;
 pub mod local_cluster;
 mod os;
 pub mod output;

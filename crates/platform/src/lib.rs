@@ -12,5 +12,7 @@ pub mod net;
 pub mod random;
 pub mod settings;
 pub mod simulation;
+#[doc(hidden)]
+pub mod stop_queue;
 pub mod tls;
 pub mod token;

@@ -12,8 +12,10 @@ mod request;
 use std::time::Duration;
 
 use leasehold_consensus::clock::time_until;
-use leasehold_platform::random;
-use leasehold_state_machine::{GrantOutcome, LeaseId, RequestId, RequestView, Role, StateMachine};
+use leasehold_platform::{random, stop_queue};
+use leasehold_state_machine::{
+    Acquire, GrantOutcome, HolderSummary, LeaseId, RequestId, RequestView, Role, StateMachine, Wait,
+};
 use rand::Rng;
 
 pub(super) use self::request::{Request, RequestClass};
@@ -28,6 +30,8 @@ use crate::validate::{WIDEST_LIMITS, check_acquire};
 const THROTTLE_JITTER_INITIAL: Duration = Duration::from_millis(10);
 /// Less than the burst of a rate limit, so that the allowed rate is used up.
 const THROTTLE_JITTER_MAX: Duration = Duration::from_millis(640);
+/// How many entries of `cluster can-stop --wait` are exempt from the memory limit.
+const STOP_QUEUE_LENGTH_MAX: usize = 64;
 
 /// A reason to reject a well-formed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,6 +164,7 @@ impl CallHandler {
             (Policy::Access, ..) => check_access(state, request, class, client),
             // `Node::submit_as` checks the level of every command. It never decreases, so it cannot affect a holder.
             (Policy::FormatLevel, ..) => Ok(()),
+            (Policy::Memory, New, Some(new)) if reserves_stop(state, new) => Ok(()),
             (Policy::Memory, New, _) => self.memory_limit.check(),
             (Policy::Rate, New, _) if client.api == Api::Redis => Ok(()),
             (Policy::Rate, New, _) => self.charge_rate(state, client),
@@ -172,6 +177,19 @@ impl CallHandler {
         let principal = principal_name(state, client);
         state.rate_limit(principal).map_or(Ok(()), |rate| self.quotas.principal_rates.try_charge(principal, rate))
     }
+}
+
+/// Returns whether the request is an entry of `cluster can-stop --wait`. Nodes at their memory limit must be able to
+/// restart with a higher one, and still take turns.
+fn reserves_stop(state: &StateMachine, acquire: &Acquire) -> bool {
+    let queue_length = || match state.holder_summary(stop_queue::NAMESPACE, stop_queue::LOCK_NAME) {
+        HolderSummary::NonExclusive { holder_count } => holder_count,
+        _ => 0,
+    };
+    acquire.namespace == stop_queue::NAMESPACE
+        && acquire.wait == Wait::Try
+        && lock_names(acquire).eq([stop_queue::LOCK_NAME])
+        && queue_length() < STOP_QUEUE_LENGTH_MAX
 }
 
 fn check_access(

@@ -5,14 +5,13 @@ mod encryption;
 mod format_level;
 pub(crate) mod health;
 mod placement;
-mod quorum;
 mod redis_rejections;
-mod stop_queue;
 
 use std::collections::BTreeMap;
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::health::{failure_tolerance_text, reported_problem};
 use leasehold_cli::output;
 use leasehold_client::{NodeStatus, StatusResponse, cluster_status, cluster_status_with_redis_rejections};
 use leasehold_json::{StatusJson, non_empty, role_name};
@@ -65,7 +64,7 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
         let rejections = status.redis_rejections.iter().flat_map(redis_rejections::summary);
         // Without a majority, the advice to remove a node cannot be followed.
         let nodes = status.nodes.iter().filter(|node| node.up || status.failures_tolerated.is_some());
-        let problems = nodes.map(|node| quorum::reported_problem(node).map(str::to_owned));
+        let problems = nodes.map(|node| reported_problem(node).map(str::to_owned));
         for line in lines.into_iter().chain(problems).chain([upgrade, tolerance, advice]).flatten().chain(rejections) {
             output::print_notice(&format!("leasehold: {line}"));
         }
@@ -126,15 +125,6 @@ fn group_nodes_by<'a, K: Ord>(nodes: &'a [NodeStatus], key_of: impl Fn(&'a NodeS
     }
     let name = |ids: Vec<String>| format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "));
     groups.into_iter().map(|(common, ids)| (common, name(ids))).collect()
-}
-
-fn failure_tolerance_text(failures: u32, nodes: &[NodeStatus]) -> String {
-    match failures {
-        0 if nodes.len() == 1 => "has a single node and no redundancy".to_owned(),
-        0 => "cannot tolerate another node failure".to_owned(),
-        1 => "tolerates 1 node failure".to_owned(),
-        more => format!("tolerates {more} node failures"),
-    }
 }
 
 fn node_row(node: &NodeStatus) -> [String; 9] {

@@ -1,30 +1,6 @@
 //! Derives from the cluster status which nodes the quorum depends on.
 
-use std::time::Duration;
-
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_client::{ClientOptions, NodeHealth, NodeStatus, Role, StatusResponse, cluster_status};
-
-/// How often `--wait` checks the cluster.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// `EX_TEMPFAIL`: the check failed, but may succeed later.
-pub(super) const EXIT_TEMPFAIL: Exit = Exit::Custom(75);
-
-/// Returns the status, or the reason why no node responded. Fails if a retry cannot help.
-pub(super) async fn fetch_status(options: &ClientOptions) -> Result<Result<StatusResponse, String>, Failure> {
-    match cluster_status(options).await {
-        // For a client without a valid token, the response lists no nodes and has advice on how to authenticate.
-        Ok(status) if status.nodes.is_empty() => Err(Failure::new(Exit::Rejected, status.advice)),
-        Ok(status) => Ok(Ok(status)),
-        Err(error) => match connectivity::diagnose_error(options, error).await {
-            Failure { exit: Exit::Unavailable, message, .. } => {
-                Ok(Err(message.trim_start_matches("unavailable: ").to_owned()))
-            }
-            failure => Err(failure),
-        },
-    }
-}
+use leasehold_client::{NodeHealth, NodeStatus, Role, StatusResponse};
 
 pub(super) fn outage_reason(status: &StatusResponse) -> String {
     let reason = if status.trouble.is_empty() { "no leader" } else { &status.trouble };
@@ -34,7 +10,8 @@ pub(super) fn outage_reason(status: &StatusResponse) -> String {
     [reason].into_iter().chain(problems).collect::<Vec<_>>().join("; ")
 }
 
-pub(super) fn reported_problem(node: &NodeStatus) -> Option<&str> {
+/// Returns what the responding node has found wrong with `node`.
+pub fn reported_problem(node: &NodeStatus) -> Option<&str> {
     node.health.as_ref().map(|health| health.problem.as_str()).filter(|problem| !problem.is_empty())
 }
 

@@ -1,0 +1,109 @@
+//! Orders concurrent `cluster can-stop --wait` commands, so that two nodes cannot each stop on the assumption that the
+//! other keeps running.
+//!
+//! All commands hold the same lock in shared mode, and the fencing tokens determine the order. A command approves a stop
+//! only while its entry is a claim, and every later command counts that claim whatever becomes of the node. A
+//! successful command lets its claim expire, so that it also covers the time until the node has stopped.
+
+use std::time::Duration;
+
+use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, LockMode, LockSpec, Renewed, Wait};
+use leasehold_platform::stop_queue::{LOCK_NAME, NAMESPACE, claimed_node, owner, queued_node};
+use tokio::time::timeout;
+
+/// How long a node counts as stopping after its command has exited.
+pub const RESERVATION_TTL: Duration = Duration::from_secs(15);
+/// The timeout for each operation on the queue, long enough to outlast an election.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The ids of the nodes that are about to stop.
+#[derive(Debug, Default)]
+pub(super) struct StoppingNodes {
+    /// The nodes whose claim is older than this command's entry. Their stop may have been approved.
+    pub(super) claimed_ahead: Vec<u64>,
+    pub(super) all: Vec<u64>,
+}
+
+#[derive(Debug)]
+pub(super) enum QueueError {
+    /// The cluster does not let this client use the queue, for example because of its role or a limit.
+    Rejected(String),
+    Unavailable(String),
+}
+
+impl From<Error> for QueueError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Refused { .. } | Error::InvalidArgument { .. } => Self::Rejected(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+}
+
+/// One command's access to the queue.
+pub(super) struct StopQueue {
+    options: ClientOptions,
+    client: Option<Client>,
+    /// This command's entry, and whether it is a claim.
+    entry: Option<(Acquired, bool)>,
+}
+
+impl StopQueue {
+    pub(super) fn new(options: &ClientOptions) -> Self {
+        let options = ClientOptions { namespace: NAMESPACE.to_owned(), ..options.clone() };
+        Self { options, client: None, entry: None }
+    }
+
+    /// Renews this command's entry. If it has none of this kind, it takes the last position.
+    pub(super) async fn enter(&mut self, node: u64, is_claim: bool) -> Result<(), QueueError> {
+        with_timeout(async {
+            let client = self.connect().await?;
+            if let Some((grant, _)) = self.entry.as_ref().filter(|(_, was_claim)| *was_claim == is_claim)
+                && matches!(client.renew(&grant.lease, None).await?, Renewed::Alive { .. })
+            {
+                return Ok(());
+            }
+            self.leave().await;
+            let request = client.raw([LockSpec { name: LOCK_NAME.to_owned(), mode: LockMode::Shared }]);
+            let request = request.ttl(RESERVATION_TTL).owner(owner(node, is_claim));
+            let Acquisition::Acquired(grant) = request.run(Wait::Try).await? else {
+                let reason = format!("another client holds the lock {LOCK_NAME:?} in the namespace {NAMESPACE:?}");
+                return Err(QueueError::Rejected(reason));
+            };
+            self.entry = Some((grant, is_claim));
+            Ok(())
+        })
+        .await
+    }
+
+    pub(super) async fn read(&mut self) -> Result<StoppingNodes, QueueError> {
+        let holders = with_timeout(async { Ok(self.connect().await?.get(LOCK_NAME).await?.holders) }).await?;
+        let own_token = self.entry.as_ref().map_or(u64::MAX, |(grant, _)| grant.token.0);
+        let ahead = holders.iter().filter(|holder| holder.token < own_token);
+        Ok(StoppingNodes {
+            claimed_ahead: ahead.filter_map(|holder| claimed_node(&holder.owner)).collect(),
+            all: holders.iter().filter_map(|holder| queued_node(&holder.owner)).collect(),
+        })
+    }
+
+    /// Removes this command's entry. If that fails, the entry expires.
+    pub(super) async fn leave(&mut self) {
+        if let (Some(client), Some((grant, _))) = (&self.client, self.entry.take()) {
+            let _best_effort = with_timeout(async { Ok(client.release(LOCK_NAME, grant.token).await?) }).await;
+        }
+    }
+
+    async fn connect(&mut self) -> Result<Client, Error> {
+        match &self.client {
+            Some(client) => Ok(client.clone()),
+            None => Ok(self.client.insert(Client::connect(self.options.clone()).await?).clone()),
+        }
+    }
+}
+
+fn with_timeout<T>(
+    operation: impl Future<Output = Result<T, QueueError>>,
+) -> impl Future<Output = Result<T, QueueError>> {
+    let operation = timeout(OPERATION_TIMEOUT, Box::pin(operation));
+    async { operation.await.unwrap_or_else(|_| Err(QueueError::Unavailable("the request timed out".to_owned()))) }
+}
