@@ -89,8 +89,8 @@ pub use api::activity::{top, tracked_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{
-    change_setting, cluster_backup, cluster_status, cluster_status_with_redis_rejections, limits, raise_level,
-    remove_node, set_limits, settings, transfer_leader,
+    change_setting, cluster_backup, cluster_status, cluster_status_with_redis_rejections, force_remove_node, limits,
+    raise_level, remove_node, set_limits, settings, transfer_leader,
 };
 pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
 pub use api::election::{Election, Leader, Leadership};

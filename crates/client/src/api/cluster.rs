@@ -85,10 +85,20 @@ pub async fn transfer_leader(options: &ClientOptions, node: Option<u64>) -> Resu
     call_cluster_service(options, kind, |mut client| async move { client.transfer_leader(request).await }).await
 }
 
-/// Permanently removes a node from the cluster. Rejected if the remaining live nodes would not form a quorum. Endpoints
-/// are tried in turn until one responds.
+/// Permanently removes a node from the cluster. Rejected unless the voters that can commit are a majority both before
+/// and after the removal. Endpoints are tried in turn until one responds.
 pub async fn remove_node(options: &ClientOptions, node: u64) -> Result<(), Error> {
-    let call = |mut client: ClusterClient| async move { client.remove_node(RemoveNodeRequest { node }).await };
+    request_removal(options, RemoveNodeRequest { node, force: false }).await
+}
+
+/// Like [`remove_node`], but counts every voter that responds, even if it is sick or lagging. This can end service until
+/// that voter recovers.
+pub async fn force_remove_node(options: &ClientOptions, node: u64) -> Result<(), Error> {
+    request_removal(options, RemoveNodeRequest { node, force: true }).await
+}
+
+async fn request_removal(options: &ClientOptions, request: RemoveNodeRequest) -> Result<(), Error> {
+    let call = |mut client: ClusterClient| async move { client.remove_node(request).await };
     call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)
 }
 

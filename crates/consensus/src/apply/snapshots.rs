@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use leasehold_state_machine::storage::SnapshotFile;
 use parking_lot::Mutex;
-use rustix::fs::statvfs;
 use tokio::sync::Notify;
 
 use crate::apply::log_retention::SnapshotTransfers;
 use crate::apply::published::PublishedState;
+use crate::storage::disk_space;
 use crate::types::runtime::spawn_blocking;
 
 /// Delay before a full disk is checked again for space for a snapshot.
@@ -36,8 +36,13 @@ impl SnapshotStore {
         Arc::new(Self { dir, newest: Mutex::new(newest), build_request: Notify::new(), transfers })
     }
 
-    /// Waits until the disk has space for a snapshot slightly larger than the newest one. The wait is bounded, because
-    /// the state may have shrunk since that snapshot.
+    /// Returns the disk space for a snapshot that is slightly larger than the newest one.
+    pub(crate) fn bytes_for_next(&self) -> u64 {
+        self.newest.lock().as_ref().map_or(0, |newest| newest.size_bytes + newest.size_bytes / 8)
+    }
+
+    /// Waits until the disk has space for the next snapshot. The wait is bounded, because the state may have shrunk
+    /// since the newest one.
     ///
     /// Waiting is better than failing: openraft stops a node whose snapshot fails, whereas the remaining space may be
     /// enough for the log for a long time.
@@ -47,10 +52,8 @@ impl SnapshotStore {
         self.remove_older_than(&newest).await;
         let bytes = newest.size_bytes;
         for attempt in 0..DISK_SPACE_CHECKS_MAX {
-            // Some file systems do not report their size.
-            let Some(disk) = statvfs(&self.dir).ok().filter(|disk| disk.f_blocks > 0) else { return };
-            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-            if free >= bytes + bytes / 8 {
+            let Some((_, free)) = disk_space(&self.dir) else { return };
+            if free >= self.bytes_for_next() {
                 return;
             }
             if attempt == 0 {

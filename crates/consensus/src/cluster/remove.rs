@@ -4,15 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use leasehold_platform::stop_queue;
 
 use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
-use crate::transport::Transport;
-use crate::types::{NodeNumber, RaftId, format_node_numbers};
+use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
+use crate::raft::progress::Evidence;
+use crate::transport::{Transport, is_from_member};
+use crate::types::clock::{deadline_after, time_until};
+use crate::types::{Membership, NodeNumber, RaftId, Role, format_node_numbers};
 
 /// Removes nodes while this node is the leader.
 #[derive(Clone)]
 pub(crate) struct NodeRemover {
     pub(crate) changer: Arc<MembershipChanger>,
+    pub(crate) stalls: Arc<StallMonitor>,
     pub(crate) transport: Arc<Transport>,
 }
 
@@ -28,7 +33,7 @@ pub(crate) enum RemoveOutcome {
 
 impl NodeRemover {
     /// Removes a node, including any members left over from its earlier data directories.
-    pub(crate) async fn remove(&self, number: NodeNumber) -> RemoveOutcome {
+    pub(crate) async fn remove(&self, number: NodeNumber, force: bool) -> RemoveOutcome {
         let committed = self.changer.committed_membership().filter(|committed| !is_joint(committed.membership()));
         let Some(committed) = committed else { return RemoveOutcome::NotLeader };
         let membership = committed.membership();
@@ -38,20 +43,8 @@ impl NodeRemover {
             let nodes = format_node_numbers(&nodes);
             return RemoveOutcome::UnknownNode(format!("the cluster has no node {number}; its nodes are {nodes}"));
         }
-        let probes = join_all(membership.nodes().map(|(id, member)| async move {
-            let is_up = *id == self.changer.own_id()
-                || self.transport.is_member_at(&self.transport.address_book.address(*id, member), *id, member).await;
-            (*id, is_up)
-        }));
-        let voter_ids: BTreeSet<RaftId> = membership.voter_ids().collect();
-        let (voters, learners): (Vec<_>, Vec<_>) = probes.await.into_iter().partition(|(id, _)| voter_ids.contains(id));
-        if let Err(reason) = check_quorum_after_removal(number, &voters) {
-            return RemoveOutcome::Rejected(reason);
-        }
-        let is_voter = voters.iter().any(|(id, _)| belongs_to_node(id));
-        if !is_voter && learners.iter().any(|(id, is_up)| belongs_to_node(id) && *is_up) {
-            let reason = format!("node {number} is joining and would rejoin if removed: stop it first");
-            return RemoveOutcome::Rejected(reason);
+        if let Err(outcome) = self.check(membership, number, force).await {
+            return outcome;
         }
         if belongs_to_node(&self.changer.own_id()) {
             // The leader does not remove itself. The caller retries with the new leader.
@@ -64,47 +57,51 @@ impl NodeRemover {
         let is_removed = after.is_some_and(|after| !after.nodes().any(|(id, _)| belongs_to_node(id)));
         if is_removed { RemoveOutcome::Removed } else { RemoveOutcome::NotLeader }
     }
-}
 
-/// Returns an error unless the reachable voters are a majority of the remaining voters. They must also be a majority of
-/// the current voters, without which the leader accepts no change.
-fn check_quorum_after_removal(number: NodeNumber, voters: &[(RaftId, bool)]) -> Result<(), String> {
-    let remaining: Vec<(RaftId, bool)> = voters.iter().copied().filter(|(id, _)| id.number() != number).collect();
-    let has_majority = |voters: &[(RaftId, bool)]| 2 * voters.iter().filter(|(_, is_up)| *is_up).count() > voters.len();
-    if remaining.is_empty() {
-        return Err(format!("node {number} is the only node in the cluster"));
-    }
-    let problem = match (has_majority(voters), has_majority(&remaining)) {
-        (true, true) => return Ok(()),
-        (false, _) => "the cluster has no majority".to_owned(),
-        (true, false) => format!("without node {number} the cluster would have no majority"),
-    };
-    let unreachable: BTreeSet<NodeNumber> =
-        voters.iter().filter(|(_, is_up)| !is_up).map(|(id, _)| id.number()).collect();
-    Err(format!(
-        "{problem}, because these nodes are unreachable: {}. Start them first",
-        format_node_numbers(&unreachable)
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn removal_requires_quorum_of_remaining_voters() {
-        let error_for = |node_number, up: &[bool]| {
-            let voters: Vec<(RaftId, bool)> = (1..).map(RaftId).zip(up.iter().copied()).collect();
-            check_quorum_after_removal(node_number, &voters).err().unwrap_or_default()
-        };
-        assert_eq!((error_for(3, &[true, true, false]), error_for(2, &[true, true])), (String::new(), String::new()));
-        assert!(error_for(3, &[true, false, true]).contains("without node 3 the cluster would have no majority"));
-        assert!(error_for(1, &[true]).contains("the only node"));
+    /// A node that has just started, joined or been elected needs a moment to show that it works, so a lack of evidence
+    /// is checked again for a while.
+    async fn check(&self, membership: &Membership, number: NodeNumber, force: bool) -> Result<(), RemoveOutcome> {
+        let leadership = &self.stalls.leadership;
+        let deadline = deadline_after(leadership.stall_limits().failed);
+        loop {
+            let catch_up_index = leadership.catch_up_index();
+            let evidence = self.query_members(membership, number).await;
+            let is_voter = membership.voter_ids().any(|id| id.number() == number);
+            let is_joining = !is_voter && evidence.iter().any(|(id, _)| id.number() == number);
+            let health = self.stalls.health(evidence, catch_up_index);
+            health.check_removal(number, true).map_err(RemoveOutcome::Rejected)?;
+            if is_joining {
+                let reason = format!("node {number} is joining and would rejoin if removed: stop it first");
+                return Err(RemoveOutcome::Rejected(reason));
+            }
+            match health.check_removal(number, force) {
+                Err(_) if leadership.role() != Role::Leader => return Err(RemoveOutcome::NotLeader),
+                Err(_) if !time_until(deadline).is_zero() => tokio::time::sleep(SAMPLE_INTERVAL).await,
+                checked => return checked.map_err(RemoveOutcome::Rejected),
+            }
+        }
     }
 
-    #[test]
-    fn removal_without_current_quorum_is_rejected() {
-        let error = check_quorum_after_removal(2, &[(RaftId(1), true), (RaftId(2), false)]).unwrap_err();
-        assert!(error.starts_with("the cluster has no majority") && error.contains("unreachable: 2"), "{error}");
+    /// Returns the evidence of the members that respond. Those other than `removed` whose stop `cluster can-stop` has
+    /// approved count as stopping.
+    async fn query_members(&self, membership: &Membership, removed: NodeNumber) -> Vec<(RaftId, Evidence)> {
+        let queries = membership.nodes().map(|(id, member)| async move {
+            if *id == self.changer.own_id() {
+                return Some((*id, Evidence::from(self.stalls.progress())));
+            }
+            let response = self.transport.identify(&self.transport.address_book.address(*id, member)).await.ok()?;
+            is_from_member(&response, *id, member).then(|| (*id, Evidence::from(&response)))
+        });
+        let mut evidence: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
+        let queue =
+            self.stalls.leadership.published.state.read().get_lock(stop_queue::NAMESPACE, stop_queue::LOCK_NAME);
+        let holders = queue.iter().flat_map(|queue| &queue.holders);
+        let approved: BTreeSet<_> = holders.filter_map(|holder| stop_queue::claimed_node(&holder.owner)).collect();
+        for (id, known) in &mut evidence {
+            if let Some(report) = &mut known.report {
+                report.is_stopping |= id.number() != removed && approved.contains(&id.number());
+            }
+        }
+        evidence
     }
 }

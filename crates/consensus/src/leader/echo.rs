@@ -68,9 +68,9 @@ async fn send_echo(monitor: &StallMonitor, id: RaftId, member: &Member) -> bool 
     // The second timeout applies while the round trip is unknown.
     let timeout = monitor.leadership.stall_limits().echo.max(transport.timing.call_timeout(Duration::ZERO));
     match tokio::time::timeout(timeout, call).await {
-        Ok(Ok(response)) => network.peer_stats.for_peer(id).record_progress(response.into_inner().progress),
+        Ok(Ok(response)) => network.peer_stats.for_peer(id).record_report(response.into_inner().progress),
         // The peer runs an older build.
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {}
+        Ok(Err(status)) if status.code() == Code::Unimplemented => network.peer_stats.for_peer(id).record_report(None),
         _ => {
             transport.handle_rpc_error(id, member, purpose);
             return false;

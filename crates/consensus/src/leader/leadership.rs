@@ -15,7 +15,7 @@ use crate::apply::published::PublishedState;
 use crate::leader::lag::CommitHistory;
 use crate::raft::network::Network;
 use crate::raft::peer_stats::PeerStats;
-use crate::raft::progress::StallLimits;
+use crate::raft::progress::{Evidence, StallLimits};
 use crate::raft::{Raft, server_changes};
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
@@ -145,7 +145,9 @@ impl Leadership {
         // Skip the first sample after contact is established: openraft may not have processed the leader's commit index
         // yet.
         if was_known && leader.is_some() {
-            self.commit_history.lock().record(self.published.clock.monotonic(), self.commit_index());
+            // A new leader knows no commit index until it has committed an entry itself.
+            let committed = self.commit_index().max(self.published.applied_index());
+            self.commit_history.lock().record(self.published.clock.monotonic(), committed);
         }
     }
 
@@ -195,6 +197,15 @@ impl Leadership {
         let (mut peers, timeout) = (self.network.peer_stats.peers(), self.scaled_contact_timeout());
         peers.retain(|_, peer| peer.has_responded_within(timeout));
         peers
+    }
+
+    /// Returns what the peers have reported within `age_max`. A leader also requires that they respond to heartbeats.
+    pub(crate) fn recent_evidence(&self, age_max: Duration) -> BTreeMap<RaftId, Evidence> {
+        let matched = self.raft.data_metrics().borrow_watched().replication.clone();
+        let peers = if matched.is_some() { self.responsive_peers() } else { self.network.peer_stats.peers() };
+        let index = |id| matched.as_ref().and_then(|all| *all.get(&id)?).map_or(0, |last| last.index);
+        let evidence = |id, peer: &PeerStats| Some(Evidence { index: index(id), ..peer.recent_evidence(age_max)? });
+        peers.into_iter().filter_map(|(id, peer)| Some((id, evidence(id, &peer)?))).collect()
     }
 
     pub(crate) fn record_commit(&self, leader: LeaderId, commit: Option<LogId>) {

@@ -2,8 +2,9 @@
 //!
 //! Commands go through [`forward`] and [`queue`] to the [`proposer`], and linearizable reads through [`read_index`].
 //! [`leadership`] tracks the current leader. [`failover`] and [`transfer`] replace it. [`stalls`] and [`echo`] measure
-//! progress, from which [`health`] is derived.
+//! progress, [`assessment`] judges each voter by it, and [`health`] explains the result.
 
+pub(crate) mod assessment;
 pub(crate) mod bootstrap_command;
 pub(crate) mod echo;
 pub(crate) mod failover;

@@ -11,9 +11,9 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_proto::peer as pb;
 
 use crate::apply::published::PublishedState;
+use crate::leader::assessment::{Assessment, Baseline};
 use crate::leader::leadership::Leadership;
 use crate::options::Tuning;
-use crate::raft::progress::Progress;
 use crate::raft::{Raft, membership};
 use crate::transport::links::ProbeReport;
 use crate::transport::{Client, ConnectionPurpose, Transport, is_from_member};
@@ -122,19 +122,18 @@ impl Prober {
         let is_voter = membership.voter_ids().any(|voter| voter == id);
         let own_ms = i64::try_from(self.published.clock.unix_time().saturating_sub(round_trip / 2).as_millis()).ok();
         let peer_ms = i64::try_from(response.unix_ms).ok().filter(|ms| is_voter && *ms > 0);
-        let voters = membership::voter_node_numbers(&self.raft);
-        let reachable_voter_count = 1 + response.round_trips.iter().filter(|to| voters.contains(&to.node)).count();
         let has_same_leader =
             response.leader.is_some() && response.leader.map(RaftId) == *self.leadership.known_leader().borrow();
-        let has_caught_up = required_index.is_some_and(|required_index| response.applied >= required_index);
-        let is_healthy = match response.progress.clone().map(Progress::from) {
-            Some(progress) => progress.can_lead(&membership.voter_ids().collect(), self.leadership.stall_limits()),
-            None => 2 * reachable_voter_count > voters.len(),
-        };
+        let voters: BTreeSet<RaftId> = membership.voter_ids().collect();
+        let baseline = required_index.map(|index| Baseline::new(index, self.leadership.stall_limits()));
+        let is_healthy = baseline.is_some_and(|baseline| Assessment::new(response.into(), baseline).can_lead(&voters));
+        // A build before 0.3.0 reports its links only here.
+        let reached = response.round_trips.iter().filter(|to| voters.iter().any(|voter| voter.number() == to.node));
+        let reaches_quorum = 2 * (1 + reached.count()) > voters.len();
         Some(ProbeReport {
             clock_offset_ms: peer_ms.zip(own_ms).map(|(peer, own)| peer - own),
             leader_priority: response.leader_priority,
-            can_lead: is_voter && has_caught_up && has_same_leader && is_healthy,
+            can_lead: is_voter && has_same_leader && is_healthy && reaches_quorum,
         })
     }
 

@@ -1,6 +1,6 @@
 //! Measures stalls of this node's disk, log, links and process, and logs those that last.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,10 +9,11 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 
-use crate::leader::health::{CPU_REMEDY, DESCRIPTORS_REMEDY, DISK_REMEDY, LINK_REMEDY};
+use crate::leader::assessment::{Baseline, Voters};
+use crate::leader::health::{CPU_REMEDY, ClusterHealth, DESCRIPTORS_REMEDY, DISK_REMEDY, LINK_REMEDY, SPACE_REMEDY};
 use crate::leader::leadership::Leadership;
 use crate::raft::membership;
-use crate::raft::progress::{Progress, StallLimits};
+use crate::raft::progress::{Evidence, Progress, StallLimits};
 use crate::storage::log::LogStore;
 use crate::types::{RaftId, Role};
 
@@ -53,6 +54,11 @@ struct PauseHistory {
 }
 
 impl PauseHistory {
+    /// Returns by how much a sample at `now` is late.
+    fn lateness(&self, now: Duration) -> Duration {
+        self.last_sample_at.map_or(Duration::ZERO, |last| now.saturating_sub(last + SAMPLE_INTERVAL))
+    }
+
     /// Returns whether the process is starved. One pause is never enough, however long it is.
     fn sample(&mut self, now: Duration, election_max: Duration) -> bool {
         // The round trip is left out, because the pauses inflate it.
@@ -90,6 +96,8 @@ impl EchoState {
 struct StallTimers {
     disk: StallTimer,
     log: StallTimer,
+    /// Runs while the leader's heartbeats arrive, but neither entries nor a snapshot.
+    appends: StallTimer,
     forwarding: StallTimer,
     /// Runs while an echo to the leader is pending and its heartbeats arrive.
     leader_echoes: StallTimer,
@@ -98,21 +106,40 @@ struct StallTimers {
     descriptors: StallTimer,
     pauses: PauseHistory,
     lacks_cpu: bool,
+    lacks_disk_space: bool,
+    is_backing_off: bool,
+    step_down_delay: Duration,
     links: BTreeMap<RaftId, EchoState>,
 }
 
 pub(crate) struct StallMonitor {
-    pub(super) leadership: Arc<Leadership>,
+    pub(crate) leadership: Arc<Leadership>,
     log: LogStore,
     timers: Mutex<StallTimers>,
-    pub(super) is_backing_off: AtomicBool,
     pub(crate) is_stopping: AtomicBool,
 }
 
 impl StallMonitor {
     pub(crate) fn new(leadership: Arc<Leadership>, log: LogStore) -> Arc<Self> {
-        let (timers, is_backing_off, is_stopping) = Default::default();
-        Arc::new(Self { leadership, log, timers, is_backing_off, is_stopping })
+        let (timers, is_stopping) = Default::default();
+        Arc::new(Self { leadership, log, timers, is_stopping })
+    }
+
+    pub(crate) fn record_snapshot_progress(&self) {
+        self.timers.lock().appends.sample(None);
+    }
+
+    pub(crate) fn record_disk_space(&self, is_full: bool) {
+        match (std::mem::replace(&mut self.timers.lock().lacks_disk_space, is_full), is_full) {
+            (false, true) => tracing::warn!("the disk is almost full: {SPACE_REMEDY}"),
+            (true, false) => tracing::info!("the disk has enough space again"),
+            _ => {}
+        }
+    }
+
+    pub(super) fn record_backoff(&self, is_backing_off: bool, step_down_delay: Duration) {
+        let mut timers = self.timers.lock();
+        (timers.is_backing_off, timers.step_down_delay) = (is_backing_off, step_down_delay);
     }
 
     /// Returns the number of responses so far.
@@ -144,19 +171,22 @@ impl StallMonitor {
             // wait is the leader's stall, and must not count against the follower.
             if is_leader { metrics.last_log } else { metrics.local_committed }.map_or(0, |id| id.index)
         };
-        let has_heartbeats = leadership.leader_contact_age().is_some_and(|age| age <= limits.report_age);
+        let (now, contact_age) = (leadership.published.clock.monotonic(), leadership.leader_contact_age());
         let leader = leadership.with_current_leader(|leader, _| leader);
         let members = membership::latest(&leadership.raft);
         let lacks_descriptors = std::io::stderr().as_fd().try_clone_to_owned().is_err();
 
         let timers = &mut *self.timers.lock();
-        let lacks_cpu = timers.pauses.sample(leadership.published.clock.monotonic(), leadership.election_max);
+        // The heartbeats that arrived during a pause of this process may not have been read yet.
+        let has_heartbeats = contact_age.is_some_and(|age| age <= limits.report_age + timers.pauses.lateness(now));
+        let lacks_cpu = timers.pauses.sample(now, leadership.election_max);
         if !std::mem::replace(&mut timers.lacks_cpu, lacks_cpu) && lacks_cpu {
             tracing::warn!("this process keeps pausing: {CPU_REMEDY}");
         }
         timers.descriptors.sample(lacks_descriptors.then_some((0, 0)));
         timers.disk.sample(syncs.is_syncing.then_some((syncs.completed_count, 0)));
         timers.log.sample((applied < target).then_some((applied, term)));
+        timers.appends.sample(has_heartbeats.then_some((syncs.durable_index, term)));
         timers.links.retain(|peer, _| members.get_node(peer).is_some());
         timers.forwarding.sample(Some((forwarded_index, 0)));
         for (peer, link) in &mut timers.links {
@@ -180,23 +210,40 @@ impl StallMonitor {
         let links = timers.links.iter().filter(|(_, link)| link.response_count > 0 && link.timer.stall < limits.failed);
         Progress {
             durable_index,
+            stored_index: syncs.durable_index,
+            append_age: Some(timers.appends.stall),
             catch_up_index,
             disk_stall: timers.disk.stall,
             last_sync: syncs.last_duration,
             log_stall: timers.log.stall,
             leader_stall: timers.leader_stall,
             reachable_peers: links.map(|(peer, _)| *peer).collect(),
-            is_backing_off: self.is_backing_off.load(Ordering::Relaxed),
+            is_backing_off: timers.is_backing_off,
+            step_down_delay: timers.step_down_delay,
+            lacks_disk_space: timers.lacks_disk_space,
             lacks_cpu: timers.lacks_cpu,
             lacks_descriptors: timers.descriptors.stall >= limits.failed,
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
         }
     }
 
-    /// Returns the peers to which the link has a sustained stall.
-    pub(crate) fn lost_peers(&self) -> BTreeSet<RaftId> {
-        let limit = self.leadership.stall_limits().sustained;
-        self.timers.lock().links.iter().filter(|(_, link)| link.timer.stall >= limit).map(|(peer, _)| *peer).collect()
+    /// Assesses the voters. `catch_up_index` must have been read before the evidence was collected. Without it, only the
+    /// longest log counts as current.
+    pub(crate) fn health(&self, evidence: Vec<(RaftId, Evidence)>, catch_up_index: Option<u64>) -> ClusterHealth {
+        let (raft, limits) = (&self.leadership.raft, self.leadership.stall_limits());
+        let index = |known: &Evidence| known.report.as_ref().map_or(known.index, |report| report.durable_index);
+        let index = catch_up_index.or_else(|| evidence.iter().map(|(_, known)| index(known)).max()).unwrap_or(0);
+        let sets = membership::latest(raft).get_joint_config().clone();
+        let (observer, memory) = (*raft.node_id(), &self.leadership.network.memory_status);
+        let out_of_memory = [memory.is_full().then(|| observer.number()), Some(memory.out_of_memory_voter())];
+        let timers = self.timers.lock();
+        let lost_peers = timers.links.iter().filter(|(_, link)| link.timer.stall >= limits.sustained);
+        ClusterHealth {
+            observer,
+            voters: Voters::assess(sets, evidence, Baseline::new(index, limits)),
+            lost_peers: lost_peers.map(|(peer, _)| *peer).collect(),
+            out_of_memory: out_of_memory.into_iter().flatten().collect(),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 
+use crate::leader::assessment::{Assessment, Baseline};
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::types::{RaftId, Role, Vote};
@@ -153,7 +154,8 @@ async fn run_transfer(leadership: &Leadership, successor: RaftId, initiator: Tra
 /// Returns the other voter with the highest match index, preferring healthy ones, or `None` if this node is not the
 /// leader.
 fn best_successor(leadership: &Leadership) -> Option<RaftId> {
-    let (limits, responsive) = (leadership.stall_limits(), leadership.responsive_peers());
+    let baseline = Baseline::new(leadership.catch_up_index().unwrap_or(0), leadership.stall_limits());
+    let evidence = leadership.recent_evidence(baseline.limits.failed);
     let metrics = leadership.raft.metrics();
     let metrics = metrics.borrow_watched();
     if metrics.state != ServerState::Leader {
@@ -161,10 +163,7 @@ fn best_successor(leadership: &Leadership) -> Option<RaftId> {
     }
     let voters: BTreeSet<RaftId> = metrics.membership_config.membership().voter_ids().collect();
     let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id && voters.contains(id));
-    let is_healthy = |id| {
-        let report = responsive.get(id).map(|peer| peer.recent_progress(limits.failed));
-        report.is_some_and(|report| report.is_none_or(|report| report.can_lead(&voters, limits)))
-    };
+    let can_lead = |id| evidence.get(id).map(|known| Assessment::new(known.clone(), baseline).can_lead(&voters));
     let followers = followers.filter(|(_, matched)| matched.is_some());
-    followers.max_by_key(|(id, matched)| (is_healthy(*id), **matched)).map(|(id, _)| *id)
+    followers.max_by_key(|(id, matched)| (can_lead(*id), **matched)).map(|(id, _)| *id)
 }

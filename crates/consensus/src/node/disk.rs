@@ -1,4 +1,4 @@
-//! Measures a node's disk usage and free space.
+//! Measures a node's disk usage, and checks that the disk can take the next write.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,13 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use rustix::fs::statvfs;
 
 use super::RaftInstance;
+use crate::storage::disk_space;
+use crate::storage::log::SEGMENT_BYTES;
 use crate::types::runtime::spawn_blocking;
+use crate::types::{StopReason, histogram};
 
 /// How long a caller waits for a new sample before it gets the previous one.
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How old the evidence about the disk may get: a disk that has not been written for this long gets a test write.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One sample of the data directory's disk usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,11 +57,35 @@ impl RaftInstance {
         }
         *last_sample.lock()
     }
-}
 
-fn disk_space(root: &Path) -> Option<(u64, u64)> {
-    let disk = statvfs(root).ok().filter(|disk| disk.f_blocks > 0)?;
-    Some((disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
+    /// Reveals a hung or slow disk on an idle cluster. Runs until a write fails.
+    pub(super) async fn test_idle_disk(&self) -> StopReason {
+        loop {
+            let before = self.log.sync_status().completed_at;
+            tokio::time::sleep_until(before.unwrap_or_else(histogram::now) + CHECK_INTERVAL).await;
+            if self.identity.get().cluster.is_none() {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            } else if self.log.sync_status().completed_at == before
+                && let Err(error) = self.log.test_disk().await
+            {
+                return StopReason::Fatal(format!("a test write to the log directory failed: {error}"));
+            }
+        }
+    }
+
+    /// Reveals a full disk, which test writes miss because they overwrite allocated space. Runs until it is dropped.
+    pub(super) async fn check_free_space(&self) {
+        loop {
+            let (storage, dir) = (self.options.storage.clone(), self.options.data_dir.clone());
+            let snapshots = Arc::clone(&self.snapshots);
+            let is_full = spawn_blocking(move || {
+                let needed = SEGMENT_BYTES + snapshots.bytes_for_next();
+                storage.backend().free_bytes(&dir).is_some_and(|free| free < needed)
+            });
+            self.stalls.record_disk_space(is_full.await.unwrap_or(true));
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
 }
 
 fn file_age(path: &Path, unix: Duration) -> Option<Duration> {

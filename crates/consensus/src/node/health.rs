@@ -1,35 +1,40 @@
-//! Collects the observations that `leader::health` evaluates, and explains stalls that make this node unready.
+//! Collects the evidence that `leader::health` evaluates, and explains stalls that make this node unready.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
 
-use openraft::async_runtime::WatchReceiver as _;
-
-use super::RaftInstance;
 use super::status::NodeState;
-use crate::leader::health::{ClusterHealth, DISK_REMEDY, LINK_REMEDY, ObservedVoter};
-use crate::leader::leadership::has_single_voter;
-use crate::types::{RaftId, Role, StopReason};
+use super::{Node, RaftInstance};
+use crate::leader::assessment::Problem;
+use crate::leader::health::{ClusterHealth, DISK_REMEDY, LINK_REMEDY};
+use crate::raft::progress::Evidence;
+use crate::types::Role;
 
-/// A disk that has not been written for this long gets a test write.
-const DISK_TEST_INTERVAL: Duration = Duration::from_secs(2);
+impl Node {
+    /// Keeps this node from stepping down as the leader, so that a simulation can compare those rules with plain Raft.
+    #[doc(hidden)]
+    pub fn disable_step_downs(&self) {
+        self.instance().failover.are_step_downs_disabled.store(true, Ordering::Relaxed);
+    }
+}
 
 impl RaftInstance {
-    /// Queries all members and evaluates their health. Also returns the number of failures that they tolerate.
-    pub(super) async fn query_health(&self) -> (Vec<NodeState>, Option<u32>) {
+    /// Queries all members and evaluates their health.
+    pub(super) async fn query_health(&self) -> (Vec<NodeState>, ClusterHealth) {
         // Read these before the query: members need not have applied entries that are committed while it runs.
-        let mut catch_up_index = self.leadership.catch_up_index().unwrap_or(0);
         let has_leader = self.leadership.known_leader().borrow().is_some();
+        let mut catch_up_index = self.leadership.catch_up_index().filter(|_| has_leader);
         let mut members = self.query_members().await;
         let other_leader = members.iter().find(|member| !has_leader && member.role == Role::Leader);
         if let Some(leader) = other_leader {
-            catch_up_index = leader.progress.as_ref().map_or(leader.applied, |report| report.catch_up_index);
+            let index = leader.progress.as_ref().map_or(leader.applied, |report| report.catch_up_index);
+            catch_up_index = Some(index).filter(|index| *index > 0);
         }
-        let responding = members.iter().filter(|member| member.is_up).map(|member| {
+        let evidence = members.iter().filter(|member| member.is_up).map(|member| {
             let is_detached = other_leader.is_some() && member.raft_id == *self.raft.node_id();
-            (member.raft_id, ObservedVoter { index: member.applied, progress: member.progress.clone(), is_detached })
+            (member.raft_id, Evidence { index: member.applied, report: member.progress.clone(), is_detached })
         });
-        let health = self.health_of(responding.collect(), catch_up_index);
+        let health = self.stalls.health(evidence.collect(), catch_up_index);
         for member in &mut members {
             member.problem = if member.is_up && !member.is_voter {
                 Some(format!("node {} is joining", member.id))
@@ -38,30 +43,29 @@ impl RaftInstance {
             };
             member.failures_tolerated_after_stop = health.failures_tolerated_after_stop(member.raft_id);
         }
-        (members, health.failures_tolerated())
+        (members, health)
     }
 
-    /// Evaluates the responses to this leader's heartbeats. Returns `None` on other nodes.
-    pub(super) fn failures_tolerated(&self) -> Option<u32> {
-        if self.leadership.role() != Role::Leader {
-            return None;
-        }
-        let matched = self.raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
-        let mut reports = self.network.peer_stats.recent_progress(self.leadership.stall_limits().failed);
-        reports.insert(*self.raft.node_id(), self.stalls.progress());
-        let responding = self.leadership.responsive_peers().into_keys().chain([*self.raft.node_id()]).map(|id| {
-            let index = matched.get(&id).copied().flatten().map_or(0, |last| last.index);
-            (id, ObservedVoter { index, progress: reports.remove(&id), is_detached: false })
-        });
-        let health = self.health_of(responding.collect(), self.leadership.catch_up_index().unwrap_or(0));
-        Some(health.failures_tolerated().unwrap_or(0))
-    }
-
-    fn health_of(&self, mut responding: BTreeMap<RaftId, ObservedVoter>, catch_up_index: u64) -> ClusterHealth {
-        let (voter_sets, limits) = (self.voter_sets(), self.leadership.stall_limits());
-        responding.retain(|id, _| voter_sets.iter().any(|voters| voters.contains(id)));
-        let (observer, lost_peers) = (*self.raft.node_id(), self.stalls.lost_peers());
-        ClusterHealth { observer, voter_sets, responding, lost_peers, catch_up_index, limits }
+    /// Evaluates the recent reports. Returns the number of failures that the cluster tolerates if this node is the
+    /// leader, and which problems this node has, by their metric label.
+    pub(super) fn health_metrics(&self) -> (Option<u32>, BTreeMap<&'static str, bool>) {
+        let (own, peers) =
+            (*self.raft.node_id(), self.leadership.recent_evidence(self.leadership.stall_limits().failed));
+        let evidence = peers.into_iter().chain([(own, self.stalls.progress().into())]);
+        let health = self.stalls.health(evidence.collect(), self.leadership.catch_up_index());
+        let has = |problem| health.voters.assessed.get(&own).is_some_and(|own| own.problems.contains(&problem));
+        let problems = [
+            ("hung_disk", has(Problem::HungDisk)),
+            ("slow_disk", has(Problem::SlowDisk)),
+            ("full_disk", has(Problem::FullDisk)),
+            ("no_descriptors", has(Problem::NoDescriptors)),
+            ("pausing", has(Problem::Starved)),
+            ("lagging", has(Problem::Lagging) || has(Problem::SlowApply)),
+            ("stalled", has(Problem::Stalled)),
+            ("memory_limit", self.network.memory_status.is_full()),
+        ];
+        let is_leader = self.leadership.role() == Role::Leader;
+        (is_leader.then(|| health.failures_tolerated().unwrap_or(0)), problems.into())
     }
 
     /// Describes a lasting stall of this node or of its leader.
@@ -82,26 +86,10 @@ impl RaftInstance {
         let report = if leader == *self.raft.node_id() {
             self.stalls.progress()
         } else {
-            self.network.peer_stats.for_peer(leader).recent_progress(limits.failed)?
+            self.network.peer_stats.for_peer(leader).recent_evidence(limits.failed)?.report?
         };
         (report.log_stall >= limits.sustained).then(|| {
             format!("the leader, node {}, commits no entries: check the nodes' disks and links", leader.number())
         })
-    }
-
-    /// Reveals a hung disk on an idle cluster. Runs until a write fails.
-    pub(super) async fn test_idle_disk(&self) -> StopReason {
-        loop {
-            let before = self.log.sync_status().completed_count;
-            tokio::time::sleep(DISK_TEST_INTERVAL).await;
-            let is_idle = self.log.sync_status().completed_count == before;
-            let is_member = self.identity.get().cluster.is_some() && !has_single_voter(&self.raft);
-            if is_idle
-                && is_member
-                && let Err(error) = self.log.test_disk().await
-            {
-                return StopReason::Fatal(format!("a test write to the log directory failed: {error}"));
-            }
-        }
     }
 }

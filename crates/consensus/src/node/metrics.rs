@@ -27,6 +27,8 @@ pub struct NodeMetrics {
     pub voter_count: usize,
     /// How many more voters can fail without losing quorum. `None` unless this node is the leader.
     pub failures_tolerated: Option<u32>,
+    /// Whether this node has each of the problems that `cluster health` reports.
+    pub problems: BTreeMap<&'static str, bool>,
     /// How long the current sync of the log has been running.
     pub disk_stall: Duration,
     /// Whether the link to each other voter works.
@@ -91,6 +93,7 @@ impl Node {
         let progress = instance.stalls.progress();
         let peers = membership::voter_node_numbers(&instance.raft).into_iter().filter(|node| *node != self.id());
         let is_reachable = |node| progress.reachable_peers.iter().any(|id| id.number() == node);
+        let (failures_tolerated, problems) = instance.health_metrics();
         NodeMetrics {
             disk_stall: progress.disk_stall,
             peer_links: peers.map(|node| (node, is_reachable(node))).collect(),
@@ -98,7 +101,8 @@ impl Node {
             is_leader: leader == Some(*instance.raft.node_id()),
             term: instance.leadership.term(),
             voter_count: instance.voter_sets().iter().flatten().map(|id| id.number()).collect::<BTreeSet<_>>().len(),
-            failures_tolerated: instance.failures_tolerated(),
+            failures_tolerated,
+            problems,
             applied_index: instance.published.applied_index(),
             apply_lag: instance.leadership.apply_lag(),
             level,

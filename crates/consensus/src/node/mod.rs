@@ -306,7 +306,7 @@ impl Node {
             (state.cluster(), state.now(), state.level(), state.is_token_required())
         };
         let leader = *instance.known_leader.node_number().borrow();
-        let (members, failures_tolerated) = instance.query_health().await;
+        let (members, health) = instance.query_health().await;
         let membership_state = instance.membership_state.lock().clone();
         let restriction = instance.grace_period_reason().or_else(|| instance.no_grants_reason());
         let foreign_nodes = instance.integrity.state().foreign_cluster.describe();
@@ -319,8 +319,9 @@ impl Node {
             },
             problem: status::describe_problem(leader, &membership_state, &members)
                 .or(restriction)
-                .or_else(|| instance.commit_stall_reason()),
-            failures_tolerated,
+                .or_else(|| instance.commit_stall_reason())
+                .or_else(|| (!health.can_commit()).then(|| "no majority of the nodes can commit entries".to_owned())),
+            failures_tolerated: health.failures_tolerated(),
             cluster,
             node_id: self.id(),
             leader,

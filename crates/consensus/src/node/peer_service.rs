@@ -1,6 +1,6 @@
 //! The handlers for peer RPCs.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt};
@@ -41,7 +41,7 @@ use crate::transport::{
     parse_peer_header, peer_clocks,
 };
 use crate::types::runtime::{spawn, spawn_blocking};
-use crate::types::{LogId, RaftId, histogram};
+use crate::types::{LogId, RaftId, Vote, histogram};
 
 const OUTCOMES_PER_MESSAGE_MAX: usize = 1_024;
 
@@ -173,8 +173,24 @@ impl PeerService {
                 return Err(Status::invalid_argument("duplicate snapshot header"));
             };
             self.leadership.record_leader_contact();
+            self.stalls.record_snapshot_progress();
             receiver = run_blocking(move || receiver.write_chunk(&data).map(|()| receiver)).await?;
         }
+        // The installation takes seconds for a large state, and a new leader could not speed it up.
+        let mut installed = pin!(self.install_received_snapshot(vote, receiver));
+        loop {
+            match tokio::time::timeout(SAMPLE_INTERVAL, &mut installed).await {
+                Ok(result) => return result,
+                Err(_) => self.stalls.record_snapshot_progress(),
+            }
+        }
+    }
+
+    async fn install_received_snapshot(
+        &self,
+        vote: Vote,
+        receiver: SnapshotReceiver,
+    ) -> Result<InstallSnapshotResponse, Status> {
         let finished = spawn_blocking(move || receiver.finish()).await;
         let file = finished.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| match error {
             // This status code makes the sender verify its own copy of the file.
@@ -462,7 +478,8 @@ impl Peer for PeerService {
     async fn remove(&self, request: Request<pb::RemoveRequest>) -> RpcResult<pb::RemoveResponse> {
         use pb::remove_response::Outcome as Wire;
         self.check_sender(request.metadata())?;
-        let removing = async { Ok(Box::pin(self.remover.remove(request.into_inner().node)).await) };
+        let pb::RemoveRequest { node, force } = request.into_inner();
+        let removing = async { Ok(Box::pin(self.remover.remove(node, force)).await) };
         let (outcome, why) = match self.run_until_stopped(removing).await? {
             RemoveOutcome::Removed => (Wire::Removed, String::new()),
             RemoveOutcome::NotLeader => (Wire::NotLeading, String::new()),

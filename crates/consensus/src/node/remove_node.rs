@@ -32,15 +32,15 @@ pub enum RemoveError {
 }
 
 impl Node {
-    /// Permanently removes a node from the cluster. Fails if the reachable nodes would not form a majority without it.
-    /// If the node is the leader, leadership is transferred first.
-    pub fn remove(&self, node: NodeNumber, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
+    /// Permanently removes a node from the cluster. Fails unless the voters that can commit are a majority both with
+    /// and without it. With `force`, every voter that responds counts. A leader transfers its leadership first.
+    pub fn remove(&self, node: NodeNumber, force: bool, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
         Box::pin(async move {
             let (mut was_member, mut in_doubt) = (false, false);
             loop {
                 was_member |= self.instance().has_member(node).await;
                 let has_leader = self.instance().leadership.current_leader().is_some();
-                match self.instance().request_removal(node).await {
+                match self.instance().request_removal(node, force).await {
                     RemoveOutcome::Removed => return Ok(()),
                     // An earlier attempt removed the node, but its response was lost.
                     RemoveOutcome::UnknownNode(_) if was_member => return Ok(()),
@@ -72,17 +72,17 @@ impl RaftInstance {
         is_member.await.unwrap_or(false)
     }
 
-    async fn request_removal(&self, node: NodeNumber) -> RemoveOutcome {
+    async fn request_removal(&self, node: NodeNumber, force: bool) -> RemoveOutcome {
         use pb::remove_response::Outcome as Wire;
         let Some((leader, member)) = self.leadership.current_leader() else { return RemoveOutcome::NotLeader };
         if leader == *self.raft.node_id() {
-            return self.node_remover().remove(node).await;
+            return self.node_remover().remove(node, force).await;
         }
         let Ok(mut client) = self.transport.member_client(leader, &member, ConnectionPurpose::Control) else {
             return RemoveOutcome::NotLeader;
         };
-        let response = match client.remove(self.transport.request_to(leader, &member, pb::RemoveRequest { node })).await
-        {
+        let request = self.transport.request_to(leader, &member, pb::RemoveRequest { node, force });
+        let response = match client.remove(request).await {
             Ok(response) => response.into_inner(),
             Err(status) if status.code() == tonic::Code::Unimplemented => {
                 let reason = "the leader runs an older build that cannot remove nodes: upgrade it";

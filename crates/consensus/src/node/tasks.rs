@@ -36,7 +36,8 @@ impl RaftInstance {
     }
 
     pub(super) fn node_remover(&self) -> NodeRemover {
-        NodeRemover { changer: Arc::clone(&self.membership_changer), transport: Arc::clone(&self.transport) }
+        let (changer, stalls) = (Arc::clone(&self.membership_changer), Arc::clone(&self.stalls));
+        NodeRemover { changer, stalls, transport: Arc::clone(&self.transport) }
     }
 
     /// Builds the peer service for the current Raft id.
@@ -82,6 +83,7 @@ impl RaftInstance {
         });
         self.spawn_until_stopped(|node| async move { echo::run(&node.stalls).await });
         self.spawn_until_stopped(|node| async move { node.stop_with(node.test_idle_disk().await) });
+        self.spawn_until_stopped(|node| async move { node.check_free_space().await });
         self.spawn_until_stopped(|node| async move {
             node.stop_with(node.failover.run(&node.options, &node.forwarder).await);
         });

@@ -113,7 +113,9 @@ impl AppendTracker {
         };
         match result {
             Ok(Some(mut response)) => {
-                self.peer_stats.record_progress(response.progress.take());
+                if let Some(report) = response.progress.take() {
+                    self.peer_stats.record_report(Some(report));
+                }
                 self.progress.pending_requests.fetch_sub(1, Ordering::AcqRel);
                 self.peer_stats.set_out_of_memory(response.without_memory);
                 self.peer_stats.set_without_subscribers(response.without_subscribers);

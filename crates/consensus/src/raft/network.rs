@@ -55,8 +55,9 @@ const BACKOFF_MAX: Duration = Duration::from_millis(160);
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 /// The timeout for sending one snapshot chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
-const CHUNK_BYTES: usize = 1 << 20;
-const CHUNKS_IN_FLIGHT: usize = 4;
+/// Small enough that the recipient sees a transfer advance within its stall limit, even at 1 Mbit/s.
+const CHUNK_BYTES: usize = 64 << 10;
+const CHUNKS_IN_FLIGHT: usize = 16;
 /// Minimum number of responses on an append stream before it may be aborted to send a snapshot to a lagging peer. This
 /// guarantees that the peer makes some progress, even if the log is no longer retained for it.
 const RESPONSES_BEFORE_ABORT_MIN: u64 = 1_000;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::raft::progress::Progress;
+use crate::raft::progress::{Evidence, Progress};
 use crate::types::histogram::{Histogram, HistogramSnapshot, now};
 use crate::types::{NodeNumber, RaftId};
 
@@ -24,8 +24,8 @@ pub(crate) struct PeerStats {
     out_of_memory: AtomicBool,
     /// Whether its last response reported that no client subscribes to its events.
     without_subscribers: watch::Sender<bool>,
-    /// The peer's last report, and when it arrived.
-    progress: Mutex<Option<(Instant, Progress)>>,
+    /// The peer's last report, and when it arrived. The report is `None` if the peer has shown that it sends none.
+    progress: Mutex<Option<(Instant, Option<Progress>)>>,
 }
 
 impl Default for PeerStats {
@@ -63,14 +63,16 @@ impl PeerStats {
         self.without_subscribers.subscribe()
     }
 
-    pub(crate) fn record_progress(&self, progress: Option<pb::Progress>) {
-        if let Some(progress) = progress {
-            *self.progress.lock() = Some((now(), progress.into()));
-        }
+    /// `None` records that the peer runs a build before 0.3.0.
+    pub(crate) fn record_report(&self, report: Option<pb::Progress>) {
+        *self.progress.lock() = Some((now(), report.map(Progress::from)));
     }
 
-    pub(crate) fn recent_progress(&self, age_max: Duration) -> Option<Progress> {
-        self.progress.lock().as_ref().filter(|(at, _)| at.elapsed() <= age_max).map(|(_, progress)| progress.clone())
+    /// Returns `None` if nothing recent is known about the peer.
+    pub(crate) fn recent_evidence(&self, age_max: Duration) -> Option<Evidence> {
+        let progress = self.progress.lock();
+        let (_, report) = progress.as_ref().filter(|(at, _)| at.elapsed() <= age_max)?;
+        Some(Evidence { report: report.clone(), ..Evidence::default() })
     }
 
     fn elapsed_micros(&self) -> u64 {
@@ -93,10 +95,6 @@ impl PeerStatsMap {
     /// Returns the statistics of every peer that this node has ever had a link to.
     pub(crate) fn peers(&self) -> BTreeMap<RaftId, Arc<PeerStats>> {
         self.peers.lock().clone()
-    }
-
-    pub(crate) fn recent_progress(&self, age_max: Duration) -> BTreeMap<RaftId, Progress> {
-        self.peers.lock().iter().filter_map(|(id, peer)| Some((*id, peer.recent_progress(age_max)?))).collect()
     }
 
     /// Returns the latency distributions by node number. Samples from a node's earlier Raft ids are included, so that

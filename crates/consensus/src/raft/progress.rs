@@ -16,6 +16,10 @@ const STALL_UNIT_MIN: Duration = Duration::from_millis(800);
 pub(crate) struct Progress {
     /// The last log index that is both on disk and applied.
     pub(crate) durable_index: u64,
+    /// The last log index that is on disk.
+    pub(crate) stored_index: u64,
+    /// How long ago the current leader last got entries or a part of a snapshot through to this node.
+    pub(crate) append_age: Option<Duration>,
     /// Nodes below this index are lagging, in the reporting node's view.
     pub(crate) catch_up_index: u64,
     /// How long the current sync of the log has been running.
@@ -30,29 +34,37 @@ pub(crate) struct Progress {
     pub(crate) reachable_peers: BTreeSet<RaftId>,
     /// Whether the node has recently stepped down, and therefore avoids becoming the leader.
     pub(crate) is_backing_off: bool,
+    /// If the node has just stepped down, how long a stall must last before the next leader does so too.
+    pub(crate) step_down_delay: Duration,
     /// Whether the process keeps pausing for so long that it could not hold a quorum together.
     pub(crate) lacks_cpu: bool,
     /// Whether it is out of file descriptors. Open connections still work, but a new leader needs new ones.
     pub(crate) lacks_descriptors: bool,
+    /// Whether its disk has no room for another log segment and snapshot.
+    pub(crate) lacks_disk_space: bool,
     /// Whether it has begun to shut down. It may serve for a few more seconds, while its Redis clients move.
     pub(crate) is_stopping: bool,
 }
 
-impl Progress {
-    /// Returns how long the node currently takes to store and apply an entry, at least.
-    pub(crate) fn local_delay(&self) -> Duration {
-        self.disk_stall.max(self.last_sync).max(self.log_stall)
-    }
+/// What is known about a voter that has responded recently.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Evidence {
+    /// Stands in for the indexes of a build before 0.3.0, which sends no report.
+    pub(crate) index: u64,
+    pub(crate) report: Option<Progress>,
+    /// Whether it has no leader, although the cluster has one.
+    pub(crate) is_detached: bool,
+}
 
-    pub(crate) fn lacks_resources(&self) -> bool {
-        self.lacks_cpu || self.lacks_descriptors
+impl From<Progress> for Evidence {
+    fn from(report: Progress) -> Self {
+        Self { report: Some(report), ..Self::default() }
     }
+}
 
-    /// Returns whether leadership may be transferred to the node, which is one of `voters`.
-    pub(crate) fn can_lead(&self, voters: &BTreeSet<RaftId>, limits: StallLimits) -> bool {
-        let reaches_quorum = 2 * (1 + self.reachable_peers.intersection(voters).count()) > voters.len();
-        let is_willing = !self.is_backing_off && !self.is_stopping;
-        reaches_quorum && is_willing && !self.lacks_resources() && self.local_delay() < limits.failed
+impl From<&pb::IdentifyResponse> for Evidence {
+    fn from(response: &pb::IdentifyResponse) -> Self {
+        Self { index: response.applied, report: response.progress.clone().map(Progress::from), is_detached: false }
     }
 }
 
@@ -61,6 +73,8 @@ impl From<pb::Progress> for Progress {
         let duration = |ms: u32| Duration::from_millis(ms.into());
         Self {
             durable_index: message.durable_index,
+            stored_index: message.stored_index.max(message.durable_index),
+            append_age: message.append_age_ms.map(duration),
             catch_up_index: message.catch_up_index,
             disk_stall: duration(message.disk_stall_ms),
             last_sync: duration(message.last_sync_ms),
@@ -68,7 +82,9 @@ impl From<pb::Progress> for Progress {
             leader_stall: duration(message.leader_stall_ms),
             reachable_peers: message.reachable_peers.into_iter().map(RaftId).collect(),
             is_backing_off: message.is_backing_off,
+            step_down_delay: duration(message.step_down_delay_ms),
             lacks_cpu: message.lacks_cpu,
+            lacks_disk_space: message.lacks_disk_space,
             lacks_descriptors: message.lacks_descriptors,
             is_stopping: message.is_stopping,
         }
@@ -80,6 +96,8 @@ impl From<Progress> for pb::Progress {
         let ms = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         Self {
             durable_index: progress.durable_index,
+            stored_index: progress.stored_index,
+            append_age_ms: progress.append_age.map(ms),
             catch_up_index: progress.catch_up_index,
             disk_stall_ms: ms(progress.disk_stall),
             last_sync_ms: ms(progress.last_sync),
@@ -87,7 +105,9 @@ impl From<Progress> for pb::Progress {
             leader_stall_ms: ms(progress.leader_stall),
             reachable_peers: progress.reachable_peers.into_iter().map(|id| id.0).collect(),
             is_backing_off: progress.is_backing_off,
+            step_down_delay_ms: ms(progress.step_down_delay),
             lacks_cpu: progress.lacks_cpu,
+            lacks_disk_space: progress.lacks_disk_space,
             lacks_descriptors: progress.lacks_descriptors,
             is_stopping: progress.is_stopping,
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
+use rustix::fs::statvfs;
 
 use crate::storage::log::{MarkerStorage, Wal, open_marker, open_wal};
 
@@ -21,6 +22,10 @@ pub trait Backend: Send + Sync + 'static {
     /// Discards any data stored outside the data directory. Called when the node moves its data aside to rejoin.
     fn discard_external_data(&self) -> io::Result<()> {
         Ok(())
+    }
+    /// Returns the space that is available for `dir`, or `None` if the file system does not report it.
+    fn free_bytes(&self, _dir: &Path) -> Option<u64> {
+        None
     }
 }
 
@@ -72,4 +77,14 @@ impl Backend for FileBackend {
     fn discard_checkpoint(&self, dir: &Path) -> io::Result<()> {
         Checkpoint::discard(dir)
     }
+
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        disk_space(dir).map(|(_, free)| free)
+    }
+}
+
+/// Returns the size of the file system and the bytes that are available, or `None` if it does not report them.
+pub(crate) fn disk_space(dir: &Path) -> Option<(u64, u64)> {
+    let disk = statvfs(dir).ok().filter(|disk| disk.f_blocks > 0)?;
+    Some((disk.f_blocks.saturating_mul(disk.f_frsize), disk.f_bavail.saturating_mul(disk.f_frsize)))
 }

@@ -14,5 +14,6 @@ pub(crate) mod past_addresses;
 pub(crate) mod remedy;
 pub(crate) mod stop_marker;
 
+pub(crate) use backend::disk_space;
 pub use backend::{Backend, Storage};
 pub use log::{LogArchive, MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState};

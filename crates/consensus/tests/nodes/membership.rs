@@ -190,7 +190,7 @@ async fn peers_discover_new_address_of_moved_node() {
 }
 
 async fn remove_node(cluster: &Cluster, via: u64, node: u64) -> Result<(), RemoveError> {
-    cluster.nodes[&via].remove(node, deadline_after(TIMEOUT)).await
+    cluster.nodes[&via].remove(node, false, deadline_after(TIMEOUT)).await
 }
 
 /// Asserts that the node stops and reports that it was removed.
@@ -251,7 +251,7 @@ async fn removing_unknown_node_fails_even_after_retry() {
     cluster.stop(other).await;
     cluster.stop(leader).await;
     let node = cluster.nodes[&survivor].clone();
-    let (removed, ()) = tokio::join!(node.remove(9, deadline_after(TIMEOUT)), cluster.restart(other));
+    let (removed, ()) = tokio::join!(node.remove(9, false, deadline_after(TIMEOUT)), cluster.restart(other));
     let unknown = removed.unwrap_err().to_string();
     assert!(unknown.contains("has no node 9"), "{unknown}");
 }

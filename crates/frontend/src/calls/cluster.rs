@@ -131,7 +131,7 @@ impl CallHandler {
         let audit = self.begin_audit(client, AuditAction::RemoveNode(message.node));
         let removed = async {
             self.check_secret_if_set(&client)?;
-            match self.node.remove(message.node, time.deadline()).await {
+            match self.node.remove(message.node, message.force, time.deadline()).await {
                 Ok(()) => Ok(v1::RemoveNodeResponse {}),
                 Err(RemoveError::Rejected(reason)) => Err(CallError::RemoveNode(reason)),
                 Err(RemoveError::OutcomeUnknown) => Err(SubmitError::OutcomeUnknown.into()),

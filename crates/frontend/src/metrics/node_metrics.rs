@@ -74,6 +74,11 @@ impl MetricsText {
         self.gauge("leasehold_voters", "Voting members", node.voter_count);
         let help = "Additional voter failures that the cluster can tolerate; reported by the leader only";
         self.write_metric("leasehold_failures_tolerated", "gauge", help, node.failures_tolerated);
+        let help = "1 if this node has the problem, as `cluster health` reports it";
+        self.write_header("leasehold_node_problem", "gauge", help);
+        for (problem, has_problem) in &node.problems {
+            self.write_sample("leasehold_node_problem", &format!("{{problem=\"{problem}\"}}"), u8::from(*has_problem));
+        }
         let help = "Always 1, labeled with this node's version, commit and build id, and the cluster's format level";
         self.write_header("leasehold_build_info", "gauge", help);
         let (version, commit, build) = (env!("CARGO_PKG_VERSION"), build_id::commit(), build_id::get());

@@ -66,7 +66,7 @@ async fn cluster_changes_require_cluster_secret() {
     let mut cluster = ClusterServiceClient::new(anonymous);
     assert_eq!(code_and_reason(cluster.set_limits(change_limit("")).await), denied);
     assert_eq!(code_and_reason(cluster.raise_level(v1::RaiseLevelRequest::default()).await), denied);
-    assert_eq!(code_and_reason(cluster.remove_node(v1::RemoveNodeRequest { node: 1 }).await), denied);
+    assert_eq!(code_and_reason(cluster.remove_node(v1::RemoveNodeRequest { node: 1, force: false }).await), denied);
     assert_eq!(code_and_reason(cluster.transfer_leader(v1::TransferLeaderRequest::default()).await), denied);
     cluster.set_limits(change_limit("team")).await.expect("namespaces are still open");
     ClusterServiceClient::new(operator.clone()).set_limits(change_limit("")).await.unwrap();

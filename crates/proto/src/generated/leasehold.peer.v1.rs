@@ -130,6 +130,14 @@ pub struct Progress {
     pub lacks_descriptors: bool,
     #[prost(bool, tag = "11")]
     pub is_stopping: bool,
+    #[prost(uint64, tag = "12")]
+    pub stored_index: u64,
+    #[prost(uint32, optional, tag = "13")]
+    pub append_age_ms: ::core::option::Option<u32>,
+    #[prost(bool, tag = "14")]
+    pub lacks_disk_space: bool,
+    #[prost(uint32, tag = "15")]
+    pub step_down_delay_ms: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EchoRequest {
@@ -489,6 +497,8 @@ pub mod join_progress {
 pub struct RemoveRequest {
     #[prost(uint64, tag = "1")]
     pub node: u64,
+    #[prost(bool, tag = "2")]
+    pub force: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveResponse {

@@ -2552,6 +2552,8 @@ pub struct RoundTrip {
 pub struct RemoveNodeRequest {
     #[prost(uint64, tag = "1")]
     pub node: u64,
+    #[prost(bool, tag = "2")]
+    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeResponse {}

@@ -1,7 +1,7 @@
 //! The I/O for [`Failover`]: collects its input and performs its actions, one at a time.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -30,12 +30,14 @@ pub(crate) struct FailoverDriver {
     leader_alone: Notify,
     /// The vote of the last leader that exited or stepped down.
     leader_gone: watch::Sender<Option<Vote>>,
+    pub(crate) are_step_downs_disabled: AtomicBool,
 }
 
 impl FailoverDriver {
     pub(crate) fn new(stalls: Arc<StallMonitor>) -> Arc<Self> {
-        let (stream_broken, leader_alone, leader_gone) = Default::default();
-        Arc::new(Self { leadership: Arc::clone(&stalls.leadership), stalls, stream_broken, leader_alone, leader_gone })
+        let (stream_broken, leader_alone, leader_gone, are_step_downs_disabled) = Default::default();
+        let leadership = Arc::clone(&stalls.leadership);
+        Arc::new(Self { leadership, stalls, stream_broken, leader_alone, leader_gone, are_step_downs_disabled })
     }
 
     pub(crate) fn notify_stream_broken(&self) {
@@ -93,7 +95,7 @@ impl FailoverDriver {
                 is_probe = matches!(action, FailoverAction::ProbeLeader { .. });
                 running.set(self.perform(action, vote).fuse());
             }
-            self.stalls.is_backing_off.store(failover.is_backing_off(&view), Ordering::Relaxed);
+            self.stalls.record_backoff(failover.is_backing_off(&view), failover.step_down_delay(&view));
             self.leadership.network.is_campaign_delayed.store(!failover.may_campaign(&view), Ordering::Relaxed);
         }
     }
@@ -108,6 +110,7 @@ impl FailoverDriver {
         let is_leader = leadership.role() == Role::Leader;
         // Other nodes get reports only from echoes, which are less frequent than heartbeats.
         let report_age = if is_leader { limits.report_age } else { limits.failed };
+        let last_log_index = leadership.raft.data_metrics().borrow_watched().last_log.map_or(0, |last| last.index);
         FailoverView {
             now: leadership.published.clock.monotonic(),
             id: *leadership.raft.node_id(),
@@ -115,9 +118,12 @@ impl FailoverDriver {
             led_term: is_leader.then(|| leadership.term()),
             voter_sets: membership::latest(&leadership.raft).get_joint_config().clone(),
             own: self.stalls.progress(),
-            peers: leadership.network.peer_stats.recent_progress(report_age),
+            peers: leadership.recent_evidence(report_age),
+            catch_up_index: leadership.catch_up_index().unwrap_or(0),
+            last_log_index,
             leader_contact_age: leadership.leader_contact_age(),
             apply_lag: leadership.apply_lag(),
+            may_step_down: !self.are_step_downs_disabled.load(Ordering::Relaxed),
             priority: (!leadership.suspends_priorities()).then_some(options.leader_priority),
             links: &transport.links,
             heartbeat: transport.timing.scale_timeout(options.tuning.heartbeat),

@@ -22,9 +22,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use self::backoff::LeadershipBackoff;
-use crate::leader::health::{DISK_REMEDY, LINK_REMEDY, Reports, spare_voters};
-use crate::raft::progress::{Progress, StallLimits};
+use self::backoff::{DELAY_MAX, LeadershipBackoff};
+use crate::leader::assessment::{Assessment, Baseline, Voters};
+use crate::leader::health::{DISK_REMEDY, LINK_REMEDY};
+use crate::leader::stalls::SAMPLE_INTERVAL;
+use crate::raft::progress::{Evidence, Progress, StallLimits};
 use crate::transport::links::Links;
 use crate::types::RaftId;
 
@@ -106,10 +108,12 @@ struct FailoverView<'a> {
     led_term: Option<u64>,
     voter_sets: Vec<BTreeSet<RaftId>>,
     own: Progress,
-    /// The recent reports of other nodes. Older builds send none, so they never cause a step-down.
-    peers: BTreeMap<RaftId, Progress>,
+    peers: BTreeMap<RaftId, Evidence>,
+    catch_up_index: u64,
+    last_log_index: u64,
     leader_contact_age: Option<Duration>,
     apply_lag: u64,
+    may_step_down: bool,
     /// This node's leader priority, or `None` after a manual transfer.
     priority: Option<u32>,
     links: &'a Links,
@@ -119,20 +123,20 @@ struct FailoverView<'a> {
 }
 
 impl FailoverView<'_> {
-    /// Returns the other voters whose report satisfies `include`, if they could serve without this node.
-    fn quorum_of_peers(&self, include: impl Fn(&Progress) -> bool) -> Option<Reports<'_>> {
-        let is_voter = |id| self.voter_sets.iter().any(|voters| voters.contains(id));
-        let peers = self.peers.iter().filter(|(id, report)| is_voter(*id) && include(report));
-        let peers = peers.map(|(id, report)| (*id, Some(report))).collect();
-        spare_voters(&self.voter_sets, &peers).map(|_| peers)
+    /// Assesses the voters other than this node.
+    fn assess_peers(&self, catch_up_timeout: Duration) -> Voters {
+        // While nothing is committed, every entry that a follower still receives brings the next commit closer.
+        let index = if self.own.log_stall >= self.limits.failed { self.last_log_index } else { self.catch_up_index };
+        let baseline = Baseline { index, catch_up_timeout, limits: self.limits };
+        Voters::assess(self.voter_sets.clone(), self.peers.clone(), baseline)
     }
+}
 
-    /// Returns for how long a quorum of the followers has received no response from this leader.
-    fn unreachable_time(&self) -> Duration {
-        let stalls = self.peers.values().map(|report| report.leader_stall).filter(|stall| !stall.is_zero());
-        let shared = stalls.filter(|stall| self.quorum_of_peers(|report| report.leader_stall >= *stall).is_some());
-        shared.max().unwrap_or_default()
-    }
+/// Returns for how long a quorum of the followers has received no response from the leader.
+fn unreachable_time(followers: &Voters) -> Duration {
+    let stall = |voter: &Assessment| voter.report.as_ref().map_or(Duration::ZERO, |report| report.leader_stall);
+    let is_shared = |time: &Duration| followers.spare(|_, voter| stall(voter) >= *time).is_some();
+    followers.assessed.values().map(stall).filter(|time| !time.is_zero()).filter(is_shared).max().unwrap_or_default()
 }
 
 /// Returns whether the leader lease would have expired, had no leader without a quorum renewed it. Such a leader may
@@ -146,8 +150,10 @@ fn is_lease_void(leader_contact_age: Option<Duration>, limits: StallLimits) -> b
 struct Failover {
     /// The term that this node leads, and since when it has done so without an interruption.
     term_start: Option<(u64, Duration)>,
-    /// The term and time of the last step-down.
-    last_step_down: Option<(u64, Duration)>,
+    /// The time of the last step-down, and how long a stall must last before the next one.
+    last_step_down: Option<(Duration, Duration)>,
+    /// For how many samples the other voters could have served during the current stall of the disk.
+    dispensable_samples: u32,
     step_downs: LeadershipBackoff,
     /// Its delay is how long this node must have led, and a preferred voter must have been healthy, before a transfer.
     transfers: LeadershipBackoff,
@@ -158,15 +164,13 @@ impl Failover {
     fn decide(&mut self, event: FailoverEvent, view: &FailoverView<'_>) -> Option<FailoverAction> {
         let started = |term| self.term_start.filter(|(led, _)| *led == term).unwrap_or((term, view.now));
         self.term_start = view.led_term.map(started);
-        // If the disks of a majority hang, an exit would only keep the cluster down after they have recovered.
-        if view.own.disk_stall >= view.limits.fatal
-            && view.quorum_of_peers(|report| report.local_delay() < view.limits.failed).is_some()
-        {
+        if event == FailoverEvent::Tick && self.should_exit(view) {
             return Some(FailoverAction::Exit);
         }
-        if let Some((term, since)) = self.term_start {
+        if let Some((_, since)) = self.term_start {
             let led_for = view.now.saturating_sub(since);
-            let action = self.step_down(view, term, led_for).or_else(|| self.transfer(view, led_for))?;
+            let action = view.may_step_down.then(|| self.step_down(view, led_for)).flatten();
+            let action = action.or_else(|| self.transfer(view, led_for))?;
             self.term_start = None;
             return Some(action);
         }
@@ -192,32 +196,46 @@ impl Failover {
 
     /// A node that is backing off campaigns only after the others have had time to win.
     fn may_campaign(&self, view: &FailoverView<'_>) -> bool {
-        self.last_step_down.filter(|_| self.is_backing_off(view)).is_none_or(|(_, at)| {
+        self.last_step_down.filter(|_| self.is_backing_off(view)).is_none_or(|(at, _)| {
             view.leader_contact_age.unwrap_or(Duration::MAX).min(view.now.saturating_sub(at)) >= view.limits.failed
         })
     }
 
-    fn step_down(&mut self, view: &FailoverView<'_>, term: u64, led_for: Duration) -> Option<FailoverAction> {
-        if self.is_backing_off(view) && self.last_step_down.is_some_and(|(last, _)| last == term) {
-            return None;
+    /// Only time in which the others can serve counts. If the disks of a majority hang, an exit would only keep the
+    /// cluster down after they have recovered.
+    fn should_exit(&mut self, view: &FailoverView<'_>) -> bool {
+        if view.own.disk_stall.is_zero() {
+            self.dispensable_samples = 0;
+        } else if view.assess_peers(view.limits.failed).spare(|_, voter| voter.delay <= view.limits.failed).is_some() {
+            self.dispensable_samples += 1;
         }
+        SAMPLE_INTERVAL * self.dispensable_samples >= view.limits.fatal
+    }
+
+    /// Returns how long a stall must last before any leader steps down, because this node has just done so. If none has
+    /// needed to soon after that delay, the step-down has helped.
+    fn step_down_delay(&self, view: &FailoverView<'_>) -> Duration {
+        let is_recent = |(at, delay): &(Duration, Duration)| view.now < *at + *delay + 2 * view.limits.sustained;
+        self.last_step_down.filter(is_recent).map_or(Duration::ZERO, |(_, delay)| delay)
+    }
+
+    fn step_down(&mut self, view: &FailoverView<'_>, led_for: Duration) -> Option<FailoverAction> {
+        let delays = view.peers.values().filter_map(|peer| Some(peer.report.as_ref()?.step_down_delay));
+        let delay = delays.fold(self.step_down_delay(view), Duration::max).max(view.limits.failed);
+        let others = view.assess_peers(delay);
         let symptoms = [
-            // A report may still be about the previous leader.
-            (Symptom::Unreachable, view.unreachable_time().min(led_for), view.limits.failed),
-            (Symptom::StalledLog, view.own.log_stall, view.limits.failed),
+            (Symptom::Unreachable, unreachable_time(&others), delay),
+            (Symptom::StalledLog, view.own.log_stall, delay),
             // The followers' disks are enough to commit, so this is less urgent.
-            (Symptom::HungDisk, view.own.disk_stall, view.limits.sustained),
+            (Symptom::HungDisk, view.own.disk_stall, delay.max(view.limits.sustained)),
         ];
-        let (symptom, ..) = symptoms.into_iter().filter(|(_, stall, limit)| stall >= limit).find(|(_, stall, _)| {
-            let is_faster =
-                |report: &Progress| !report.lacks_resources() && report.local_delay() * SPEEDUP_MIN <= *stall;
-            view.quorum_of_peers(is_faster).is_some_and(|faster| {
-                // If all of them have just failed as the leader too, the cause is probably the load.
-                *stall >= view.limits.sustained || faster.values().flatten().any(|report| !report.is_backing_off)
-            })
+        let (symptom, ..) = symptoms.into_iter().find(|(_, stall, limit)| {
+            // A report may still be about the previous leader, and a step-down may have found no successor.
+            let stall = led_for.min(*stall);
+            stall >= *limit && others.spare(|_, voter| voter.delay <= stall / SPEEDUP_MIN).is_some()
         })?;
         self.step_downs.record_use(view.now);
-        self.last_step_down = Some((term, view.now));
+        self.last_step_down = Some((view.now, (delay * 2).min(DELAY_MAX)));
         Some(FailoverAction::StepDown(symptom))
     }
 

@@ -12,12 +12,16 @@ enum Report {
     Log(u64, u64),
     Leader(u64, u64),
     Cut(u64, u64),
-    BackingOff(u64),
+    /// The node has stepped down, and the next stall must last this long.
+    SteppedDown(u64, u64),
+    /// The node lacks entries, and last received some this long ago.
+    Lagging(u64, u64),
+    FullDisk(u64),
     Starved(u64),
-    /// The node is down, or runs an older build.
     Missing(u64),
+    OldBuild(u64),
 }
-use Report::{BackingOff, Cut, Disk, LastSync, Leader, Log, Missing, Starved};
+use Report::{Cut, Disk, FullDisk, Lagging, LastSync, Leader, Log, Missing, OldBuild, Starved, SteppedDown};
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -26,25 +30,33 @@ fn ms(ms: u64) -> Duration {
 /// Returns the view of node `id` in a cluster that node 1 leads.
 fn view<'a>(links: &'a Links, size: u64, id: u64, reports: &[Report]) -> FailoverView<'a> {
     let voters: BTreeSet<RaftId> = (1..=size).map(RaftId).collect();
-    let healthy = Progress { reachable_peers: voters.clone(), ..Progress::default() };
-    let mut peers: BTreeMap<_, _> = voters.iter().map(|id| (*id, healthy.clone())).collect();
+    let healthy =
+        Progress { stored_index: 9, durable_index: 9, reachable_peers: voters.clone(), ..Progress::default() };
+    let mut peers: BTreeMap<_, _> = voters.iter().map(|id| (*id, Evidence::from(healthy.clone()))).collect();
     for report in reports {
         let (Disk(id, _)
         | LastSync(id, _)
         | Log(id, _)
         | Leader(id, _)
         | Cut(id, _)
-        | BackingOff(id)
+        | SteppedDown(id, _)
+        | Lagging(id, _)
+        | FullDisk(id)
+        | OldBuild(id)
         | Missing(id)
         | Starved(id)) = *report;
-        let progress = peers.get_mut(&RaftId(id)).unwrap();
+        let evidence = peers.get_mut(&RaftId(id)).unwrap();
+        let progress = evidence.report.as_mut().unwrap();
         match *report {
             Disk(_, time) => progress.disk_stall = ms(time),
             LastSync(_, time) => progress.last_sync = ms(time),
             Log(_, time) => progress.log_stall = ms(time),
             Leader(_, time) => progress.leader_stall = ms(time),
             Cut(_, to) => assert!(progress.reachable_peers.remove(&RaftId(to))),
-            BackingOff(_) => progress.is_backing_off = true,
+            SteppedDown(_, delay) => progress.step_down_delay = ms(delay),
+            Lagging(_, age) => (progress.stored_index, progress.append_age) = (8, Some(ms(age))),
+            FullDisk(_) => progress.lacks_disk_space = true,
+            OldBuild(_) => evidence.report = None,
             Starved(_) => progress.lacks_cpu = true,
             Missing(_) => drop(peers.remove(&RaftId(id))),
         }
@@ -55,8 +67,11 @@ fn view<'a>(links: &'a Links, size: u64, id: u64, reports: &[Report]) -> Failove
         leader: Some(RaftId(1)),
         led_term: (id == 1).then_some(1),
         voter_sets: vec![voters],
-        own: peers.remove(&RaftId(id)).unwrap(),
+        own: peers.remove(&RaftId(id)).unwrap().report.unwrap(),
         peers,
+        catch_up_index: 9,
+        last_log_index: 9,
+        may_step_down: true,
         leader_contact_age: (id != 1).then_some(Duration::ZERO),
         apply_lag: 0,
         priority: Some(0),
@@ -90,13 +105,21 @@ fn leader_steps_down_only_if_majority_can_do_better() {
         ("all disks are slow", 3, &[Log(1, 3_000), LastSync(2, 1_500), LastSync(3, 1_500)], None),
         ("slow disks beat no service", 3, &[Log(1, 6_000), LastSync(2, 1_500), LastSync(3, 1_500)], Some(StalledLog)),
         ("all nodes are overloaded", 3, &[Log(1, 2_000), Log(2, 600), Log(3, 600)], None),
-        ("a follower is starved", 3, &[Log(1, 9_000), Starved(2)], None),
+        ("a follower is starved", 3, &[Log(1, 5_900), Starved(2)], None),
+        ("a starved follower beats no service", 3, &[Log(1, 6_000), Starved(2)], Some(StalledLog)),
+        ("a follower's disk is full", 3, &[Log(1, 19_900), FullDisk(2)], None),
+        ("a full disk beats no service", 3, &[Log(1, 20_000), FullDisk(2)], Some(StalledLog)),
+        ("two catch up", 5, &[Log(1, 90_000), Missing(3), Lagging(4, 1_400), Lagging(5, 1_400)], None),
+        ("one of two catches up", 5, &[Log(1, 90_000), Missing(3), Lagging(4, 0), Lagging(5, 9_000)], None),
+        ("both are stuck", 5, &[Log(1, 1_500), Missing(3), Lagging(4, 1_500), Lagging(5, 1_500)], Some(StalledLog)),
+        ("the catch-up is not needed", 5, &[Log(1, 1_500), Lagging(5, 0)], Some(StalledLog)),
+        ("a follower runs an older build", 3, &[Log(1, 9_000), OldBuild(2)], None),
         ("the followers are cut apart", 3, &[Log(1, 9_000), Cut(2, 3)], None),
         ("a follower does not report", 3, &[Log(1, 9_000), Missing(2)], None),
         ("enough followers report", 5, &[Log(1, 1_500), Missing(2)], Some(StalledLog)),
-        ("one follower has not failed yet", 3, &[Log(1, 1_500), BackingOff(2)], Some(StalledLog)),
-        ("all have failed as the leader", 3, &[Log(1, 4_900), BackingOff(2), BackingOff(3)], None),
-        ("even so, the stall lasts", 3, &[Log(1, 5_000), BackingOff(2), BackingOff(3)], Some(StalledLog)),
+        ("a step-down has not helped", 5, &[Log(1, 5_900), SteppedDown(2, 3_000), SteppedDown(3, 6_000)], None),
+        ("even so, the stall lasts", 5, &[Log(1, 6_000), SteppedDown(3, 6_000)], Some(StalledLog)),
+        ("a slow catch-up gets more time, too", 3, &[Log(1, 9_000), SteppedDown(2, 6_000), Lagging(3, 5_900)], None),
         ("two nodes", 2, &[Log(1, 9_000)], None),
         ("single node", 1, &[Log(1, 99_000), Disk(1, 99_000)], None),
     ];
@@ -116,13 +139,33 @@ fn new_leader_ignores_reports_about_its_predecessor() {
 #[test]
 fn leader_that_is_not_replaced_steps_down_at_growing_intervals() {
     let links = Links::default();
-    let mut view = view(&links, 3, 1, &[Log(1, 9_000)]);
+    let mut view = view(&links, 3, 1, &[Log(1, 900_000)]);
     let mut failover = settled(&view);
     let seconds = (100..2_000).filter(|second| {
         view.now = Duration::from_secs(*second);
         failover.decide(Tick, &view).is_some()
     });
-    assert_eq!(seconds.collect::<Vec<_>>(), [100, 110, 130, 170, 250, 410, 730, 1_330, 1_930]);
+    assert_eq!(seconds.collect::<Vec<_>>(), [100, 104, 111, 124, 149, 198, 295, 488, 873, 1_474]);
+}
+
+#[test]
+fn step_down_that_helped_does_not_delay_the_next() {
+    let links = Links::default();
+    let mut view = view(&links, 3, 1, &[Log(1, 1_500)]);
+    let (mut failover, start) = (settled(&view), view.now);
+    assert_eq!(failover.decide(Tick, &view), Some(StepDown(StalledLog)));
+    for (elapsed, delay) in [(12_900, 3_000), (13_000, 0)] {
+        view.now = start + ms(elapsed);
+        assert_eq!(failover.step_down_delay(&view), ms(delay));
+    }
+}
+
+/// The followers have every committed entry, but the leader has a backlog from earlier terms.
+#[test]
+fn transfer_of_uncommitted_entries_is_progress() {
+    let links = Links::default();
+    let view = FailoverView { catch_up_index: 5, ..view(&links, 3, 1, &[Log(1, 9_000), Lagging(2, 0)]) };
+    assert_eq!(settled(&view).decide(Tick, &view), None);
 }
 
 #[test]
@@ -177,15 +220,19 @@ fn followers_campaign_in_turns_unless_lagging() {
 }
 
 #[test]
-fn node_with_hung_disk_exits_only_if_others_form_quorum() {
-    let table: [(&[Report], _); 4] = [
-        (&[Disk(2, 60_000)], Some(Exit)),
-        (&[Disk(2, 59_000)], None),
-        (&[Disk(2, 60_000), Disk(3, 2_000)], None),
-        (&[Disk(2, 60_000), Missing(3)], None),
+fn node_with_hung_disk_exits_once_others_have_formed_quorum_for_a_minute() {
+    let (links, mut failover) = (Links::default(), Failover::default());
+    let phases: [(&[Report], _, _); 6] = [
+        (&[Disk(2, 9_000)], 599, None),
+        (&[], 1, None),
+        (&[Disk(2, 99_000), Disk(3, 2_000)], 999, None),
+        (&[Disk(2, 99_000), Missing(3)], 999, None),
+        (&[Disk(2, 99_000)], 599, None),
+        (&[Disk(2, 99_000)], 1, Some(Exit)),
     ];
-    for (reports, action) in table {
-        assert_eq!(Failover::default().decide(Tick, &view(&Links::default(), 3, 2, reports)), action, "{reports:?}");
+    for (reports, ticks, action) in phases {
+        let view = view(&links, 3, 2, reports);
+        assert_eq!((0..ticks).find_map(|_| failover.decide(Tick, &view)), action, "{reports:?}");
     }
 }
 

@@ -94,6 +94,7 @@ fn clone_result(result: &io::Result<()>) -> io::Result<()> {
 pub(crate) struct SyncStatus {
     pub(crate) is_syncing: bool,
     pub(crate) completed_count: u64,
+    pub(crate) completed_at: Option<Instant>,
     pub(crate) last_duration: Duration,
     pub(crate) durable_index: u64,
 }
@@ -221,6 +222,7 @@ impl Flusher {
         let mut queue = self.queue.lock();
         queue.status.is_syncing = false;
         queue.status.completed_count += 1;
+        queue.status.completed_at = Some(histogram::now());
         if let Ok((last, duration)) = result {
             (queue.status.durable_index, queue.status.last_duration) = (last.map_or(0, StoredLogId::index), duration);
         }

@@ -7,8 +7,9 @@ use super::flusher::SyncCompletion;
 use super::record::{StoredLogId, StoredPayload, StoredVote};
 use super::segments::{SegmentedWal, WalLimits};
 
+pub(crate) const SEGMENT_BYTES: u64 = 16 << 20;
 const DEFAULT_LIMITS: WalLimits =
-    WalLimits { segment_bytes: 16 << 20, cached_entries: 20_000, unwritten_bytes_max: 256 << 20 };
+    WalLimits { segment_bytes: SEGMENT_BYTES, cached_entries: 20_000, unwritten_bytes_max: 256 << 20 };
 
 /// The state of a log, including writes that have not been synced yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

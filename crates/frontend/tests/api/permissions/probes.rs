@@ -249,7 +249,9 @@ impl Probe<'_> {
             "TransferLeader" => {
                 is_permitted(client.try_call_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await)
             }
-            "RemoveNode" => is_permitted(client.try_call_grpc(&method, v1::RemoveNodeRequest { node: 9 }).await),
+            "RemoveNode" => {
+                is_permitted(client.try_call_grpc(&method, v1::RemoveNodeRequest { node: 9, force: false }).await)
+            }
             "Access.List" => client.call_grpc::<_, ()>("AccessService/List", ()).await.is_some(),
             "Access.ListLocks" => {
                 let list = v1::ListPrincipalLocksRequest { principal: "other".into(), ..Default::default() };

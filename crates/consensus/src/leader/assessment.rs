@@ -1,0 +1,173 @@
+//! The one judgement of a voter (RULES.md, M123): how soon could it durably append the next entry?
+//!
+//! Step-downs, exits, transfers, removals, health and the metrics all derive from [`Assessment::new`]. A voter without
+//! recent evidence has no assessment, so it never counts towards a quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::raft::progress::{Evidence, Progress, StallLimits};
+use crate::types::RaftId;
+
+/// Why a voter cannot be relied on. Causes come before their usual effects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Problem {
+    Stopping,
+    HungDisk,
+    SlowDisk,
+    FullDisk,
+    NoDescriptors,
+    Starved,
+    Detached,
+    /// Its log lacks committed entries.
+    Lagging,
+    /// It applies no entries, although some are pending.
+    Stalled,
+    /// It stores entries in time, but applies them late.
+    SlowApply,
+}
+
+impl Problem {
+    /// Returns whether a voter with this problem still stores entries, if only slowly or for a while.
+    fn allows_commits(self) -> bool {
+        matches!(self, Self::SlowDisk | Self::FullDisk | Self::Starved | Self::SlowApply)
+    }
+}
+
+/// What voters are measured against.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Baseline {
+    /// A voter below this log index is lagging.
+    pub(crate) index: u64,
+    /// A catch-up that has not advanced for this long is stuck.
+    pub(crate) catch_up_timeout: Duration,
+    pub(crate) limits: StallLimits,
+}
+
+impl Baseline {
+    pub(crate) fn new(index: u64, limits: StallLimits) -> Self {
+        Self { index, catch_up_timeout: limits.failed, limits }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Assessment {
+    /// How soon the voter could store an entry from a new leader. `Duration::MAX` if there is no such estimate.
+    pub(crate) delay: Duration,
+    pub(crate) problems: BTreeSet<Problem>,
+    /// `None` for a build before 0.3.0, which is assumed to reach every node.
+    pub(crate) report: Option<Progress>,
+}
+
+impl Assessment {
+    pub(crate) fn new(evidence: Evidence, baseline: Baseline) -> Self {
+        let Baseline { index, catch_up_timeout, limits } = baseline;
+        let (now, never) = (Duration::ZERO, Duration::MAX);
+        let Some(report) = evidence.report else {
+            let problems = (evidence.index < index).then_some(Problem::Lagging).into_iter().collect();
+            return Self { delay: never, problems, report: None };
+        };
+        let is_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
+        let hung_after = if is_slow { limits.sustained } else { limits.failed };
+        // A new leader would restart a catch-up that advances. It could only improve on one that is stuck.
+        let is_advancing = report.append_age.is_some_and(|age| age < catch_up_timeout);
+        // Each problem, whether the voter has it, and the delay that it implies beyond the measured one.
+        let rules = [
+            (Problem::Stopping, report.is_stopping, never),
+            (Problem::HungDisk, report.disk_stall.max(report.last_sync) >= hung_after, now),
+            (Problem::SlowDisk, is_slow, now),
+            (Problem::FullDisk, report.lacks_disk_space, limits.sustained),
+            (Problem::NoDescriptors, report.lacks_descriptors, limits.sustained),
+            (Problem::Starved, report.lacks_cpu, limits.failed),
+            (Problem::Detached, evidence.is_detached, now),
+            (Problem::Lagging, report.stored_index < index, if is_advancing { never } else { now }),
+            (Problem::Stalled, report.log_stall >= hung_after, now),
+            (Problem::SlowApply, report.durable_index < index, now),
+        ];
+        let found = rules.into_iter().filter(|(_, applies, _)| *applies);
+        let measured = report.disk_stall.max(report.last_sync).max(report.log_stall);
+        Self {
+            delay: found.clone().map(|(.., delay)| delay).fold(measured, Duration::max),
+            problems: found.map(|(problem, ..)| problem).collect(),
+            report: Some(report),
+        }
+    }
+
+    /// Returns whether the cluster can rely on the voter.
+    pub(crate) fn is_working(&self) -> bool {
+        self.problems.is_empty()
+    }
+
+    pub(crate) fn can_commit(&self) -> bool {
+        self.problems.iter().all(|problem| problem.allows_commits())
+    }
+
+    /// Returns whether relying on this voter instead of `other` makes nothing worse. Nodes that all have the same
+    /// problem must be able to restart with its remedy.
+    pub(crate) fn can_replace(&self, other: Option<&Self>) -> bool {
+        self.can_commit() && other.is_none_or(|other| !other.can_commit() || self.problems.is_subset(&other.problems))
+    }
+
+    /// Returns whether leadership may be transferred to the voter, which is one of `voters`.
+    pub(crate) fn can_lead(&self, voters: &BTreeSet<RaftId>) -> bool {
+        let is_suitable = |report: &Progress| {
+            !report.is_backing_off && 2 * (1 + report.reachable_peers.intersection(voters).count()) > voters.len()
+        };
+        self.is_working() && self.report.as_ref().is_none_or(is_suitable)
+    }
+}
+
+/// The voters of a cluster, and the assessments of those that have responded.
+#[derive(Debug, Clone)]
+pub(crate) struct Voters {
+    /// There are two sets during a membership change.
+    pub(crate) sets: Vec<BTreeSet<RaftId>>,
+    pub(crate) assessed: BTreeMap<RaftId, Assessment>,
+}
+
+impl Voters {
+    pub(crate) fn assess(
+        sets: Vec<BTreeSet<RaftId>>,
+        evidence: impl IntoIterator<Item = (RaftId, Evidence)>,
+        baseline: Baseline,
+    ) -> Self {
+        let voters = evidence.into_iter().filter(|(id, _)| sets.iter().any(|voters| voters.contains(id)));
+        let assessed = voters.map(|(id, evidence)| (id, Assessment::new(evidence, baseline))).collect();
+        Self { sets, assessed }
+    }
+
+    /// Returns whether the included voters are a quorum, whatever their links.
+    pub(crate) fn has_quorum(&self, include: impl Fn(RaftId, &Assessment) -> bool) -> bool {
+        self.excess(&self.select(include)).is_some()
+    }
+
+    /// Returns by how many voters the largest fully connected subset of the included ones exceeds a quorum, or `None`
+    /// if it is no quorum. Links to a single node are not enough, because that node cannot be elected if its log is the
+    /// shortest.
+    pub(crate) fn spare(&self, include: impl Fn(RaftId, &Assessment) -> bool) -> Option<u32> {
+        self.connected_excess(&self.select(include))
+    }
+
+    /// Returns the assessed voters whose link with `id` fails in at least one direction.
+    pub(crate) fn unlinked_peers(&self, id: RaftId) -> impl Iterator<Item = RaftId> {
+        let reaches =
+            |from, to| self.assessed[&from].report.as_ref().is_none_or(|report| report.reachable_peers.contains(&to));
+        self.assessed.keys().copied().filter(move |peer| *peer != id && !(reaches(id, *peer) && reaches(*peer, id)))
+    }
+
+    fn select(&self, include: impl Fn(RaftId, &Assessment) -> bool) -> BTreeSet<RaftId> {
+        self.assessed.iter().filter(|(id, voter)| include(**id, voter)).map(|(id, _)| *id).collect()
+    }
+
+    fn excess(&self, nodes: &BTreeSet<RaftId>) -> Option<u32> {
+        let excess = |voters: &BTreeSet<RaftId>| voters.intersection(nodes).count().checked_sub(voters.len() / 2 + 1);
+        u32::try_from(self.sets.iter().map(excess).min()??).ok()
+    }
+
+    fn connected_excess(&self, nodes: &BTreeSet<RaftId>) -> Option<u32> {
+        let excess = self.excess(nodes)?;
+        let broken_link = |id: &RaftId| Some([*id, self.unlinked_peers(*id).find(|peer| nodes.contains(peer))?]);
+        let Some(ends) = nodes.iter().find_map(broken_link) else { return Some(excess) };
+        ends.into_iter().filter_map(|end| self.connected_excess(&(nodes - &BTreeSet::from([end])))).max()
+    }
+}
