@@ -2,6 +2,7 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use leasehold_failpoints::failpoint;
@@ -9,7 +10,7 @@ use leasehold_proto::peer::peer_server::Peer;
 use leasehold_proto::peer::{self as pb, InstallSnapshotResponse, SnapshotChunk};
 use leasehold_state_machine::storage::{SnapshotError, SnapshotReceiver};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::{TransferLeaderRequest, VoteResponse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
@@ -371,6 +372,9 @@ impl Peer for PeerService {
         self.integrity.check_vote(&vote)?;
         let response = async {
             self.failover.revoke_void_lease().await;
+            if pre_vote && self.failover.has_renewed_lease(Duration::ZERO) {
+                return Ok(VoteResponse::new(own_vote, self.log.vote_and_last_id().1, false));
+            }
             let response = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };
             response.map_err(fatal_status)
         };

@@ -337,7 +337,7 @@ impl NetVote<TypeConfig> for PeerLink {
 
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
         if self.network.is_campaign_delayed.load(Ordering::Relaxed) {
-            return Err(network_error("this node has stepped down, and lets the other nodes campaign first"));
+            return Err(network_error("this node has just stepped down, or is still in contact with its leader"));
         }
         self.send_vote(rpc, true, option).await
     }

@@ -8,13 +8,13 @@ use leasehold_consensus::Tuning;
 use leasehold_proto::peer::peer_client::PeerClient;
 use leasehold_proto::peer::{
     AppendRequest, AppendResponse, HandOverRequest, IdentifyRequest, IdentifyResponse, LeaderId, LogId,
-    ReadIndexRequest, Vote,
+    ReadIndexRequest, TransferLeaderRequest, Vote, VoteRequest,
 };
 use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::cluster::{Cluster, applied_index};
+use crate::cluster::{Cluster, TIMEOUT, applied_index};
 
 /// A client of a node's peer port that poses as a peer.
 struct FakePeer {
@@ -194,4 +194,45 @@ async fn stalled_transfer_ends_with_an_election() {
         cluster.wait_until_ready(successor).await;
     }
     panic!("no transfer started");
+}
+
+/// A follower revokes the lease when it takes its leader for gone, for example because a firewall refuses a connection.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_rejects_pre_votes_again_once_its_leader_has_stayed() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.acquire(1, "before").await;
+    let rejected = async {
+        loop {
+            let id = cluster.wait_for_leader().await;
+            cluster.wait_for_catch_up().await;
+            let leader = FakePeer::dial(&cluster, id).await.target_identity;
+            let mut follower = FakePeer::dial(&cluster, id % 3 + 1).await;
+            let rival = FakePeer::dial(&cluster, (id + 1) % 3 + 1).await.target_identity;
+            let vote = Some(Vote { leader: leader.last.unwrap().leader, committed: true });
+            let revocation = TransferLeaderRequest { from: vote, to: id, last: None, automatic: true };
+            follower.client.transfer_leader(follower.request_from(&leader, revocation)).await.unwrap();
+
+            let candidate = LeaderId { term: leader.last.unwrap().leader.unwrap().term + 1, node: rival.node_id };
+            let pre_vote = VoteRequest {
+                vote: Some(Vote { leader: Some(candidate), committed: false }),
+                last: leader.last.map(|last| LogId { index: u64::MAX >> 1, ..last }),
+                leadership_transfer: false,
+                pre_vote: true,
+            };
+            let mut was_granted = false;
+            loop {
+                let response =
+                    follower.client.vote(follower.request_from(&rival, pre_vote)).await.unwrap().into_inner();
+                // On a busy machine, an election may come in between.
+                if response.vote != vote {
+                    break;
+                } else if was_granted && !response.granted {
+                    return;
+                }
+                was_granted |= response.granted;
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+    };
+    tokio::time::timeout(TIMEOUT, rejected).await.expect("the lease should be revoked, and then renewed");
 }

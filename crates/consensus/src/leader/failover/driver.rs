@@ -19,6 +19,7 @@ use crate::leader::leadership::Leadership;
 use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
 use crate::leader::transfer::{ProposalPause, TransferInitiator, transfer_leadership};
 use crate::options::NodeOptions;
+use crate::raft::compat::lease_renewal::RevokedLease;
 use crate::raft::membership;
 use crate::transport::ConnectionPurpose;
 use crate::types::{Role, StopReason, TypeConfig, Vote};
@@ -30,14 +31,23 @@ pub(crate) struct FailoverDriver {
     leader_alone: Notify,
     /// The vote of the last leader that exited or stepped down.
     leader_gone: watch::Sender<Option<Vote>>,
+    revoked_lease: RevokedLease,
     pub(crate) are_step_downs_disabled: AtomicBool,
 }
 
 impl FailoverDriver {
     pub(crate) fn new(stalls: Arc<StallMonitor>) -> Arc<Self> {
-        let (stream_broken, leader_alone, leader_gone, are_step_downs_disabled) = Default::default();
+        let (stream_broken, leader_alone, leader_gone, revoked_lease, are_step_downs_disabled) = Default::default();
         let leadership = Arc::clone(&stalls.leadership);
-        Arc::new(Self { leadership, stalls, stream_broken, leader_alone, leader_gone, are_step_downs_disabled })
+        Arc::new(Self {
+            leadership,
+            stalls,
+            stream_broken,
+            leader_alone,
+            leader_gone,
+            revoked_lease,
+            are_step_downs_disabled,
+        })
     }
 
     pub(crate) fn notify_stream_broken(&self) {
@@ -57,7 +67,22 @@ impl FailoverDriver {
         }
     }
 
+    /// Returns whether this node revoked the leader lease, but the leader has renewed it since, and it would have been
+    /// valid `margin` ago. openraft does not know of such a lease.
+    pub(crate) fn has_renewed_lease(&self, margin: Duration) -> bool {
+        let (leadership, timing) = (&self.leadership, &self.leadership.network.transport.timing);
+        let lease = timing.scale_timeout(leadership.election_max);
+        leadership.leader_contact_age().filter(|age| *age < lease + timing.scale_timeout(margin)).is_some_and(|age| {
+            self.revoked_lease.is_renewed(
+                self.vote(),
+                leadership.published.clock.monotonic().saturating_sub(age),
+                lease,
+            )
+        })
+    }
+
     pub(crate) fn notify_leader_gone(&self, vote: Vote) {
+        self.revoked_lease.record(vote, self.leadership.published.clock.monotonic());
         self.leader_gone.send_replace(Some(vote));
     }
 
@@ -96,7 +121,8 @@ impl FailoverDriver {
                 running.set(self.perform(action, vote).fuse());
             }
             self.stalls.record_backoff(failover.is_backing_off(&view), failover.step_down_delay(&view));
-            self.leadership.network.is_campaign_delayed.store(!failover.may_campaign(&view), Ordering::Relaxed);
+            let is_delayed = !failover.may_campaign(&view) || self.has_renewed_lease(options.tuning.election_min);
+            self.leadership.network.is_campaign_delayed.store(is_delayed, Ordering::Relaxed);
         }
     }
 
@@ -182,6 +208,7 @@ impl FailoverDriver {
     }
 
     async fn revoke_lease(&self, vote: Vote) {
+        self.revoked_lease.record(vote, self.leadership.published.clock.monotonic());
         // This fails only if openraft has stopped.
         let _revoked = self.leadership.raft.handle_transfer_leader(lease_revocation(vote)).await;
     }

@@ -2,3 +2,4 @@
 
 pub(crate) mod commit_bound;
 pub(crate) mod heartbeat_sync;
+pub(crate) mod lease_renewal;
