@@ -379,6 +379,9 @@ impl Peer for PeerService {
             response.map_err(fatal_status)
         };
         let response = self.run_until_stopped(response).await?;
+        if response.vote_granted && !pre_vote {
+            self.network.vote_pacing.record_vote();
+        }
         failpoint!("peer_vote::answer::before", pass);
         let unix_ms = peer_clocks::unix_ms(&self.published.clock);
         Ok(Response::new(pb::VoteResponse { unix_ms, ..convert::vote_response_to_pb(&response) }))

@@ -43,6 +43,7 @@ use crate::raft::append_tracker::{AppendTracker, PERSIST_TIMEOUT};
 use crate::raft::heartbeats::HeartbeatStream;
 use crate::raft::memory::MemoryStatus;
 use crate::raft::peer_stats::{PeerStats, PeerStatsMap};
+use crate::raft::vote_pacing::VotePacing;
 use crate::transport::{Client, ConnectionPurpose, HEARTBEATS_HEADER, Transport, convert};
 use crate::types::runtime::spawn_blocking;
 use crate::types::{Member, RaftId, TypeConfig, Vote};
@@ -79,6 +80,7 @@ pub(crate) struct Network {
     pub(crate) is_manual_transfer: AtomicBool,
     /// While set, this node sends no pre-votes, and so cannot start an election. It still votes.
     pub(crate) is_campaign_delayed: AtomicBool,
+    pub(crate) vote_pacing: VotePacing,
     /// The term in which this node is stepping down, or 0.
     suspended_term: AtomicU64,
     commit_notices: CommitNotices,
@@ -100,6 +102,7 @@ impl Network {
             has_lost_quorum,
             is_manual_transfer,
             is_campaign_delayed: AtomicBool::new(false),
+            vote_pacing: VotePacing::default(),
             suspended_term: AtomicU64::new(0),
             commit_notices,
         })
@@ -258,7 +261,7 @@ impl PeerLink {
         let mut client = self.client()?;
         let message = convert::vote_request_to_pb(&request, pre_vote);
         let message = self.network.transport.request_to(self.target, &self.member, message);
-        let timeout = self.vote_timeout(&option);
+        let timeout = self.vote_timeout(&option) + self.network.vote_pacing.disk_time();
         failpoint!("peer_vote::send::before", pass);
         match tokio::time::timeout(timeout, client.vote(message)).await {
             Ok(Ok(response)) => {
@@ -332,12 +335,16 @@ impl NetStreamAppend<TypeConfig> for PeerLink {
 
 impl NetVote<TypeConfig> for PeerLink {
     async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
+        self.network.vote_pacing.record_vote();
         self.send_vote(rpc, false, option).await
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
         if self.network.is_campaign_delayed.load(Ordering::Relaxed) {
             return Err(network_error("this node has just stepped down, or is still in contact with its leader"));
+        }
+        if self.network.vote_pacing.is_election_running() {
+            return Err(network_error("the previous election is still waiting for the disks"));
         }
         self.send_vote(rpc, true, option).await
     }

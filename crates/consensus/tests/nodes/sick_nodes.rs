@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_consensus::Tuning;
+use leasehold_consensus::clock::deadline_after;
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::slow_disk::SlowDisks;
@@ -46,4 +47,74 @@ async fn idle_leader_with_hung_disk_is_replaced_and_named_by_every_node() {
 
     disks.pause([]);
     assert_eq!(wait_for_stoppable(&cluster, sick, &[1, 2, 3]).await, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_of_idle_follower_keeps_other_nodes_from_stopping() {
+    let disks = SlowDisks::default();
+    let cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    disks.fill([2]);
+    let problems = wait_for_stoppable(&cluster, 1, &[2]).await;
+    assert!(problems.starts_with("the disk of node 2 is full"), "{problems}");
+    assert!(cluster.nodes[&2].metrics().await.problems["full_disk"]);
+    cluster.wait_until_ready(2).await;
+
+    disks.fill([1, 2, 3]);
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_single_node_with_hung_disk_is_neither_ready_nor_healthy() {
+    let disks = SlowDisks::default();
+    let cluster = Cluster::start_with_slow_disks(1, Tuning::default(), &disks).await;
+    cluster.wait_until_ready(1).await;
+    disks.pause([1]);
+    cluster.wait_for_unready_reason(1, "disk does not complete writes").await;
+    assert!(cluster.nodes[&1].status().await.problem.is_some());
+    disks.pause([]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removal_that_leaves_hung_disk_in_every_quorum_needs_force() {
+    let disks = SlowDisks::default();
+    let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    cluster.transfer_leader(1).await;
+    disks.pause([2]);
+    wait_for_stoppable(&cluster, 1, &[2]).await;
+    let rejected = cluster.nodes[&1].remove(3, false, deadline_after(TIMEOUT)).await.unwrap_err().to_string();
+    assert!(
+        rejected.contains("the disk of node 2 does not complete writes") && rejected.contains("--force"),
+        "{rejected}"
+    );
+    cluster.acquire(1, "still granted").await;
+
+    let node = &cluster.nodes[&1];
+    let resume_once_proposed = async {
+        while node.metrics().await.voter_count == 3 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        disks.pause([]);
+    };
+    let forced = async { tokio::join!(node.remove(3, true, deadline_after(TIMEOUT)), resume_once_proposed).0 };
+    tokio::time::timeout(TIMEOUT, forced).await.expect("the removal should be proposed").unwrap();
+}
+
+/// Each sync takes longer than the longest election timeout, but not long enough for the disks to count as sick.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_with_slow_disks_elect_leader() {
+    let disks = SlowDisks::default();
+    let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
+    cluster.acquire(1, "before").await;
+    disks.slow_down(Duration::from_millis(600));
+    cluster.acquire(1, "slow").await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    let leader = cluster.wait_for_leader().await;
+    cluster.stop(leader).await;
+    let survivor = &cluster.nodes[&(leader % 3 + 1)];
+    let has_new_entry = |_: &u64| survivor.state().last_applied().is_some_and(|entry| entry.leader.node != leader);
+    let mut applied = survivor.watch_applied();
+    let committed = tokio::time::timeout(3 * TIMEOUT, applied.wait_for(has_new_entry)).await.map(drop);
+    committed.expect("a new leader should commit");
 }

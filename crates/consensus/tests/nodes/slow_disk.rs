@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use leasehold_consensus::storage::{
     Backend, MarkerStorage, Storage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState,
@@ -16,6 +17,9 @@ struct Pause {
     nodes: BTreeSet<u64>,
     /// Whether a disk pauses only at the first append after its next vote.
     waits_for_election: bool,
+    /// Added to every sync of all disks.
+    latency: Duration,
+    full_nodes: BTreeSet<u64>,
 }
 
 /// The disks of a cluster.
@@ -25,13 +29,24 @@ pub(crate) struct SlowDisks(watch::Sender<Pause>);
 impl SlowDisks {
     /// Pauses the disks of these nodes, and resumes all others.
     pub(crate) fn pause(&self, nodes: impl IntoIterator<Item = u64>) {
-        self.0.send_replace(Pause { nodes: nodes.into_iter().collect(), waits_for_election: false });
+        self.0.send_replace(Pause { nodes: nodes.into_iter().collect(), ..Pause::default() });
     }
 
     /// Lets these nodes elect the next leader, and pauses their disks before they store any of its entries.
     #[allow(dead_code, reason = "not used by the Redis suite, which shares this file")]
     pub(crate) fn pause_after_election(&self, nodes: impl IntoIterator<Item = u64>) {
-        self.0.send_replace(Pause { nodes: nodes.into_iter().collect(), waits_for_election: true });
+        self.0.send_replace(Pause { nodes: nodes.into_iter().collect(), waits_for_election: true, ..Pause::default() });
+    }
+
+    #[allow(dead_code, reason = "not used by the Redis suite, which shares this file")]
+    pub(crate) fn slow_down(&self, latency: Duration) {
+        self.0.send_replace(Pause { latency, ..Pause::default() });
+    }
+
+    /// Makes the disks of these nodes report no free space. Writes still succeed, as they do to allocated blocks.
+    #[allow(dead_code, reason = "not used by the Redis suite, which shares this file")]
+    pub(crate) fn fill(&self, nodes: impl IntoIterator<Item = u64>) {
+        self.0.send_replace(Pause { full_nodes: nodes.into_iter().collect(), ..Pause::default() });
     }
 
     pub(crate) fn storage_for(&self, node: u64) -> Storage {
@@ -67,6 +82,10 @@ impl Backend for SlowDisk {
 
     fn discard_checkpoint(&self, dir: &Path) -> io::Result<()> {
         self.inner.backend().discard_checkpoint(dir)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        if self.pause.borrow().full_nodes.contains(&self.node) { Some(0) } else { self.inner.backend().free_bytes(dir) }
     }
 }
 
@@ -122,13 +141,15 @@ impl Wal for SlowLog {
     }
 
     fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
-        if !self.is_paused() {
+        let (is_paused, latency) = (self.is_paused(), self.pause.borrow().latency);
+        if !is_paused && latency.is_zero() {
             return self.with_wal(|log| log.sync(done));
         }
         let (node, mut pause, log) = (self.node, self.pause.clone(), Arc::clone(&self.log));
         tokio::spawn(async move {
+            tokio::time::sleep(latency).await;
             // The disk also resumes when the test ends and drops the sender.
-            drop(pause.wait_for(|pause| !pause.nodes.contains(&node)).await);
+            drop(pause.wait_for(|pause| !is_paused || !pause.nodes.contains(&node)).await);
             // On error, `done` is dropped, which fails its waiters.
             log.lock().unwrap_or_else(PoisonError::into_inner).sync(done)
         });

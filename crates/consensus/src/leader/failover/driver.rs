@@ -1,5 +1,6 @@
 //! The I/O for [`Failover`]: collects its input and performs its actions, one at a time.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -111,6 +112,10 @@ impl FailoverDriver {
                 }
             };
             let (vote, view) = (self.vote(), self.view(options));
+            self.leadership
+                .network
+                .vote_pacing
+                .update(view.write_times(), view.voter_sets.first().map_or(0, BTreeSet::len));
             let is_due = match event {
                 FailoverEvent::LeaderGone => *leader_gone.borrow() == Some(vote),
                 FailoverEvent::LeaderAlone => may_campaign,

@@ -123,6 +123,13 @@ struct FailoverView<'a> {
 }
 
 impl FailoverView<'_> {
+    /// Returns how long the last write of each responding voter took. A longer one than the limit was a stall.
+    fn write_times(&self) -> Vec<Duration> {
+        let peers = self.peers.iter().filter(|(id, _)| self.voter_sets.iter().any(|voters| voters.contains(id)));
+        let reports = peers.filter_map(|(_, peer)| peer.report.as_ref()).chain([&self.own]);
+        reports.map(|report| report.last_sync).filter(|time| *time < self.limits.sustained).collect()
+    }
+
     /// Assesses the voters other than this node.
     fn assess_peers(&self, catch_up_timeout: Duration) -> Voters {
         // While nothing is committed, every entry that a follower still receives brings the next commit closer.
