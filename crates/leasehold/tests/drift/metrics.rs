@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 
-use anyhow::{Result, ensure};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions};
+use anyhow::{Result, anyhow, ensure};
+use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_platform::net::Dialer;
 
 use crate::page::identifiers;
 use crate::reference::{check_or_update_page, code_span, markdown_table};
@@ -45,8 +47,10 @@ fn parse_describe_macros(source: &str) -> Metrics {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reference_page_for_metrics_is_up_to_date() -> Result<()> {
-    let cluster = Cluster::start(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
-    let mut stream = TcpStream::connect(cluster.node(1).http_address())?;
+    let options =
+        LocalClusterOptions { program: Some(Path::new(env!("CARGO_BIN_EXE_leasehold"))), ..Default::default() };
+    let cluster = LocalCluster::launch(1, options, &Dialer::tcp()).await.map_err(|failure| anyhow!(failure.message))?;
+    let mut stream = TcpStream::connect(&cluster.node(1).addresses.http)?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n")?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;

@@ -3,7 +3,6 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use leasehold_testkit::cluster::leasehold_binary;
 
 use crate::reference::{check_or_update_page, code_span, markdown_table};
 
@@ -12,7 +11,7 @@ const COMMON_OPTION_USES_MIN: usize = 10;
 
 /// Runs `leasehold` with an empty environment and returns its stdout followed by its stderr.
 pub(crate) fn cli_output(arguments: &[&str]) -> Result<String> {
-    let output = Command::new(leasehold_binary()?).args(arguments).env_clear().output()?;
+    let output = Command::new(env!("CARGO_BIN_EXE_leasehold")).args(arguments).env_clear().output()?;
     Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
 }
 
