@@ -14,40 +14,32 @@ fn bench(line: &str) -> Command {
 }
 
 /// Runs the benchmark that `command` builds, and checks that it succeeds. Other tests can starve it for seconds, so its
-/// duration doubles for as long as it completes nothing.
-fn run_until_measured(command: impl Fn() -> Command) -> RunOutput {
+/// duration doubles for as long as it completes nothing, or `is_measured` returns false. `is_measured` receives every
+/// report and its duration in seconds. Any other failure ends the test at once.
+fn run_until_measured(command: impl Fn() -> Command, is_measured: impl Fn(&Value, u64) -> bool) -> RunOutput {
     let mut seconds = 1;
     loop {
         let run = run(command().args(["--seconds", &seconds.to_string(), "-o", "json"]));
-        if !(run.code == 69 && run.stderr.contains("no operations")) || seconds >= TIMEOUT.as_secs() {
-            return run.expect_success();
+        let is_empty = run.code == 69 && run.stderr.contains("no operations");
+        assert!(run.code == 0 || is_empty, "{run:?}");
+        if !run.stdout.is_empty() && is_measured(&run.json(), seconds) && !is_empty {
+            return run;
         }
+        assert!(seconds < TIMEOUT.as_secs(), "not measured within {seconds} s: {run:?}");
         seconds *= 2;
     }
 }
 
 /// Runs a workload, checks that its JSON report measures all `operations`, and returns the report.
-///
-/// A busy machine may not complete every operation within one second. The duration therefore doubles until all have
-/// been measured. Any other defect in a report fails the test at once.
 fn run_and_check_bench(cluster: &Cluster, line: &str, operations: &[&str]) -> Value {
-    let mut seconds = 1;
-    loop {
-        let mut command = cluster.command(["bench"]);
-        command.args(line.split_whitespace());
-        command.args(["--seconds", &seconds.to_string(), "--warm-up", "100ms", "-o", "json"]);
-        let run = run(&mut command);
-        let report = run.json();
-        let is_empty = report["count"] == 0;
-        assert_eq!(run.code, if is_empty { 69 } else { 0 }, "{line}: {run:?}");
-        assert_consistent_counts(&report, seconds);
-        let is_measured = |operation: &&str| report["latency_ms"][operation]["count"].as_u64().is_some_and(|n| n > 0);
-        if (!is_empty && operations.iter().all(is_measured)) || seconds >= TIMEOUT.as_secs() {
-            assert_measured(&report, operations);
-            return report;
-        }
-        seconds *= 2;
-    }
+    let command = || bench(&format!("{line} --warm-up 100ms --endpoints {}", cluster.endpoints));
+    let run = run_until_measured(command, |report, seconds| {
+        assert_consistent_counts(report, seconds);
+        operations.iter().all(|operation| report["latency_ms"][operation]["count"].as_u64().is_some_and(|n| n > 0))
+    });
+    let report = run.json();
+    assert_measured(&report, operations);
+    report
 }
 
 /// Returns the JSON output of `ls` and `session ls`.
@@ -137,7 +129,7 @@ fn bench_reports_unreachable_node_and_measures_remaining_nodes() {
     let cluster = Cluster::start();
     let endpoints = format!("127.0.0.1:1,{}", cluster.endpoints);
     let line = format!("uncontended --endpoints {endpoints} --concurrency 4 --connections 2 --warm-up 0s");
-    let run = run_until_measured(|| bench(&line));
+    let run = run_until_measured(|| bench(&line), |_, _| true);
     assert_eq!(run.json()["errors"], serde_json::json!({ "connect: 127.0.0.1:1": 1 }), "{run:?}");
     assert!(run.stderr.contains("connect: 127.0.0.1:1, 1 times"), "{run:?}");
     assert_no_locks_or_sessions(&cluster);
@@ -145,22 +137,24 @@ fn bench_reports_unreachable_node_and_measures_remaining_nodes() {
 
 #[test]
 fn bench_stops_nodes_that_it_started() {
-    let report = run_until_measured(|| bench("uncontended --start --concurrency 2 --warm-up 0s")).json();
+    let report = run_until_measured(|| bench("uncontended --start --concurrency 2 --warm-up 0s"), |_, _| true).json();
     assert!(report["leader_cpu_percent"].as_f64().is_some_and(|percent| percent >= 0.0), "{report}");
     for endpoint in report["endpoints"].as_array().unwrap() {
         assert!(std::net::TcpStream::connect(endpoint.as_str().unwrap()).is_err(), "{report}");
     }
 }
 
-/// Runs `bench compare` with an empty `PATH`, so that no other system is found.
-fn run_compare(line: &str) -> RunOutput {
-    run(bench(&format!("compare {line}")).env("PATH", ""))
+/// Builds `bench compare` with an empty `PATH`, so that no other system is found.
+fn compare(line: &str) -> Command {
+    let mut command = bench(&format!("compare {line}"));
+    command.env("PATH", "");
+    command
 }
 
 /// Compares Leasehold with `peers` for one round, and checks that each ratio is that of the two throughputs.
 fn run_and_check_comparison(peers: &[&str], flags: &str) {
-    let line = format!("compare --peers {} --concurrency 2 --warm-up 0s --rounds 1 {flags}", peers.join(","));
-    let report = run_until_measured(|| bench(&line)).json();
+    let line = format!("--peers {} --concurrency 2 --warm-up 0s --rounds 1 {flags}", peers.join(","));
+    let report = run_until_measured(|| compare(&line), |_, _| true).json();
     let throughput = |system: &str| report["systems"][system]["throughput_per_s"]["median"].as_f64().unwrap();
     for peer in peers {
         let (ratio, expected) = (&report["ratios"][peer]["median"], throughput("leasehold") / throughput(peer));
@@ -177,7 +171,7 @@ fn run_and_check_comparison(peers: &[&str], flags: &str) {
 #[test]
 fn compare_names_package_of_missing_system() {
     for (peer, package) in [("etcd", "etcd-server"), ("redis", "redis-server"), ("zookeeper", "default-jre-headless")] {
-        let run = run_compare(&format!("--peers {peer} --seconds 1 --rounds 1"));
+        let run = run(&mut compare(&format!("--peers {peer} --seconds 1 --rounds 1")));
         assert_eq!((run.code, &*run.stdout), (69, ""), "{run:?}");
         assert!(run.stderr.contains(&format!("apt-get install {package}")), "{run:?}");
     }
@@ -197,7 +191,7 @@ fn compare_rejects_invalid_options() {
         ("--rounds 0", "--rounds"),
         ("--peers redis --dir /nowhere/at/all", "redis-server not found"),
     ] {
-        let run = run_compare(line);
+        let run = run(&mut compare(line));
         assert!([64, 69].contains(&run.code) && run.stdout.is_empty(), "{line}: {run:?}");
         assert!(run.stderr.contains(expected), "{line}: {run:?}");
     }
@@ -232,16 +226,19 @@ fn compare_runs_systems_in_rounds_and_removes_their_data() {
     }
     let dir = tempfile::tempdir().unwrap();
     let line = format!("compare --peers {} --concurrency 8 --connections 1,64", peers.join(","));
-    let run = run_until_measured(|| {
+    let command = || {
         let mut command = bench(&line);
         command.args(["--warm-up", "100ms", "--rounds", "2", "--dir"]).arg(dir.path());
         command
-    });
-    let report = run.json();
+    };
+    let has_no_empty_round = |report: &Value, _| {
+        peers.iter().all(|peer| report["ratios"][peer]["min"].as_f64().is_some_and(|min| min > 0.0))
+    };
+    let report = run_until_measured(command, has_no_empty_round).json();
     for peer in &peers {
         let ratio =
             |key: &str| report["ratios"][peer][key].as_f64().unwrap_or_else(|| panic!("{peer} {key} in {report}"));
-        assert!(ratio("max") > 0.0 && ratio("min") <= ratio("median") && ratio("median") <= ratio("max"), "{report}");
+        assert!(ratio("min") > 0.0 && ratio("min") <= ratio("median") && ratio("median") <= ratio("max"), "{report}");
     }
     for system in peers.iter().chain(&["leasehold"]) {
         let results = &report["systems"][system];
