@@ -3,6 +3,8 @@ package leasehold
 import (
 	"context"
 	"errors"
+	"io"
+	"log/slog"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -41,6 +43,22 @@ func TestContextEndsAStopMarginBeforeTheLease(t *testing.T) {
 	wantError(t, lock.Context().Err(), context.Canceled)
 	wantMessage(t, context.Cause(child), "suspended")
 	wantEqual(t, lock.Remaining(), 0)
+}
+
+func TestBlockedLoggerDoesNotDelayLoss(t *testing.T) {
+	reader, writer := io.Pipe() // blocks every write, because nothing reads it
+	defer reader.Close()
+	var offset atomic.Int64
+	clock := hold.SystemClock()
+	config := Config{Logger: slog.New(slog.NewTextHandler(writer, nil))}
+	locks := newWithClock(config, func() time.Duration { return clock() + time.Duration(offset.Load()) })
+	locks.transport.UseInMemory(newTestFake(t).cluster)
+	defer locks.Close()
+	lock := acquire(t, locks, "orders", TTL(time.Hour))
+	offset.Store(int64(time.Hour))
+	loss := make(chan error, 1)
+	go func() { loss <- lock.Err() }()
+	wantError(t, receive(t, "the loss", loss), ErrLost)
 }
 
 func TestErrorsHaveDetails(t *testing.T) {

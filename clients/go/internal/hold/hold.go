@@ -224,7 +224,8 @@ func (h *Hold) checkLoss(now time.Duration) bool {
 			h.owner.OnStop(h.loss, now)
 		}
 		h.notifyEnd()
-		h.log(slog.LevelWarn, "lost lock", "names", h.Names, "reason", outcome.Reason, "error", h.loss)
+		// Not on this goroutine, which may be about to return the loss.
+		go h.client.log.Warn("lost lock", "names", h.Names, "reason", outcome.Reason, "error", h.loss)
 	}
 	return h.loss != nil
 }
