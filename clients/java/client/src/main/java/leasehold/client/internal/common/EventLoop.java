@@ -19,7 +19,7 @@ import java.util.concurrent.atomic.AtomicInteger;
  * An event loop without a dedicated thread. Tasks run one at a time and in order, on whichever thread submits one while
  * the loop is idle. A request therefore reaches its hold without a thread handoff, and no thread blocks on a mutex.
  *
- * <p>Tasks must not block or run user code.
+ * <p>Tasks must not block or run user code, which includes log handlers: see {@link BackgroundLog}.
  */
 public final class EventLoop {
     private static final long THREAD_KEEP_ALIVE = SECONDS.toNanos(10);
@@ -27,8 +27,6 @@ public final class EventLoop {
      * A pool thread takes over after this many tasks, so that a caller does not run other threads' tasks indefinitely.
      */
     private static final int TASKS_PER_TURN = 256;
-
-    private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     public final Clock clock;
     /** Runs each task on a separate thread. Throws an {@link OutOfMemoryError} if the JVM cannot start one. */
@@ -155,11 +153,11 @@ public final class EventLoop {
         try {
             task.run();
         } catch (RuntimeException | Error error) {
-            LOGGER.log(System.Logger.Level.ERROR, "a background task failed: locks might not be renewed", error);
+            BackgroundLog.log(System.Logger.Level.ERROR, "a background task failed: locks might not be renewed", error);
         }
     }
 
-    private static ThreadFactory daemonThreadFactory() {
+    static ThreadFactory daemonThreadFactory() {
         var count = new AtomicInteger();
         return task -> {
             var thread = new Thread(null, task, "leasehold-" + count.incrementAndGet(), 0, false);

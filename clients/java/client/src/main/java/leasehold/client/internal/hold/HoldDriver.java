@@ -8,6 +8,7 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.common.Entropy;
 import leasehold.client.internal.common.EventLoop;
 import leasehold.client.internal.common.Fields;
@@ -30,8 +31,6 @@ final class HoldDriver {
 
     /** The delay before a step is retried after an unexpected exception. */
     private static final long RETRY_DELAY = SECONDS.toNanos(1);
-
-    private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     private final Engine engine;
     private final HoldHandle handle;
@@ -218,7 +217,7 @@ final class HoldDriver {
     }
 
     private void recordFailure(HoldRequest request, Failure failure) {
-        LOGGER.log(System.Logger.Level.DEBUG, "{0}: {1}", handle.names(), failure);
+        BackgroundLog.log(System.Logger.Level.DEBUG, handle.names() + ": " + failure, null);
         if (request.path().equals(Call.HOLD_PATH)) {
             worstFailure = worstFailure.merge(failure);
         }

@@ -10,6 +10,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.function.Consumer;
 import leasehold.client.LockReport.Outcome;
+import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.common.BoundedExecutor;
 import leasehold.client.internal.hold.Hold.State;
 
@@ -44,7 +45,8 @@ public final class Reporter {
             executor.execute(() -> deliver(report));
         } else if (!hasDropped) {
             hasDropped = true;
-            LOGGER.log(System.Logger.Level.WARNING, "dropping lock reports: the onLock hook is blocked or too slow");
+            BackgroundLog.log(
+                    System.Logger.Level.WARNING, "dropping lock reports: the onLock hook is blocked or too slow", null);
         }
     }
 

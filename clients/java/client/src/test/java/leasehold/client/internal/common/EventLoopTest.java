@@ -3,10 +3,14 @@ package leasehold.client.internal.common;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import java.io.PrintStream;
+import java.nio.channels.Channels;
+import java.nio.channels.Pipe;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Phaser;
+import java.util.logging.Logger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
@@ -44,6 +48,29 @@ class EventLoopTest {
         });
         ended.get();
         assertEquals(List.of("first", "moved"), order);
+    }
+
+    @Test
+    void logBlockedOnFullPipeDoesNotBlockLoop() throws Exception {
+        var pipe = Pipe.open();
+        var out = new PrintStream(Channels.newOutputStream(pipe.sink()));
+        var logger = Logger.getLogger("leasehold.client");
+        // A filter runs on the same thread as the handlers, and can also keep the message off the console.
+        logger.setFilter(entry -> {
+            out.print("more than a pipe holds".repeat(100_000));
+            return false;
+        });
+        try (var reader = Channels.newInputStream(pipe.source())) {
+            loop.run(() -> {
+                throw new IllegalStateException();
+            });
+            assertEquals(1, reader.readNBytes(1).length);
+            var ran = new CompletableFuture<Void>();
+            loop.run(() -> ran.complete(null));
+            ran.get();
+        } finally {
+            logger.setFilter(null);
+        }
     }
 
     @Test

@@ -1,0 +1,37 @@
+package leasehold.client.internal.common;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.util.concurrent.Executor;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.ThreadPoolExecutor;
+
+/**
+ * Logs for the event loop on a separate thread, because a log handler can block, for example on a full pipe. Messages
+ * are dropped while too many are pending.
+ */
+public final class BackgroundLog {
+    private static final int PENDING_MAX = 1_024;
+    private static final System.Logger LOGGER = System.getLogger("leasehold.client");
+    private static final Executor WRITER = new ThreadPoolExecutor(
+            0,
+            1,
+            1,
+            MILLISECONDS,
+            new LinkedBlockingQueue<>(PENDING_MAX),
+            EventLoop.daemonThreadFactory(),
+            new ThreadPoolExecutor.DiscardPolicy());
+
+    private BackgroundLog() {}
+
+    /** {@code error} may be null. */
+    public static void log(System.Logger.Level level, String message, Throwable error) {
+        if (LOGGER.isLoggable(level)) {
+            try {
+                WRITER.execute(() -> LOGGER.log(level, message, error));
+            } catch (OutOfMemoryError noThread) {
+                // The message stays queued until a later one starts the thread.
+            }
+        }
+    }
+}
