@@ -35,6 +35,24 @@ class WaitNoticeTest(LogTestCase):
         asyncio.run(AsyncFakeLocks(share=self.locks).lock("free", "orders")(asyncio.sleep)(0))
         self.assertEqual(messages, ["waiting for free, orders: orders is held by alice (use timeout=0 to fail instead)"])
 
+    def test_blocked_log_does_not_delay_loss_on_event_loop(self):
+        self.locks.make_busy("orders")
+        unblocked, timeouts = threading.Event(), []
+        self.capture_log(lambda: (self.locks.lose("held"), timeouts.append(not unblocked.wait(10))))
+
+        async def wait_for_loss():
+            locks = AsyncFakeLocks(share=self.locks)
+            held = locks.lock("held")
+            await held.acquire()
+            waiting = asyncio.ensure_future(locks.lock("orders").acquire())
+            await held.lost.wait()
+            unblocked.set()
+            waiting.cancel()
+
+        asyncio.run(wait_for_loss())
+        wait_until(lambda: timeouts)
+        self.assertEqual(timeouts, [False])
+
     def test_long_wait_logs_the_failure(self):
         outage = patch.object(MemoryTransport, "_admit", return_value=Response(503, {"reason": "NO_LEADER", "message": "no quorum"}))
         outage.start()

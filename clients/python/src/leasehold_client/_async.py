@@ -13,8 +13,8 @@ from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
 from ._common.async_wait import wait_until_set
 from ._common.latch import Latch
-from ._common.log import log
 from ._hold.engine import RELEASE_S_MAX
+from ._hold.hold import Hold
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
 from ._reader import Reader
@@ -166,6 +166,10 @@ class AsyncLock(BaseLock):
 
         return cast(Function, locked)
 
+    def _warn(self, hold: Hold, message: str) -> None:
+        """Logs on another thread, because a blocked handler would keep every task of the event loop from seeing a loss."""
+        hold.warn_in_background(message)
+
     async def _acquire(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
         if self._is_reentrant and self._reenter(is_with_block=actor is not None):
             return None
@@ -175,7 +179,7 @@ class AsyncLock(BaseLock):
             hold.start()
             await wait_until_set(hold.notice_ready)
             if hold.notice:
-                log.warning("%s", hold.notice)
+                self._warn(hold, hold.notice)
                 await wait_until_set(hold.settled)
             return hold.acquire_error()
         except BaseException:  # Includes task cancellation.

@@ -190,6 +190,9 @@ class BaseLock:
         """Returns the seconds until `at_least` has passed, or 0 if the lock is not held."""
         return max(self._at_least - hold.held_ms() / 1000, 0.0) if self._at_least and hold.state() == HELD else 0.0
 
+    def _warn(self, hold: Hold, message: str) -> None:
+        log.warning("%s", message)
+
     def _log_if_lost(self, hold: Hold) -> bool:
         """Logs a loss during the wait for `at_least`, and returns whether there was one.
 
@@ -197,7 +200,7 @@ class BaseLock:
         """
         if hold.state() != LOST:
             return False
-        log.warning("at_least was cut short: %s", hold.error())
+        self._warn(hold, f"at_least was cut short: {hold.error()}")
         return True
 
     def _check_release(self, hold: Hold) -> None:
@@ -205,7 +208,7 @@ class BaseLock:
         if hold.state() == LOST:
             raise hold.error()
         if not hold.is_removed and hold.was_granted:
-            log.warning("the release of %s is not confirmed: the lock may stay held until its lease expires", self)
+            self._warn(hold, f"the release of {self} is not confirmed: the lock may stay held until its lease expires")
 
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
         """Releases the lock immediately if `error` is an interrupt, an exit or a cancellation."""

@@ -14,7 +14,6 @@ from ._async import AsyncLock
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
 from ._common.latch import Latch
-from ._common.log import log
 from ._hold.engine import RELEASE_S_MAX
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
@@ -190,7 +189,7 @@ class Lock(BaseLock):
             hold.start()
             hold.notice_ready.wait()
             if hold.notice:
-                log.warning("%s", hold.notice)
+                self._warn(hold, hold.notice)
             hold.settled.wait()
             return hold.acquire_error()
         except BaseException:  # Includes KeyboardInterrupt.

@@ -7,6 +7,7 @@ import math
 from typing import Dict, Hashable, Mapping, Optional, Sequence
 
 from .._common.latch import Latch
+from .._common.log import log
 from .._common.timers import Bucket
 from .._connection.call import Call, Destination
 from .._connection.failure import describe_error
@@ -147,6 +148,9 @@ class Hold:
             self._release_at = self.granted_at + at_least if at_least and self._published_state[0] == HELD else -math.inf
         self.is_background_release, self.is_in_use = True, False
         self._engine.call(self.step)
+
+    def warn_in_background(self, message: str) -> None:
+        self._engine.call(lambda: self._engine.callbacks.submit(log.warning, message))
 
     def step(self) -> None:
         """Advances the hold. This method and all below it run on the engine thread."""
