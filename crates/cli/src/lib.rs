@@ -10,5 +10,6 @@ pub mod health;
 pub mod local_cluster;
 mod os;
 pub mod output;
+pub mod output_queue;
 pub mod secret;
 pub mod signals;

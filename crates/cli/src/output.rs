@@ -1,6 +1,6 @@
 //! Prints data to stdout and everything else to stderr. All output goes through this module.
 
-use std::io::{self, StdoutLock, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use leasehold_platform::settings;
 use serde::Serialize;
 
 use crate::exit::Failure;
+use crate::output_queue::{self, MESSAGES, STDOUT};
 
 /// The format of data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -26,17 +27,19 @@ static STDOUT_ERROR: OnceLock<String> = OnceLock::new();
 /// Prints a line to stdout. Returns false if the write failed, so that the caller can stop. A broken pipe (as with `|
 /// head`) is not reported as an error.
 pub fn print_output(line: &str) -> bool {
-    write_stdout(|out| writeln!(out, "{line}"))
+    print_bytes(format!("{line}\n").as_bytes())
 }
 
 /// Prints `text`, which must consist of complete lines, to stdout. Returns false if the write failed.
 pub fn print_bytes(text: &[u8]) -> bool {
-    write_stdout(|out| out.write_all(text))
-}
-
-fn write_stdout(write_fn: impl FnOnce(&mut StdoutLock<'_>) -> io::Result<()>) -> bool {
+    if let Some(queue) = STDOUT.get() {
+        queue.push(&MESSAGES, text);
+        return true;
+    }
+    // Earlier notices come first if both streams have the same reader.
+    output_queue::flush();
     let mut out = io::stdout().lock();
-    let written = write_fn(&mut out).and_then(|()| out.flush());
+    let written = out.write_all(text).and_then(|()| out.flush());
     if let Err(error) = &written
         && error.kind() != io::ErrorKind::BrokenPipe
     {
@@ -67,9 +70,9 @@ pub fn program_command() -> String {
     if display_path.contains(char::is_whitespace) { format!("'{display_path}'") } else { display_path }
 }
 
-/// Prints a line to stderr.
+/// Prints a line to stderr. Does not block once [`output_queue::start_for_stderr`] has been called.
 pub fn print_notice(line: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{line}");
+    output_queue::write_stderr(&MESSAGES, format!("{line}\n").as_bytes());
 }
 
 /// Prints a JSON value on one line. Returns false if the write failed.

@@ -12,7 +12,7 @@ use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::exit::{Exit, Failure};
-use crate::{broken_pipe, os};
+use crate::{broken_pipe, os, output_queue};
 
 /// How long to wait for pending cancellations and releases before exiting.
 pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -130,6 +130,7 @@ pub async fn run_with_pid1_signals(subcommand: impl Future<Output = Result<Exit,
 
 /// Terminates this process with `signal` rather than exiting normally, so that the calling shell aborts its script too.
 pub fn terminate_with_signal(signal: Signal) -> Exit {
+    output_queue::flush();
     // PID 1 in a container cannot kill itself with a signal.
     if !getpid().is_init() {
         // This is a requested shutdown, so a core dump would be useless and could overwrite that of the child command.

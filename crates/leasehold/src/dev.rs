@@ -1,6 +1,5 @@
 //! `leasehold dev`: runs a single node with temporary data, for experimenting.
 
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -95,7 +94,7 @@ pub(crate) async fn run(args: DevArgs) -> Result<Exit, Failure> {
         };
         let text = banner(state, args.port.is_some(), [client, http, redis_address], &password);
         // Keep running even if stdout is closed.
-        let _written = std::io::stdout().write_all(text.as_bytes());
+        output::print_bytes(text.as_bytes());
         std::future::pending::<()>().await;
     };
     // The data directory must exist until the node has stopped.

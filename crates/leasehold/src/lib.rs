@@ -1,16 +1,16 @@
 //! The Leasehold binary: the server, the client commands and the demo.
 
+use std::io::{self, IsTerminal};
 use std::num::NonZero;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
 
 use leasehold_cli::exit::{self, Exit, Failure};
-use leasehold_cli::output;
+use leasehold_cli::{output, output_queue};
 use leasehold_platform::settings;
 use tokio::runtime::Runtime;
 
 mod atomic_file;
-mod audit_log;
 mod chaos;
 mod cli;
 mod command_line;
@@ -38,9 +38,31 @@ use command_line::{CommandLine, CommandLineError};
 #[must_use]
 pub fn main() -> ExitCode {
     leasehold_consensus::build_id::set(env!("SOURCE_HASH"), env!("SOURCE_COMMIT"));
-    let CommandLine { subcommand, warnings } = match command_line::parse() {
+    let line = command_line::parse();
+    if !line.as_ref().is_ok_and(|line| is_listing(&line.subcommand)) {
+        output_queue::start_for_stderr();
+    }
+    let exit = run_command_line(line);
+    output_queue::flush();
+    exit
+}
+
+/// Returns whether the subcommand holds nothing and can fill a pipe with its results. Its notices report gaps in those
+/// results, so they wait for a slow reader, such as a pager.
+fn is_listing(subcommand: &CliCommand) -> bool {
+    use CliCommand::{Debug, History, Ls, Observe, Watch};
+    matches!(subcommand, Debug(_) | History(_) | Ls(_) | Observe(_) | Watch(_))
+}
+
+fn run_command_line(line: Result<CommandLine, CommandLineError>) -> ExitCode {
+    let CommandLine { subcommand, warnings } = match line {
         Ok(line) => line,
         Err(CommandLineError::Variable(failure)) => return exit::report_result(Err(failure)),
+        // clap's own printing adds colors on a terminal, but would block on a full pipe.
+        Err(CommandLineError::Clap(error)) if error.use_stderr() && !io::stderr().is_terminal() => {
+            output::print_notice(error.render().to_string().trim_end());
+            return Exit::Usage.into();
+        }
         Err(CommandLineError::Clap(error)) => {
             // clap also returns the help and the version as errors. A failure to print cannot be reported anywhere.
             let _ = error.print();
@@ -95,9 +117,7 @@ fn run(subcommand: CliCommand) -> ExitCode {
         Ok(runtime) => {
             let is_server = matches!(subcommand, CliCommand::Serve(_) | CliCommand::Dev(_));
             let exit = runtime.block_on(run_async(subcommand));
-            if is_server {
-                audit_log::flush_on_exit();
-            } else {
+            if !is_server {
                 // A DNS lookup for an unused endpoint may still be running. It can be slow, so do not wait for it.
                 runtime.shutdown_background();
             }
@@ -111,8 +131,10 @@ async fn run_async(subcommand: CliCommand) -> ExitCode {
     exit::report_result(match subcommand {
         CliCommand::Serve(args) => Box::pin(serve::run(args)).await,
         CliCommand::Chaos(args) => Box::pin(chaos::run(args)).await,
-        CliCommand::Dev(args) if args.nodes > 1 => Box::pin(dev_cluster::run(args)).await,
-        CliCommand::Dev(args) => Box::pin(dev::run(args)).await,
+        CliCommand::Dev(args) => {
+            output_queue::start_for_stdout();
+            if args.nodes > 1 { Box::pin(dev_cluster::run(args)).await } else { Box::pin(dev::run(args)).await }
+        }
         subcommand => Box::pin(commands::run(subcommand)).await,
     })
 }

@@ -1,11 +1,12 @@
 //! Logging for server processes. Logs go to stderr and are filtered by `LEASEHOLD_LOG`.
 //!
-//! Audit lines are always JSON, regardless of the log format, so that programs can parse them. They are written through
-//! [`AuditLog`].
+//! Audit lines are always JSON, regardless of the log format, so that programs can parse them. All lines go through
+//! [`output_queue`], so logging never blocks.
 
 use std::fmt;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 
+use leasehold_cli::output_queue::{self, LineKind};
 use leasehold_consensus::AUDIT_TARGET;
 use leasehold_platform::settings;
 use serde::Deserialize;
@@ -13,17 +14,20 @@ use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::format::{Format, Json, Writer};
-use tracing_subscriber::fmt::writer::EitherWriter;
+use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::audit_log::AuditLog;
 use crate::escaping_writer::EscapingWriter;
 use crate::shutdown_noise;
 
 /// The variable that holds the log filter, for example `debug,openraft=warn`.
 const FILTER_VARIABLE: &str = "LEASEHOLD_LOG";
+
+static TEXT_LINES: LineKind = LineKind::new(|lost| describe_lost_lines(LogFormat::Text, lost));
+static JSON_LINES: LineKind = LineKind::new(|lost| describe_lost_lines(LogFormat::Json, lost));
+static AUDIT_LINES: LineKind = LineKind::new(describe_lost_audit_lines);
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, clap::ValueEnum)]
@@ -44,9 +48,9 @@ pub(crate) fn init(format: LogFormat, default: &str) -> Result<(), String> {
         None => EnvFilter::new(default),
     };
     let color = io::stderr().is_terminal();
-    let output = LogOutput(AuditLog::start_on_stderr().map_err(|error| format!("cannot initialize logging: {error}"))?);
+    let output = LogOutput(if format == LogFormat::Json { &JSON_LINES } else { &TEXT_LINES });
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output).with_ansi(color);
-    // Otherwise tracing-subscriber reports a failed write to stderr by writing to stderr, which panics.
+    // Otherwise tracing-subscriber writes its own errors directly to stderr, which can block or panic.
     let builder = builder.log_internal_errors(false);
     let started = match format {
         LogFormat::Text => builder.event_format(EventFormatter::new(Format::default())).finish().try_init(),
@@ -86,19 +90,52 @@ where
     }
 }
 
-/// Routes audit lines through the `AuditLog` queue, and all other lines directly to stderr.
-struct LogOutput(AuditLog);
+/// Queues lines of one kind for stderr. As a `MakeWriter`, it gives audit lines their own kind.
+struct LogOutput(&'static LineKind);
 
 impl<'a> MakeWriter<'a> for LogOutput {
-    type Writer = EscapingWriter<EitherWriter<AuditLog, io::Stderr>>;
+    type Writer = EscapingWriter<Self>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        EscapingWriter(EitherWriter::B(io::stderr()))
+        EscapingWriter(Self(self.0))
     }
 
     fn make_writer_for(&'a self, line: &Metadata<'_>) -> Self::Writer {
-        if line.target() == AUDIT_TARGET { EscapingWriter(EitherWriter::A(self.0.clone())) } else { self.make_writer() }
+        EscapingWriter(Self(if line.target() == AUDIT_TARGET { &AUDIT_LINES } else { self.0 }))
     }
+}
+
+/// Each call to `write` must contain one complete line.
+impl Write for LogOutput {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        output_queue::write_stderr(self.0, line);
+        // A failpoint can kill the process right after its log line, for which the tests look.
+        if cfg!(feature = "failpoints") && String::from_utf8_lossy(line).contains("leasehold_failpoints") {
+            output_queue::flush();
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Formats the line itself, because an event could be filtered out, or be dropped from the queue in turn.
+fn describe_lost_lines(format: LogFormat, lost: u64) -> String {
+    let (message, target) = ("dropped log lines, because stderr was blocked", module_path!());
+    let mut time = String::new();
+    let _formatted = SystemTime.format_time(&mut Writer::new(&mut time));
+    match format {
+        LogFormat::Text => format!("{time}  WARN {target}: {message} lost={lost}"),
+        LogFormat::Json => format!(
+            r#"{{"timestamp":"{time}","level":"WARN","fields":{{"message":"{message}","lost":{lost}}},"target":"{target}"}}"#
+        ),
+    }
+}
+
+fn describe_lost_audit_lines(lost: u64) -> String {
+    format!(r#"{{"act":"lose_lines","lost":{lost},"target":"{AUDIT_TARGET}"}}"#)
 }
 
 /// Level names used by other programs, and their `tracing` equivalents.
@@ -172,6 +209,18 @@ fn parse_filter(text: &str) -> Result<EnvFilter, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lost_lines_are_reported_in_format_of_log() {
+        let text = describe_lost_lines(LogFormat::Text, 7);
+        assert!(
+            text.ends_with("Z  WARN leasehold::logging: dropped log lines, because stderr was blocked lost=7"),
+            "{text}"
+        );
+        let json: serde_json::Value = serde_json::from_str(&describe_lost_lines(LogFormat::Json, 7)).unwrap();
+        assert_eq!((&json["level"], &json["fields"]["lost"]), (&"WARN".into(), &7.into()));
+        assert_eq!(describe_lost_audit_lines(7), r#"{"act":"lose_lines","lost":7,"target":"audit"}"#);
+    }
 
     #[test]
     fn filter_accepts_level_aliases() {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output;
 use leasehold_cli::signals::Signals;
+use leasehold_cli::{output, output_queue};
 use leasehold_consensus::{Node, StartError, StopReason, check_restore, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, RedisListeners};
 use leasehold_platform::net::Listener;
@@ -233,6 +233,7 @@ fn force_exit_after(limit: Duration) {
     let force_exit = move || {
         std::thread::sleep(limit);
         error!(after = ?limit, "shutdown timed out, aborting: a disk may be stuck");
+        output_queue::flush();
         std::process::exit(Exit::Internal.code().into());
     };
     if let Err(error) = std::thread::Builder::new().name("end".into()).spawn(force_exit) {

@@ -30,6 +30,16 @@ fn command_reads_from_terminal_and_shell_regains_it() {
     assert_eq!(cluster.holder_count("a"), 0);
 }
 
+/// The reaper is in the background when it reports the leftover process.
+#[test]
+fn notice_does_not_stop_reaper_after_stty_tostop() {
+    let cluster = Cluster::start();
+    let mut terminal = open_terminal(&cluster);
+    terminal.type_keys("stty tostop; leasehold lock a --ttl 10m -- sh -c 'sleep 60 &'; echo status-$?\n");
+    terminal.expect("left processes behind");
+    terminal.expect("status-0");
+}
+
 #[test]
 fn nested_lock_passes_terminal_to_inner_command_and_back() {
     let cluster = Cluster::start();

@@ -3,6 +3,7 @@
 
 mod access;
 mod bench;
+mod blocked_output;
 mod bundle;
 mod chaos;
 mod client_scenarios;

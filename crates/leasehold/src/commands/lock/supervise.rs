@@ -253,7 +253,6 @@ impl<'a> Supervisor<'a> {
         }
         if self.deadline.since(now) <= self.margins.sigkill / 2 {
             self.is_reaper_overdue = true;
-            // Kill before printing, because printing may block. The same order applies in `handle_loss`.
             descendants::send_sigkill_to_all(self.process_group);
             self.handle_lease_expiring();
         }
