@@ -60,7 +60,7 @@ impl StopCheck {
         }
         let stopping = match self.update_queue(node, is_claim).await {
             Ok(stopping) => stopping,
-            Err(_) if !is_claim || !is_voter || is_down(&status, node) => return Ok(alone),
+            Err(_) if !is_claim || !is_voter => return Ok(alone),
             Err(reason) => return unavailable(format!("cannot check whether other nodes are about to stop: {reason}")),
         };
         // Read the status after the queue, so that a node that stops in between shows up in at least one of them.
@@ -93,14 +93,6 @@ impl StopCheck {
     }
 }
 
-/// The responding node may be the only one that cannot reach the node, so the others must have lost it, too.
-fn is_down(status: &StatusResponse, node: u64) -> bool {
-    status
-        .nodes
-        .iter()
-        .all(|other| !(other.id == node && other.up) && other.round_trips.iter().all(|to| to.node != node))
-}
-
 fn check_can_stop(
     status: &StatusResponse,
     node: u64,
@@ -120,8 +112,10 @@ fn check_can_stop(
     let ahead = status.nodes.iter().filter(|other| other.up && other.id != node).map(|other| other.id);
     let ahead: Vec<u64> = ahead.filter(|id| stopping.claimed_ahead.contains(id)).collect();
     let spare = quorum.health(member).failures_tolerated_after_stop;
+    // The responding node may be the only one that cannot reach it.
+    let is_down = !member.up && status.nodes.iter().flat_map(|other| &other.round_trips).all(|to| to.node != node);
     let mut running_voters = status.nodes.iter().filter(|other| other.up && other.catching_up.is_none());
-    if is_down(status, node) || spare.is_some_and(|spare| ahead.len() <= spare as usize) {
+    if is_down && ahead.is_empty() || spare.is_some_and(|spare| ahead.len() <= spare as usize) {
         return Ok((Verdict::Safe, format!("node {node} can stop: the other nodes form a quorum")));
     }
     let (verdict, cause) = if status.nodes.len() < 3 {
@@ -173,6 +167,7 @@ mod tests {
         assert_eq!(verdict(&[0, 9, 9, 9, 9], Some(1), &[1, 2]), Safe, "node 1 counts once");
         assert_eq!(verdict(&[0, 9, 9], Some(0), &[2, 3]), AllStopping);
         assert_eq!(verdict(&[9, 1, 9], Some(0), &[1, 2]), NeededForQuorum, "node 1 was approved before node 2 lagged");
+        assert_eq!(verdict(&[9, 0, 9], Some(0), &[1, 2]), NeededForQuorum, "node 2 may only be paused");
         assert_eq!(verdict(&[9, 9, 1], Some(0), &[1, 2]), NeededForQuorum, "node 3 may catch up");
     }
 

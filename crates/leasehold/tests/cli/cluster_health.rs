@@ -56,6 +56,31 @@ fn can_stop_waits_for_recovery_and_admits_one_node_at_a_time() {
 }
 
 #[test]
+fn approved_stop_counts_against_removal_and_against_node_that_falls_sick_later() {
+    let cluster = Cluster::start_three_nodes();
+    assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
+    // The entry that an approval leaves, with a TTL that outlasts the test.
+    let claim = ["acquire", "stopping", "--namespace", "leasehold", "--shared", "--owner", "node 3", "--ttl", "1h"];
+    cluster.run(claim).expect_success();
+
+    cluster.signal_node(2, Signal::STOP);
+    let first = cluster.endpoints.split(',').next().unwrap();
+    for wait in ["0s", "1ms"] {
+        eventually("node 2 waits for node 3", || {
+            let second = cluster.run(["cluster", "can-stop", "2", "--endpoints", first, "--wait", wait]);
+            assert_ne!(second.code, 0, "{second:?}");
+            second.stdout.contains("node 2 is down") && second.stdout.contains("node 3 is about to stop")
+        });
+    }
+
+    cluster.signal_node(2, Signal::CONT);
+    assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
+    let rejected = cluster.run(["cluster", "remove", "2"]);
+    assert!(rejected.code == 65 && rejected.stderr.contains("node 3 is stopping"), "{rejected:?}");
+    cluster.run(["cluster", "remove", "2", "--force"]).expect_success();
+}
+
+#[test]
 fn single_node_is_healthy_but_cannot_stop_and_both_checks_need_token() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
