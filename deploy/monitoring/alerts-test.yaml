@@ -94,6 +94,19 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{instance="1"}', value: 1}
+  - name: a lasting problem of a node is reported, but a brief one is not
+    interval: 15s
+    input_series:
+      - {series: 'leasehold_node_problem{cluster="c",instance="1",problem="full_disk"}', values: '0x4 1x56'}
+      - {series: 'leasehold_node_problem{cluster="c",instance="1",problem="memory_limit"}', values: '0x20 1 0 1 0 1 0 1 0 1 0 1x30'}
+      - {series: 'leasehold_node_problem{cluster="c",instance="2",problem="lagging"}', values: '0x30 1x8 0x22'}
+      - {series: 'leasehold_node_problem{cluster="c",instance="2",problem="memory_limit"}', values: '0x36 1 0x23'}
+    promql_expr_test:
+      - expr: count by (alertname, instance, problem) (ALERTS{alertstate="firing",problem!=""})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="LeaseholdNodeSick",instance="1",problem="full_disk"}', value: 1}
+          - {labels: '{alertname="LeaseholdMemoryLimit",instance="1",problem="memory_limit"}', value: 1}
   - name: a link counts as broken only between running nodes
     interval: 15s
     input_series:

@@ -55,6 +55,15 @@ groups:
           summary: "{{ $value | humanizePercentage }} of calls to {{ $labels.cluster }} are failing"
           action: "Check the results in leasehold_calls_total, then the leader's log."
           runbook: docs/runbook.md#calls-fail
+      - alert: LeaseholdMemoryLimit
+        # A cluster at its limit admits a few locks whenever others are released.
+        expr: max_over_time(leasehold_node_problem{problem="memory_limit"}[1m]) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is at its memory limit: {{ $labels.cluster }} rejects new locks"
+          action: "Release locks, close sessions, or give every node more memory and raise tuning.memory-mib."
+          runbook: docs/runbook.md#calls-fail
       - alert: LeaseholdNodeDown
         # Up less than half of the time: a node in a crash loop may still answer some scrapes.
         expr: avg_over_time(up{job="leasehold"}[4m]) < 0.5
@@ -90,6 +99,14 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} has stopped completing writes"
           action: "Check `dmesg` and `iostat -x 1` on that machine."
+          runbook: docs/runbook.md#a-sick-node-or-link
+      - alert: LeaseholdNodeSick
+        expr: avg_over_time(leasehold_node_problem{problem!="memory_limit"}[2m]) > 0.5
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} does not count towards the quorum: {{ $labels.problem }}"
+          action: "`leasehold cluster health` describes the problem and its remedy."
           runbook: docs/runbook.md#a-sick-node-or-link
       - alert: LeaseholdLinkBroken
         # A node that is down has its own alert, so require that all voters report.

@@ -236,12 +236,16 @@ impl StallMonitor {
         let sets = membership::latest(raft).get_joint_config().clone();
         let (observer, memory) = (*raft.node_id(), &self.leadership.network.memory_status);
         let out_of_memory = [memory.is_full().then(|| observer.number()), Some(memory.out_of_memory_voter())];
+        let usage = self.leadership.published.state.read().cluster_usage();
+        let mut reached = usage.iter().filter(|usage| usage.used >= usage.max).map(|usage| usage.limit);
+        let reached_limit = reached.find(|limit| ["instances_max", "requests_max"].contains(limit));
         let timers = self.timers.lock();
         let lost_peers = timers.links.iter().filter(|(_, link)| link.timer.stall >= limits.sustained);
         ClusterHealth {
             observer,
             voters: Voters::assess(sets, evidence, Baseline::new(index, limits)),
             lost_peers: lost_peers.map(|(peer, _)| *peer).collect(),
+            reached_limit,
             out_of_memory: out_of_memory.into_iter().flatten().collect(),
         }
     }

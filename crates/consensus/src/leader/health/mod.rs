@@ -23,6 +23,8 @@ pub(crate) struct ClusterHealth {
     pub(crate) lost_peers: BTreeSet<RaftId>,
     /// The voters that are known to be at their memory limit. They commit as usual, but no new lock is granted.
     pub(crate) out_of_memory: BTreeSet<NodeNumber>,
+    /// A fixed limit at which the observer's state rejects new locks in every namespace.
+    pub(crate) reached_limit: Option<&'static str>,
 }
 
 impl ClusterHealth {
@@ -79,7 +81,11 @@ impl ClusterHealth {
                  tuning.memory-mib)"
             )
         });
-        [self.commit_problem(id), memory].into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
+        let limit = self.reached_limit.filter(|_| id == self.observer).map(|limit| {
+            format!("the cluster has reached {limit}, so new locks are rejected (find the cause with `leasehold top`)")
+        });
+        let problems = [self.commit_problem(id), memory, limit].into_iter().flatten();
+        problems.reduce(|first, second| format!("{first}; {second}"))
     }
 
     fn commit_problem(&self, id: RaftId) -> Option<String> {

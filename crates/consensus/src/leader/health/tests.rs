@@ -71,7 +71,7 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
         }
     }
     let voters = Voters::assess(vec![voters], evidence, Baseline::new(9, limits));
-    ClusterHealth { observer: RaftId(1), voters, lost_peers, out_of_memory }
+    ClusterHealth { observer: RaftId(1), voters, lost_peers, out_of_memory, reached_limit: None }
 }
 
 #[test]
@@ -126,6 +126,17 @@ fn membership_change_needs_quorum_of_both_voter_sets() {
     let mut health = cluster(4, &[Down(3)]);
     health.voters.sets = [[1, 2, 3], [1, 2, 4]].map(|set| set.map(RaftId).into()).into();
     assert_eq!([1, 4].map(|id| health.failures_tolerated_after_stop(RaftId(id))), [None, Some(0)]);
+}
+
+#[test]
+fn limit_on_new_locks_is_reported_once_and_blocks_no_stop() {
+    let health = ClusterHealth { reached_limit: Some("requests_max"), ..cluster(3, &[]) };
+    let problems: Vec<_> = (1..=3).filter_map(|id| health.problem(RaftId(id))).collect();
+    assert!(
+        matches!(&problems[..], [only] if only.starts_with("the cluster has reached requests_max")),
+        "{problems:?}"
+    );
+    assert_eq!(health.failures_tolerated_after_stop(RaftId(1)), Some(0));
 }
 
 #[test]

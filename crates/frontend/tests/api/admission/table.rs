@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::{Either, join_all, select};
 use leasehold_consensus::RestoreOptions;
 use leasehold_frontend::Policy;
+use leasehold_proto::v1;
 use leasehold_state_machine::{
     ChangeAccess, ChangeLimits, LEVEL_LOWERED_LIMITS, LEVEL_MAX, LEVEL_MIN_HOLD, LEVEL_SETTINGS, Limit, LimitChange,
     Operation, Outcome,
@@ -171,4 +172,19 @@ async fn memory_limit_rejects_only_new_sessions() {
     let rejected = server.lock_client().open_session(open_session_request(2)).await.unwrap_err();
     assert!(rejected.message().contains("memory-mib"), "{rejected:?}");
     server.open_session(1).await;
+}
+
+#[tokio::test]
+async fn memory_limit_is_a_health_problem_but_does_not_block_a_restart() {
+    let server = start_server(Policy::Memory, LEVEL_MAX).await;
+    with_timeout(bring_into_effect(Policy::Memory, &server)).await;
+    let problem = server.node.status().await.nodes.remove(0).problem.unwrap_or_default();
+    assert!(problem.contains("node 1 is at its memory limit"), "{problem}");
+    let metrics = http_get(server.http_addr, "/metrics").await.body;
+    assert!(metrics.contains("leasehold_node_problem{problem=\"memory_limit\"} 1"), "{metrics}");
+    assert_eq!(http_get(server.http_addr, "/readyz").await.status, 200);
+    for (name, is_admitted) in [("stopping", true), ("other", false)] {
+        let request = v1::AcquireRequest { namespace: "leasehold".into(), ..acquire_request(name, None) };
+        assert_eq!(server.lock_client().acquire(request).await.is_ok(), is_admitted, "{name}");
+    }
 }
