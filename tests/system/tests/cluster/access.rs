@@ -157,7 +157,8 @@ async fn tokens_stay_required_across_failover_and_plaintext_restart() -> Result<
     ensure!(response.contains("takes only TLS"), "{response:?}");
     let response = plaintext_response(&node.client_address()).await?;
     ensure!(!response.contains("takes only TLS"), "clients should not need TLS: {response:?}");
-    ensure!(node.log_text().contains("the peer port now accepts only TLS"), "{}", node.log_tail());
+    let is_logged = || async { node.log_text().contains("the peer port now accepts only TLS").then_some(()) };
+    eventually(CLUSTER_TIMEOUT, "the node logs that its peer port needs TLS", is_logged).await?;
     let is_listed_in_status = || async {
         let advice = cluster_status(&operator).await.ok()?.advice;
         advice.contains(&format!("accept plaintext (IDs: {leader})")).then_some(())

@@ -187,8 +187,10 @@ async fn corrupt_checkpoint_is_rebuilt() -> Result<()> {
     }
     cluster.node_mut(victim).start()?;
     cluster.wait_until_all_applied().await?;
-    let log_text = cluster.node(victim).log_text();
-    ensure!(log_text.contains("rebuilding it from the snapshot and the log"), "no rebuild was logged:\n{log_text}");
+    let is_logged = || async {
+        cluster.node(victim).log_text().contains("rebuilding it from the snapshot and the log").then_some(())
+    };
+    eventually(CLUSTER_TIMEOUT, "the node logs the rebuild", is_logged).await?;
     let direct_client = Client::connect(ClientOptions::new([cluster.node(victim).client_address()])).await?;
     let holders = direct_client.get("kept").await?.holders;
     ensure!(
