@@ -59,11 +59,14 @@ impl FailoverDriver {
         self.leader_alone.notify_waiters();
     }
 
-    /// Must be called before a vote request is handled.
+    /// Must be called before a vote request is handled. A leader that does not respond to this node has no claim to its
+    /// lease either. It cannot know that it should step down if the candidate's reports do not reach it.
     pub(crate) async fn revoke_void_lease(&self) {
         let (vote, leadership) = (self.vote(), &self.leadership);
         let is_follower = vote.committed && vote.leader_id.node_id != *leadership.raft.node_id();
-        if is_follower && is_lease_void(leadership.leader_contact_age(), leadership.stall_limits()) {
+        let limits = leadership.stall_limits();
+        let is_unresponsive = self.stalls.progress().leader_stall >= limits.failed;
+        if is_follower && (is_unresponsive || is_lease_void(leadership.leader_contact_age(), limits)) {
             self.revoke_lease(vote).await;
         }
     }
