@@ -56,11 +56,11 @@ class Node(cluster.Node):
                 self.process.kill()
 
 
-async def create_nodes(logs: Path, http_port: int) -> list[Node]:
+async def create_nodes(count: int, logs: Path, http_port: int) -> list[Node]:
     await output("mount", "-t", "tmpfs", "tmpfs", SCRATCH)
     await output("ip", "link", "set", "lo", "up")
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
-    nodes = [Node(number, logs, http_port) for number in (1, 2, 3)]
+    nodes = [Node(number, logs, http_port) for number in range(1, count + 1)]
     for node in nodes:
         await node.create()
     return nodes

@@ -24,22 +24,25 @@ CELLS = [f"{name}/{role}" for name, fault in FAULTS.items() for role in fault.ro
 UNSHARE = ["unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc"]
 # The start of a cluster is a burst of CPU load, and simultaneous starts could cause elections in other trials.
 START_INTERVAL_S = 1.5
-# One per node, and as many again for a stop that only some trials approve.
+# One per position, and as many again for a stop that only some trials approve.
 TRIALS_MAX = 6
 
 
 class Runner:
-    def __init__(self, jobs: int, seconds: float, logs: Path) -> None:
-        self._jobs, self._starting = asyncio.Semaphore(jobs), asyncio.Lock()
-        self._seconds, self._logs = seconds, logs
+    def __init__(self, arguments: argparse.Namespace, logs: Path) -> None:
+        self._jobs, self._starting = asyncio.Semaphore(arguments.jobs), asyncio.Lock()
+        self._arguments, self._logs = arguments, logs
 
     async def run_cell(self, system: str, cell: str) -> CellResult:
         logs = self._logs / system / cell
-        result = CellResult()
+        result, arguments = CellResult(), self._arguments
         for number in range(1, TRIALS_MAX + 1):
             directory = logs / f"trial-{number}"
             directory.mkdir(parents=True)
-            outcome = await self._run_trial(trial.Plan(system, cell, self._seconds, str(directory), result.checked_stops()))
+            plan = trial.Plan(
+                system, cell, arguments.nodes, arguments.dead_follower, arguments.seconds, str(directory), result.checked_stops()
+            )
+            outcome = await self._run_trial(plan)
             if outcome is None:
                 result.error = (directory / "trial.log").read_text().strip().rpartition("\n")[2] or "the trial was killed"
                 break
@@ -72,6 +75,8 @@ def main(description: str) -> int:
         asyncio.run(_trial_main(trial.Plan(**json.loads(sys.argv[2]))))
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter, usage=argparse.SUPPRESS)
     parser.add_argument("cells", nargs="*", metavar="CELL", help=f"the faults are {', '.join(FAULTS)} (default: all)")
+    parser.add_argument("--nodes", type=int, choices=[3, 5], default=3, help="(default: 3)")
+    parser.add_argument("--dead-follower", action="store_true", help="kill one other follower before the fault; needs --nodes 5")
     parser.add_argument("--system", choices=[*SYSTEMS, "both"], default="leasehold", help="(default: leasehold)")
     parser.add_argument("--jobs", type=int, default=7, metavar="N", help="concurrent clusters (default: 7)")
     parser.add_argument("--seconds", type=float, default=15, metavar="N", help="how long to observe a fault (default: 15)")
@@ -84,6 +89,8 @@ def main(description: str) -> int:
             parser.error(f'unknown cell "{name}": --help lists the faults')
     if arguments.jobs < 1 or arguments.seconds <= TTL_S:
         parser.error(f"--jobs must be at least 1, and --seconds must exceed the TTL of {TTL_S} s")
+    if arguments.dead_follower and arguments.nodes < 5:
+        parser.error("three nodes tolerate only one failure: pass --nodes 5 with --dead-follower")
     if arguments.logs and arguments.logs.exists():
         parser.error(f'"{arguments.logs}" exists: pass a new directory to --logs')
     if os.geteuid() != 0:
@@ -116,7 +123,7 @@ def _selects(name: str, cell: str) -> bool:
 
 async def _run_matrix(systems: list[str], cells: list[str], arguments: argparse.Namespace) -> int:
     logs = arguments.logs or Path(tempfile.mkdtemp(prefix="sick-nodes-"))
-    runner = Runner(arguments.jobs, arguments.seconds, logs)
+    runner = Runner(arguments, logs)
     results = {}
     for system in systems:
         print((await output(SYSTEMS[system].binary, "--version")).splitlines()[0], file=sys.stderr)

@@ -8,6 +8,7 @@ import itertools
 import logging
 import os
 import re
+import signal
 import sys
 import time
 from dataclasses import dataclass
@@ -26,7 +27,8 @@ APPROVED_STOP_TIMEOUT_S = 5
 AFTER_STOP_S = GAP_S_MAX + 2
 # The firewall identifies holders by their group id.
 HOLDER_GID_BASE = 42400
-# The nodes at the end of the observation. If a healthy node leads, it is the first.
+# The nodes at the end of the observation. If a healthy node leads, it is the first. Further healthy followers are
+# interchangeable with the second, so they have no position.
 POSITIONS = ("sick", "first healthy", "second healthy")
 
 
@@ -34,6 +36,8 @@ POSITIONS = ("sick", "first healthy", "second healthy")
 class Plan:
     system: str
     cell: str
+    nodes: int
+    has_dead_follower: bool
     seconds: float
     logs: str
     # The positions whose stop an earlier trial of this cell has checked.
@@ -95,11 +99,14 @@ async def run(plan: Plan) -> Outcome:
     assert os.getpid() == 1, "a trial changes mounts and firewall rules, so it needs its own namespaces"
     _cancel_when_runner_exits()
     fault, role = plan.cell.split("/")
-    system = SYSTEMS[plan.system](await create_nodes(Path(plan.logs), SYSTEMS[plan.system].http_port))
+    system = SYSTEMS[plan.system](await create_nodes(plan.nodes, Path(plan.logs), SYSTEMS[plan.system].http_port))
     await _start_cluster(system)
-    first_term, (leader, follower, other_follower) = await _term_and_ranking(system, system.nodes)
-    sick, healthy = (leader, [follower, other_follower]) if role == "leader" else (follower, [leader, other_follower])
-    holders = await _start_holders(system, {"on-sick": sick, "on-healthy": healthy[0]}, Path(plan.logs))
+    first_term, (leader, follower, other_follower, *rest) = await _term_and_ranking(system, system.nodes)
+    if plan.has_dead_follower:
+        await _kill_follower(system, rest.pop())
+    sick, first_healthy = (leader, follower) if role == "leader" else (follower, leader)
+    healthy = [first_healthy, other_follower, *rest]
+    holders = await _start_holders(system, {"on-sick": sick, "on-healthy": first_healthy}, Path(plan.logs))
     if await system.raft_state(leader) != (first_term, True):
         raise SetupError("the leader changed before the fault: try fewer --jobs")
 
@@ -128,7 +135,7 @@ async def run(plan: Plan) -> Outcome:
         # A healthy node is stopped first: that is the greater risk, and the next trial may not approve it.
         outcome.stopped = next((position for position in reversed(approved) if position not in plan.checked_stops), None)
         if outcome.stopped:
-            outcome.stop_gap_s = await _measure_stop(system, nodes[outcome.stopped])
+            outcome.stop_gap_s = await _measure_stop(system, nodes[outcome.stopped], [sick, *healthy])
         logging.info("%s", outcome)
     return outcome
 
@@ -154,6 +161,16 @@ async def _start_cluster(system: System) -> None:
         return all(await asyncio.gather(*map(system.grant, system.nodes))) and await system.health() == "healthy"
 
     await until("the cluster is healthy", is_healthy)
+
+
+async def _kill_follower(system: System, node: Node) -> None:
+    logging.info("killing %s", node.name)
+    await node.stop(signal.SIGKILL)
+
+    async def is_reported() -> bool:
+        return await system.health() != "healthy"
+
+    await until("the health check reports the dead follower", is_reported)
 
 
 async def _term_and_ranking(system: System, nodes: list[Node]) -> tuple[int, list[Node]]:
@@ -184,9 +201,9 @@ async def _start_holders(system: System, first_nodes: dict[str, Node], logs: Pat
     return holders
 
 
-async def _measure_stop(system: System, node: Node) -> float:
+async def _measure_stop(system: System, node: Node, running: list[Node]) -> float:
     logging.info("stopping %s", node.name)
-    probes = Probes(system, [other for other in system.nodes if other is not node])
+    probes = Probes(system, [other for other in running if other is not node])
     await node.stop_or_kill(APPROVED_STOP_TIMEOUT_S)
     await asyncio.sleep(AFTER_STOP_S)
     return probes.finish()[0]
