@@ -6,7 +6,12 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
+/// Runs `sim` with three nodes, for which the seeds in these tests were chosen.
 fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
+    run_sim_as_drawn(&[&["--voters", "3"], args].concat())
+}
+
+fn run_sim_as_drawn(args: &[&str]) -> Result<(Output, Value)> {
     let dir = tempfile::tempdir()?;
     let json = dir.path().join("summary.json");
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(args).arg("--json").arg(&json).output()?;

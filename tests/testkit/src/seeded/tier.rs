@@ -29,8 +29,9 @@ enum TierKind {
 const SECONDS_PER_MINUTE: u64 = 60;
 /// Cargo arguments that select unit and integration tests, but not doctests.
 const LIB_AND_TEST_TARGETS: &[&str] = &["--lib", "--tests"];
-/// Number of simulation seeds. Each seed is an independent run, so more seeds find more bugs.
-const SIM_SEED_COUNT: &str = "20";
+/// Number of simulation seeds. Each seed is an independent run, so more seeds find more bugs. About half of them have
+/// three nodes.
+const SIM_SEED_COUNT: &str = "40";
 const SIM_STEPS: &str = "10000";
 /// The first simulation seed. It is fixed, so that a bug that was caught once is caught again.
 const FIRST_SEED: &str = "1";

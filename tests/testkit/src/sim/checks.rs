@@ -157,10 +157,10 @@ impl SimRun<'_> {
     }
 
     /// Checks that one node's skewed wall clock does not push fencing tokens ahead of real time (RULES.md, M100). The
-    /// guarantee needs readings of three nodes' clocks, which a node may lack after a restart, so runs with restarts or
-    /// membership changes are skipped.
+    /// guarantee needs readings of three nodes' clocks, which a node may lack after a restart, so runs with a single node,
+    /// restarts or membership changes are skipped.
     pub(super) fn check_skewed_clock(&self) {
-        let Some(skewed) = self.env.skewed_clock else { return };
+        let Some(skewed) = self.env.skewed_clock.filter(|_| self.env.nodes.len() >= 3) else { return };
         let changes = self.membership.as_ref().map(MembershipDriver::change_counts).unwrap_or_default();
         let causes_restart = |fault: SimFault| fault.is_crash() || fault == SimFault::FailingDisk;
         if self.injected_faults.iter().any(|injected| causes_restart(injected.fault))

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::environment::INITIAL_NODES;
+use super::topology::initial_node_count;
 
 thread_local! {
     static LAST_ELAPSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
@@ -52,7 +52,7 @@ impl SkewedClock {
         let mut random = StdRng::seed_from_u64(seed.rotate_left(17));
         let skew_s = *[-100 * SECONDS_PER_DAY, -3_600, 3_600, 25 * SECONDS_PER_DAY, 5 * 365 * SECONDS_PER_DAY]
             .choose(&mut random)?;
-        (seed % 3 == 1).then(|| Self { node: random.random_range(1..=INITIAL_NODES), skew_s })
+        (seed % 3 == 1).then(|| Self { node: random.random_range(1..=initial_node_count()), skew_s })
     }
 }
 

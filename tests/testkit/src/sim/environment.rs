@@ -28,15 +28,13 @@ use super::links::{HostPair, LinkFault, LinkFaults};
 use super::monitor::Monitor;
 use super::operator::{self, Operator};
 use super::options::SimOptions;
-use super::topology::Topology;
+use super::topology::{Topology, initial_node_count, set_initial_node_count};
 use super::watches::{self, Watches};
 use super::websocket::{self, HoldChecker};
 use crate::checker::FinalNodeState;
 use crate::history::Recorder;
 use crate::workload::{WireRecorder, WorkloadOptions};
 
-/// Number of nodes that bootstrap the cluster.
-pub(super) const INITIAL_NODES: u64 = 3;
 const STEP_DURATION: Duration = Duration::from_millis(1);
 /// Buffer capacity of a simulated TCP stream. Large enough that no stream fills up, because turmoil applies no
 /// backpressure.
@@ -96,8 +94,9 @@ pub(super) struct SimEnv<'a> {
 }
 
 impl SimEnv<'_> {
-    /// Creates three nodes and their clients, with parameters derived from the seed.
+    /// Creates the nodes and their clients, with parameters derived from the seed.
     pub(super) fn new(options: &SimOptions, root_dir: &Path, random: &mut StdRng) -> Self {
+        set_initial_node_count(options.voter_count());
         let base_latency = Duration::from_millis(random.random_range(1..LATENCY_MS_MAX));
         let mut builder = turmoil::Builder::new();
         builder
@@ -141,8 +140,9 @@ impl SimEnv<'_> {
         env.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
         env.monitor.log(format_args!("latency {base_latency:?} level {cluster_level} {:?}", env.tuning));
         env.monitor.log(format_args!("{:?} {:?}", env.topology, env.skewed_clock));
-        for id in 1..=INITIAL_NODES {
-            let level_max = if id == INITIAL_NODES { cluster_level } else { LEVEL_MAX };
+        env.monitor.record_cases(&format!("seeds by nodes per site/with {}", env.topology.describe()), 1);
+        for id in 1..=initial_node_count() {
+            let level_max = if id == initial_node_count() { cluster_level } else { LEVEL_MAX };
             env.add_node(id, level_max, random);
         }
         // Use a separate generator, so that the seeds without access tokens are unaffected.
@@ -202,7 +202,7 @@ impl SimEnv<'_> {
         let disk = SimDisk::new(DiskOptions { sync_latency, drops_syncs: self.options.lying_disks }, random.random());
         let host = NodeHost {
             id,
-            highest_peer_id: id.max(INITIAL_NODES),
+            highest_peer_id: id.max(initial_node_count()),
             root_dir: self.root_dir.clone(),
             disk: disk.clone(),
             clock: HostClock {
@@ -281,9 +281,12 @@ impl SimEnv<'_> {
     }
 
     /// Returns whether the rollback scenario can run. Its guarantees require that no access tokens are used, wall
-    /// clocks are correct, and no node runs an older build.
+    /// clocks are correct, no node runs an older build, and the cluster has a quorum without one node.
     pub(super) fn can_roll_back(&self) -> bool {
-        self.options.includes_rollback() && self.access_admin.is_none() && self.all_nodes_at_max_level
+        self.options.includes_rollback()
+            && self.access_admin.is_none()
+            && self.all_nodes_at_max_level
+            && self.nodes.len() >= 3
     }
 
     /// Returns the options for an additional client.

@@ -10,9 +10,8 @@ use leasehold_frontend::{DaprListeners, Frontend, FrontendOptions, Listeners, Re
 
 use super::clock::HostClock;
 use super::disk::SimDisk;
-use super::environment::INITIAL_NODES;
 use super::monitor::Monitor;
-use super::topology::Topology;
+use super::topology::{Topology, initial_node_count};
 use super::{by_owner, net, watches};
 use crate::history::Recorder;
 use crate::workload::{self, WireRecorder, WorkloadOptions};
@@ -54,7 +53,7 @@ pub(super) fn redis_address(id: u64) -> String {
 /// Returns the options for a client of the initial nodes on the simulated network. Discovery is off, so the client uses
 /// only the endpoints in its options.
 pub(super) fn client_options(clock: HostClock) -> ClientOptions {
-    let mut options = ClientOptions::new((1..=INITIAL_NODES).map(grpc_endpoint));
+    let mut options = ClientOptions::new((1..=initial_node_count()).map(grpc_endpoint));
     options.clock = clock.into_client_clock();
     options.dialer = net::dialer();
     options.connect_timeout = Duration::from_secs(1);
@@ -66,8 +65,8 @@ pub(super) fn client_options(clock: HostClock) -> ClientOptions {
 #[derive(Clone)]
 pub(super) struct NodeHost {
     pub(super) id: u64,
-    /// The highest node number in this node's peer list. Higher than `INITIAL_NODES` for a node that joins the cluster
-    /// later.
+    /// The highest node number in this node's peer list. Above those of the initial nodes for a node that joins the
+    /// cluster later.
     pub(super) highest_peer_id: u64,
     pub(super) root_dir: PathBuf,
     pub(super) disk: SimDisk,
@@ -106,7 +105,7 @@ impl NodeHost {
             client_address: grpc_endpoint(id),
             peers: (1..=highest_peer_id).map(|id| (id, address(id))).collect(),
             bootstrap: true,
-            join: id > INITIAL_NODES,
+            join: id > initial_node_count(),
             restore: None,
             level_max: format_level_max,
             leader_priority: u32::from(topology.preferred_leader == Some(id)),

@@ -9,11 +9,11 @@ use anyhow::Result;
 
 use super::by_owner::HOSTS;
 use super::dns::with_fast_lookups;
-use super::environment::INITIAL_NODES;
 use super::faults::SimFault;
 use super::host::node_name;
 use super::links::{LinkFault, normalize_pair};
 use super::run::SimRun;
+use super::topology::initial_node_count;
 
 /// Time for the clients to acquire their locks before the lag, and to receive their responses after it.
 const HEALTHY_STEPS: u64 = 250;
@@ -28,7 +28,7 @@ impl SimRun<'_> {
             && self.env.topology.round_trip_max_ms() == 0
             && options.only_fault.is_none()
             && !options.excluded_faults.contains(&SimFault::Delay);
-        let follower = (1..=INITIAL_NODES).find(|id| !leaders.contains(id));
+        let follower = (1..=initial_node_count()).find(|id| !leaders.contains(id));
         let Some(follower) = follower.filter(|_| is_enabled) else { return Ok(()) };
         HOSTS.into_iter().for_each(|host| self.env.sim.bounce(host));
         let peers = self.env.nodes.keys().filter(|id| **id != follower);

@@ -8,15 +8,14 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::disk::CrashKind;
-use super::environment::{INITIAL_NODES, SimEnv};
+use super::environment::SimEnv;
 use super::operator::{Operator, OperatorCommand};
+use super::topology::initial_node_count;
 
 /// Steps between the end of one change and the start of the next.
 const CHANGE_INTERVAL_STEPS: std::ops::Range<u64> = 100..1_500;
 /// How many steps a node stays down when its data is wiped or swapped.
 const DOWNTIME_STEPS: std::ops::Range<u64> = 20..1_000;
-/// The node that repeatedly joins and is removed.
-const EXTRA_NODE_ID: u64 = INITIAL_NODES + 1;
 
 /// A kind of membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,9 +23,9 @@ const EXTRA_NODE_ID: u64 = INITIAL_NODES + 1;
 pub enum MembershipChange {
     /// A node lost its data and rejoined.
     Rejoined,
-    /// A fourth node joined.
+    /// An extra node joined.
     Joined,
-    /// The fourth node was removed and detected its removal.
+    /// The extra node was removed and detected its removal.
     Removed,
     /// A node was restarted with the data it had lost earlier, and was rejected.
     StaleDataRejected,
@@ -105,20 +104,23 @@ impl MembershipDriver {
         let members: Vec<u64> = env.nodes.keys().copied().collect();
         let node = members.iter().copied().choose(&mut self.random).unwrap_or(1);
         let wiped = env.nodes_with_wiped_data().into_iter().choose(&mut self.random);
+        // This node repeatedly joins and is removed.
+        let extra_node = initial_node_count() + 1;
         let (change, node) = match self.random.random_range(0..4) {
-            0 => {
+            // A wiped node can rejoin only if the others are a quorum.
+            0 if members.len() >= 3 => {
                 env.crash_node(node, CrashKind::ProcessKill, step + self.random.random_range(DOWNTIME_STEPS));
                 env.wipe_node(node);
                 (MembershipChange::Rejoined, node)
             }
-            1 if members.contains(&EXTRA_NODE_ID) => {
-                env.monitor.expect_exit(EXTRA_NODE_ID);
-                self.operator.submit(OperatorCommand::RemoveNode(EXTRA_NODE_ID));
-                (MembershipChange::Removed, EXTRA_NODE_ID)
+            1 if members.contains(&extra_node) => {
+                env.monitor.expect_exit(extra_node);
+                self.operator.submit(OperatorCommand::RemoveNode(extra_node));
+                (MembershipChange::Removed, extra_node)
             }
             1 => {
-                env.add_extra_node(EXTRA_NODE_ID, &mut self.random);
-                (MembershipChange::Joined, EXTRA_NODE_ID)
+                env.add_extra_node(extra_node, &mut self.random);
+                (MembershipChange::Joined, extra_node)
             }
             2 if wiped.is_some() => {
                 let node = wiped.unwrap_or(node);

@@ -27,7 +27,7 @@ pub struct SimOptions {
     pub only_fault: Option<SimFault>,
     /// The fault that is left in place after recovery. If `None`, the seed determines whether there is one.
     pub persistent_fault: Option<PersistentFault>,
-    /// Disables membership changes. Otherwise nodes lose their data and rejoin, a fourth node joins and is removed, and
+    /// Disables membership changes. Otherwise nodes lose their data and rejoin, an extra node joins and is removed, and
     /// leadership is transferred. These changes are chosen independently of the faults.
     pub fixed_members: bool,
     /// The format level of the cluster. If `None`, the seed determines it.
@@ -36,9 +36,21 @@ pub struct SimOptions {
     pub round_trip_ms: Option<u64>,
     /// Forces WebSocket clients, which rules out access tokens. If false, the seed determines whether they run.
     pub websocket: bool,
+    /// Number of nodes that bootstrap the cluster. If `None`, the seed determines it.
+    pub voters: Option<u64>,
 }
 
 impl SimOptions {
+    /// Returns the number of nodes that bootstrap the cluster. Of any 13 consecutive seeds, five have five nodes and one
+    /// has a single node. The modulus is coprime to those of the other choices.
+    pub(super) fn voter_count(&self) -> u64 {
+        self.voters.unwrap_or(match self.seed % 13 {
+            4 => 1,
+            2 | 3 | 6 | 8 | 11 => 5,
+            _ => 3,
+        })
+    }
+
     /// Returns whether the run ends with a data directory rollback.
     pub(super) fn includes_rollback(&self) -> bool {
         self.seed.is_multiple_of(3)
@@ -69,6 +81,7 @@ impl SimOptions {
             format_level: None,
             round_trip_ms: None,
             websocket: false,
+            voters: None,
         }
     }
 }

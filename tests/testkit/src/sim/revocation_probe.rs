@@ -9,9 +9,9 @@ use leasehold_client::{Client, ClientOptions, Error};
 use leasehold_platform::token::AccessToken;
 use tokio::time::sleep;
 
-use super::environment::INITIAL_NODES;
 use super::host::grpc_endpoint;
 use super::monitor::Monitor;
+use super::topology::initial_node_count;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The error reason for an access token that belongs to no principal.
@@ -83,5 +83,5 @@ async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monit
             }
         }
     };
-    join_all((1..=INITIAL_NODES).map(read_at)).await;
+    join_all((1..=initial_node_count()).map(read_at)).await;
 }

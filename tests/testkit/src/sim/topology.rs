@@ -1,5 +1,6 @@
-//! The latencies between simulated nodes, and the settings that depend on them.
+//! The number of simulated nodes, the latencies between them, and the settings that depend on those.
 
+use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
-use super::environment::INITIAL_NODES;
 use super::host::node_name;
 
 /// The longest round trip that default settings support.
@@ -18,6 +18,21 @@ const JITTER_PERCENT: Range<u32> = 0..50;
 /// Mixed into the seed so that the topology is independent of the run's other random choices.
 const SEED_SALT: u64 = 0x5173_5173_5173_5173;
 
+thread_local! {
+    /// Thread-local because all hosts of a simulation run on one thread.
+    static INITIAL_NODE_COUNT: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns the number of nodes that bootstrap the cluster. They are numbered from 1.
+pub(super) fn initial_node_count() -> u64 {
+    INITIAL_NODE_COUNT.get()
+}
+
+/// Must be called before anything else is derived from the seed.
+pub(super) fn set_initial_node_count(count: u64) {
+    INITIAL_NODE_COUNT.set(count);
+}
+
 /// The placement of nodes at sites. Clients are close to every node.
 #[derive(Debug, Clone)]
 pub(super) struct Topology {
@@ -25,7 +40,7 @@ pub(super) struct Topology {
     pub(super) round_trip: Duration,
     jitter_percent: u32,
     /// The site of each initial node. Further nodes repeat the pattern.
-    node_sites: [u8; INITIAL_NODES as usize],
+    node_sites: &'static [u8],
     /// The node with a raised leader priority, if any.
     pub(super) preferred_leader: Option<u64>,
 }
@@ -39,9 +54,23 @@ impl Topology {
         Self {
             round_trip: Duration::from_millis(round_trip_ms.unwrap_or(drawn)),
             jitter_percent: random.random_range(JITTER_PERCENT),
-            node_sites: if random.random_ratio(1, 3) { [0, 0, 1] } else { [0, 1, 2] },
-            preferred_leader: random.random_ratio(1, 4).then(|| random.random_range(1..=INITIAL_NODES)),
+            node_sites: match (initial_node_count(), random.random_ratio(1, 3)) {
+                (5, true) => &[0, 0, 0, 1, 1],
+                (5, false) => &[0, 0, 1, 1, 2],
+                (_, true) => &[0, 0, 1],
+                (_, false) => &[0, 1, 2],
+            },
+            preferred_leader: random.random_ratio(1, 4).then(|| random.random_range(1..=initial_node_count())),
         }
+    }
+
+    /// Returns the number of initial nodes at each site, such as `2+2+1`.
+    pub(super) fn describe(&self) -> String {
+        if self.round_trip.is_zero() {
+            return initial_node_count().to_string();
+        }
+        let sites = self.node_sites[..initial_node_count() as usize].chunk_by(|a, b| a == b);
+        sites.map(|site| site.len().to_string()).collect::<Vec<_>>().join("+")
     }
 
     /// Returns the longest round-trip time between sites, including jitter.
@@ -57,7 +86,7 @@ impl Topology {
 
     /// Returns the round-trip time between two nodes, excluding jitter.
     pub(super) fn round_trip_between(&self, a: u64, b: u64) -> Duration {
-        let site = |id: u64| self.node_sites[((id - 1) % INITIAL_NODES) as usize];
+        let site = |id: u64| self.node_sites[(id - 1) as usize % self.node_sites.len()];
         if site(a) == site(b) { Duration::ZERO } else { self.round_trip }
     }
 

@@ -10,10 +10,11 @@ use leasehold_testkit::sim::{PersistentFault, SimFault, SimOptions};
 
 /// Printed for `--help`, and when the arguments are invalid.
 pub(super) const USAGE: &str =
-    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
+    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--voters N] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
   --steps M     simulated milliseconds with faults, healing not counted (10000)
   --seed FIRST  the first seed (drawn from the clock)
+  --voters N    1, 3 or 5 (of 13 consecutive seeds, one has 1 and five have 5)
   --clients K   concurrent clients (6)
   --clock-ppm N clocks run up to so much fast or slow (500; above half of drift-max, 1000, leases may end early)
   --lying-disks syncs are reported and not done (what was acknowledged may be lost)
@@ -42,6 +43,7 @@ pub(super) struct Arguments {
     pub(super) seeds: u64,
     pub(super) steps: u64,
     pub(super) first_seed: u64,
+    pub(super) voters: Option<u64>,
     pub(super) clients: u32,
     pub(super) clock_ppm: u32,
     pub(super) lying_disks: bool,
@@ -79,6 +81,7 @@ impl Arguments {
                 "--seeds" => arguments.seeds = parse_number(&arg, &value()?, SEEDS_MAX)?,
                 "--steps" => arguments.steps = parse_number(&arg, &value()?, STEPS_MAX)?,
                 "--seed" => arguments.first_seed = parse_value(&arg, &value()?)?,
+                "--voters" => arguments.voters = Some(parse_value(&arg, &value()?)?),
                 "--clients" => arguments.clients = parse_number(&arg, &value()?, CLIENTS_MAX)? as u32,
                 "--clock-ppm" => arguments.clock_ppm = parse_number(&arg, &value()?, CLOCK_PPM_MAX)? as u32,
                 "--lying-disks" => arguments.lying_disks = true,
@@ -101,6 +104,9 @@ impl Arguments {
                 other => return Err(format!("unknown argument {other}")),
             }
         }
+        if let Some(voters) = arguments.voters.filter(|voters| ![1, 3, 5].contains(voters)) {
+            return Err(format!("--voters: {voters} is not 1, 3 or 5"));
+        }
         if arguments.trace.is_some() && arguments.seeds != 1 {
             return Err("--trace: give it with --seeds 1".into());
         }
@@ -111,6 +117,7 @@ impl Arguments {
     pub(super) fn child_args(&self, seed: u64) -> Vec<String> {
         let mut args = vec!["--seed".to_owned(), seed.to_string()];
         args.extend(["--steps".to_owned(), self.steps.to_string()]);
+        args.extend(self.voters.iter().flat_map(|voters| ["--voters".to_owned(), voters.to_string()]));
         args.extend(["--clients".to_owned(), self.clients.to_string()]);
         args.extend(["--clock-ppm".to_owned(), self.clock_ppm.to_string()]);
         args.extend(self.lying_disks.then(|| "--lying-disks".to_owned()));

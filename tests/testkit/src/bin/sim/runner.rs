@@ -16,6 +16,7 @@ use super::summary::Summary;
 /// Runs one seed and prints the outcome as one line of JSON.
 pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
     let options = SimOptions {
+        voters: arguments.voters,
         clients: arguments.clients,
         clock_ppm: arguments.clock_ppm,
         lying_disks: arguments.lying_disks,

@@ -15,8 +15,8 @@ use super::dapr::DaprConnections;
 use super::redis::RedisConnections;
 use super::{LOCK_PREFIX, OwnerClients};
 use crate::clock::Moment;
-use crate::sim::environment::INITIAL_NODES;
 use crate::sim::timeline::NAMESPACE;
+use crate::sim::topology::initial_node_count;
 
 /// Long enough to get the response of a node that was partitioned when the request arrived.
 const LONG_TIMEOUT_MS: u64 = 5_000;
@@ -129,7 +129,7 @@ impl<'a> OwnerWorker<'a> {
     /// Returns the node and timeout of an attempt. Favors the hardest case: an unlock through a node that still has an
     /// earlier grant of this owner.
     fn plan_attempt(&mut self, request: &OwnerRequest) -> (u64, u64) {
-        let mut nodes: Vec<u64> = (1..=INITIAL_NODES).collect();
+        let mut nodes: Vec<u64> = (1..=initial_node_count()).collect();
         nodes.shuffle(&mut self.random);
         let random_node = nodes[0];
         nodes.retain(|node| self.clients.monitor.node(*node).is_some());

@@ -22,9 +22,9 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use crate::sim::environment::INITIAL_NODES;
 use crate::sim::host::http_address;
 use crate::sim::net::SimNetwork;
+use crate::sim::topology::initial_node_count;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
@@ -145,7 +145,7 @@ impl Connector {
                 return Rc::clone(current);
             }
             sleep(RECONNECT_DELAY).await;
-            let opening = Connection::open(&self.network, random.random_range(1..=INITIAL_NODES));
+            let opening = Connection::open(&self.network, random.random_range(1..=initial_node_count()));
             *current = timeout(CONNECT_TIMEOUT, opening).await.ok().and_then(Result::ok).map(Rc::new);
         }
     }
