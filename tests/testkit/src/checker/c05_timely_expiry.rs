@@ -1,10 +1,10 @@
 //! C5: a lease never expires late. When a lease or session expires, the next waiter is granted the lock within TTL ×
-//! (1 + 2 × drift), plus outages, one tick per leader change, and slack for a busy machine.
+//! (1 + 2 × drift), plus outages, one tick per leader change, and slack for a busy machine. An election
+//! that changed nothing is not a leader change.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_consensus::debug::election_count;
 use leasehold_state_machine::LossReason;
 
 use super::entry_times::EarliestApplyTimes;
@@ -13,12 +13,17 @@ use super::outages::Outages;
 use super::replay::ReplayedGrant;
 use super::report::{Invariant::C5, Report};
 use crate::clock::Moment;
+use crate::dump::DumpEntryKind;
 use crate::history::{Call, Response};
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
-    let mut deadlines =
-        ExpiryDeadlines { facts, outages: Outages::from_faults(facts.faults), lease_ends: BTreeMap::new() };
+    let mut deadlines = ExpiryDeadlines {
+        facts,
+        outages: Outages::from_faults(facts.faults),
+        terms: serving_terms(facts),
+        lease_ends: BTreeMap::new(),
+    };
     for (expired, next) in replay.expired_and_next_grants() {
         let Some(acquire) = facts.tokens.get(&next.token).and_then(TokenHistory::first_acquire) else { continue };
         let Some(granted) = acquire.completed_at else { continue };
@@ -47,6 +52,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 struct ExpiryDeadlines<'a> {
     facts: &'a Facts<'a>,
     outages: Outages<'a>,
+    /// See `serving_terms`.
+    terms: Vec<(u64, bool)>,
     /// Cached results of `latest_lease_end`, by lease id.
     lease_ends: BTreeMap<&'a str, Option<Moment>>,
 }
@@ -74,11 +81,20 @@ impl<'a> ExpiryDeadlines<'a> {
         let (.., lease) = first.as_grant()?;
         let lease_end = (*self.lease_ends.entry(lease).or_insert_with(|| latest_lease_end(facts, lease)))?;
         let outage_time = self.outages.duration_between(first.invoked_at, applied_at)?;
-        let slack_ms =
-            facts.bounds.expiry_slack_ms + facts.bounds.tick_ms * count_leader_changes(facts, expired.index, index);
+        let fault_count = self.outages.active_between(first.invoked_at, applied_at).count();
+        let leader_changes = self.count_leader_changes(expired.index, index, fault_count);
+        let slack_ms = facts.bounds.expiry_slack_ms + facts.bounds.tick_ms * leader_changes;
         let outages_ns = u64::try_from(outage_time.as_nanos()).unwrap_or(u64::MAX);
         let latest = Moment(lease_end.max(requested_at).0.saturating_add(outages_ns)).plus_ms(slack_ms);
         Some(ExpiryDeadline { lease_end, deadline: latest, outage_time, slack_ms })
+    }
+
+    /// Counts the leader changes between two log indexes. A leader that succeeds itself counts at most once per fault,
+    /// because it needs a new term after a restart or a partition.
+    fn count_leader_changes(&self, from: u64, to: u64, fault_count: usize) -> u64 {
+        let terms = self.terms.iter().filter(|(index, _)| (from + 1..=to).contains(index));
+        let new_leaders = terms.clone().filter(|(_, is_other_node)| *is_other_node).count();
+        terms.count().min(new_leaders + fault_count) as u64
     }
 }
 
@@ -109,19 +125,23 @@ fn latest_lease_end(facts: &Facts<'_>, lease: &str) -> Option<Moment> {
     latest
 }
 
-fn count_leader_changes(facts: &Facts<'_>, from: u64, to: u64) -> u64 {
-    let elections_by = |index: u64| Some(election_count(facts.log.as_ref()?.log.entry_at(index)?.term));
-    elections_by(to).unwrap_or(0).saturating_sub(elections_by(from).unwrap_or(0))
+/// Returns the index at which each later term begins to write commands, and whether its leader is another node. A term
+/// without commands is left out, because its election did not restore service.
+fn serving_terms(facts: &Facts<'_>) -> Vec<(u64, bool)> {
+    let entries = facts.log.iter().flat_map(|log| &log.log.entries).filter(|entry| entry.kind == DumpEntryKind::Normal);
+    let pairs = entries.clone().zip(entries.skip(1)).filter(|(before, entry)| before.term != entry.term);
+    pairs.map(|(before, entry)| (entry.index, before.leader != entry.leader)).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{LeaseRequest, Mode};
+    use leasehold_state_machine::{LeaderStamp, LeaseRequest, Mode};
 
     use super::super::fixture::{
-        Fixture, acquire_op_with, granted_outcome, granted_outcome_with, queued_outcome, session_id,
+        Fixture, acquire_op_with, granted_outcome, granted_outcome_with, normal_entry, queued_outcome, session_id,
     };
     use super::C5;
+    use crate::dump::DumpEntry;
     use crate::history::Acquire;
 
     /// Token 1 is granted at 10 ms and never renewed. The waiter is granted token 2 when the lease expires.
@@ -154,6 +174,22 @@ mod tests {
             .with_grant_after_wait("a", 2, 18, 8_000)
             .with_fault(500, 600);
         fixture.assert_violated(C5, &["C5", "default/a", "token 1", "over by 1.017000 s", "token 2", "8.000000 s"]);
+    }
+
+    /// A grant at 2,717 ms needs the slack of one leader change, and a grant at 2,917 ms that of two.
+    #[test]
+    fn only_an_election_that_changed_something_earns_slack() {
+        let late_grant = |term, leader, granted_at| {
+            let log = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+            let log = log.log_acquire(20, "a", 2, Some(9_000), queued_outcome(0, 9_020));
+            let stamped = Some(LeaderStamp { term, node: leader });
+            let log = log.log_raw_entry(DumpEntry { term, leader, stamped, ..normal_entry(4, 1_011) });
+            log.finish_node_log(1).with_grant("a", 1, 5, 15).with_grant_after_wait("a", 2, 18, granted_at)
+        };
+        late_grant(2, 2, 2_717).assert_holds(C5);
+        late_grant(2, 1, 2_717).with_fault(500, 501).assert_holds(C5);
+        late_grant(2, 1, 2_717).assert_violated(C5, &["slack 1500 ms"]);
+        late_grant(9, 2, 2_917).assert_violated(C5, &["slack 1750 ms"]);
     }
 
     /// Log time stalled, and the earlier waiters gave up one after another.

@@ -27,11 +27,16 @@ impl<'a> Outages<'a> {
     /// Sums the time that each fault was active between `from` and `until`. Returns `None` if a fault in that range
     /// never ended.
     pub(super) fn duration_between(&self, from: Moment, until: Moment) -> Option<Duration> {
+        let overlapping = self.active_between(from, until);
+        overlapping.map(|fault| Some(fault.end?.min(until).duration_since(fault.begin.max(from)))).sum()
+    }
+
+    /// Returns the faults that were active at any time between `from` and `until`.
+    pub(super) fn active_between(&self, from: Moment, until: Moment) -> impl Iterator<Item = &FaultRecord> {
         let begun = self.faults.partition_point(|fault| fault.begin <= until);
         let overlapping =
-            (0..begun).rev().take_while(|at| self.running_max_ends[*at] >= from).map(|at| self.faults[at]);
-        let overlapping = overlapping.filter(|fault| fault.end.is_none_or(|end| end >= from));
-        overlapping.map(|fault| Some(fault.end?.min(until).duration_since(fault.begin.max(from)))).sum()
+            (0..begun).rev().take_while(move |at| self.running_max_ends[*at] >= from).map(|at| self.faults[at]);
+        overlapping.filter(move |fault| fault.end.is_none_or(|end| end >= from))
     }
 }
 
