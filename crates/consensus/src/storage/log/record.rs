@@ -23,6 +23,12 @@ impl StoredLogId {
         self.index
     }
 
+    /// Returns a blank entry by the same leader at the next index. The simulation builds long logs from these.
+    #[must_use]
+    pub fn next_blank_entry(self) -> (Self, StoredPayload) {
+        (Self { index: self.index + 1, ..self }, StoredPayload { kind: PayloadKind::Blank, bytes: Bytes::new() })
+    }
+
     pub(super) fn write_to(self, out: &mut Vec<u8>) {
         write_u64s(out, &[self.term, self.node, self.index]);
     }
