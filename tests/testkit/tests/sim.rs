@@ -6,9 +6,9 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-/// Runs `sim` with three nodes, for which the seeds in these tests were chosen.
+/// Runs `sim` with three nodes and without the scenarios that the seeds in these tests were not chosen for.
 fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
-    run_sim_as_drawn(&[&["--voters", "3"], args].concat())
+    run_sim_as_drawn(&[&["--voters", "3", "--backlog", "none", "--ask", "none"], args].concat())
 }
 
 fn run_sim_as_drawn(args: &[&str]) -> Result<(Output, Value)> {
@@ -80,15 +80,16 @@ fn cluster_serves_and_reports_faults_that_heartbeats_do_not_reveal() {
 fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
     for (fault, args) in [
         // At distant sites, the leader's appends arrive while the followers are probing it.
-        ("deaf:leader", "--seed 123 --steps 1 --persistent any"),
+        ("deaf:leader", "--seed 123 --steps 1"),
         ("deaf:leader", "--seed 1089"),
         // One follower forwards commands on an older connection than that of its echoes.
-        ("mtu-black-hole:leader", "--seed 51 --steps 1 --persistent any"),
-        ("mtu-black-hole:leader", "--seed 101 --steps 1 --persistent any"),
+        ("mtu-black-hole:leader", "--seed 51 --steps 1"),
+        ("mtu-black-hole:leader", "--seed 101 --steps 1"),
         // One follower has a committed entry, but the leader has missed its acknowledgement.
         ("mtu-black-hole:leader", "--seed 1092"),
     ] {
-        let (output, summary) = run_sim(&args.split(' ').chain(["--once"]).collect::<Vec<_>>()).unwrap();
+        let (output, summary) =
+            run_sim(&args.split(' ').chain(["--once", "--persistent", fault]).collect::<Vec<_>>()).unwrap();
         assert!(output.status.success(), "{args}: {}", violations_text(&summary));
         assert_eq!(summary["cases"][format!("persistent faults/{fault}")], 1, "{args}: {summary}");
     }

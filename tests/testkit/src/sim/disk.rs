@@ -5,6 +5,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,6 +20,24 @@ use rand::{Rng, SeedableRng};
 
 /// Interval at which a pending sync checks whether its disk is still paused.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The approximate size of an entry's id and framing in an append request.
+const ENTRY_HEADER_BYTES: u64 = 32;
+const IO_ERROR: &str = "simulated EIO";
+const NO_SPACE_ERROR: &str = "simulated ENOSPC";
+
+/// Returns whether an error message names an injected disk fault.
+pub(super) fn is_disk_error(message: &str) -> bool {
+    message.contains(IO_ERROR) || message.contains(NO_SPACE_ERROR)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DiskSpace {
+    Free,
+    /// The file system is full, but the log's current segment has room.
+    Preallocated,
+    Exhausted,
+}
 
 /// The latency and durability of a disk.
 #[derive(Debug, Clone, Copy)]
@@ -123,6 +142,9 @@ struct DiskState {
     unsynced_rows: Vec<RowChanges>,
     /// Multiplier for the sync latency.
     slowdown_factor: u32,
+    /// Added to the latency of every sync.
+    extra_latency: Duration,
+    space: DiskSpace,
     /// While set, syncs do not complete.
     is_paused: bool,
     /// While set, syncs fail.
@@ -155,6 +177,8 @@ impl SimDisk {
             unsynced_records: Vec::new(),
             unsynced_rows: Vec::new(),
             slowdown_factor: 1,
+            extra_latency: Duration::ZERO,
+            space: DiskSpace::Free,
             is_paused: false,
             is_failing: false,
             has_lost_writes: false,
@@ -187,6 +211,58 @@ impl SimDisk {
 
     pub(super) fn set_failing(&self, failing: bool) {
         self.lock_state().is_failing = failing;
+    }
+
+    pub(super) fn set_extra_latency(&self, latency: Duration) {
+        self.lock_state().extra_latency = latency;
+    }
+
+    /// Syncs of a full disk succeed until `use_up_preallocated_space` is called.
+    pub(super) fn set_full(&self, full: bool) {
+        self.lock_state().space = if full { DiskSpace::Preallocated } else { DiskSpace::Free };
+    }
+
+    pub(super) fn use_up_preallocated_space(&self) {
+        let space = &mut self.lock_state().space;
+        if *space == DiskSpace::Preallocated {
+            *space = DiskSpace::Exhausted;
+        }
+    }
+
+    /// Returns the indexes of the entries that the log has.
+    pub(super) fn log_indexes(&self) -> Range<u64> {
+        let WalState { last_purged_id, last_log_id, .. } = self.state();
+        let after = |id: Option<StoredLogId>| id.map_or(0, |id| id.index() + 1);
+        after(last_purged_id)..after(last_log_id)
+    }
+
+    /// Returns roughly how many bytes it takes to send the log from `index` on.
+    pub(super) fn replication_bytes_from(&self, index: u64) -> u64 {
+        let inner = self.lock_state();
+        inner
+            .written
+            .log
+            .entries
+            .range(index..)
+            .map(|(_, (_, payload))| payload.len() as u64 + ENTRY_HEADER_BYTES)
+            .sum()
+    }
+
+    pub(super) fn last_log_id_if_synced(&self) -> Option<StoredLogId> {
+        let inner = self.lock_state();
+        inner.durable.log.state.last_log_id.filter(|id| Some(*id) == inner.written.log.state.last_log_id)
+    }
+
+    /// Durably appends blank entries by the leader that wrote the last entry. The node must be down.
+    pub(super) fn append_blank_entries(&self, count: u64) {
+        let inner = &mut *self.lock_state();
+        let Some(mut last) = inner.durable.log.state.last_log_id else { return };
+        for _ in 0..count {
+            let (id, payload) = last.next_blank_entry();
+            inner.durable.log.apply(&WalRecord::Append(id, payload));
+            last = id;
+        }
+        inner.written = inner.durable.clone();
     }
 
     pub(super) fn sync_count(&self) -> u64 {
@@ -291,6 +367,10 @@ impl Backend for SimDisk {
         Checkpoint::with_store(Box::new(self.clone()), dir)
     }
 
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        Some(if self.lock_state().space == DiskSpace::Free { 1 << 40 } else { 0 })
+    }
+
     fn discard_external_data(&self) -> io::Result<()> {
         self.wipe();
         Ok(())
@@ -353,7 +433,7 @@ impl Wal for SimDisk {
             let (shortest, longest) = inner.options.sync_latency;
             let latency = inner.random.random_range(shortest.as_micros()..=longest.as_micros());
             let latency = Duration::from_micros(u64::try_from(latency).unwrap_or(0)) * inner.slowdown_factor;
-            (latency, inner.unsynced_records.len(), inner.crash_generation)
+            (latency + inner.extra_latency, inner.unsynced_records.len(), inner.crash_generation)
         };
         let disk = self.clone();
         runtime::spawn(async move {
@@ -371,7 +451,10 @@ impl Wal for SimDisk {
                     // As on Linux, the error is reported once and the pages are marked clean. A later sync succeeds
                     // without writing them.
                     inner.has_lost_writes = true;
-                    Err(io::Error::other("simulated EIO"))
+                    Err(io::Error::other(IO_ERROR))
+                } else if inner.space == DiskSpace::Exhausted {
+                    inner.has_lost_writes = true;
+                    Err(io::Error::new(io::ErrorKind::StorageFull, NO_SPACE_ERROR))
                 } else {
                     inner.sync_count += 1;
                     let covered = if inner.options.drops_syncs || inner.has_lost_writes { 0 } else { covered };

@@ -90,7 +90,8 @@ pub(super) struct SimEnv<'a> {
     pub(super) skewed_clock: Option<SkewedClock>,
     pub(super) options: SimOptions,
     root_dir: PathBuf,
-    tuning: Tuning,
+    /// A change takes effect when a node restarts.
+    pub(super) tuning: Arc<parking_lot::Mutex<Tuning>>,
 }
 
 impl SimEnv<'_> {
@@ -131,14 +132,16 @@ impl SimEnv<'_> {
             skewed_clock: SkewedClock::from_seed(options.seed),
             options: options.clone(),
             root_dir: root_dir.to_owned(),
-            tuning: Tuning { deferral: deferral::thresholds_from_seed(options.seed), ..random_tuning(random) },
+            tuning: Arc::new(
+                Tuning { deferral: deferral::thresholds_from_seed(options.seed), ..random_tuning(random) }.into(),
+            ),
         };
         // In some seeds one node simulates an older build. The cluster runs at the lowest format level among its nodes.
         let cluster_level =
             if random.random_ratio(1, 4) { random.random_range(LEVEL_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
         let cluster_level = options.format_level.unwrap_or(if options.websocket { LEVEL_MAX } else { cluster_level });
         env.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
-        env.monitor.log(format_args!("latency {base_latency:?} level {cluster_level} {:?}", env.tuning));
+        env.monitor.log(format_args!("latency {base_latency:?} level {cluster_level} {:?}", env.tuning.lock()));
         env.monitor.log(format_args!("{:?} {:?}", env.topology, env.skewed_clock));
         env.monitor.record_cases(&format!("seeds by nodes per site/with {}", env.topology.describe()), 1);
         for id in 1..=initial_node_count() {
@@ -210,7 +213,7 @@ impl SimEnv<'_> {
                 wall_skew_s: self.skewed_clock.filter(|skewed| skewed.node == id).map_or(0, |skewed| skewed.skew_s),
                 ..random_clock(self.options.clock_ppm, random)
             },
-            tuning: self.tuning.clone(),
+            tuning: Arc::clone(&self.tuning),
             format_level_max,
             topology: self.topology.clone(),
             monitor: self.monitor.clone(),
@@ -263,6 +266,12 @@ impl SimEnv<'_> {
 
     fn wiped_data_dir(&self, id: u64) -> PathBuf {
         self.root_dir.join(format!("lost-{id}"))
+    }
+
+    /// Returns the size of a node's largest snapshot file.
+    pub(super) fn snapshot_bytes(&self, id: u64) -> Result<u64> {
+        let mut files = std::fs::read_dir(data_dir(&self.root_dir, id).join("snapshots"))?;
+        files.try_fold(0, |largest, file| Ok(file?.metadata()?.len().max(largest)))
     }
 
     /// Saves a copy of a stopped node's data.

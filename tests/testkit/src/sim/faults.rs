@@ -50,10 +50,14 @@ pub enum SimFault {
     ClientCut,
     /// A client process is killed and replaced by a new one.
     ClientKill,
+    /// The disk has no free space, so syncs fail once the preallocated space is used up. Only a persistent fault.
+    FullDisk,
+    /// Every sync takes seconds. Only a persistent fault.
+    VerySlowDisk,
 }
 
 impl SimFault {
-    /// Every kind of fault.
+    /// Every kind of fault that is injected at random.
     pub const ALL: [Self; 18] = [
         Self::Kill,
         Self::PowerCut,
@@ -107,6 +111,8 @@ impl SimFault {
             | Self::SlowDisk
             | Self::DiskPause
             | Self::FailingDisk
+            | Self::FullDisk
+            | Self::VerySlowDisk
             | Self::ClientKill => 0,
         }
     }
@@ -130,6 +136,7 @@ impl SimFault {
             | Self::ClientKill
             | Self::ClosedPorts
             | Self::MtuBlackHole => 2,
+            Self::FullDisk | Self::VerySlowDisk => 0,
         }
     }
 
@@ -157,7 +164,7 @@ impl SimFault {
             | Self::MtuBlackHole => random.random_range(100..3_000),
             Self::Kill | Self::PowerCut | Self::KillAll | Self::PowerCutAll => random.random_range(20..1_500),
             Self::Loss | Self::Slow | Self::SlowDisk | Self::ClientCut => random.random_range(300..3_000),
-            Self::DiskPause => random.random_range(500..5_000),
+            Self::DiskPause | Self::FullDisk | Self::VerySlowDisk => random.random_range(500..5_000),
             Self::FailingDisk | Self::ClientKill => random.random_range(50..1_000),
         }
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use leasehold_client::{CancellationToken, ClientOptions, Observer};
 use leasehold_consensus::{Node, NodeOptions, StopReason, Tuning};
 use leasehold_frontend::{DaprListeners, Frontend, FrontendOptions, Listeners, RedisListener, RedisListeners};
+use parking_lot::Mutex;
 
 use super::clock::HostClock;
-use super::disk::SimDisk;
+use super::disk::{SimDisk, is_disk_error};
 use super::monitor::Monitor;
 use super::topology::{Topology, initial_node_count};
 use super::{by_owner, net, watches};
@@ -71,7 +72,7 @@ pub(super) struct NodeHost {
     pub(super) root_dir: PathBuf,
     pub(super) disk: SimDisk,
     pub(super) clock: HostClock,
-    pub(super) tuning: Tuning,
+    pub(super) tuning: Arc<Mutex<Tuning>>,
     pub(super) format_level_max: u32,
     pub(super) topology: Topology,
     pub(super) monitor: Monitor,
@@ -109,7 +110,7 @@ impl NodeHost {
             restore: None,
             level_max: format_level_max,
             leader_priority: u32::from(topology.preferred_leader == Some(id)),
-            tuning,
+            tuning: tuning.lock().clone(),
             clock: clock.into_node_clock(),
             storage: disk.storage(),
             dialer: net::dialer_with_latency(Arc::new(move |to| {
@@ -132,7 +133,7 @@ impl NodeHost {
         let node = match Node::start(options, peers, observer).await.map_err(|error| stringify(&error)) {
             Ok(node) => node,
             // A failing disk also prevents startup if the node first has to truncate its log (found by seed 265).
-            Err(message) if message.contains("EIO") => {
+            Err(message) if is_disk_error(&message) => {
                 monitor.log(format_args!("node {id} does not start: {message}"));
                 return Ok(());
             }
@@ -149,7 +150,7 @@ impl NodeHost {
         match reason {
             StopReason::Shutdown | StopReason::LogConflict(_) => Ok(()),
             // A node is expected to stop when its disk fails.
-            StopReason::Fatal(message) if message.contains("EIO") => Ok(()),
+            StopReason::Fatal(message) if is_disk_error(&message) => Ok(()),
             StopReason::Identity(message) if message.contains("was re") && monitor.record_exit_if_expected(id) => {
                 Ok(())
             }

@@ -107,8 +107,7 @@ impl MembershipDriver {
         // This node repeatedly joins and is removed.
         let extra_node = initial_node_count() + 1;
         let (change, node) = match self.random.random_range(0..4) {
-            // A wiped node can rejoin only if the others are a quorum.
-            0 if members.len() >= 3 => {
+            0 => {
                 env.crash_node(node, CrashKind::ProcessKill, step + self.random.random_range(DOWNTIME_STEPS));
                 env.wipe_node(node);
                 (MembershipChange::Rejoined, node)

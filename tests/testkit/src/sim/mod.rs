@@ -7,6 +7,7 @@
 //! in a temporary directory.
 
 mod access;
+mod bandwidth;
 mod by_owner;
 mod checks;
 mod clock;
@@ -40,6 +41,6 @@ pub(crate) use clock::elapsed;
 pub use faults::SimFault;
 pub use membership::MembershipChange;
 pub use options::SimOptions;
-pub use persistent::PersistentFault;
+pub use persistent::{Backlog, PersistentFault, Question, ServiceGap};
 pub use run::{InjectedFault, SimOutcome, TargetRole, run};
 pub use websocket::WebSocketEvent;

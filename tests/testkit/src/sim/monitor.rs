@@ -109,12 +109,15 @@ impl Monitor {
         self.0.lock().terms.len()
     }
 
-    /// Like [`Self::term_count`], but only for the terms after that of the last entry that `node` has applied now.
-    pub(super) fn count_later_terms(&self, node: u64) -> impl Fn() -> usize + use<> {
-        // Observers are not notified of a leader's first entry, so `terms` may lack the current term.
-        let term = self.node(node).and_then(|node| Some(node.state().last_applied()?.leader.term));
-        let monitor = self.clone();
-        move || monitor.0.lock().terms.iter().filter(|later| Some(**later) > term).count()
+    /// Returns the term of the last entry that a running node has applied, or 0. `terms` may lack that term, because
+    /// observers are not notified of a leader's first entry.
+    pub(super) fn applied_term(&self, id: u64) -> u64 {
+        self.node(id).and_then(|node| Some(node.state().last_applied()?.leader.term)).unwrap_or(0)
+    }
+
+    /// Like [`Self::term_count`], but only for the terms after `term`.
+    pub(super) fn count_terms_after(&self, term: u64) -> usize {
+        self.0.lock().terms.iter().filter(|later| **later > term).count()
     }
 
     pub(super) fn record_node_started(&self, id: u64, node: Node) {

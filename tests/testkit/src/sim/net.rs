@@ -60,8 +60,9 @@ impl Accept for SimListener {
     }
 
     fn has_cluster_secret(&self, client: SocketAddr) -> bool {
-        turmoil::reverse_lookup(client.ip())
-            .is_some_and(|host| [access::HOST_NAME, operator::HOST_NAME, persistent::HOST_NAME].contains(&&*host))
+        turmoil::reverse_lookup(client.ip()).is_some_and(|host| {
+            [access::HOST_NAME, operator::HOST_NAME].contains(&&*host) || host.starts_with(persistent::HOST_NAME)
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::faults::SimFault;
-use super::persistent::PersistentFault;
+use super::persistent::{Backlog, PersistentFault, Question};
 
 /// The parameters of a simulation.
 #[derive(Debug, Clone)]
@@ -38,6 +38,12 @@ pub struct SimOptions {
     pub websocket: bool,
     /// Number of nodes that bootstrap the cluster. If `None`, the seed determines it.
     pub voters: Option<u64>,
+    /// What followers lack when the persistent faults begin. If `None`, the seed determines it.
+    pub backlog: Option<Backlog>,
+    /// What an operator asks at the end of the run. If `None`, the seed determines it.
+    pub question: Option<Question>,
+    /// Makes the nodes plain Raft nodes from when the persistent faults begin. The run is identical up to that point.
+    pub disables_step_downs: bool,
 }
 
 impl SimOptions {
@@ -82,6 +88,9 @@ impl SimOptions {
             round_trip_ms: None,
             websocket: false,
             voters: None,
+            backlog: None,
+            question: None,
+            disables_step_downs: false,
         }
     }
 }

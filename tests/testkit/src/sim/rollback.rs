@@ -118,7 +118,8 @@ impl SimRun<'_> {
         self.check_rollback_recovery(&auditor)
     }
 
-    fn start_nodes(&mut self, nodes: &[u64]) {
+    /// Starts nodes that are down.
+    pub(super) fn start_nodes(&mut self, nodes: &[u64]) {
         for id in nodes {
             if let Some(node) = self.env.nodes.get_mut(id) {
                 node.down_until_step = Some(self.step);

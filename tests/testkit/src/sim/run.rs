@@ -19,6 +19,7 @@ use super::environment::SimEnv;
 use super::faults::SimFault;
 use super::membership::{MembershipChange, MembershipDriver};
 use super::options::SimOptions;
+use super::persistent::{Plan, ServiceGap};
 use super::stream::StreamFault;
 use super::websocket::{HoldChecker, WebSocketEvent};
 use super::{clock, deferral};
@@ -38,6 +39,8 @@ const FAULT_INTERVAL_STEPS: std::ops::Range<u64> = 300..2_500;
 const SLOW_NETWORK_LATENCY_MS_MAX: u64 = 200;
 /// Multiplier for the sync latency of a slow disk.
 const SLOW_DISK_FACTOR: std::ops::Range<u32> = 10..100;
+/// The duration of every sync of a very slow disk, in ms.
+const VERY_SLOW_SYNC_MS: std::ops::Range<u64> = 2_000..5_000;
 /// Number of steps before a crash at which the affected disks become slow, in half of all crashes. With syncs of a few
 /// ms, a crash would otherwise rarely find unsynced data.
 const SLOW_DISK_BEFORE_CRASH_STEPS: std::ops::Range<u64> = 20..600;
@@ -105,6 +108,8 @@ pub struct SimOutcome {
     pub syncs: u64,
     /// Number of terms in which a leader wrote entries.
     pub terms: usize,
+    /// `None` if the run did not check the service during persistent faults.
+    pub service_gap: Option<ServiceGap>,
 }
 
 /// A fault that was chosen but not yet injected.
@@ -143,6 +148,7 @@ pub(super) struct SimRun<'a> {
     pub(super) membership: Option<MembershipDriver>,
     dns_faults: DnsFaults,
     pub(super) injected_faults: Vec<InjectedFault>,
+    pub(super) service_gap: Option<ServiceGap>,
 }
 
 /// Simulates one seed. If `trace` is given, writes the full trace to that file.
@@ -154,8 +160,11 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     let mut env = SimEnv::new(options, dir.path(), &mut random);
     let mean_fault_interval = env.topology.scale_steps(random.random_range(FAULT_INTERVAL_STEPS));
     let next_fault_step = env.topology.scale_steps(random.random_range(300..1_500));
-    let steps = env.topology.scale_steps(options.steps);
-    let membership = (!options.fixed_members).then(|| MembershipDriver::new(options.seed, &mut env));
+    // A step costs more with five nodes, so they get fewer steps for about the same run time.
+    let steps = env.topology.scale_steps(options.steps) * 3 / options.voter_count().max(3);
+    // A single node cannot be wiped, and accepts no other node until it is reconfigured.
+    let has_fixed_members = options.fixed_members || options.voter_count() == 1;
+    let membership = (!has_fixed_members).then(|| MembershipDriver::new(options.seed, &mut env));
     let mut run = SimRun {
         heal_timeout: Duration::from_millis(env.topology.scale_steps(HEAL_MS_MAX)),
         env,
@@ -168,17 +177,24 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
         membership,
         dns_faults: DnsFaults::new(options.seed),
         injected_faults: Vec::new(),
+        service_gap: None,
     };
     run.run_fault_phase(steps)?;
     let recovery = run.heal()?;
     run.run_lagging_follower_scenario()?;
-    run.run_persistent_fault_scenario()?;
+    let mut service_plan = Plan::for_service(options, run.env.nodes.len());
+    // Replaying a backlog for the checker would take longer than the rest of the run, so such a scenario comes later.
+    run.run_persistent_fault_scenario(service_plan.take_if(|plan| !plan.has_backlog()))?;
     let (history, nodes) = run.collect_history_and_logs(dir.path())?;
     let calls = history.records.len();
     let coverage_cells = run.coverage_cells(&history);
     run.check_invariants(history, nodes, &recovery);
     run.check_skewed_clock();
     run.run_rollback_scenario(options.seed)?;
+    run.run_persistent_fault_scenario(service_plan)?;
+    if run.env.monitor.violations().is_empty() && !options.disables_step_downs {
+        run.run_persistent_fault_scenario(Plan::for_question(options, run.env.nodes.len()))?;
+    }
     run.env.nodes.keys().for_each(|id| deferral::record_stats(&run.env.monitor, *id, false));
     let trace_text = run.env.monitor.trace_text();
     if let Some(path) = trace {
@@ -204,6 +220,7 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
         entries: last.max().unwrap_or(0),
         syncs: run.env.nodes.values().map(|host_state| host_state.disk.sync_count()).sum(),
         terms: run.env.monitor.term_count(),
+        service_gap: run.service_gap,
     })
 }
 
@@ -338,6 +355,11 @@ impl SimRun<'_> {
             }
             SimFault::DiskPause => self.env.with_disk(node, |disk| disk.set_paused(true)),
             SimFault::FailingDisk => self.env.with_disk(node, |disk| disk.set_failing(true)),
+            SimFault::FullDisk => self.env.with_disk(node, |disk| disk.set_full(true)),
+            SimFault::VerySlowDisk => {
+                let latency = Duration::from_millis(self.random.random_range(VERY_SLOW_SYNC_MS));
+                self.env.with_disk(node, |disk| disk.set_extra_latency(latency));
+            }
             SimFault::ClientKill => self.env.crash_client(client, end_step),
             SimFault::Isolate
             | SimFault::ClosedPorts
@@ -364,6 +386,10 @@ impl SimRun<'_> {
                 SimFault::SlowDisk => self.env.with_disk(active.node, |disk| disk.set_slowdown(1)),
                 SimFault::DiskPause => self.env.with_disk(active.node, |disk| disk.set_paused(false)),
                 SimFault::FailingDisk => self.env.with_disk(active.node, |disk| disk.set_failing(false)),
+                SimFault::FullDisk => self.env.with_disk(active.node, |disk| disk.set_full(false)),
+                SimFault::VerySlowDisk => {
+                    self.env.with_disk(active.node, |disk| disk.set_extra_latency(Duration::ZERO))
+                }
                 _ => {}
             }
         }

@@ -17,6 +17,7 @@ use rand::rngs::StdRng;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::TcpStream;
 
+use super::bandwidth::WritePacer;
 use super::faults::SimFault;
 use super::{access, hold_client, operator};
 
@@ -75,6 +76,7 @@ pub(super) struct SimStream {
     peer: SocketAddr,
     /// The host that accepted the connection.
     server: IpAddr,
+    pacer: WritePacer,
 }
 
 impl SimStream {
@@ -84,7 +86,7 @@ impl SimStream {
         if hosts.any(|host| EXEMPT_HOSTS.contains(&&*host)) {
             return Ok(Box::new(inner));
         }
-        Ok(Box::new(Self { inner, local, peer, server }))
+        Ok(Box::new(Self { inner, local, peer, server, pacer: WritePacer::default() }))
     }
 
     /// Returns the size of the largest write that reaches this end, if there is a limit.
@@ -120,6 +122,8 @@ impl AsyncRead for SimStream {
 
 impl AsyncWrite for SimStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let to = self.peer.ip();
+        let buf = &buf[..ready!(self.pacer.poll_reserve(cx, to, buf.len()))];
         match Pin::new(&mut self.inner).poll_write(cx, buf) {
             // A reset does not pass a closed port either.
             Poll::Ready(Err(_)) if has_closed_ports(self.server) => Poll::Ready(Ok(buf.len())),

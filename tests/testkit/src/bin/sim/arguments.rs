@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use leasehold_state_machine::LEVEL_MAX;
-use leasehold_testkit::sim::{PersistentFault, SimFault, SimOptions};
+use leasehold_testkit::sim::{Backlog, PersistentFault, Question, SimFault, SimOptions};
+use serde::de::DeserializeOwned;
 
 /// Printed for `--help`, and when the arguments are invalid.
 pub(super) const USAGE: &str =
-    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--voters N] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
+    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--voters N] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--backlog KIND] [--ask QUESTION] [--no-step-downs] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
   --steps M     simulated milliseconds with faults, healing not counted (10000)
   --seed FIRST  the first seed (drawn from the clock)
@@ -24,7 +25,10 @@ pub(super) const USAGE: &str =
   --websocket   every seed has clients on /v1/connect instead of Redis, Dapr and watches (default: even seeds without access tokens)
   --without FAULTS  these, with commas between them, do not come about where they are drawn
   --only FAULT  every fault that is drawn is this one
-  --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; or any, or none (any in half of the seeds, none with --only)
+  --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; two with a comma between them; or any, or none (any in half of the seeds, none with --only)
+  --backlog KIND  what followers lack when that fault begins: none, few-entries, log or snapshot (drawn from the seed)
+  --ask QUESTION  what an operator asks at the end: none, health, can-stop, can-stop-wait or remove (drawn from the seed, none with --only)
+  --no-step-downs  no leader steps down once the persistent fault begins, as in plain Raft
   --once        run each seed once only, without comparing
   --stop-at-first  run no more seeds after one with a violation
   --require-coverage  fail if a cell of fault × role × phase was never hit
@@ -54,6 +58,9 @@ pub(super) struct Arguments {
     pub(super) without_faults: BTreeSet<SimFault>,
     pub(super) only_fault: Option<SimFault>,
     pub(super) persistent_fault: Option<PersistentFault>,
+    pub(super) backlog: Option<Backlog>,
+    pub(super) question: Option<Question>,
+    pub(super) no_step_downs: bool,
     pub(super) run_once: bool,
     pub(super) stop_at_first: bool,
     pub(super) require_coverage: bool,
@@ -98,6 +105,9 @@ impl Arguments {
                 "--without" => arguments.without_faults = parse_faults(&value()?)?,
                 "--only" => arguments.only_fault = Some(parse_value(&arg, &value()?)?),
                 "--persistent" => arguments.persistent_fault = Some(parse_value(&arg, &value()?)?),
+                "--backlog" => arguments.backlog = Some(parse_variant(&arg, &value()?)?),
+                "--ask" => arguments.question = Some(parse_variant(&arg, &value()?)?),
+                "--no-step-downs" => arguments.no_step_downs = true,
                 "--once" => arguments.run_once = true,
                 "--stop-at-first" => arguments.stop_at_first = true,
                 "--one" => arguments.is_child = true,
@@ -131,6 +141,9 @@ impl Arguments {
         }
         args.extend(self.only_fault.iter().flat_map(|only_fault| ["--only".to_owned(), only_fault.to_string()]));
         args.extend(self.persistent_fault.iter().flat_map(|fault| ["--persistent".to_owned(), fault.to_string()]));
+        args.extend(self.backlog.iter().flat_map(|backlog| ["--backlog".to_owned(), backlog.to_string()]));
+        args.extend(self.question.iter().flat_map(|question| ["--ask".to_owned(), question.to_string()]));
+        args.extend(self.no_step_downs.then(|| "--no-step-downs".to_owned()));
         args
     }
 }
@@ -141,6 +154,10 @@ fn parse_faults(names: &str) -> Result<BTreeSet<SimFault>, String> {
 
 fn parse_value<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<T, String> {
     text.parse().map_err(|error| format!("{name}: {error}"))
+}
+
+fn parse_variant<T: DeserializeOwned>(name: &str, text: &str) -> Result<T, String> {
+    serde_json::from_value(text.into()).map_err(|error| format!("{name}: {error}"))
 }
 
 fn parse_number(name: &str, text: &str, max: u64) -> Result<u64, String> {

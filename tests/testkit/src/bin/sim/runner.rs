@@ -24,6 +24,9 @@ pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
         excluded_faults: arguments.without_faults.clone(),
         only_fault: arguments.only_fault,
         persistent_fault: arguments.persistent_fault,
+        backlog: arguments.backlog,
+        question: arguments.question,
+        disables_step_downs: arguments.no_step_downs,
         websocket: arguments.websocket,
         format_level: arguments.level,
         round_trip_ms: arguments.round_trip_ms,
@@ -85,10 +88,16 @@ pub(super) fn run_all_seeds(arguments: &Arguments) -> Result<bool> {
 }
 
 fn run_seed(arguments: &Arguments, seed: u64) -> Result<SeedResult> {
-    let first = match run_child(arguments, seed)? {
+    let mut first = match run_child(arguments, seed)? {
         Ok(outcome) => outcome,
         Err(problem) => return Ok(SeedResult::Crashed(problem)),
     };
+    if first.needs_plain_raft_run() && !arguments.no_step_downs {
+        match run_child(&Arguments { no_step_downs: true, trace: None, ..arguments.clone() }, seed)? {
+            Ok(plain) => first.compare_with_plain_raft(&plain),
+            Err(problem) => return Ok(SeedResult::Crashed(format!("with --no-step-downs: {problem}"))),
+        }
+    }
     if arguments.run_once {
         return Ok(SeedResult::Completed(Box::new(first)));
     }

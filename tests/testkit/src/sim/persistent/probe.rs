@@ -36,10 +36,22 @@ pub(super) struct Measurements {
     pub(super) failures_tolerated: Option<u32>,
 }
 
+impl Measurements {
+    /// Returns how many of the latest acquires took at most `latency_max`, or 0 if the current one takes longer.
+    pub(super) fn timely_grants(&self, latency_max: Duration) -> usize {
+        if self.pending_since.is_some_and(|since| since.elapsed() > latency_max) {
+            return 0;
+        }
+        self.latencies.iter().rev().take_while(|latency| **latency <= latency_max).count()
+    }
+}
+
 /// Clones share their measurements.
 #[derive(Clone)]
 pub(super) struct NodeProbe {
     pub(super) node: u64,
+    /// The number in the first lock's name. The locks of an earlier scenario are still held.
+    pub(super) first_lock: u64,
     pub(super) options: ClientOptions,
     pub(super) monitor: Monitor,
     pub(super) measurements: Arc<Mutex<Measurements>>,
@@ -63,7 +75,7 @@ impl NodeProbe {
 
     /// Acquires one free lock after another, each in a request that no MTU black hole lets through.
     async fn measure_acquires(&self, client: &Client) {
-        for number in 0..u64::MAX {
+        for number in self.first_lock..u64::MAX {
             let since = *self.measurements.lock().pending_since.get_or_insert_with(Moment::now);
             let name = format!("probe-{}-{number:0NAME_PADDING_BYTES$}", self.node);
             let request = client.raw([name.as_str()]).ttl(MEASURED_TTL).metadata("m".repeat(METADATA_BYTES));

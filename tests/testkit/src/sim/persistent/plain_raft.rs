@@ -1,0 +1,74 @@
+//! Checks that the step-down rules never make a cluster much worse than plain Raft.
+
+use serde::{Deserialize, Serialize};
+
+use crate::sim::SimOutcome;
+
+/// How long clients waited while the persistent faults were in place.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct ServiceGap {
+    /// The step at which the faults began.
+    pub(super) start_step: u64,
+    /// The longest acquire through a healthy node, including one that was never granted.
+    pub(super) longest_wait_ms: u64,
+    pub(super) has_resumed: bool,
+    /// How much the step-down rules may add to the longest wait.
+    pub(super) step_down_cost_ms_max: u64,
+}
+
+impl SimOutcome {
+    /// Returns false if the run is within the limit even if plain Raft has no outage at all.
+    #[must_use]
+    pub fn needs_plain_raft_run(&self) -> bool {
+        self.service_gap.is_some_and(|gap| gap.longest_wait_ms > gap.step_down_cost_ms_max)
+    }
+
+    /// Records the comparison with a run of the same seed in which no leader steps down.
+    pub fn compare_with_plain_raft(&mut self, plain: &Self) {
+        let Some(gap) = self.service_gap else { return };
+        let case = match gap.compare(plain.service_gap) {
+            Ok(case) => case,
+            Err(problem) => {
+                self.violations.push(format!("C13 (never worse than plain Raft): {problem}"));
+                "worse"
+            }
+        };
+        self.cases.insert(format!("compared with plain Raft/{case}"), 1);
+    }
+}
+
+impl ServiceGap {
+    fn compare(self, plain: Option<Self>) -> Result<&'static str, String> {
+        let plain = plain.filter(|plain| plain.start_step == self.start_step);
+        let plain = plain.ok_or("the two runs differ before the faults begin")?;
+        let (wait, plain_wait, allowed) = (self.longest_wait_ms, plain.longest_wait_ms, self.step_down_cost_ms_max);
+        if !plain.has_resumed {
+            Ok("plain Raft does not resume")
+        } else if wait <= plain_wait + allowed {
+            Ok("plain Raft is as slow")
+        } else {
+            Err(format!(
+                "a client waited {wait} ms, but {plain_wait} ms without step-downs, which may add {allowed} ms"
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn longer_wait_is_a_violation_only_if_plain_raft_resumes() {
+        let gap = |longest_wait_ms, has_resumed| ServiceGap {
+            start_step: 1,
+            longest_wait_ms,
+            has_resumed,
+            step_down_cost_ms_max: 5_000,
+        };
+        assert!(gap(12_000, true).compare(Some(gap(7_000, true))).is_ok());
+        assert!(gap(12_001, true).compare(Some(gap(7_000, true))).is_err());
+        assert!(gap(12_001, true).compare(Some(gap(7_000, false))).is_ok());
+        assert!(gap(12_000, true).compare(Some(ServiceGap { start_step: 2, ..gap(7_000, true) })).is_err());
+    }
+}
