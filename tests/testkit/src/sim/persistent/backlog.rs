@@ -23,10 +23,10 @@ use crate::sim::host::{grpc_endpoint, node_name};
 
 /// With default settings, a log keeps at least 10,000 entries.
 const LONG_LOG_ENTRIES: Range<u64> = 10_000..20_000;
-/// 2 to 4 Mbit/s.
-const BYTES_PER_SECOND: Range<u64> = 250_000..500_000;
+/// 2 to 3 Mbit/s.
+const BYTES_PER_SECOND: Range<u64> = 250_000..375_000;
 /// Each of these acquires adds 32 KB of lock names to the state.
-const SNAPSHOT_ACQUIRES: Range<u64> = 8..16;
+const SNAPSHOT_ACQUIRES: Range<u64> = 18..29;
 const LOCKS_PER_ACQUIRE: u64 = 64;
 const NAME_BYTES: usize = 500;
 /// Longer than the rest of the run.
