@@ -191,6 +191,37 @@ fn websocket_holds_keep_guarantees_under_faults() {
     }
 }
 
+/// Runs a seed twice without random faults, checks that it passes, and returns the counts of its cases.
+fn passing_cases(args: &str) -> Result<Value> {
+    let args = format!("--steps 1 --clients 4 {args}");
+    let (output, summary) = run_sim_as_drawn(&args.split(' ').collect::<Vec<_>>())?;
+    anyhow::ensure!(output.status.success(), "{}", violations_text(&summary));
+    Ok(summary["cases"].clone())
+}
+
+/// Takes longer than 5 s: runs a short simulation twice.
+#[test]
+fn approved_stop_still_counts_after_the_next_node_becomes_sick() {
+    let cases = passing_cases("--seed 14").unwrap();
+    assert_eq!(cases["answers/faults between approvals"], 1, "{cases}");
+    assert_eq!(cases["answers/can-stop-wait yes"], 1, "{cases}");
+}
+
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
+    let cases = passing_cases("--seed 155").unwrap();
+    assert!(cases["answers/remove no"].as_u64() > Some(0), "{cases}");
+}
+
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn five_nodes_that_wait_for_a_snapshot_resume_as_soon_as_plain_raft() {
+    let cases = passing_cases("--seed 24 --voters 5 --persistent kill:follower --backlog snapshot --ask none").unwrap();
+    assert_eq!(cases["lagging followers/snapshot"], 2, "{cases}");
+    assert_eq!(cases["compared with plain Raft/plain Raft is as slow"], 1, "{cases}");
+}
+
 #[test]
 fn invalid_argument_is_named_in_error() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seeds", "0"]).output().unwrap();

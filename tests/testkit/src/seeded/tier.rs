@@ -129,7 +129,8 @@ impl Tier {
             TierKind::Simulation => {
                 let seed = selector.filter.as_str();
                 let [count, first] = if seed.is_empty() { [SIM_SEED_COUNT, FIRST_SEED] } else { ["1", seed] };
-                vec!["--seeds", count, "--seed", first, "--steps", SIM_STEPS, "--once", "--stop-at-first"]
+                let args = ["--seeds", count, "--seed", first, "--steps", SIM_STEPS, "--once", "--stop-at-first"];
+                args.into_iter().chain(selector.targets.iter().map(String::as_str)).collect()
             }
         }
     }
@@ -145,19 +146,22 @@ impl Tier {
 /// simulation, it selects one seed. The default selects everything.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TestSelector {
-    /// Cargo target selection arguments. Empty selects all targets.
+    /// Cargo target selection arguments, or options of the simulation. Empty selects all targets.
     targets: Vec<String>,
     /// A substring of the test names. Empty selects all tests.
     filter: String,
 }
 
 impl TestSelector {
-    /// Parses text such as `--test cluster killed_leaders`, `--lib clock` or `clock`.
+    /// Parses text such as `--test cluster killed_leaders`, `--lib clock`, `clock` or `--steps 1 17`.
     pub fn parse(text: &str) -> Result<Self> {
         let args: Vec<&str> = text.split_whitespace().collect();
         let (targets, filter) = match args.as_slice() {
             ["--test", program, rest @ ..] => (vec!["--test".to_owned(), (*program).to_owned()], rest),
             ["--lib", rest @ ..] => (vec!["--lib".to_owned()], rest),
+            [options @ .., seed] if text.starts_with("--") && seed.parse::<u64>().is_ok() => {
+                (options.iter().map(ToString::to_string).collect(), std::slice::from_ref(seed))
+            }
             rest => (Vec::new(), rest),
         };
         match filter {
@@ -203,5 +207,8 @@ mod tests {
         assert!(TestSelector::parse("one two").is_err());
         let seed = Tier::from_name("simulation").unwrap().run_args(&TestSelector::parse("17").unwrap()).join(" ");
         assert!(seed.contains("--seeds 1 --seed 17 "), "{seed}");
+        let short = TestSelector::parse("--steps 1 17").unwrap();
+        let short = Tier::from_name("simulation").unwrap().run_args(&short).join(" ");
+        assert_eq!(short, format!("{seed} --steps 1"));
     }
 }
