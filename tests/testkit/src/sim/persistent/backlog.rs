@@ -90,8 +90,8 @@ impl PersistentFaultRun<'_, '_> {
         }
         let (needs_snapshot, end) = (self.plan.backlog == Backlog::Snapshot, disks[0].log_indexes().end);
         let (count, Tuning { snapshot_entries, keep_entries, .. }) = if needs_snapshot {
-            // The first snapshot may be due right away, but the second covers more than `keep_entries` new entries.
-            (250, Tuning { snapshot_entries: 100, keep_entries: 20, ..Tuning::default() })
+            // The first snapshot may be due right away. The second must free a whole batch, which is 256 entries.
+            (400, Tuning { snapshot_entries: 100, keep_entries: 20, ..Tuning::default() })
         } else {
             (self.random.random_range(LONG_LOG_ENTRIES), Tuning::default())
         };
