@@ -85,7 +85,7 @@ pub async fn transfer_leader(options: &ClientOptions, node: Option<u64>) -> Resu
     call_cluster_service(options, kind, |mut client| async move { client.transfer_leader(request).await }).await
 }
 
-/// Permanently removes a node from the cluster. Rejected unless the voters that can commit are a majority both before
+/// Permanently removes a node from the cluster. Rejected unless the working voters are a majority both before
 /// and after the removal. Endpoints are tried in turn until one responds.
 pub async fn remove_node(options: &ClientOptions, node: u64) -> Result<(), Error> {
     request_removal(options, RemoveNodeRequest { node, force: false }).await

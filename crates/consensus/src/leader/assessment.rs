@@ -76,7 +76,7 @@ impl Assessment {
             (Problem::Stopping, report.is_stopping, never),
             (Problem::HungDisk, report.disk_stall.max(report.last_sync) >= hung_after, now),
             (Problem::SlowDisk, is_slow, now),
-            (Problem::FullDisk, report.lacks_disk_space, limits.sustained),
+            (Problem::FullDisk, report.lacks_disk_space, now),
             (Problem::NoDescriptors, report.lacks_descriptors, limits.sustained),
             (Problem::Starved, report.lacks_cpu, limits.failed),
             (Problem::Detached, evidence.is_detached, now),
@@ -105,7 +105,11 @@ impl Assessment {
     /// Returns whether relying on this voter instead of `other` makes nothing worse. Nodes that all have the same
     /// problem must be able to restart with its remedy.
     pub(crate) fn can_replace(&self, other: Option<&Self>) -> bool {
-        self.can_commit() && other.is_none_or(|other| !other.can_commit() || self.problems.is_subset(&other.problems))
+        // Unlike a lagging node, these do not recover by themselves.
+        let is_lost =
+            |problem: &Problem| matches!(problem, Problem::Stopping | Problem::HungDisk | Problem::NoDescriptors);
+        self.can_commit()
+            && other.is_none_or(|other| other.problems.iter().any(is_lost) || self.problems.is_subset(&other.problems))
     }
 
     /// Returns whether leadership may be transferred to the voter, which is one of `voters`.

@@ -130,7 +130,8 @@ impl StallMonitor {
     }
 
     pub(crate) fn record_disk_space(&self, is_full: bool) {
-        match (std::mem::replace(&mut self.timers.lock().lacks_disk_space, is_full), is_full) {
+        let was_full = std::mem::replace(&mut self.timers.lock().lacks_disk_space, is_full);
+        match (was_full, is_full) {
             (false, true) => tracing::warn!("the disk is almost full: {SPACE_REMEDY}"),
             (true, false) => tracing::info!("the disk has enough space again"),
             _ => {}
@@ -235,7 +236,9 @@ impl StallMonitor {
         let index = catch_up_index.or_else(|| evidence.iter().map(|(_, known)| index(known)).max()).unwrap_or(0);
         let sets = membership::latest(raft).get_joint_config().clone();
         let (observer, memory) = (*raft.node_id(), &self.leadership.network.memory_status);
-        let out_of_memory = [memory.is_full().then(|| observer.number()), Some(memory.out_of_memory_voter())];
+        // Without a leader, its last report may be stale.
+        let reported = self.leadership.known_leader().borrow().map(|_| memory.out_of_memory_voter());
+        let out_of_memory = [memory.is_full().then(|| observer.number()), reported];
         let usage = self.leadership.published.state.read().cluster_usage();
         let mut reached = usage.iter().filter(|usage| usage.used >= usage.max).map(|usage| usage.limit);
         let reached_limit = reached.find(|limit| ["instances_max", "requests_max"].contains(limit));

@@ -32,7 +32,7 @@ pub enum RemoveError {
 }
 
 impl Node {
-    /// Permanently removes a node from the cluster. Fails unless the voters that can commit are a majority both with
+    /// Permanently removes a node from the cluster. Fails unless the working voters are a majority both with
     /// and without it. With `force`, every voter that responds counts. A leader transfers its leadership first.
     pub fn remove(&self, node: NodeNumber, force: bool, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
         Box::pin(async move {

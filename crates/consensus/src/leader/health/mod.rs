@@ -43,7 +43,7 @@ impl ClusterHealth {
         self.voters.spare(|other, voter| other != id && voter.can_replace(stopped))
     }
 
-    /// Fails unless the voters that can commit are a majority both with and without the node. The leader needs the
+    /// Fails unless the voters that can replace the node are a majority both with and without it. The leader needs the
     /// first to accept the change. With `force`, every voter that responds counts.
     pub(crate) fn check_removal(&self, node: NodeNumber, force: bool) -> Result<(), String> {
         let mut after = self.voters.clone();
@@ -68,7 +68,7 @@ impl ClusterHealth {
             format!("{outcome}, because these nodes are unreachable: {silent}. Start them first")
         } else {
             let problems = ids.filter_map(|id| self.commit_problem(id)).collect::<Vec<_>>().join("; ");
-            format!("{outcome} that can commit: {problems}. Repair that first, or add --force to risk an outage")
+            format!("{outcome} of working nodes: {problems}. Repair that first, or add --force to risk an outage")
         })
     }
 

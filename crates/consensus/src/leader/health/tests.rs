@@ -91,6 +91,8 @@ fn tolerance_stops_and_problems_follow_from_disks_indexes_and_links() {
         (3, &[FullDisk(2), FullDisk(3)], Some(0), &[2, 3], "the disk of node 2 is full; the disk of node 3 is full"),
         (3, &[Starved(2), FullDisk(3)], Some(0), &[], "node 2 keeps pausing; the disk of node 3 is full"),
         (3, &[Down(2), Starved(3)], Some(0), &[2], "node 2 is down or unreachable; node 3 keeps pausing"),
+        (3, &[Lagging(2), FullDisk(3)], Some(0), &[], "node 2 is lagging; the disk of node 3 is full"),
+        (3, &[NoDescriptors(2), Starved(3)], Some(0), &[2], "node 2 is out of file descriptors; node 3 keeps pausing"),
         (3, &[NoMemory(2)], Some(1), &[1, 2, 3], "node 2 is at its memory limit, so new locks are rejected"),
         (3, &[SlowApply(2)], Some(0), &[2], "node 2 is lagging"),
         (3, &[Stalled(1)], Some(0), &[1], "node 1 applies no entries"),
@@ -187,7 +189,7 @@ fn rejected_removal_names_cause_and_remedy() {
             3,
             HungDisk(2),
             false,
-            ["without node 1 the cluster would have no majority that can commit: the disk", "--force"],
+            ["without node 1 the cluster would have no majority of working nodes: the disk", "--force"],
         ),
     ] {
         let error = cluster(size, &[fault]).check_removal(1, force).unwrap_err();
