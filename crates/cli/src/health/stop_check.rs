@@ -1,14 +1,12 @@
 //! Decides whether a node can stop without a loss of quorum.
 
-use leasehold_client::{ClientOptions, StatusResponse};
+use leasehold_client::clock::Moment;
+use leasehold_client::{ClientOptions, NodeStatus, StatusResponse};
+use leasehold_platform::stop_queue::EntryKind;
 
 use super::quorum::{self, Quorum};
-use super::stop_queue::{QueueError, StopQueue, StoppingNodes};
+use super::stop_queue::{QueueError, RESERVATION_TTL, StopQueue, StoppingNodes};
 use super::{CheckError, fetch_status};
-
-/// A node without a leader cannot use the stop queue. It skips the queue only after this many checks, because another
-/// node's stop may have caused an election.
-const LEADERLESS_CHECKS_MIN: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -28,17 +26,17 @@ pub struct StopCheck {
     node: Option<u64>,
     reserves: bool,
     queue: StopQueue,
-    /// Why the cluster does not let this client use the queue. It must still be possible to restart its nodes.
+    /// Why this client cannot use the queue. It must still be possible to restart its nodes.
     pub queue_rejection: Option<String>,
-    /// Consecutive checks in which the responding node had no leader.
-    leaderless_checks: u32,
+    /// Since when the node to be stopped has responded without a leader.
+    cut_off_since: Option<Moment>,
 }
 
 impl StopCheck {
     /// `node` defaults to the node that responds. With `reserves`, later checks count an approval by this one.
     pub fn new(options: ClientOptions, node: Option<u64>, reserves: bool) -> Self {
         let queue = StopQueue::new(&options);
-        Self { options, node, reserves, queue, queue_rejection: None, leaderless_checks: 0 }
+        Self { options, node, reserves, queue, queue_rejection: None, cut_off_since: None }
     }
 
     /// Checks once, and returns the verdict with its reason.
@@ -48,19 +46,26 @@ impl StopCheck {
         let node = *self.node.get_or_insert(status.node_id);
         let alone = check_can_stop(&status, node, &StoppingNodes::default())?;
         let is_claim = alone.0 == Verdict::Safe;
-        self.leaderless_checks = if status.leader.is_none() { self.leaderless_checks + 1 } else { 0 };
-        let is_voter = status.nodes.iter().any(|member| member.id == node && member.catching_up.is_none());
-        // The quorum already does without such a node, so other stops cannot change the verdict.
-        let is_cut_off = status.leader.is_none() && (node == status.node_id || !is_voter);
-        if is_cut_off && is_claim && is_voter && self.reserves && self.leaderless_checks < LEADERLESS_CHECKS_MIN {
-            return unavailable(quorum::outage_reason(&status));
-        }
-        if is_cut_off || !(is_claim || self.reserves && alone.0 == Verdict::NeededForQuorum) {
+        if !(is_claim || self.reserves && alone.0 == Verdict::NeededForQuorum) {
             return Ok(alone);
         }
+        let is_voter = status.nodes.iter().any(|member| member.id == node && member.catching_up.is_none());
+        if status.leader.is_none() {
+            if !is_voter {
+                return Ok(alone);
+            }
+            let others = status.nodes.iter().filter(|other| other.up && other.id != status.node_id);
+            self.queue.use_endpoints(others.map(|other| other.address.clone()).collect());
+        }
+        let is_cut_off = status.leader.is_none() && node == status.node_id;
+        self.cut_off_since = is_cut_off.then(|| self.cut_off_since.unwrap_or_else(|| self.options.clock.now()));
         let stopping = match self.update_queue(node, is_claim).await {
             Ok(stopping) => stopping,
             Err(_) if !is_claim || !is_voter => return Ok(alone),
+            Err(reason) if self.may_skip_queue(&status) => {
+                self.queue_rejection = Some(reason);
+                StoppingNodes::default()
+            }
             Err(reason) => return unavailable(format!("cannot check whether other nodes are about to stop: {reason}")),
         };
         // Read the status after the queue, so that a node that stops in between shows up in at least one of them.
@@ -71,6 +76,16 @@ impl StopCheck {
     /// Gives up the position in the queue. Call this unless the stop was approved.
     pub async fn leave(&mut self) {
         self.queue.leave().await;
+    }
+
+    /// Returns whether waiting for the queue would only block the remedy.
+    fn may_skip_queue(&self, status: &StatusResponse) -> bool {
+        match self.cut_off_since {
+            // By then, every approval that relied on this node has expired.
+            Some(since) => !self.reserves || self.options.clock.now().since(since) >= RESERVATION_TTL,
+            // The cluster grants no locks at all, for example after a restore.
+            None => status.leader.is_some() && !status.trouble.is_empty(),
+        }
     }
 
     async fn update_queue(&mut self, node: u64, is_claim: bool) -> Result<StoppingNodes, String> {
@@ -109,8 +124,14 @@ fn check_can_stop(
         let message = format!("the cluster has no node {node}: `leasehold cluster status` lists its nodes");
         return Err(CheckError::Rejected(message));
     };
-    let ahead = status.nodes.iter().filter(|other| other.up && other.id != node).map(|other| other.id);
-    let ahead: Vec<u64> = ahead.filter(|id| stopping.claimed_ahead.contains(id)).collect();
+    let may_stop = |other: &&NodeStatus| {
+        // An older command may be waiting for this very node, so its entry counts only if it could be approved now.
+        let is_approvable = quorum.health(other).failures_tolerated_after_stop.is_some();
+        stopping.ahead.contains(&(other.id, EntryKind::Claim))
+            || is_approvable && stopping.ahead.contains(&(other.id, EntryKind::Unmarked))
+    };
+    let ahead = status.nodes.iter().filter(|other| other.up && other.id != node).filter(may_stop);
+    let ahead: Vec<u64> = ahead.map(|other| other.id).collect();
     let spare = quorum.health(member).failures_tolerated_after_stop;
     // The responding node may be the only one that cannot reach it.
     let is_down = !member.up && status.nodes.iter().flat_map(|other| &other.round_trips).all(|to| to.node != node);
@@ -137,11 +158,11 @@ mod tests {
 
     /// Returns the verdict for node 2. `queue` lists the stopping nodes in queue order.
     fn verdict(applied: &[u64], failures_tolerated: Option<u32>, queue: &[u64]) -> Verdict {
-        let claimed_ahead = queue.iter().copied().take_while(|id| *id != 2).collect();
+        let ahead = queue.iter().take_while(|id| **id != 2).map(|id| (*id, EntryKind::Claim)).collect();
         check_can_stop(
             &quorum::status_fixture(applied, failures_tolerated),
             2,
-            &StoppingNodes { claimed_ahead, all: queue.to_vec() },
+            &StoppingNodes { ahead, all: queue.to_vec() },
         )
         .unwrap()
         .0
@@ -172,6 +193,15 @@ mod tests {
     }
 
     #[test]
+    fn waiting_command_of_older_version_does_not_block_sick_node() {
+        let stopping = StoppingNodes { ahead: vec![(1, EntryKind::Unmarked)], all: vec![1] };
+        for (applied, tolerated, expected) in [([9, 1, 9], 0, Safe), ([9, 9, 9], 1, NeededForQuorum)] {
+            let status = quorum::status_fixture(&applied, Some(tolerated));
+            assert_eq!(check_can_stop(&status, 2, &stopping).unwrap().0, expected, "{applied:?}");
+        }
+    }
+
+    #[test]
     fn only_one_end_of_broken_link_can_stop() {
         let mut status = quorum::status_fixture(&[9, 9, 9], Some(0));
         for (node, failures_tolerated_after_stop) in status.nodes.iter_mut().zip([None, Some(0), Some(0)]) {
@@ -183,7 +213,8 @@ mod tests {
         for (node, ahead, expected) in
             [(1, None, NeededForQuorum), (2, None, Safe), (3, None, Safe), (3, Some(2), NeededForQuorum)]
         {
-            let stopping = StoppingNodes { claimed_ahead: ahead.into_iter().collect(), all: Vec::new() };
+            let stopping =
+                StoppingNodes { ahead: ahead.map(|id| (id, EntryKind::Claim)).into_iter().collect(), all: Vec::new() };
             assert_eq!(check_can_stop(&status, node, &stopping).unwrap().0, expected, "node {node} after {ahead:?}");
         }
     }

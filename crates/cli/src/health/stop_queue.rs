@@ -8,19 +8,21 @@
 use std::time::Duration;
 
 use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, LockMode, LockSpec, Renewed, Wait};
-use leasehold_platform::stop_queue::{LOCK_NAME, NAMESPACE, claimed_node, owner, queued_node};
+use leasehold_platform::stop_queue::{EntryKind, LOCK_NAME, NAMESPACE, owner, parse_owner};
 use tokio::time::timeout;
 
 /// How long a node counts as stopping after its command has exited.
 pub const RESERVATION_TTL: Duration = Duration::from_secs(15);
-/// The timeout for each operation on the queue, long enough to outlast an election.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Long enough to outlast an election.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Long enough for disks that take seconds per write.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The ids of the nodes that are about to stop.
 #[derive(Debug, Default)]
 pub(super) struct StoppingNodes {
-    /// The nodes whose claim is older than this command's entry. Their stop may have been approved.
-    pub(super) claimed_ahead: Vec<u64>,
+    /// The entries that are older than this command's.
+    pub(super) ahead: Vec<(u64, EntryKind)>,
     pub(super) all: Vec<u64>,
 }
 
@@ -54,9 +56,16 @@ impl StopQueue {
         Self { options, client: None, entry: None }
     }
 
+    /// Reaches the queue through these nodes from now on.
+    pub(super) fn use_endpoints(&mut self, endpoints: Vec<String>) {
+        if !endpoints.is_empty() && endpoints != self.options.endpoints {
+            (self.options.endpoints, self.client) = (endpoints, None);
+        }
+    }
+
     /// Renews this command's entry. If it has none of this kind, it takes the last position.
     pub(super) async fn enter(&mut self, node: u64, is_claim: bool) -> Result<(), QueueError> {
-        with_timeout(async {
+        with_timeout(WRITE_TIMEOUT, async {
             let client = self.connect().await?;
             if let Some((grant, _)) = self.entry.as_ref().filter(|(_, was_claim)| *was_claim == is_claim)
                 && matches!(client.renew(&grant.lease, None).await?, Renewed::Alive { .. })
@@ -77,19 +86,22 @@ impl StopQueue {
     }
 
     pub(super) async fn read(&mut self) -> Result<StoppingNodes, QueueError> {
-        let holders = with_timeout(async { Ok(self.connect().await?.get(LOCK_NAME).await?.holders) }).await?;
+        let holders =
+            with_timeout(READ_TIMEOUT, async { Ok(self.connect().await?.get(LOCK_NAME).await?.holders) }).await?;
         let own_token = self.entry.as_ref().map_or(u64::MAX, |(grant, _)| grant.token.0);
         let ahead = holders.iter().filter(|holder| holder.token < own_token);
         Ok(StoppingNodes {
-            claimed_ahead: ahead.filter_map(|holder| claimed_node(&holder.owner)).collect(),
-            all: holders.iter().filter_map(|holder| queued_node(&holder.owner)).collect(),
+            ahead: ahead.filter_map(|holder| parse_owner(&holder.owner)).collect(),
+            all: holders.iter().filter_map(|holder| parse_owner(&holder.owner)).map(|(node, _)| node).collect(),
         })
     }
 
     /// Removes this command's entry. If that fails, the entry expires.
     pub(super) async fn leave(&mut self) {
-        if let (Some(client), Some((grant, _))) = (&self.client, self.entry.take()) {
-            let _best_effort = with_timeout(async { Ok(client.release(LOCK_NAME, grant.token).await?) }).await;
+        if let Some((grant, _)) = self.entry.take() {
+            let _best_effort =
+                with_timeout(WRITE_TIMEOUT, async { Ok(self.connect().await?.release(LOCK_NAME, grant.token).await?) })
+                    .await;
         }
     }
 
@@ -102,8 +114,9 @@ impl StopQueue {
 }
 
 fn with_timeout<T>(
+    limit: Duration,
     operation: impl Future<Output = Result<T, QueueError>>,
 ) -> impl Future<Output = Result<T, QueueError>> {
-    let operation = timeout(OPERATION_TIMEOUT, Box::pin(operation));
+    let operation = timeout(limit, Box::pin(operation));
     async { operation.await.unwrap_or_else(|_| Err(QueueError::Unavailable("the request timed out".to_owned()))) }
 }

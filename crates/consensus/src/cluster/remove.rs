@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use leasehold_platform::stop_queue;
+use leasehold_platform::stop_queue::{self, EntryKind};
 
 use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
 use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
@@ -96,10 +96,10 @@ impl NodeRemover {
         let queue =
             self.stalls.leadership.published.state.read().get_lock(stop_queue::NAMESPACE, stop_queue::LOCK_NAME);
         let holders = queue.iter().flat_map(|queue| &queue.holders);
-        let approved: BTreeSet<_> = holders.filter_map(|holder| stop_queue::claimed_node(&holder.owner)).collect();
+        let entries: Vec<_> = holders.filter_map(|holder| stop_queue::parse_owner(&holder.owner)).collect();
         for (id, known) in &mut evidence {
             if let Some(report) = &mut known.report {
-                report.is_stopping |= id.number() != removed && approved.contains(&id.number());
+                report.is_stopping |= id.number() != removed && entries.contains(&(id.number(), EntryKind::Claim));
             }
         }
         evidence

@@ -52,7 +52,10 @@ fn can_stop_waits_for_recovery_and_admits_one_node_at_a_time() {
         second.code == 75 && second.stdout.contains("node 1 is about to stop")
     });
     let queue = cluster.run(["get", "stopping", "--namespace", "leasehold"]);
-    assert!(!queue.stdout.contains("node 2"), "a command that times out leaves the queue: {queue:?}");
+    assert!(
+        !queue.stdout.contains("node 2") && !queue.stdout.contains("node +2"),
+        "a command that times out leaves the queue: {queue:?}"
+    );
 }
 
 #[test]
@@ -60,7 +63,7 @@ fn approved_stop_counts_against_removal_and_against_node_that_falls_sick_later()
     let cluster = Cluster::start_three_nodes();
     assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
     // The entry that an approval leaves, with a TTL that outlasts the test.
-    let claim = ["acquire", "stopping", "--namespace", "leasehold", "--shared", "--owner", "node 3", "--ttl", "1h"];
+    let claim = ["acquire", "stopping", "--namespace", "leasehold", "--shared", "--owner", "node +3", "--ttl", "1h"];
     cluster.run(claim).expect_success();
 
     cluster.signal_node(2, Signal::STOP);
