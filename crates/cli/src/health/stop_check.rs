@@ -139,13 +139,14 @@ fn check_can_stop(
     if is_down && ahead.is_empty() || spare.is_some_and(|spare| ahead.len() <= spare as usize) {
         return Ok((Verdict::Safe, format!("node {node} can stop: the other nodes form a quorum")));
     }
+    let mut causes: Vec<String> = ahead.iter().map(|id| format!("node {id} is about to stop")).collect();
+    causes.extend(quorum.problems());
     let (verdict, cause) = if status.nodes.len() < 3 {
         (Verdict::ClusterTooSmall, "the cluster has fewer than three nodes".to_owned())
     } else if running_voters.all(|voter| stopping.all.contains(&voter.id)) {
-        (Verdict::AllStopping, "all remaining nodes are about to stop".to_owned())
+        causes.push("all remaining nodes are about to stop".to_owned());
+        (Verdict::AllStopping, causes.join("; "))
     } else {
-        let mut causes = quorum.problems();
-        causes.extend(ahead.iter().map(|id| format!("node {id} is about to stop")));
         (Verdict::NeededForQuorum, causes.join("; "))
     };
     Ok((verdict, format!("node {node} cannot stop without a loss of quorum: {cause}")))

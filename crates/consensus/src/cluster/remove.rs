@@ -82,8 +82,7 @@ impl NodeRemover {
         }
     }
 
-    /// Returns the evidence of the members that respond. Those other than `removed` whose stop `cluster can-stop` has
-    /// approved count as stopping.
+    /// Returns the evidence of the members that respond. An approved stop of `removed` itself does not count.
     async fn query_members(&self, membership: &Membership, removed: NodeNumber) -> Vec<(RaftId, Evidence)> {
         let queries = membership.nodes().map(|(id, member)| async move {
             if *id == self.changer.own_id() {
@@ -98,9 +97,7 @@ impl NodeRemover {
         let holders = queue.iter().flat_map(|queue| &queue.holders);
         let entries: Vec<_> = holders.filter_map(|holder| stop_queue::parse_owner(&holder.owner)).collect();
         for (id, known) in &mut evidence {
-            if let Some(report) = &mut known.report {
-                report.is_stopping |= id.number() != removed && entries.contains(&(id.number(), EntryKind::Claim));
-            }
+            known.is_approved = id.number() != removed && entries.contains(&(id.number(), EntryKind::Claim));
         }
         evidence
     }

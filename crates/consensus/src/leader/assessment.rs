@@ -13,6 +13,8 @@ use crate::types::RaftId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Problem {
     Stopping,
+    /// `cluster can-stop` has approved its stop.
+    Approved,
     HungDisk,
     SlowDisk,
     FullDisk,
@@ -64,7 +66,8 @@ impl Assessment {
         let Baseline { index, catch_up_timeout, limits } = baseline;
         let (now, never) = (Duration::ZERO, Duration::MAX);
         let Some(report) = evidence.report else {
-            let problems = (evidence.index < index).then_some(Problem::Lagging).into_iter().collect();
+            let rules = [(Problem::Approved, evidence.is_approved), (Problem::Lagging, evidence.index < index)];
+            let problems = rules.into_iter().filter_map(|(problem, applies)| applies.then_some(problem)).collect();
             return Self { delay: never, problems, report: None };
         };
         let is_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
@@ -74,6 +77,7 @@ impl Assessment {
         // Each problem, whether the voter has it, and the delay that it implies beyond the measured one.
         let rules = [
             (Problem::Stopping, report.is_stopping, never),
+            (Problem::Approved, evidence.is_approved, now),
             (Problem::HungDisk, report.disk_stall.max(report.last_sync) >= hung_after, now),
             (Problem::SlowDisk, is_slow, now),
             (Problem::FullDisk, report.lacks_disk_space, now),
@@ -103,12 +107,13 @@ impl Assessment {
     }
 
     /// Returns whether relying on this voter instead of `other` makes nothing worse. Nodes that all have the same
-    /// problem must be able to restart with its remedy.
+    /// problem must be able to restart with its remedy. A full disk is the exception: any write may be its last.
     pub(crate) fn can_replace(&self, other: Option<&Self>) -> bool {
         // Unlike a lagging node, these do not recover by themselves.
         let is_lost =
             |problem: &Problem| matches!(problem, Problem::Stopping | Problem::HungDisk | Problem::NoDescriptors);
         self.can_commit()
+            && !self.problems.contains(&Problem::FullDisk)
             && other.is_none_or(|other| other.problems.iter().any(is_lost) || self.problems.is_subset(&other.problems))
     }
 

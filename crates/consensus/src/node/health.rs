@@ -32,7 +32,10 @@ impl RaftInstance {
         }
         let evidence = members.iter().filter(|member| member.is_up).map(|member| {
             let is_detached = other_leader.is_some() && member.raft_id == *self.raft.node_id();
-            (member.raft_id, Evidence { index: member.applied, report: member.progress.clone(), is_detached })
+            (
+                member.raft_id,
+                Evidence { index: member.applied, report: member.progress.clone(), is_detached, is_approved: false },
+            )
         });
         let health = self.stalls.health(evidence.collect(), catch_up_index);
         for member in &mut members {

@@ -54,6 +54,8 @@ pub(crate) struct Evidence {
     pub(crate) report: Option<Progress>,
     /// Whether it has no leader, although the cluster has one.
     pub(crate) is_detached: bool,
+    /// Whether `cluster can-stop` has approved its stop. Only a removal considers this.
+    pub(crate) is_approved: bool,
 }
 
 impl From<Progress> for Evidence {
@@ -64,7 +66,7 @@ impl From<Progress> for Evidence {
 
 impl From<&pb::IdentifyResponse> for Evidence {
     fn from(response: &pb::IdentifyResponse) -> Self {
-        Self { index: response.applied, report: response.progress.clone().map(Progress::from), is_detached: false }
+        Self { index: response.applied, report: response.progress.clone().map(Progress::from), ..Self::default() }
     }
 }
 

@@ -60,7 +60,9 @@ async fn full_disk_of_idle_follower_keeps_other_nodes_from_stopping() {
     assert!(cluster.nodes[&2].metrics().await.problems["full_disk"]);
     cluster.wait_until_ready(2).await;
 
-    disks.fill([1, 2, 3]);
+    disks.fill([2, 3]);
+    wait_for_stoppable(&cluster, 1, &[]).await;
+    disks.fill([]);
     wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
 }
 

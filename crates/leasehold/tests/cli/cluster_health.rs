@@ -79,7 +79,7 @@ fn approved_stop_counts_against_removal_and_against_node_that_falls_sick_later()
     cluster.signal_node(2, Signal::CONT);
     assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
     let rejected = cluster.run(["cluster", "remove", "2"]);
-    assert!(rejected.code == 65 && rejected.stderr.contains("node 3 is stopping"), "{rejected:?}");
+    assert!(rejected.code == 65 && rejected.stderr.contains("node 3 is about to stop"), "{rejected:?}");
     cluster.run(["cluster", "remove", "2", "--force"]).expect_success();
 }
 

@@ -54,7 +54,9 @@ impl ClusterHealth {
         let removed = self.voters.assessed.iter().find(|(id, _)| id.number() == node).map(|(_, voter)| voter);
         let has_majority = |voters: &Voters| match force {
             true => voters.has_quorum(|_, _| true),
-            false => voters.spare(|_, voter| voter.can_replace(removed)).is_some(),
+            false => voters
+                .spare(|id, voter| voter.can_replace(removed) || id.number() == node && voter.can_commit())
+                .is_some(),
         };
         let outcome = match (has_majority(&self.voters), has_majority(&after)) {
             (true, true) => return Ok(()),
@@ -68,7 +70,7 @@ impl ClusterHealth {
             format!("{outcome}, because these nodes are unreachable: {silent}. Start them first")
         } else {
             let problems = ids.filter_map(|id| self.commit_problem(id)).collect::<Vec<_>>().join("; ");
-            format!("{outcome} of working nodes: {problems}. Repair that first, or add --force to risk an outage")
+            format!("{outcome} of working nodes: {problems}. Resolve that first, or add --force to risk an outage")
         })
     }
 
@@ -118,6 +120,7 @@ impl ClusterHealth {
 fn describe(problem: Problem, node: NodeNumber) -> String {
     match problem {
         Problem::Stopping => format!("node {node} is stopping (start it again once it has exited)"),
+        Problem::Approved => format!("node {node} is about to stop (an approval by `can-stop` lasts for 15 s)"),
         Problem::HungDisk => format!("the disk of node {node} does not complete writes ({DISK_REMEDY})"),
         Problem::SlowDisk => format!("the disk of node {node} takes seconds per write ({DISK_REMEDY})"),
         Problem::FullDisk => format!("the disk of node {node} is full ({SPACE_REMEDY})"),
