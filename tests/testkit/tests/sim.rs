@@ -207,6 +207,18 @@ fn approved_stop_still_counts_after_the_next_node_becomes_sick() {
     assert_eq!(cases["answers/can-stop-wait yes"], 1, "{cases}");
 }
 
+/// Seed 26 asks about a lagging node beside a full disk. In seed 132, a distant follower's catch-up takes longer than
+/// the stall limit to deliver its first data.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn lagging_follower_is_neither_stopped_nor_given_up_too_early() {
+    for seed in ["26", "132"] {
+        let (output, summary) = run_sim_as_drawn(&["--seed", seed, "--steps", "1000", "--once"]).unwrap();
+        assert!(output.status.success(), "{}", violations_text(&summary));
+        assert!(summary["cases"]["lagging followers/snapshot"].as_u64() > Some(0), "{summary}");
+    }
+}
+
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {

@@ -125,7 +125,8 @@ impl StallMonitor {
         Arc::new(Self { leadership, log, timers, is_stopping })
     }
 
-    pub(crate) fn record_snapshot_progress(&self) {
+    /// Records progress that stores no entry yet: a step in the search for the matching entry, or of a snapshot.
+    pub(crate) fn record_catch_up_step(&self) {
         self.timers.lock().appends.sample(None);
     }
 

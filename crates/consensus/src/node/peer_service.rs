@@ -10,7 +10,7 @@ use leasehold_proto::peer::peer_server::Peer;
 use leasehold_proto::peer::{self as pb, InstallSnapshotResponse, SnapshotChunk};
 use leasehold_state_machine::storage::{SnapshotError, SnapshotReceiver};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{TransferLeaderRequest, VoteResponse};
+use openraft::raft::{AppendError, TransferLeaderRequest, VoteResponse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
@@ -166,6 +166,7 @@ impl PeerService {
             return Err(Status::invalid_argument("a snapshot must begin with its header"));
         };
         let vote = convert::vote_from_pb(header.vote).map_err(malformed_status)?;
+        self.stalls.record_catch_up_step();
         let dir = self.snapshots.dir.clone();
         let cluster = self.identity.get().cluster;
         let mut receiver = run_blocking(move || SnapshotReceiver::create(&dir, cluster)).await?;
@@ -174,7 +175,7 @@ impl PeerService {
                 return Err(Status::invalid_argument("duplicate snapshot header"));
             };
             self.leadership.record_leader_contact();
-            self.stalls.record_snapshot_progress();
+            self.stalls.record_catch_up_step();
             receiver = run_blocking(move || receiver.write_chunk(&data).map(|()| receiver)).await?;
         }
         // The installation takes seconds for a large state, and a new leader could not speed it up.
@@ -182,7 +183,7 @@ impl PeerService {
         loop {
             match tokio::time::timeout(SAMPLE_INTERVAL, &mut installed).await {
                 Ok(result) => return result,
-                Err(_) => self.stalls.record_snapshot_progress(),
+                Err(_) => self.stalls.record_catch_up_step(),
             }
         }
     }
@@ -345,6 +346,9 @@ impl Peer for PeerService {
         let observer = Arc::clone(&self.published.observer);
         let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| {
             let result = result.map_err(fatal_status)?;
+            if !are_heartbeats && matches!(result, Err(AppendError::Conflict { .. })) {
+                stalls.record_catch_up_step();
+            }
             failpoint!("peer_append::answer::before", pass);
             let without_memory = response_network.memory_status.is_full();
             let without_subscribers = !observer.has_subscribers();
