@@ -53,14 +53,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn election_waits_only_for_disks_that_a_majority_needs() {
-        let (pacing, ms) = (VotePacing::default(), Duration::from_millis);
+        let ms = Duration::from_millis;
         for (write_times, voter_count, disk_time) in [(&[900, 1, 2][..], 3, 16), (&[900, 1], 3, 7_200), (&[5], 5, 40)] {
+            let pacing = VotePacing::default();
             pacing.update(write_times.iter().copied().map(ms).collect(), voter_count);
             assert!(!pacing.is_election_running());
             pacing.record_vote();
             tokio::time::advance(ms(disk_time - 1)).await;
             assert!(pacing.is_election_running(), "{write_times:?}");
             tokio::time::advance(ms(1)).await;
+            assert!(!pacing.is_election_running(), "{write_times:?}");
         }
     }
 }
