@@ -22,7 +22,7 @@ fn seeded_bugs_change_only_product_code() {
     for patch in load_patches().unwrap() {
         for (path, _) in patch.apply(&workspace_root()).unwrap() {
             let path = path.display().to_string();
-            let product = ["platform", "state-machine", "consensus", "frontend", "client", "redis", "leasehold"];
+            let product = ["platform", "state-machine", "consensus", "frontend", "client", "redis", "cli", "leasehold"];
             assert!(
                 product.iter().any(|name| path.starts_with(&format!("crates/{name}/src/"))),
                 "{}: {path}",
