@@ -154,3 +154,19 @@ fn record(
     }
     Some(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hold_is_no_target_while_only_its_delivery_has_been_logged() {
+        let mut timeline = Timeline::default();
+        let delivered = Event::Delivered { token: 7, ttl_ms: 1_000, api: "grpc".to_owned(), port: 1 };
+        let granted = Event::Granted { namespace: "default".to_owned(), lock: "a".to_owned(), token: 7 };
+        for (event, copy) in [(delivered, None), (granted, Some(2))] {
+            record(&mut timeline, Duration::ZERO, event, |_, _| Some(2));
+            assert_eq!(timeline.holds[&7].copy(), copy);
+        }
+    }
+}

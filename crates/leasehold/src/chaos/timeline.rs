@@ -30,8 +30,9 @@ pub(super) struct Hold {
 }
 
 impl Hold {
+    /// Returns `None` until the lock's name is known, too. A follower can send a grant before it has applied it.
     pub(super) fn copy(&self) -> Option<usize> {
-        self.delivered.map(|(copy, _)| copy)
+        self.delivered.filter(|_| !self.lock.is_empty()).map(|(copy, _)| copy)
     }
 
     pub(super) fn overlaps(&self, from: Duration, to: Duration) -> bool {
