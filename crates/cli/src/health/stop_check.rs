@@ -41,7 +41,6 @@ impl StopCheck {
 
     /// Checks once, and returns the verdict with its reason.
     pub async fn run(&mut self) -> Result<(Verdict, String), CheckError> {
-        let unavailable = |reason| Ok((Verdict::Unavailable, format!("unavailable: {reason}")));
         let status = fetch_status(&self.options).await?;
         let node = *self.node.get_or_insert(status.node_id);
         let alone = check_can_stop(&status, node, &StoppingNodes::default())?;
@@ -59,14 +58,21 @@ impl StopCheck {
         }
         let is_cut_off = status.leader.is_none() && node == status.node_id;
         self.cut_off_since = is_cut_off.then(|| self.cut_off_since.unwrap_or_else(|| self.options.clock.now()));
-        let stopping = match self.update_queue(node, is_claim).await {
+        let stopping = match self.update_queue(node, is_claim, status.level).await {
             Ok(stopping) => stopping,
             Err(_) if !is_claim || !is_voter => return Ok(alone),
-            Err(reason) if self.may_skip_queue(&status) => {
+            Err(QueueError::Busy(other)) => {
+                let cause = format!("node {other} is about to stop, and format level 1 allows one approval at a time");
+                return Ok((Verdict::NeededForQuorum, format!("node {node} cannot stop yet: {cause}")));
+            }
+            Err(QueueError::Unavailable(reason)) if !self.may_skip_queue(&status, self.options.clock.now()) => {
+                let reason = format!("unavailable: cannot check whether other nodes are about to stop: {reason}");
+                return Ok((Verdict::Unavailable, reason));
+            }
+            Err(QueueError::Unavailable(reason) | QueueError::Rejected(reason)) => {
                 self.queue_rejection = Some(reason);
                 StoppingNodes::default()
             }
-            Err(reason) => return unavailable(format!("cannot check whether other nodes are about to stop: {reason}")),
         };
         // Read the status after the queue, so that a node that stops in between shows up in at least one of them.
         let checked = check_can_stop(&fetch_status(&self.options).await?, node, &stopping)?;
@@ -79,32 +85,24 @@ impl StopCheck {
     }
 
     /// Returns whether waiting for the queue would only block the remedy.
-    fn may_skip_queue(&self, status: &StatusResponse) -> bool {
+    fn may_skip_queue(&self, status: &StatusResponse, now: Moment) -> bool {
         match self.cut_off_since {
             // By then, every approval that relied on this node has expired.
-            Some(since) => !self.reserves || self.options.clock.now().since(since) >= RESERVATION_TTL,
+            Some(since) => !self.reserves || now.since(since) >= RESERVATION_TTL,
             // The cluster grants no locks at all, for example after a restore.
             None => status.leader.is_some() && !status.trouble.is_empty(),
         }
     }
 
-    async fn update_queue(&mut self, node: u64, is_claim: bool) -> Result<StoppingNodes, String> {
+    async fn update_queue(&mut self, node: u64, is_claim: bool, level: u32) -> Result<StoppingNodes, QueueError> {
         if self.reserves {
-            let entered = self.queue.enter(node, is_claim).await;
-            self.tolerate_rejection(entered)?;
-        }
-        let read = self.queue.read().await;
-        self.tolerate_rejection(read)
-    }
-
-    fn tolerate_rejection<T: Default>(&mut self, result: Result<T, QueueError>) -> Result<T, String> {
-        result.or_else(|error| match error {
-            QueueError::Rejected(reason) => {
-                self.queue_rejection = Some(reason);
-                Ok(T::default())
+            match self.queue.enter(node, is_claim, level).await {
+                // A client that may only read still counts the approvals of others.
+                Err(QueueError::Rejected(reason)) => self.queue_rejection = Some(reason),
+                entered => entered?,
             }
-            QueueError::Unavailable(reason) => Err(reason),
-        })
+        }
+        self.queue.read().await
     }
 }
 
@@ -191,6 +189,22 @@ mod tests {
         assert_eq!(verdict(&[9, 1, 9], Some(0), &[1, 2]), NeededForQuorum, "node 1 was approved before node 2 lagged");
         assert_eq!(verdict(&[9, 0, 9], Some(0), &[1, 2]), NeededForQuorum, "node 2 may only be paused");
         assert_eq!(verdict(&[9, 9, 1], Some(0), &[1, 2]), NeededForQuorum, "node 3 may catch up");
+    }
+
+    #[test]
+    fn unreachable_queue_is_skipped_only_once_no_approval_can_depend_on_the_node() {
+        let mut status = quorum::status_fixture(&[9, 9, 9], Some(1));
+        let mut check = StopCheck::new(ClientOptions::new(["127.0.0.1:1"]), Some(2), true);
+        let now = check.options.clock.now();
+        assert!(!check.may_skip_queue(&status, now), "the cluster grants locks, so it may approve other stops");
+        status.trouble = "the grace period after a restore".to_owned();
+        assert!(check.may_skip_queue(&status, now));
+
+        status.leader = None;
+        assert!(!check.may_skip_queue(&status, now), "another node responds, and may be the one that is cut off");
+        check.cut_off_since = Some(now);
+        assert!(!check.may_skip_queue(&status, now.after(RESERVATION_TTL / 2)));
+        assert!(check.may_skip_queue(&status, now.after(RESERVATION_TTL)));
     }
 
     #[test]

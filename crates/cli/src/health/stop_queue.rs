@@ -4,6 +4,8 @@
 //! All commands hold the same lock in shared mode, and the fencing tokens determine the order. A command approves a stop
 //! only while its entry is a claim, and every later command counts that claim whatever becomes of the node. A
 //! successful command lets its claim expire, so that it also covers the time until the node has stopped.
+//!
+//! Format level 1 has no shared locks. There a claim holds the lock exclusively, and waiting commands have no entry.
 
 use std::time::Duration;
 
@@ -31,6 +33,8 @@ pub(super) enum QueueError {
     /// The cluster does not let this client use the queue, for example because of its role or a limit.
     Rejected(String),
     Unavailable(String),
+    /// This node's claim is exclusive.
+    Busy(u64),
 }
 
 impl From<Error> for QueueError {
@@ -64,7 +68,7 @@ impl StopQueue {
     }
 
     /// Renews this command's entry. If it has none of this kind, it takes the last position.
-    pub(super) async fn enter(&mut self, node: u64, is_claim: bool) -> Result<(), QueueError> {
+    pub(super) async fn enter(&mut self, node: u64, is_claim: bool, level: u32) -> Result<(), QueueError> {
         with_timeout(WRITE_TIMEOUT, async {
             let client = self.connect().await?;
             if let Some((grant, _)) = self.entry.as_ref().filter(|(_, was_claim)| *was_claim == is_claim)
@@ -73,14 +77,26 @@ impl StopQueue {
                 return Ok(());
             }
             self.leave().await;
-            let request = client.raw([LockSpec { name: LOCK_NAME.to_owned(), mode: LockMode::Shared }]);
-            let request = request.ttl(RESERVATION_TTL).owner(owner(node, is_claim));
-            let Acquisition::Acquired(grant) = request.run(Wait::Try).await? else {
-                let reason = format!("another client holds the lock {LOCK_NAME:?} in the namespace {NAMESPACE:?}");
-                return Err(QueueError::Rejected(reason));
+            let mode = match (level, is_claim) {
+                (2.., _) => LockMode::Shared,
+                (_, true) => LockMode::Exclusive,
+                (_, false) => return Ok(()),
             };
-            self.entry = Some((grant, is_claim));
-            Ok(())
+            let request = client.raw([LockSpec { name: LOCK_NAME.to_owned(), mode }]);
+            let holders = match request.ttl(RESERVATION_TTL).owner(owner(node, is_claim)).run(Wait::Try).await? {
+                Acquisition::Acquired(grant) => {
+                    self.entry = Some((grant, is_claim));
+                    return Ok(());
+                }
+                Acquisition::Held(held) => held.holders,
+                Acquisition::TimedOut | Acquisition::Deadlock(_) => Vec::new(),
+            };
+            Err(match holders.iter().find_map(|holder| parse_owner(&holder.owner)) {
+                Some((other, _)) => QueueError::Busy(other),
+                None => QueueError::Rejected(format!(
+                    "another client holds the lock {LOCK_NAME:?} in the namespace {NAMESPACE:?}"
+                )),
+            })
         })
         .await
     }
