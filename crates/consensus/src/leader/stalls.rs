@@ -235,7 +235,7 @@ impl StallMonitor {
         let (raft, limits) = (&self.leadership.raft, self.leadership.stall_limits());
         let index = |known: &Evidence| known.report.as_ref().map_or(known.index, |report| report.durable_index);
         let index = catch_up_index.or_else(|| evidence.iter().map(|(_, known)| index(known)).max()).unwrap_or(0);
-        let sets = membership::latest(raft).get_joint_config().clone();
+        let sets = membership::voter_sets(raft);
         let (observer, memory) = (*raft.node_id(), &self.leadership.network.memory_status);
         // Without a leader, its last report may be stale.
         let reported = self.leadership.known_leader().borrow().map(|_| memory.out_of_memory_voter());

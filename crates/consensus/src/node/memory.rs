@@ -2,6 +2,7 @@
 //! status.
 
 use super::{Node, RaftInstance};
+use crate::raft::membership;
 use crate::types::{NodeNumber, RaftId, Role};
 
 impl Node {
@@ -32,6 +33,6 @@ impl RaftInstance {
                 peers.get(id).is_some_and(|peer| peer.is_out_of_memory())
             }
         };
-        self.voter_sets().into_iter().flatten().find(is_out_of_memory).map(RaftId::number)
+        membership::latest(&self.raft).voter_ids().find(is_out_of_memory).map(RaftId::number)
     }
 }

@@ -1,19 +1,19 @@
 //! A node's metrics. All values are collected on demand, in time that is independent of the number of locks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_state_machine::{ApplyStats, TableSizes};
 
+use super::Node;
 pub use super::disk::DiskUsage;
-use super::{Node, RaftInstance};
 use crate::apply::deferral::DeferralStats;
 use crate::integrity::divergence::DivergenceStats;
 use crate::raft::membership;
 use crate::transport::links::LinkStats;
 use crate::transport::peer_clocks;
 use crate::types::histogram::HistogramSnapshot;
-use crate::types::{NodeNumber, RaftId};
+use crate::types::NodeNumber;
 
 /// A point-in-time sample of a node's metrics.
 #[derive(Debug, Clone)]
@@ -100,7 +100,7 @@ impl Node {
             has_leader: leader.is_some(),
             is_leader: leader == Some(*instance.raft.node_id()),
             term: instance.leadership.term(),
-            voter_count: instance.voter_sets().iter().flatten().map(|id| id.number()).collect::<BTreeSet<_>>().len(),
+            voter_count: membership::voter_node_numbers(&instance.raft).len(),
             failures_tolerated,
             problems,
             applied_index: instance.published.applied_index(),
@@ -118,13 +118,5 @@ impl Node {
             link_stats: instance.transport.links.stats(),
             disk,
         }
-    }
-}
-
-impl RaftInstance {
-    /// Returns the Raft ids of the voters. During a membership change there are two sets, and each entry needs a
-    /// majority of both.
-    pub(super) fn voter_sets(&self) -> Vec<BTreeSet<RaftId>> {
-        membership::latest(&self.raft).get_joint_config().clone()
     }
 }

@@ -17,6 +17,11 @@ pub(crate) fn members(raft: &Raft) -> Vec<(RaftId, Member)> {
     latest(raft).nodes().map(|(id, member)| (*id, member.clone())).collect()
 }
 
+/// During a membership change there are two sets, and each entry needs a majority of both.
+pub(crate) fn voter_sets(raft: &Raft) -> Vec<BTreeSet<RaftId>> {
+    latest(raft).get_joint_config().clone()
+}
+
 pub(crate) fn voter_node_numbers(raft: &Raft) -> BTreeSet<NodeNumber> {
     latest(raft).voter_ids().map(RaftId::number).collect()
 }

@@ -102,10 +102,7 @@ impl FailoverDriver {
             let may_campaign = is_idle || is_probe;
             let event = tokio::select! {
                 biased;
-                stop = &mut running => match stop {
-                    Some(reason) => return reason,
-                    None => continue,
-                },
+                () = &mut running => continue,
                 Ok(()) = leader_gone.changed() => FailoverEvent::LeaderGone,
                 () = self.stream_broken.notified(), if is_idle => FailoverEvent::StreamBroken,
                 () = self.leader_alone.notified(), if may_campaign => FailoverEvent::LeaderAlone,
@@ -115,10 +112,12 @@ impl FailoverDriver {
                 }
             };
             let (vote, view) = (self.vote(), self.view(options));
-            self.leadership
-                .network
-                .vote_pacing
-                .update(view.write_times(), view.voter_sets.first().map_or(0, BTreeSet::len));
+            if event == FailoverEvent::Tick && failover.should_exit(&view) {
+                let seconds = view.own.disk_stall.as_secs();
+                return StopReason::Fatal(format!("the disk has completed no write for {seconds} s: {DISK_REMEDY}"));
+            }
+            let network = &self.leadership.network;
+            network.vote_pacing.update(view.write_times(), view.voter_sets.first().map_or(0, BTreeSet::len));
             let is_due = match event {
                 FailoverEvent::LeaderGone => *leader_gone.borrow() == Some(vote),
                 FailoverEvent::LeaderAlone => may_campaign,
@@ -130,7 +129,7 @@ impl FailoverDriver {
             }
             self.stalls.record_backoff(failover.is_backing_off(&view), failover.step_down_delay(&view));
             let is_delayed = !failover.may_campaign(&view) || self.has_renewed_lease(options.tuning.election_min);
-            self.leadership.network.is_campaign_delayed.store(is_delayed, Ordering::Relaxed);
+            network.is_campaign_delayed.store(is_delayed, Ordering::Relaxed);
         }
     }
 
@@ -150,7 +149,7 @@ impl FailoverDriver {
             id: *leadership.raft.node_id(),
             leader: leadership.with_current_leader(|leader, _| leader),
             led_term: is_leader.then(|| leadership.term()),
-            voter_sets: membership::latest(&leadership.raft).get_joint_config().clone(),
+            voter_sets: membership::voter_sets(&leadership.raft),
             own: self.stalls.progress(),
             peers: leadership.recent_evidence(report_age),
             catch_up_index: leadership.catch_up_index().unwrap_or(0),
@@ -166,7 +165,7 @@ impl FailoverDriver {
         }
     }
 
-    async fn perform(&self, action: FailoverAction, vote: Vote) -> Option<StopReason> {
+    async fn perform(&self, action: FailoverAction, vote: Vote) {
         match action {
             FailoverAction::ProbeLeader { probes_max } => self.probe_leader(vote, probes_max).await,
             FailoverAction::Campaign(times) => self.campaign(vote, times).await,
@@ -178,14 +177,7 @@ impl FailoverDriver {
                 tracing::info!(to = to.number(), "transferring leadership to a node with a higher leader-priority");
                 transfer_leadership(&self.leadership, Some(to), TransferInitiator::Node).await;
             }
-            FailoverAction::Exit => {
-                let seconds = self.stalls.progress().disk_stall.as_secs();
-                return Some(StopReason::Fatal(format!(
-                    "the disk has completed no write for {seconds} s: {DISK_REMEDY}"
-                )));
-            }
         }
-        None
     }
 
     async fn probe_leader(&self, vote: Vote, probes_max: u32) {

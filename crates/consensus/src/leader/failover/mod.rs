@@ -75,8 +75,6 @@ enum FailoverAction {
     Campaign(Vec<Duration>),
     StepDown(Symptom),
     TransferTo(RaftId),
-    /// Stop this node, because its disk hangs.
-    Exit,
 }
 
 /// Why a leader steps down.
@@ -171,9 +169,6 @@ impl Failover {
     fn decide(&mut self, event: FailoverEvent, view: &FailoverView<'_>) -> Option<FailoverAction> {
         let started = |term| self.term_start.filter(|(led, _)| *led == term).unwrap_or((term, view.now));
         self.term_start = view.led_term.map(started);
-        if event == FailoverEvent::Tick && self.should_exit(view) {
-            return Some(FailoverAction::Exit);
-        }
         if let Some((_, since)) = self.term_start {
             let led_for = view.now.saturating_sub(since);
             let action = view.may_step_down.then(|| self.step_down(view, led_for)).flatten();
@@ -208,8 +203,8 @@ impl Failover {
         })
     }
 
-    /// Only time in which the others can serve counts. If the disks of a majority hang, an exit would only keep the
-    /// cluster down after they have recovered.
+    /// Call this once per sample. Only time in which the others can serve counts: if the disks of a majority hang, an
+    /// exit would only keep the cluster down after they have recovered.
     fn should_exit(&mut self, view: &FailoverView<'_>) -> bool {
         if view.own.disk_stall.is_zero() {
             self.dispensable_samples = 0;

@@ -1,4 +1,4 @@
-use super::FailoverAction::{Campaign, Exit, ProbeLeader, StepDown, TransferTo};
+use super::FailoverAction::{Campaign, ProbeLeader, StepDown, TransferTo};
 use super::FailoverEvent::{LeaderAlone, LeaderGone, StreamBroken, Tick};
 use super::Symptom::{HungDisk, StalledLog, Unreachable};
 use super::*;
@@ -222,16 +222,16 @@ fn followers_campaign_in_turns_unless_lagging() {
 fn node_with_hung_disk_exits_once_others_have_formed_quorum_for_a_minute() {
     let (links, mut failover) = (Links::default(), Failover::default());
     let phases: [(&[Report], _, _); 6] = [
-        (&[Disk(2, 9_000)], 599, None),
-        (&[], 1, None),
-        (&[Disk(2, 99_000), Disk(3, 2_000)], 999, None),
-        (&[Disk(2, 99_000), Missing(3)], 999, None),
-        (&[Disk(2, 99_000)], 599, None),
-        (&[Disk(2, 99_000)], 1, Some(Exit)),
+        (&[Disk(2, 9_000)], 599, false),
+        (&[], 1, false),
+        (&[Disk(2, 99_000), Disk(3, 2_000)], 999, false),
+        (&[Disk(2, 99_000), Missing(3)], 999, false),
+        (&[Disk(2, 99_000)], 599, false),
+        (&[Disk(2, 99_000)], 1, true),
     ];
-    for (reports, ticks, action) in phases {
+    for (reports, ticks, exits) in phases {
         let view = view(&links, 3, 2, reports);
-        assert_eq!((0..ticks).find_map(|_| failover.decide(Tick, &view)), action, "{reports:?}");
+        assert_eq!((0..ticks).any(|_| failover.should_exit(&view)), exits, "{reports:?}");
     }
 }
 
