@@ -1,12 +1,14 @@
 //! Tracks whether a simulation is running on the current thread.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 thread_local! {
     static SEEDED_RNG: RefCell<Option<StdRng>> = const { RefCell::new(None) };
+    static NODES_WITHOUT_MEMORY: RefCell<BTreeSet<u64>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 /// A guard that ends this thread's simulation when dropped.
@@ -32,6 +34,7 @@ impl Simulation {
 impl Drop for Simulation {
     fn drop(&mut self) {
         SEEDED_RNG.with_borrow_mut(|running| *running = None);
+        set_nodes_without_memory(BTreeSet::new());
     }
 }
 
@@ -39,6 +42,17 @@ impl Drop for Simulation {
 #[must_use]
 pub fn is_running() -> bool {
     SEEDED_RNG.with_borrow(Option::is_some)
+}
+
+/// Puts these nodes at their memory limit. Simulated nodes share one process, so they cannot measure their own usage.
+pub fn set_nodes_without_memory(nodes: BTreeSet<u64>) {
+    NODES_WITHOUT_MEMORY.set(nodes);
+}
+
+/// Returns whether the node is at its memory limit, or `None` if no simulation is running on this thread.
+#[must_use]
+pub fn lacks_memory(node: u64) -> Option<bool> {
+    is_running().then(|| NODES_WITHOUT_MEMORY.with_borrow(|nodes| nodes.contains(&node)))
 }
 
 /// Calls `draw` with the simulation's RNG. Returns `None` if no simulation is running on this thread.

@@ -9,12 +9,22 @@ use crate::leader::assessment::Problem;
 use crate::leader::health::{ClusterHealth, DISK_REMEDY, LINK_REMEDY};
 use crate::raft::progress::Evidence;
 use crate::types::Role;
+use crate::types::term::Term;
 
 impl Node {
     /// Keeps this node from stepping down as the leader, so that a simulation can compare those rules with plain Raft.
     #[doc(hidden)]
     pub fn disable_step_downs(&self) {
         self.instance().failover.are_step_downs_disabled.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether this node has applied an entry of the current term, so that a simulation can tell when an
+    /// election is over.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_applied_current_term(&self) -> bool {
+        let term = self.instance().leadership.term();
+        self.state().last_applied().is_some_and(|entry| Term(entry.leader.term).election_count() == term)
     }
 }
 

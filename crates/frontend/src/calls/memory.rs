@@ -71,17 +71,14 @@ impl MemoryLimit {
     pub(crate) fn start(node: Node, bytes_max: Option<u64>, stop: CancellationToken) -> Arc<Self> {
         let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_LIMIT_PERCENT);
         let limit = Arc::new(Self::new(bytes_max.unwrap_or_else(default)));
-        if simulation::is_running() {
-            // All simulated nodes share one process.
-            return limit;
-        }
         let shared = Arc::clone(&limit);
         runtime::spawn(async move {
             let mut row_limit = RowLimit::default();
             while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-                let Some(used) = memory::used_bytes() else { return };
+                let simulated = simulation::lacks_memory(node.id());
+                let Some(used) = simulated.map(|_| 0).or_else(memory::used_bytes) else { return };
                 let count = node.state().table_sizes().row_count();
-                let is_full = row_limit.update_and_check(used, shared.bytes_max, count);
+                let is_full = simulated.unwrap_or_else(|| row_limit.update_and_check(used, shared.bytes_max, count));
                 if shared.is_full.swap(is_full, Ordering::Relaxed) != is_full {
                     let (used, max) = (used >> 20, shared.bytes_max >> 20);
                     if is_full {

@@ -67,6 +67,8 @@ pub(in crate::sim) struct Plan {
     pub(super) backlog: Backlog,
     /// With `Question::None`, the scenario checks the service during the faults.
     pub(super) question: Question,
+    /// Whether one node or all nodes are at their memory limit when the question is asked.
+    pub(super) lacks_memory: bool,
     /// For the remaining choices.
     pub(super) random: StdRng,
 }
@@ -120,7 +122,8 @@ impl Plan {
         let drawn = [Backlog::FewEntries, Backlog::Log, Backlog::Snapshot][compound.random_range(0..3)];
         let is_drawn = compound.random_ratio(1, one_in) && options.only_fault.is_none();
         let backlog = options.backlog.or(is_drawn.then_some(drawn)).filter(|_| voters >= 3).unwrap_or(Backlog::None);
-        Self { faults, backlog, question, random }
+        let lacks_memory = question != Question::None && compound.random_ratio(1, 6);
+        Self { faults, backlog, question, lacks_memory, random }
     }
 }
 

@@ -64,6 +64,9 @@ pub(super) struct Expectations {
     /// How long an acquire may take after that.
     pub(super) latency_max: Duration,
     pub(super) leader_changes_max: usize,
+    /// A leader has no majority until a lagging follower that it needs has started and connected. If that outlasts its
+    /// lease, Raft itself holds an election. This many further changes are allowed if plain Raft has them, too.
+    pub(super) plain_leader_changes_max: usize,
     /// Time limit for `failures_tolerated` to drop. `None` if the cluster still tolerates as many failures.
     pub(super) detection_max: Option<Duration>,
 }
@@ -76,7 +79,9 @@ impl Scenario {
         });
         let step_down = if steps_down_late { ROUND_TRIPS_PER_LEADER_CHANGE } else { 0 };
         let outage_ms = if self.is_compound() {
-            COMPOUND_OUTAGE_MS_MAX + self.transfer_ms
+            COMPOUND_OUTAGE_MS_MAX
+                + self.transfer_ms
+                + (SYNCS_PER_LEADER_CHANGE + SYNCS_PER_ACQUIRE) * self.slow_sync_ms
         } else {
             self.plus_round_trips(OUTAGE_MS_MAX, ROUND_TRIPS_PER_OUTAGE)
         };
@@ -92,6 +97,7 @@ impl Scenario {
             outage_max: Duration::from_millis(outage_ms),
             latency_max: Duration::from_millis(self.plus_round_trips(acquire_ms, ROUND_TRIPS_PER_ACQUIRE + step_down)),
             leader_changes_max: needed_changes * LEADER_CHANGES_PER_FAULT_MAX,
+            plain_leader_changes_max: if self.needs_lagging_node() { LEADER_CHANGES_PER_FAULT_MAX } else { 0 },
             detection_max: self.faults.iter().any(|placed| self.lowers_fault_tolerance(placed)).then(|| {
                 let detection_ms = self.plus_round_trips(DETECTION_MS_MAX, ROUND_TRIPS_PER_OUTAGE);
                 // Only a cluster that serves reports how many failures it tolerates.
@@ -115,9 +121,7 @@ impl Scenario {
     /// An answer that `promises_no_harm_only` may also be given while the cluster waits for a follower to catch up.
     pub(super) fn outage_max_after_yes(&self, promises_no_harm_only: bool) -> Duration {
         let outages = self.plus_round_trips(OUTAGE_MS_MAX, ROUND_TRIPS_PER_OUTAGE) * (1 + self.faults.len() as u64);
-        let is_waiting =
-            promises_no_harm_only && !self.is_quorum(|id| !self.is_faulty(id) && !self.lagging.contains(&id));
-        let transfer_ms = if is_waiting { self.transfer_ms } else { 0 };
+        let transfer_ms = if promises_no_harm_only && self.needs_lagging_node() { self.transfer_ms } else { 0 };
         let syncs_ms = SYNCS_PER_LEADER_CHANGE * self.slow_sync_ms;
         Duration::from_millis(outages.min(COMPOUND_OUTAGE_MS_MAX) + syncs_ms + transfer_ms)
     }
@@ -143,6 +147,10 @@ impl Scenario {
         };
         let mut bridges = self.faults.iter().filter(|placed| placed.injected.fault == SimFault::Bridge);
         self.is_faulty(id) || bridges.any(is_cut_from_leader)
+    }
+
+    fn needs_lagging_node(&self) -> bool {
+        !self.lagging.is_empty() && !self.is_quorum(|id| !self.is_faulty(id) && !self.lagging.contains(&id))
     }
 
     fn is_compound(&self) -> bool {

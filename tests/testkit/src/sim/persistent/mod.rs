@@ -21,7 +21,6 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::future::join_all;
 use leasehold_client::{CancellationToken, ClientOptions, transfer_leader};
-use leasehold_consensus::{Node, RaftId};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
@@ -81,6 +80,9 @@ struct PersistentFaultRun<'a, 'sim> {
 impl PersistentFaultRun<'_, '_> {
     fn execute(mut self) -> Result<()> {
         if let Some(leader) = self.prepare()? {
+            if self.plan.lacks_memory {
+                self.exhaust_memory()?;
+            }
             let scenario = self.inject(leader)?;
             if self.plan.question != Question::None {
                 self.run.env.monitor.log(format_args!("question: idle {}, {scenario:?}", !self.idle.is_cancelled()));
@@ -186,7 +188,7 @@ impl PersistentFaultRun<'_, '_> {
             if nodes.all(|id| self.reported_tolerance(*id, since) >= Some(tolerated) && monitor.is_ready(*id))
                 && let [leader] = monitor.leaders()[..]
                 // Otherwise the first entry of a leader that was just elected would count as a leader change.
-                && monitor.node(leader).is_some_and(|node| has_applied_own_entry(&node))
+                && monitor.node(leader).is_some_and(|node| node.has_applied_current_term())
                 && required_leader.is_none_or(|required| required == leader)
             {
                 return Ok(Some(leader));
@@ -257,8 +259,4 @@ impl PersistentFaultRun<'_, '_> {
             .monitor
             .record_violation(format!("C13 (persistent faults {faults}, backlog {backlog}): {problem}"));
     }
-}
-
-fn has_applied_own_entry(node: &Node) -> bool {
-    node.state().last_applied().is_some_and(|entry| RaftId(entry.leader.node).number() == node.id())
 }

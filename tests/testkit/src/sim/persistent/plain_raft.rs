@@ -12,6 +12,8 @@ pub struct ServiceGap {
     /// The longest acquire through a healthy node, including one that was never granted.
     pub(super) longest_wait_ms: u64,
     pub(super) has_resumed: bool,
+    /// The leader changes that no fault explains.
+    pub(super) unexpected_leader_changes: usize,
     /// How much the step-down rules may add to the longest wait.
     pub(super) step_down_cost_ms_max: u64,
 }
@@ -20,7 +22,8 @@ impl SimOutcome {
     /// Returns false if the run is within the limit even if plain Raft has no outage at all.
     #[must_use]
     pub fn needs_plain_raft_run(&self) -> bool {
-        self.service_gap.is_some_and(|gap| gap.longest_wait_ms > gap.step_down_cost_ms_max)
+        self.service_gap
+            .is_some_and(|gap| gap.longest_wait_ms > gap.step_down_cost_ms_max || gap.unexpected_leader_changes > 0)
     }
 
     /// Records the comparison with a run of the same seed in which no leader steps down.
@@ -42,7 +45,10 @@ impl ServiceGap {
         let plain = plain.filter(|plain| plain.start_step == self.start_step);
         let plain = plain.ok_or("the two runs differ before the faults begin")?;
         let (wait, plain_wait, allowed) = (self.longest_wait_ms, plain.longest_wait_ms, self.step_down_cost_ms_max);
-        if !plain.has_resumed {
+        let (changes, plain_changes) = (self.unexpected_leader_changes, plain.unexpected_leader_changes);
+        if changes > plain_changes {
+            Err(format!("{changes} leader changes have no cause, but {plain_changes} without step-downs"))
+        } else if !plain.has_resumed {
             Ok("plain Raft does not resume")
         } else if wait <= plain_wait + allowed {
             Ok("plain Raft is as slow")
@@ -59,16 +65,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn longer_wait_is_a_violation_only_if_plain_raft_resumes() {
+    fn longer_wait_or_election_is_a_violation_only_if_plain_raft_avoids_it() {
         let gap = |longest_wait_ms, has_resumed| ServiceGap {
             start_step: 1,
             longest_wait_ms,
             has_resumed,
+            unexpected_leader_changes: 0,
             step_down_cost_ms_max: 5_000,
         };
         assert!(gap(12_000, true).compare(Some(gap(7_000, true))).is_ok());
         assert!(gap(12_001, true).compare(Some(gap(7_000, true))).is_err());
         assert!(gap(12_001, true).compare(Some(gap(7_000, false))).is_ok());
+        let elected = ServiceGap { unexpected_leader_changes: 1, ..gap(7_000, true) };
+        assert!(elected.compare(Some(elected)).is_ok());
+        assert!(elected.compare(Some(gap(7_000, true))).is_err());
         assert!(gap(12_000, true).compare(Some(ServiceGap { start_step: 2, ..gap(7_000, true) })).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that a yes is true: asks what an operator would ask, does what the answer allows, and requires grants.
+//! Checks that a yes is true: asks what an operator would ask, does what the answer allows, and requires service.
 
 use std::fmt;
 use std::ops::Range;
@@ -7,13 +7,15 @@ use std::time::Duration;
 use anyhow::Result;
 use leasehold_cli::exit::Exit;
 use leasehold_cli::health::{HealthReport, StopCheck, Verdict};
-use leasehold_client::{ClientOptions, Error, cluster_status, remove_node};
+use leasehold_client::{Acquisition, Client, ClientOptions, Error, Wait, cluster_status, remove_node};
+use leasehold_platform::simulation;
 use rand::Rng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde::{Deserialize, Serialize};
 
 use super::PersistentFaultRun;
 use super::expectations::{Scenario, TIMELY_GRANTS_MIN};
+use super::probe::MEASURED_TTL;
 use crate::clock::Moment;
 use crate::sim::SimFault;
 use crate::sim::host::grpc_endpoint;
@@ -60,9 +62,31 @@ struct Yes {
 }
 
 impl PersistentFaultRun<'_, '_> {
+    /// Puts one node or all nodes at their memory limit. Except for `health`, a yes then promises only renewals.
+    pub(super) fn exhaust_memory(&mut self) -> Result<()> {
+        let options = self.operator_options();
+        let endpoints = self.probes.keys().filter(|id| !self.lagging.contains(id)).map(|id| grpc_endpoint(*id));
+        let options = ClientOptions { endpoints: endpoints.collect(), ..options };
+        let acquired = self.call(async move {
+            Client::connect(options).await?.raw(["probe-renewed"]).ttl(MEASURED_TTL).run(Wait::Try).await
+        })?;
+        let Some(Ok(Acquisition::Acquired(grant))) = acquired else {
+            self.record_violation(&format!("no lock is granted before the memory limit: {acquired:?}"));
+            return Ok(());
+        };
+        let lease = (self.plan.question != Question::Health).then_some(grant.lease);
+        self.probes.values().for_each(|probe| probe.measurements.lock().fallback_lease.clone_from(&lease));
+        let mut nodes = self.run.member_nodes();
+        nodes.shuffle(&mut self.random);
+        nodes.truncate(if self.random.random() { 1 } else { usize::MAX });
+        self.run.env.monitor.log(format_args!("nodes {nodes:?} are at their memory limit"));
+        simulation::set_nodes_without_memory(nodes.into_iter().collect());
+        Ok(())
+    }
+
     /// Leaves the cluster without the stopped nodes, so nothing can follow it.
     pub(super) fn ask_and_check(&mut self, question: Question, scenario: &Scenario) -> Result<()> {
-        if !scenario.faults.is_empty() || !scenario.lagging.is_empty() {
+        if !scenario.faults.is_empty() || !scenario.lagging.is_empty() || self.plan.lacks_memory {
             self.run_steps(scenario.blind_ms())?;
         }
         let started_at = Moment::now();
@@ -216,6 +240,7 @@ impl PersistentFaultRun<'_, '_> {
         monitor.record_cases("checked answers/all", 1);
         monitor.record_cases("checked answers/with faults", (!scenario.faults.is_empty()).into());
         monitor.record_cases("checked answers/with lagging followers", (!scenario.lagging.is_empty()).into());
+        monitor.record_cases("checked answers/at the memory limit", self.plan.lacks_memory.into());
         monitor.record_cases("checked answers/with several stopped nodes", (dispensable_nodes.len() > 1).into());
         Ok(())
     }

@@ -57,7 +57,11 @@ impl PersistentFaultRun<'_, '_> {
                 _ => {}
             }
         };
+        // The terms of applied entries miss a leader that commits nothing, and `successors` misses a reelection.
+        successors.dedup();
+        let changes = (successors.len() - 1).max(monitor.count_terms_after(scenario.term));
         self.run.service_gap = Some(ServiceGap {
+            unexpected_leader_changes: changes.saturating_sub(expected.leader_changes_max),
             start_step,
             longest_wait_ms: u64::try_from(longest_wait.as_millis())?,
             has_resumed: problem.is_none(),
@@ -66,10 +70,7 @@ impl PersistentFaultRun<'_, '_> {
         if let Some(problem) = problem {
             self.record_violation(&format!("{problem} (idle {is_idle}, {scenario:?})"));
         }
-        // The terms of applied entries miss a leader that commits nothing, and `successors` misses a reelection.
-        successors.dedup();
-        let (changes, allowed) =
-            ((successors.len() - 1).max(monitor.count_terms_after(scenario.term)), expected.leader_changes_max);
+        let allowed = expected.leader_changes_max + expected.plain_leader_changes_max;
         if changes > allowed {
             self.record_violation(&format!("{changes} leader changes exceed {allowed}: {successors:?} ({scenario:?})"));
         }
