@@ -62,7 +62,8 @@ impl StopCheck {
             Ok(stopping) => stopping,
             Err(_) if !is_claim || !is_voter => return Ok(alone),
             Err(QueueError::Busy(other)) => {
-                let cause = format!("node {other} is about to stop, and format level 1 allows one approval at a time");
+                let cause =
+                    format!("format level 1 allows one approval at a time, and that of node {other} still counts");
                 return Ok((Verdict::NeededForQuorum, format!("node {node} cannot stop yet: {cause}")));
             }
             Err(QueueError::Unavailable(reason)) if !self.may_skip_queue(&status, self.options.clock.now()) => {

@@ -12,8 +12,8 @@ use crate::integrity::divergence::DivergenceStats;
 use crate::raft::membership;
 use crate::transport::links::LinkStats;
 use crate::transport::peer_clocks;
-use crate::types::histogram::HistogramSnapshot;
 use crate::types::NodeNumber;
+use crate::types::histogram::HistogramSnapshot;
 
 /// A point-in-time sample of a node's metrics.
 #[derive(Debug, Clone)]

@@ -65,11 +65,11 @@ fn can_stop_admits_one_node_at_a_time_without_shared_locks() {
     // The entry that an approval leaves, with a TTL that outlasts the test.
     let claim = ["acquire", "stopping", "--namespace", "leasehold", "--owner", "node +3", "--ttl", "1h", "-o", "json"];
     let token = cluster.run(claim).json()["token"].to_string();
-    for wait in ["0s", "1ms"] {
+    for (wait, cause) in [("0s", "node 3 is about to stop"), ("1ms", "that of node 3 still counts")] {
         eventually("node 2 waits for node 3", || {
             let second = cluster.run(["cluster", "can-stop", "2", "--wait", wait]);
             assert_ne!(second.code, 0, "{second:?}");
-            second.code == 75 && second.stdout.contains("node 3 is about to stop")
+            second.code == 75 && second.stdout.contains(cause)
         });
     }
     cluster.run(["release", "stopping", token.trim_matches('"'), "--namespace", "leasehold"]).expect_success();

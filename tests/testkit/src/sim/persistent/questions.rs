@@ -62,7 +62,7 @@ struct Yes {
 }
 
 impl PersistentFaultRun<'_, '_> {
-    /// Puts one node or all nodes at their memory limit. Except for `health`, a yes then promises only renewals.
+    /// Puts one node or all nodes at their memory limit. A yes then promises only renewals.
     pub(super) fn exhaust_memory(&mut self) -> Result<()> {
         let options = self.operator_options();
         let endpoints = self.probes.keys().filter(|id| !self.lagging.contains(id)).map(|id| grpc_endpoint(*id));
@@ -74,8 +74,7 @@ impl PersistentFaultRun<'_, '_> {
             self.record_violation(&format!("no lock is granted before the memory limit: {acquired:?}"));
             return Ok(());
         };
-        let lease = (self.plan.question != Question::Health).then_some(grant.lease);
-        self.probes.values().for_each(|probe| probe.measurements.lock().fallback_lease.clone_from(&lease));
+        self.probes.values().for_each(|probe| probe.measurements.lock().fallback_lease = Some(grant.lease.clone()));
         let mut nodes = self.run.member_nodes();
         nodes.shuffle(&mut self.random);
         nodes.truncate(if self.random.random() { 1 } else { usize::MAX });
@@ -215,6 +214,9 @@ impl PersistentFaultRun<'_, '_> {
         for node in dispensable_nodes {
             let loses_power = question == Question::Health && self.random.random();
             self.inject_fault(if loses_power { SimFault::PowerCut } else { SimFault::Kill }, *node);
+        }
+        if question == Question::Health && !text.contains("new locks are rejected") {
+            self.probes.values().for_each(|probe| probe.measurements.lock().fallback_lease = None);
         }
         self.start_load();
         self.probes.values().for_each(|probe| probe.measurements.lock().latencies.clear());
