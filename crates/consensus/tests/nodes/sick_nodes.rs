@@ -8,18 +8,25 @@ use leasehold_consensus::clock::deadline_after;
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::slow_disk::SlowDisks;
 
-/// Waits until the status of node `via` allows exactly the nodes `stoppable` to stop, and returns its problems.
-async fn wait_for_stoppable(cluster: &Cluster, via: u64, stoppable: &[u64]) -> String {
+/// Waits until the status of node `via` allows exactly the nodes `stoppable` to stop, and its problems begin with
+/// `problem`. If that is empty, there must be none.
+async fn wait_for_stoppable(cluster: &Cluster, via: u64, stoppable: &[u64], problem: &str) {
+    let mut problems = String::new();
     let reached = async {
         loop {
             let nodes = cluster.nodes[&via].status().await.nodes;
-            if nodes.iter().all(|node| node.failures_tolerated_after_stop.is_some() == stoppable.contains(&node.id)) {
-                return nodes.into_iter().filter_map(|node| node.problem).collect();
+            problems = nodes.iter().filter_map(|node| node.problem.as_deref()).collect();
+            if nodes.iter().all(|node| node.failures_tolerated_after_stop.is_some() == stoppable.contains(&node.id))
+                && problems.starts_with(problem)
+                && problems.is_empty() == problem.is_empty()
+            {
+                return;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, reached).await.unwrap_or_else(|_| panic!("node {via} should allow {stoppable:?}"))
+    let reached = tokio::time::timeout(TIMEOUT, reached).await;
+    assert!(reached.is_ok(), "node {via} should allow {stoppable:?} and report {problem:?}, but reports {problems:?}");
 }
 
 /// No lock is held, so the log stands still.
@@ -27,7 +34,7 @@ async fn wait_for_stoppable(cluster: &Cluster, via: u64, stoppable: &[u64]) -> S
 async fn idle_leader_with_hung_disk_is_replaced_and_named_by_every_node() {
     let disks = SlowDisks::default();
     let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
-    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3], "").await;
     let sick = cluster.wait_for_leader().await;
     let healthy = sick % 3 + 1;
 
@@ -38,32 +45,30 @@ async fn idle_leader_with_hung_disk_is_replaced_and_named_by_every_node() {
     tokio::time::timeout(TIMEOUT, replaced).await.expect("another node should lead").unwrap();
     cluster.acquire(healthy, "during").await;
     for via in 1..=3 {
-        let problems = wait_for_stoppable(&cluster, via, &[sick]).await;
-        assert!(problems.starts_with(&format!("the disk of node {sick} does not")), "{problems}");
+        wait_for_stoppable(&cluster, via, &[sick], &format!("the disk of node {sick} does not")).await;
         let metrics = cluster.nodes[&via].metrics().await;
         assert_eq!(metrics.disk_stall >= Duration::from_secs(5), via == sick);
         assert_ne!(metrics.failures_tolerated, Some(1));
     }
 
     disks.pause([]);
-    assert_eq!(wait_for_stoppable(&cluster, sick, &[1, 2, 3]).await, "");
+    wait_for_stoppable(&cluster, sick, &[1, 2, 3], "").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn full_disk_of_idle_follower_keeps_other_nodes_from_stopping() {
     let disks = SlowDisks::default();
     let cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
-    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3], "").await;
     disks.fill([2]);
-    let problems = wait_for_stoppable(&cluster, 1, &[2]).await;
-    assert!(problems.starts_with("the disk of node 2 is full"), "{problems}");
+    wait_for_stoppable(&cluster, 1, &[2], "the disk of node 2 is full").await;
     assert!(cluster.nodes[&2].metrics().await.problems["full_disk"]);
     cluster.wait_until_ready(2).await;
 
     disks.fill([2, 3]);
-    wait_for_stoppable(&cluster, 1, &[]).await;
+    wait_for_stoppable(&cluster, 1, &[], "the disk of node 2 is full").await;
     disks.fill([]);
-    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3], "").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -81,10 +86,10 @@ async fn idle_single_node_with_hung_disk_is_neither_ready_nor_healthy() {
 async fn removal_that_leaves_hung_disk_in_every_quorum_needs_force() {
     let disks = SlowDisks::default();
     let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
-    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3], "").await;
     cluster.transfer_leader(1).await;
     disks.pause([2]);
-    wait_for_stoppable(&cluster, 1, &[2]).await;
+    wait_for_stoppable(&cluster, 1, &[2], "the disk of node 2 does not complete writes").await;
     let rejected = cluster.nodes[&1].remove(3, false, deadline_after(TIMEOUT)).await.unwrap_err().to_string();
     assert!(
         rejected.contains("the disk of node 2 does not complete writes") && rejected.contains("--force"),
@@ -111,7 +116,7 @@ async fn nodes_with_slow_disks_elect_leader() {
     cluster.acquire(1, "before").await;
     disks.slow_down(Duration::from_millis(600));
     cluster.acquire(1, "slow").await;
-    wait_for_stoppable(&cluster, 1, &[1, 2, 3]).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3], "").await;
     let leader = cluster.wait_for_leader().await;
     cluster.stop(leader).await;
     let survivor = &cluster.nodes[&(leader % 3 + 1)];

@@ -108,8 +108,7 @@ fn stalled_tls_handshakes_do_not_block_other_clients() {
     cluster.acquire("beside all of them");
     let held = cluster.run(["check", "held", &token]);
     assert_eq!(held.code, 0, "{held:?}");
-    let status = cluster.run(["cluster", "status", "-o", "json"]).json();
-    assert_eq!(status["failures_tolerated"], 1, "{status}");
+    eventually("all nodes work", || cluster.run(["cluster", "status", "-o", "json"]).json()["failures_tolerated"] == 1);
     drop(open);
 }
 

@@ -18,14 +18,12 @@ fn assert_unavailable(run: &RunOutput, fragments: &[&str]) {
 #[test]
 fn commands_report_when_endpoint_is_not_client_port() {
     let cluster = Cluster::start();
-    let log = std::fs::read_to_string(cluster.dir.path().join("node-1.log")).unwrap();
-    let port = |name: &str| log.split_whitespace().find_map(|word| word.strip_prefix(name)).unwrap().to_owned();
     let words = ["not a Leasehold client port: use the node's --listen address"];
-    for port in [port("http="), port("peer=")] {
+    for port in &cluster.listen_addresses()[1..] {
         for subcommand in
             [&["get", "a"][..], &["acquire", "a"], &["watch"], &["cluster", "status"], &["cluster", "raise-level"]]
         {
-            assert_unavailable(&run_against(&port, subcommand), &words);
+            assert_unavailable(&run_against(port, subcommand), &words);
         }
     }
 }

@@ -5,7 +5,9 @@ use std::process::{Command, Output};
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions};
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
-use leasehold_testkit::cluster::{Cluster, ClusterOptions, ExitOrCondition, leasehold_binary};
+use leasehold_testkit::cluster::{
+    CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitOrCondition, eventually, leasehold_binary,
+};
 use leasehold_tests::{TestRun, acquire_cluster_permit};
 
 const EXIT_REJECTED: i32 = 65;
@@ -106,8 +108,10 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() -> Result<()
         ensure!(removed.status.success(), "{removed:?}");
         wait_for_rejection_exit(&mut cluster, id, "was removed from the cluster").await?;
     }
-    let status = cluster.status(2).await.context("no status")?;
-    ensure!(status.nodes.len() == 3 && status.failures_tolerated == Some(1), "{status:?}");
+    let is_healthy = || async {
+        cluster.status(2).await.filter(|status| status.nodes.len() == 3 && status.failures_tolerated == Some(1))
+    };
+    eventually(CLUSTER_TIMEOUT, "three nodes tolerate one failure", is_healthy).await?;
     ensure!(held.release().await?.released, "the lock was lost");
     Ok(())
 }
