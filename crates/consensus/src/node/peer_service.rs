@@ -2,7 +2,6 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use leasehold_failpoints::failpoint;
@@ -376,7 +375,7 @@ impl Peer for PeerService {
         self.integrity.check_vote(&vote)?;
         let response = async {
             self.failover.revoke_void_lease().await;
-            if pre_vote && self.failover.has_renewed_lease(Duration::ZERO) {
+            if pre_vote && self.failover.rejects_pre_vote(vote.vote.leader_id.node_id) {
                 return Ok(VoteResponse::new(own_vote, self.log.vote_and_last_id().1, false));
             }
             let response = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };

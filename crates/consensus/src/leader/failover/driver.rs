@@ -23,7 +23,7 @@ use crate::options::NodeOptions;
 use crate::raft::compat::lease_renewal::RevokedLease;
 use crate::raft::membership;
 use crate::transport::ConnectionPurpose;
-use crate::types::{Role, StopReason, TypeConfig, Vote};
+use crate::types::{RaftId, Role, StopReason, TypeConfig, Vote};
 
 pub(crate) struct FailoverDriver {
     leadership: Arc<Leadership>,
@@ -71,9 +71,20 @@ impl FailoverDriver {
         }
     }
 
+    /// Returns whether to reject a pre-vote that openraft might grant.
+    ///
+    /// A node that receives no heartbeats campaigns all the time, so two of them would win every election in turn. A
+    /// candidate that this node cannot reach therefore waits until the others have had time to win.
+    pub(crate) fn rejects_pre_vote(&self, candidate: RaftId) -> bool {
+        let (contact_age, limits) = (self.leadership.leader_contact_age(), self.leadership.stall_limits());
+        let is_reachable = self.stalls.progress().reachable_peers.contains(&candidate);
+        self.has_renewed_lease(Duration::ZERO)
+            || !is_reachable && contact_age.is_some_and(|age| age < 2 * limits.failed)
+    }
+
     /// Returns whether this node revoked the leader lease, but the leader has renewed it since, and it would have been
     /// valid `margin` ago. openraft does not know of such a lease.
-    pub(crate) fn has_renewed_lease(&self, margin: Duration) -> bool {
+    fn has_renewed_lease(&self, margin: Duration) -> bool {
         let (leadership, timing) = (&self.leadership, &self.leadership.network.transport.timing);
         let lease = timing.scale_timeout(leadership.election_max);
         leadership.leader_contact_age().filter(|age| *age < lease + timing.scale_timeout(margin)).is_some_and(|age| {
