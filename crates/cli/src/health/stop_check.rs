@@ -58,7 +58,9 @@ impl StopCheck {
         }
         let is_cut_off = status.leader.is_none() && node == status.node_id;
         self.cut_off_since = is_cut_off.then(|| self.cut_off_since.unwrap_or_else(|| self.options.clock.now()));
-        let stopping = match self.update_queue(node, is_claim, status.level).await {
+        let updated = self.update_queue(node, is_claim, status.level).await;
+        let is_queued = updated.is_ok();
+        let stopping = match updated {
             Ok(stopping) => stopping,
             Err(_) if !is_claim || !is_voter => return Ok(alone),
             Err(QueueError::Busy(other)) => {
@@ -77,7 +79,14 @@ impl StopCheck {
         };
         // Read the status after the queue, so that a node that stops in between shows up in at least one of them.
         let checked = check_can_stop(&fetch_status(&self.options).await?, node, &stopping)?;
-        Ok(if checked.0 == Verdict::Safe && !is_claim { alone } else { checked })
+        Ok(match checked.0 {
+            Verdict::Safe if !is_claim => alone,
+            // Between distant sites the check takes seconds, which must not shorten the approval.
+            Verdict::Safe if is_queued && !matches!(self.queue.renew().await, Ok(true)) => {
+                (Verdict::Unavailable, "unavailable: the stop could not be reserved".to_owned())
+            }
+            _ => checked,
+        })
     }
 
     /// Gives up the position in the queue. Call this unless the stop was approved.

@@ -71,9 +71,7 @@ impl StopQueue {
     pub(super) async fn enter(&mut self, node: u64, is_claim: bool, level: u32) -> Result<(), QueueError> {
         with_timeout(WRITE_TIMEOUT, async {
             let client = self.connect().await?;
-            if let Some((grant, _)) = self.entry.as_ref().filter(|(_, was_claim)| *was_claim == is_claim)
-                && matches!(client.renew(&grant.lease, None).await?, Renewed::Alive { .. })
-            {
+            if self.entry.as_ref().is_some_and(|(_, was_claim)| *was_claim == is_claim) && self.renew().await? {
                 return Ok(());
             }
             self.leave().await;
@@ -97,6 +95,15 @@ impl StopQueue {
                     "another client holds the lock {LOCK_NAME:?} in the namespace {NAMESPACE:?}"
                 )),
             })
+        })
+        .await
+    }
+
+    /// Returns false if this command's entry has expired.
+    pub(super) async fn renew(&mut self) -> Result<bool, QueueError> {
+        let Some(lease) = self.entry.as_ref().map(|(grant, _)| grant.lease.clone()) else { return Ok(true) };
+        with_timeout(WRITE_TIMEOUT, async {
+            Ok(matches!(self.connect().await?.renew(&lease, None).await?, Renewed::Alive { .. }))
         })
         .await
     }
