@@ -219,6 +219,26 @@ fn lagging_follower_is_neither_stopped_nor_given_up_too_early() {
     }
 }
 
+/// Runs a seed as the simulation tier draws it, but with a tenth of the random faults.
+fn check_seed(seed: &str) -> Result<()> {
+    let (output, summary) = run_sim_as_drawn(&["--seed", seed, "--steps", "1000", "--once"])?;
+    anyhow::ensure!(output.status.success(), "{}", violations_text(&summary));
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn two_nodes_with_closed_ports_do_not_win_elections_in_turn() {
+    check_seed("731").unwrap();
+}
+
+/// Seed 465 runs at format level 1. In seed 796, a check takes 2 s.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn approval_counts_for_its_whole_time() {
+    ["465", "796"].into_iter().try_for_each(check_seed).unwrap();
+}
+
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
