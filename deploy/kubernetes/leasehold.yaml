@@ -3,7 +3,7 @@
 #
 # Change the image and the disk size before you apply it. See docs/run.md for details.
 #
-# Rendered from the Helm chart in deploy/kubernetes/leasehold by `tests/run chart --renew`.
+# Rendered from the Helm chart in deploy/kubernetes/leasehold by `tests/run check/chart --renew`.
 
 # Unless the cluster has a secret (docs/security.md), anyone who reaches the peer port can write to the log.
 apiVersion: networking.k8s.io/v1

@@ -1,4 +1,4 @@
-# Tests of alerts.yaml with what real nodes reported (tests/scripts/incidents): promtool test rules incidents-test.yaml
+# Tests of alerts.yaml with what real nodes reported (tests/scripts/generate/incidents): promtool test rules incidents-test.yaml
 rule_files: [alerts.yaml]
 evaluation_interval: 15s
 tests:

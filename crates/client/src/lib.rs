@@ -61,7 +61,7 @@
 //!   for a lock that it acquired itself only logs a warning, through `tracing`.
 
 // Dependencies run in one direction: `testing`, `api`, `hold`, `connection`, `selection`, and then the modules that are
-// single files, other than `fuzzing`. `tests/scripts/client-rooms` checks this.
+// single files, other than `fuzzing`. `tests/scripts/check/client-imports` checks this.
 mod actor;
 mod api;
 pub mod clock;

@@ -1,7 +1,7 @@
 //! Checks and updates the generated sections of the pages in docs/reference.
 //!
 //! A section lies between the lines `<!-- generated: NAME -->` and `<!-- end -->`. The tests whose names start with
-//! `reference_` generate each section and compare it with the page. `tests/run generate-reference` updates the pages
+//! `reference_` generate each section and compare it with the page. `tests/run generate/reference` updates the pages
 //! instead.
 
 use std::path::Path;
@@ -27,7 +27,7 @@ fn replace_generated_sections(page: &str, sections: &[(&str, String)]) -> Result
 fn ensure_up_to_date(path: &str, page: &str, generated: &str) -> Result<()> {
     let mut lines = (1..).zip(page.lines().chain([""]).zip(generated.lines().chain([""])));
     if let Some((number, (old, new))) = lines.find(|(_, (old, new))| old != new) {
-        bail!("{path}:{number} is out of date: run tests/run generate-reference\n page: {old}\n code: {new}");
+        bail!("{path}:{number} is out of date: run tests/run generate/reference\n page: {old}\n code: {new}");
     }
     Ok(())
 }

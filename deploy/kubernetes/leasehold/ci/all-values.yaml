@@ -1,10 +1,10 @@
-# Every value that is empty or off by default, for tests/scripts/chart.
+# Every value that is empty or off by default, for tests/scripts/check/chart.
 replicaCount: 5
 image: {repository: registry.example.org/leasehold, tag: 1.2.3, pullPolicy: Always}
 imagePullSecrets: [{name: registry}]
 fullnameOverride: shop-locks
 persistence: {storageClass: fast, size: 20Gi}
-# tests/scripts/chart replaces it by a real one.
+# tests/scripts/check/chart replaces it by a real one.
 secret: {value: a secret}
 plaintext: allow
 tlsNames: [locks.example.org, 10.0.0.9]

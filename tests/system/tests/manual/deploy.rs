@@ -72,7 +72,7 @@ fn kubernetes_manifest_is_valid() -> Result<()> {
         fs::write(&path, text)?;
         run_if_installed(
             Command::new(&tool).arg("--strict").arg(&path),
-            "the manifest is not checked (tests/run kubernetes-install)",
+            "the manifest is not checked (tests/run install/kubernetes-validate)",
         )
     };
     let Some((is_accepted, output)) = validate(&text)? else { return Ok(()) };
@@ -84,7 +84,7 @@ fn kubernetes_manifest_is_valid() -> Result<()> {
 
 #[test]
 fn helm_chart_is_valid_and_renders_committed_manifest() -> Result<()> {
-    let chart = workspace_root().join("tests/scripts/chart");
+    let chart = workspace_root().join("tests/scripts/check/chart");
     let checked =
         run_if_installed(Command::new(chart).env("LEASEHOLD_BIN", leasehold_binary()?), "the chart is not checked")?;
     let Some((has_passed, output)) = checked else { return Ok(()) };
@@ -130,10 +130,10 @@ fn compose_publishes_every_client_port_of_every_node() -> Result<()> {
     Ok(())
 }
 
-/// Runs a script of tests/scripts, which must either finish or report that it was skipped.
+/// Runs a script of tests/scripts/deploy, which must either finish or report that it was skipped.
 #[expect(clippy::print_stderr, reason = "the test harness captures it")]
 fn run_script(name: &str, arguments: &[&str]) -> Result<()> {
-    let mut script = Command::new(workspace_root().join("tests/scripts").join(name));
+    let mut script = Command::new(workspace_root().join("tests/scripts/deploy").join(name));
     script.args(arguments).env("LEASEHOLD_BIN", leasehold_binary()?);
     let Some((has_passed, output)) = run_if_installed(&mut script, "the script is not run")? else { return Ok(()) };
     eprint!("{output}");

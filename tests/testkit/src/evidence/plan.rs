@@ -161,7 +161,7 @@ fn model_check_tier() -> LongTier {
 }
 
 fn instruction_counts_tier() -> LongTier {
-    let steps = vec![SliceStep::Script("tests/scripts/instructions", Vec::new())];
+    let steps = vec![SliceStep::Script("tests/scripts/measure/instructions", Vec::new())];
     LongTier { name: "instruction-counts", slices: vec![new_slice("instruction-counts", "all", steps)] }
 }
 
@@ -190,7 +190,7 @@ fn rustdoc_tier() -> LongTier {
 }
 
 fn portability_tier() -> LongTier {
-    let type_check = |system| SliceStep::Script("tests/scripts/type-check", split_args(system));
+    let type_check = |system| SliceStep::Script("tests/scripts/check/portability", split_args(system));
     let tests = "test --locked --workspace --features leasehold/posix-fallbacks --test cli -- \
                  chaos:: demo:: dev_ lock:: lock_descendants:: lock_killed:: lock_terminal:: lock_transparency::";
     let slices = [

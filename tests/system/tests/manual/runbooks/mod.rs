@@ -26,7 +26,7 @@ use page::{DEPLOYMENT_PAGE, OPERATIONS_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAG
 
 /// Runbooks that give instructions but contain no commands.
 const RUNBOOKS_WITHOUT_COMMANDS: [&str; 1] = ["Frequent elections or slow writes"];
-/// This runbook needs separate hosts, so tests/scripts/production follows it.
+/// This runbook needs separate hosts, so tests/scripts/deploy/production follows it.
 const ZONE_RUNBOOK: &str = "A zone is gone";
 
 async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
