@@ -12,16 +12,37 @@ concurrency:
 env:
   # Pinned, so that the lints of a new Rust release do not fail an unrelated change.
   RUSTUP_TOOLCHAIN: 1.95.0
+  LEASEHOLD_CLIENTS_REQUIRED: "1"
+  # .ci/run works in place only in such a directory, and the cache needs a fixed path.
+  CHECKOUT: /tmp/a checkout
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [readme, rigs, lints]
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
-      # Provides prebuilt test tools, which would otherwise be compiled.
-      - uses: mamba-org/setup-micromamba@v2
+          # The interfaces are compared with those of the last release.
+          fetch-depth: 0
+      - uses: ./.github/actions/tools
+      - run: cp -a . "$CHECKOUT"
+      # The key changes with the dependencies. The workspace's own crates are always built again.
+      - uses: actions/cache@v4
+        with:
+          key: ${{ matrix.part }}-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          path: |
+            ~/.cargo/registry
+            ~/.cache/go-build
+            ~/go/pkg/mod
+            ${{ env.CHECKOUT }}/target/debug
+            ${{ env.CHECKOUT }}/target/clippy
       # Root installs Redis and other packages, and creates network namespaces.
-      - run: sudo --preserve-env=HOME,RUSTUP_TOOLCHAIN env "PATH=$PATH" .ci/run
+      - run: >
+          sudo --preserve-env=HOME,JAVA_HOME,RUSTUP_TOOLCHAIN,LEASEHOLD_CLIENTS_REQUIRED env "PATH=$PATH"
+          "$CHECKOUT/.ci/run" ${{ matrix.part }}
+      - run: sudo chown -R "$USER" "$CHECKOUT" ~/.cargo ~/.cache

@@ -9,6 +9,7 @@ permissions:
 env:
   # The baselines of the instruction counts apply only to this version.
   RUSTUP_TOOLCHAIN: 1.95.0
+  LEASEHOLD_CLIENTS_REQUIRED: "1"
 jobs:
   slices:
     strategy:
@@ -35,10 +36,11 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/tools
       # Root injects network and disk faults.
-      - run: sudo --preserve-env=HOME,RUSTUP_TOOLCHAIN env "PATH=$PATH" .ci/scheduled ${{ matrix.tier }} ${{ github.run_number }}
+      - run: >
+          sudo --preserve-env=HOME,JAVA_HOME,RUSTUP_TOOLCHAIN,LEASEHOLD_CLIENTS_REQUIRED env "PATH=$PATH"
+          .ci/scheduled ${{ matrix.tier }} ${{ github.run_number }}
       - if: failure()
         run: sudo chown -R "$USER" target
       - if: failure()
