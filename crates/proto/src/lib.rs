@@ -1,7 +1,7 @@
 //! Leasehold's protobuf messages, generated from `proto/` by `src/bin/generate`.
 //!
-//! Clients use [`v1`], Dapr clients use [`dapr`], and nodes use [`peer`] to communicate with each other. The only
-//! hand-written logic is [`codec`], which encodes and decodes the messages.
+//! Clients use [`v1`], and Dapr clients use [`dapr`]. The only hand-written logic is [`codec`], which encodes and
+//! decodes the messages.
 
 /// Encodes and decodes client API messages.
 pub mod codec;
@@ -18,7 +18,8 @@ pub mod dapr {
     include!("generated/dapr.proto.runtime.v1.rs");
 }
 
-/// The API between nodes, package `leasehold.peer.v1`.
+/// The API between nodes, package `leasehold.peer.v1`. It is no public interface, and changes in any release.
+#[doc(hidden)]
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod peer {
     include!("generated/leasehold.peer.v1.rs");

@@ -1,0 +1,42 @@
+"""Runs and installs the programs that compare interfaces."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+TOOLS = ROOT / "target/tools"
+
+
+class Skipped(Exception):
+    """A tool is not available on this machine."""
+
+
+def run(*command: str | Path, cwd: Path = ROOT, break_code: int = 0) -> str:
+    """Returns the output. `break_code` is the exit code with which the program reports incompatible changes."""
+    if shutil.which(command[0]) is None:
+        raise Skipped(f"{command[0]} is not installed")
+    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False)
+    if done.returncode not in (0, break_code):
+        raise RuntimeError(f"{' '.join(map(str, command))} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def install(program: Path, *commands: list[str | Path]) -> Path:
+    """Runs the commands unless `program` exists. Its path must contain its version."""
+    if not program.exists():
+        try:
+            for command in commands:
+                run(*command)
+        except RuntimeError as error:
+            raise Skipped(f"{program.name} could not be installed: {error}") from error
+    return program
+
+
+def missing(released: set[str], current: set[str]) -> list[str]:
+    """Compares two listings."""
+    if not released:
+        raise RuntimeError("the listing of the release is empty, so nothing was compared")
+    return [f"removed or changed: {line}" for line in sorted(released - current)]
