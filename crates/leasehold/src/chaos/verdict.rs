@@ -269,7 +269,7 @@ mod tests {
         for token in 1..60 {
             let hold = timeline.hold_mut(token, at(token)).unwrap();
             (hold.delivered, hold.ended) = (Some((1 + token as usize % 2, at(token))), Some(at(token + 1)));
-            hold.is_lost = token == 10;
+            (hold.lock, hold.is_lost) = ("a".to_owned(), token == 10);
         }
         let (kind, target, description) = (FREEZE_HOLDER, Target::Holder { copy: 1, token: 10 }, String::new());
         timeline.faults =
