@@ -13,7 +13,8 @@ use leasehold_tests::TestRun;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_during_rolling_upgrade() -> Result<()> {
     let binary = std::env::var_os("LEASEHOLD_OLD_BIN").map(Into::into);
-    let extra_args = if binary.is_some() { Vec::new() } else { vec![format!("--level-max={}", LEVEL_MAX - 1)] };
+    let is_release = binary.is_some();
+    let extra_args = if is_release { Vec::new() } else { vec![format!("--level-max={}", LEVEL_MAX - 1)] };
     let options = ClusterOptions { binary, extra_args, ..ClusterOptions::default() };
     let mut run = TestRun::start_with("upgrade", "invariants_hold_during_rolling_upgrade", options).await?;
     let operator = ClientOptions::new(run.cluster.endpoints());
@@ -43,7 +44,8 @@ async fn invariants_hold_during_rolling_upgrade() -> Result<()> {
         run.end_fault(fault);
     }
     let raised = raise_level(&operator, None).await?;
-    ensure!(raised.level == LEVEL_MAX && raised.level_before < LEVEL_MAX, "{raised:?}");
+    // The last release may already have the current level.
+    ensure!(raised.level == LEVEL_MAX && (is_release || raised.level_before < LEVEL_MAX), "{raised:?}");
     let holders = client.get("held-throughout").await?.holders;
     ensure!(holders.len() == 1 && holders[0].token == held.token.0, "expected token {}: {holders:?}", held.token);
     run.finish(&[C1, C2, C3, C4, C6, C7, C8, C9, C11, C12]).await
