@@ -191,9 +191,13 @@ fn websocket_holds_keep_guarantees_under_faults() {
     }
 }
 
-/// Runs a seed twice without random faults, checks that it passes, and returns the counts of its cases.
+/// Runs a seed twice without random faults.
+const NO_RANDOM_FAULTS: &str = "--steps 1 --clients 4";
+/// Runs a seed as the simulation tier draws it, but once and with a tenth of the random faults.
+const SHORT_RUN: &str = "--steps 1000 --once";
+
+/// Checks that a run passes, and returns the counts of its cases.
 fn passing_cases(args: &str) -> Result<Value> {
-    let args = format!("--steps 1 --clients 4 {args}");
     let (output, summary) = run_sim_as_drawn(&args.split(' ').collect::<Vec<_>>())?;
     anyhow::ensure!(output.status.success(), "{}", violations_text(&summary));
     Ok(summary["cases"].clone())
@@ -202,7 +206,7 @@ fn passing_cases(args: &str) -> Result<Value> {
 /// Takes longer than 5 s: runs a short simulation twice.
 #[test]
 fn approved_stop_still_counts_after_the_next_node_becomes_sick() {
-    let cases = passing_cases("--seed 14").unwrap();
+    let cases = passing_cases(&format!("--seed 14 {NO_RANDOM_FAULTS}")).unwrap();
     assert_eq!(cases["answers/faults between approvals"], 1, "{cases}");
     assert_eq!(cases["answers/can-stop-wait yes"], 1, "{cases}");
 }
@@ -213,43 +217,38 @@ fn approved_stop_still_counts_after_the_next_node_becomes_sick() {
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn lagging_follower_is_neither_stopped_nor_given_up_too_early() {
     for seed in ["26", "132"] {
-        let (output, summary) = run_sim_as_drawn(&["--seed", seed, "--steps", "1000", "--once"]).unwrap();
-        assert!(output.status.success(), "{}", violations_text(&summary));
-        assert!(summary["cases"]["lagging followers/snapshot"].as_u64() > Some(0), "{summary}");
+        let cases = passing_cases(&format!("--seed {seed} {SHORT_RUN}")).unwrap();
+        assert!(cases["lagging followers/snapshot"].as_u64() > Some(0), "{cases}");
     }
-}
-
-/// Runs a seed as the simulation tier draws it, but with a tenth of the random faults.
-fn check_seed(seed: &str) -> Result<()> {
-    let (output, summary) = run_sim_as_drawn(&["--seed", seed, "--steps", "1000", "--once"])?;
-    anyhow::ensure!(output.status.success(), "{}", violations_text(&summary));
-    Ok(())
 }
 
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn two_nodes_with_closed_ports_do_not_win_elections_in_turn() {
-    check_seed("731").unwrap();
+    passing_cases(&format!("--seed 731 {SHORT_RUN}")).unwrap();
 }
 
 /// Seed 465 runs at format level 1. In seed 796, a check takes 2 s.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn approval_counts_for_its_whole_time() {
-    ["465", "796"].into_iter().try_for_each(check_seed).unwrap();
+    for seed in ["465", "796"] {
+        passing_cases(&format!("--seed {seed} {SHORT_RUN}")).unwrap();
+    }
 }
 
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
-    let cases = passing_cases("--seed 155").unwrap();
+    let cases = passing_cases(&format!("--seed 155 {NO_RANDOM_FAULTS}")).unwrap();
     assert!(cases["answers/remove no"].as_u64() > Some(0), "{cases}");
 }
 
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn five_nodes_that_wait_for_a_snapshot_resume_as_soon_as_plain_raft() {
-    let cases = passing_cases("--seed 24 --voters 5 --persistent kill:follower --backlog snapshot --ask none").unwrap();
+    let scenario = "--seed 24 --voters 5 --persistent kill:follower --backlog snapshot --ask none";
+    let cases = passing_cases(&format!("{scenario} {NO_RANDOM_FAULTS}")).unwrap();
     assert_eq!(cases["lagging followers/snapshot"], 2, "{cases}");
     assert_eq!(cases["compared with plain Raft/plain Raft is as slow"], 1, "{cases}");
 }
