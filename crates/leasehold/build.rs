@@ -6,14 +6,19 @@ use std::{env, fs, io};
 
 /// The source paths that are hashed into the build id. A change to any of them rebuilds this crate anyway, so the build
 /// id causes no extra rebuilds.
-const SOURCE_PATHS: [&str; 9] = [
+const SOURCE_PATHS: [&str; 14] = [
     "../../Cargo.lock",
+    "../chaos/src",
+    "../cli/src",
+    "../commands/src",
     "../consensus/src",
     "../frontend/src",
     "../json/src",
     "../platform/src",
     "../proto/src",
+    "../reaper/src",
     "../redis/src",
+    "../redis-copy/src",
     "../state-machine/src",
     "src",
 ];

@@ -2,13 +2,14 @@
 //! local one.
 
 pub mod args;
+pub mod atomic_file;
 pub mod broken_pipe;
 pub mod connection;
 pub mod connectivity;
 pub mod exit;
 pub mod health;
 pub mod local_cluster;
-mod os;
+pub mod os;
 pub mod output;
 pub mod output_queue;
 pub mod secret;

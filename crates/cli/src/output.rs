@@ -178,6 +178,19 @@ pub fn format_age_ms(millis: u64) -> String {
     format_duration_ms(millis - millis % unit_ms)
 }
 
+/// Prints `json` or calls `print_table`, depending on `format`.
+pub fn print_result(format: Format, json: &impl Serialize, print_table: impl FnOnce()) -> Result<(), Failure> {
+    if format == Format::Json {
+        return print_json(json).map(drop);
+    }
+    print_table();
+    Ok(())
+}
+
+pub fn to_millis(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -49,5 +49,5 @@ pub use options::{
     AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,
     FrontendOptions, FrontendOptionsError, KeyPrefix, RedisOptions, RedisPassword, SetWithoutTtl,
 };
-pub use redis::{MASTER_NAME as SENTINEL_MASTER_NAME, RedisListener, RedisListeners};
+pub use redis::{RedisListener, RedisListeners};
 pub use server::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, Listeners};

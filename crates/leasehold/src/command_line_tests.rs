@@ -20,7 +20,7 @@ pub(crate) fn parse_with_env(line: &str, variables: &[(&str, &str)]) -> Result<C
 /// Parses an `ls` command line and returns its client arguments and the warnings.
 fn parse_ls(line: &str, variables: &[(&str, &str)]) -> (ClientArgs, Vec<String>) {
     let CommandLine { subcommand, warnings } = parse_with_env(line, variables).unwrap();
-    let CliCommand::Ls(args) = subcommand else { panic!("ls") };
+    let CliCommand::Client(leasehold_commands::ClientCommand::Ls(args)) = subcommand else { panic!("ls") };
     (args.client, warnings)
 }
 

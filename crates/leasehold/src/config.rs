@@ -31,7 +31,6 @@ use leasehold_platform::settings::{self, Secret, display_path};
 pub(crate) use self::addresses::client_address;
 use self::addresses::{ListenAddresses, parse_address, parse_origins, unreachable_peer_warning};
 pub(crate) use self::console::PASSWORD_FLAG_WARNING;
-pub(crate) use self::dapr::DEMO_STORE_NAME;
 pub(crate) use self::encryption::write_tls_only_marker;
 use self::encryption::{EncryptionArgs, is_exposed_in_plaintext};
 pub(crate) use self::error::ConfigError;
@@ -218,7 +217,7 @@ impl Settings {
         };
         node.validate()?;
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
-        let host_names = [encryption.host_names(own_addresses), vec![crate::os::hostname()]].concat();
+        let host_names = [encryption.host_names(own_addresses), vec![leasehold_cli::os::hostname()]].concat();
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
         let redis = file.redis.resolve(&mut warnings)?;
         let http_origins = parse_origins(&args.http_origins.or(file.http_origins).unwrap_or_default())?;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::local_cluster::DEMO_STORE_NAME;
 use leasehold_cli::output;
 use leasehold_cli::signals::Signals;
 use leasehold_consensus::Readiness;
@@ -13,9 +14,7 @@ use leasehold_platform::settings::Secret;
 use tokio::net::TcpListener;
 use tracing::warn;
 
-use crate::config::{
-    DEMO_STORE_NAME, HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, REDIS_LISTEN_DEV_DEFAULT, Settings,
-};
+use crate::config::{HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, REDIS_LISTEN_DEV_DEFAULT, Settings};
 use crate::logging::{self, LogFormat};
 use crate::serve::{Listeners, RunningNode, bind};
 

@@ -3,10 +3,10 @@
 //! This module is compiled only for tests and with `--cfg fuzzing`.
 
 use clap::Parser;
+use leasehold_reaper::control::{Instruction, Report};
 
 use crate::cli::Cli;
 use crate::config::{ServeArgs, Settings};
-use crate::reaper::control::{Instruction, Report};
 
 /// A fuzz target: its name, a function that runs an input and returns whether it parsed, and a function that returns
 /// the seeds.

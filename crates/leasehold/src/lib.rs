@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::num::NonZero;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::process::ExitCode;
 
 use leasehold_cli::exit::{self, Exit, Failure};
@@ -10,8 +11,6 @@ use leasehold_cli::{output, output_queue};
 use leasehold_platform::settings;
 use tokio::runtime::Runtime;
 
-mod atomic_file;
-mod chaos;
 mod cli;
 mod command_line;
 mod commands;
@@ -24,8 +23,6 @@ mod escaping_writer;
 #[doc(hidden)]
 pub mod fuzzing;
 mod logging;
-mod os;
-mod reaper;
 mod serve;
 mod service_user;
 mod shutdown_noise;
@@ -50,8 +47,8 @@ pub fn main() -> ExitCode {
 /// Returns whether the subcommand holds nothing and can fill a pipe with its results. Its notices report gaps in those
 /// results, so they wait for a slow reader, such as a pager.
 fn is_listing(subcommand: &CliCommand) -> bool {
-    use CliCommand::{Debug, History, Ls, Observe, Watch};
-    matches!(subcommand, Debug(_) | History(_) | Ls(_) | Observe(_) | Watch(_))
+    use leasehold_commands::ClientCommand::{History, Ls, Observe, Watch};
+    matches!(subcommand, CliCommand::Debug(_) | CliCommand::Client(History(_) | Ls(_) | Observe(_) | Watch(_)))
 }
 
 fn run_command_line(line: Result<CommandLine, CommandLineError>) -> ExitCode {
@@ -71,8 +68,8 @@ fn run_command_line(line: Result<CommandLine, CommandLineError>) -> ExitCode {
     };
     warnings.iter().for_each(|warning| output::print_notice(&format!("leasehold: {warning}")));
     match subcommand {
-        CliCommand::Reaper(args) => reaper::run(args),
-        CliCommand::Launch(args) => reaper::launch(&args),
+        CliCommand::Reaper(args) => leasehold_reaper::run(args),
+        CliCommand::Launch(args) => leasehold_reaper::launch(&args),
         subcommand => run(subcommand),
     }
 }
@@ -130,11 +127,17 @@ fn run(subcommand: CliCommand) -> ExitCode {
 async fn run_async(subcommand: CliCommand) -> ExitCode {
     exit::report_result(match subcommand {
         CliCommand::Serve(args) => Box::pin(serve::run(args)).await,
-        CliCommand::Chaos(args) => Box::pin(chaos::run(args)).await,
+        CliCommand::Chaos(args) => leasehold_chaos::run(args, load_chaos_config).await,
         CliCommand::Dev(args) => {
             output_queue::start_for_stdout();
             if args.nodes > 1 { Box::pin(dev_cluster::run(args)).await } else { Box::pin(dev::run(args)).await }
         }
         subcommand => Box::pin(commands::run(subcommand)).await,
     })
+}
+
+fn load_chaos_config(path: Option<&Path>) -> Result<String, Failure> {
+    let config = config::LocalClusterConfig::load(path).map_err(|error| Failure::usage(error.to_string()))?;
+    config.warnings.iter().for_each(|warning| output::print_notice(&format!("leasehold: {warning}")));
+    Ok(config.text())
 }

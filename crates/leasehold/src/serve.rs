@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::os;
 use leasehold_cli::signals::Signals;
 use leasehold_cli::{output, output_queue};
 use leasehold_consensus::{Node, StartError, StopReason, check_restore, runtime};
@@ -22,7 +23,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{self, Settings};
 use crate::systemd::SystemdNotifier;
-use crate::{logging, os, service_user, shutdown_noise};
+use crate::{logging, service_user, shutdown_noise};
 
 pub(crate) use crate::config::ServeArgs;
 

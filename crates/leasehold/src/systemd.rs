@@ -1,16 +1,14 @@
 //! Reports the node's status to systemd through `sd_notify(3)`, for units with `Type=notify`.
 
 use std::io;
-use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use leasehold_cli::os::{NOTIFY_SOCKET_VARIABLE, notify_socket_address};
 use leasehold_consensus::{Node, Readiness};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// The environment variable with the address of systemd's socket: a path, or an abstract name prefixed with `@`.
-pub(crate) const NOTIFY_SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 /// The environment variable that systemd sets if its watchdog is enabled for this service.
 const WATCHDOG_VARIABLE: &str = "WATCHDOG_USEC";
 /// How often the node's readiness is polled. The watchdog timeout must be several times longer.
@@ -79,15 +77,6 @@ impl SystemdNotifier {
     fn notify(&self, message: &str) -> bool {
         self.socket.as_ref().is_some_and(|(socket, to)| socket.send_to_addr(message.as_bytes(), to).is_ok())
     }
-}
-
-/// Returns the address in `NOTIFY_SOCKET`, or `None` if the variable is unset or empty.
-pub(crate) fn notify_socket_address() -> Option<io::Result<SocketAddr>> {
-    let address = std::env::var_os(NOTIFY_SOCKET_VARIABLE).filter(|address| !address.is_empty())?;
-    Some(match address.as_bytes() {
-        [b'@', name @ ..] => crate::os::abstract_address(name),
-        _ => SocketAddr::from_pathname(&address),
-    })
 }
 
 fn open_socket(address: SocketAddr) -> io::Result<(UnixDatagram, SocketAddr)> {

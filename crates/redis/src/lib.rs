@@ -38,3 +38,6 @@ pub use reply::{Protocol, Reply};
 pub use request::{Decoder, ProtocolError, Request};
 pub use script::{Budget, Script, Sha1, sha1};
 pub use transaction::Transaction;
+
+/// The master name, as in Redis's own examples. Most clients require one.
+pub const SENTINEL_MASTER_NAME: &str = "mymaster";

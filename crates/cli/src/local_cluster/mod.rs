@@ -17,6 +17,8 @@ use self::node::END_WITH_PARENT_FLAG;
 pub use self::node::{LocalNode, NodeAddresses, leasehold_variables};
 use crate::exit::Failure;
 
+/// The name of the Dapr lock store that `dev` and `demo` provide.
+pub const DEMO_STORE_NAME: &str = "lockstore";
 const CLIENT_PORT_DEFAULT: u16 = 7400;
 /// The distance between the first ports of two nodes.
 const PORTS_PER_NODE: u64 = 10;

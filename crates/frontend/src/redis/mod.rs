@@ -51,5 +51,4 @@ mod transport;
 
 pub(crate) use self::connectivity::ClusterConnectivity;
 pub use self::listeners::{RedisListener, RedisListeners};
-pub use self::sentinel::MASTER_NAME;
 pub(crate) use self::server::serve;

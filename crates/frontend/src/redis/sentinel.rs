@@ -17,5 +17,4 @@ pub(super) use self::assignment::SentinelClient;
 pub(super) use self::master_watcher::{MASTER_CHANNELS, MasterEvent, MasterWatcher};
 pub(super) use self::monitor::{PROPAGATION_DELAY, SentinelMonitor};
 
-/// The master name, as in Redis's own examples. Most clients require one.
-pub const MASTER_NAME: &str = "mymaster";
+pub(super) const MASTER_NAME: &str = leasehold_redis::SENTINEL_MASTER_NAME;

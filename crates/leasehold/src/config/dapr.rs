@@ -9,8 +9,6 @@ use serde::Deserialize;
 use super::file::trim_name;
 use super::{ConfigError, parse_address};
 
-/// The name of the Dapr lock store that `dev` and `demo` provide.
-pub(crate) const DEMO_STORE_NAME: &str = "lockstore";
 const NAMESPACE_DEFAULT: &str = "default";
 
 #[derive(Debug, Default, Deserialize)]

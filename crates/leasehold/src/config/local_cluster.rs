@@ -3,10 +3,11 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use leasehold_cli::local_cluster::DEMO_STORE_NAME;
 use leasehold_platform::settings::Secret;
 use toml::{Table, Value};
 
-use super::{ConfigError, DEMO_STORE_NAME, Settings, read_file};
+use super::{ConfigError, Settings, read_file};
 
 /// The keys that apply to a local cluster. The others name addresses, files and members of a real one.
 const SHARED_KEYS: [&str; 9] = [

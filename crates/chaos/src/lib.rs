@@ -1,0 +1,311 @@
+//! `leasehold chaos`: runs copies of the user's program on a local cluster, and injects faults while they hold locks.
+//!
+//! The nodes are ordinary `serve` processes. They log each grant with the port of its client, and every connection
+//! passes through a proxy of this process, so it knows which copy holds a lock before that copy does.
+
+mod cluster;
+mod html;
+mod inject;
+mod network;
+mod plan;
+mod program;
+mod report;
+mod timeline;
+mod verdict;
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::future::{LocalBoxFuture, try_join_all};
+use leasehold_cli::args::{OutputArgs, parse_nonzero_duration};
+use leasehold_cli::exit::{self, Exit, Failure};
+use leasehold_cli::local_cluster::LocalCluster;
+use leasehold_cli::os;
+use leasehold_cli::output::{Format, format_duration_ms, print_notice, program_command};
+use leasehold_cli::signals::{self, Signals};
+use leasehold_platform::descriptors;
+use leasehold_platform::net::Dialer;
+use leasehold_reaper::descendants;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::inject::Injector;
+use self::network::Network;
+use self::plan::{FAULTS, FaultSet};
+use self::program::{Copy, Program, ensure_executable};
+use self::report::Report;
+use self::timeline::{Recorder, Timeline};
+use self::verdict::{CheckResult, Run, count, ttl_advice};
+
+/// The target of the log lines in which a node reports its grants.
+pub const GRANT_LOG_TARGET: &str = "leasehold::grants";
+const NODES: u64 = 3;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The first fault waits for this many holds to end, or for the quiet time. That shows how long a hold lasts, and what
+/// goes wrong without any fault.
+const WARM_UP_HOLDS: usize = 10;
+/// The quiet time is a tenth of the run, up to this. No fault begins within it before the end, either.
+const QUIET_TIME_MAX: Duration = Duration::from_secs(5);
+/// The run ends early once every copy has failed this often before any has taken a lock.
+const FAILED_STARTS_MAX: usize = 3;
+/// How long the log lines of the last releases may take.
+const LOG_DELAY: Duration = Duration::from_millis(500);
+const CHECK_LINES_MAX: usize = 50;
+
+#[derive(Debug, clap::Args)]
+pub struct ChaosArgs {
+    /// Number of copies of CMD; one that exits is started again
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
+    copies: u8,
+    /// How long the copies run
+    #[arg(long, default_value = "60s", value_name = "DUR", value_parser = parse_nonzero_duration)]
+    duration: Duration,
+    /// Fixes the order of the faults, their nodes and their moments within a hold (default: random)
+    #[arg(long, value_name = "NUMBER")]
+    seed: Option<u64>,
+    /// Faults to inject, comma-separated: holder, cluster, or the names below
+    #[arg(long, default_value = "all", value_name = "LIST", value_parser = FaultSet::parse)]
+    faults: FaultSet,
+    /// Shell command that checks your data once the copies have stopped; any exit code but 0 fails the run
+    #[arg(long, value_name = "LINE")]
+    check: Option<String>,
+    /// Config file for the nodes, as for `dev`
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Where to write the HTML timeline (default: a new file chaos-SEED.html in the current directory)
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// The program and its arguments
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+pub fn help() -> String {
+    let faults: Vec<_> = FAULTS.iter().map(|(_, name, description)| format!("  {name:<16}{description}")).collect();
+    format!(
+        "Faults:\n{}\n\nCMD gets LEASEHOLD_COPY (its number, from 1), LEASEHOLD_ENDPOINTS, LEASEHOLD_HTTP, \
+         LEASEHOLD_REDIS_URL, LEASEHOLD_REDIS_SENTINELS, DAPR_GRPC_ENDPOINT and DAPR_HTTP_ENDPOINT. Other LEASEHOLD_ \
+         variables are removed.\n\nExit code: 0 passed; 1 failed; 2 inconclusive, because no lock was taken or no fault \
+         hit a holder.",
+        faults.join("\n")
+    )
+}
+
+/// Checks the user's config file, which needs server code, and returns the one for the nodes.
+pub type LoadConfig = fn(Option<&Path>) -> Result<String, Failure>;
+
+pub fn run(args: ChaosArgs, load_config: LoadConfig) -> LocalBoxFuture<'static, Result<Exit, Failure>> {
+    Box::pin(run_command(args, load_config))
+}
+
+async fn run_command(args: ChaosArgs, load_config: LoadConfig) -> Result<Exit, Failure> {
+    if args.output.output == Format::Json {
+        exit::enable_json_errors();
+    }
+    let config = args.validate(load_config)?;
+    let mut signals = Signals::for_termination()?;
+    descriptors::raise_limit();
+    // If this fails, a reaper that is killed below may leave orphans, which their parent-death signal then ends.
+    os::become_subreaper();
+    let (interrupt, mut first_signal) = (CancellationToken::new(), None);
+    let handle_signals = async {
+        first_signal = Some(signals.next().await);
+        print_notice("leasehold: stopping early; interrupt again to exit immediately");
+        interrupt.cancel();
+        signals.next().await
+    };
+    let result = tokio::select! {
+        result = Box::pin(run_experiment(&args, &config, &interrupt)) => result,
+        _ = handle_signals => Ok(Exit::Ok),
+    };
+    descendants::kill_and_reap_all(None, signals::CLEANUP_TIMEOUT).await;
+    result.map(|exit| first_signal.map_or(exit, signals::terminate_with_signal))
+}
+
+impl ChaosArgs {
+    /// Finds the mistakes that would otherwise show only at the end. Returns the nodes' config file.
+    fn validate(&self, load_config: LoadConfig) -> Result<String, Failure> {
+        ensure_executable(&self.command[0])?;
+        let check_program = self.check.as_ref().map(|check| check.split_whitespace().next().unwrap_or_default());
+        match check_program {
+            Some("") => return Err(Failure::usage("--check: the command is empty, and would always succeed")),
+            // Any other first word may mean something to the shell.
+            Some(path) if path.contains('/') && path.chars().all(is_plain) && !path.contains('=') => {
+                ensure_executable(path.as_ref())
+                    .map_err(|failure| Failure::usage(format!("--check: {}", failure.message)))?;
+            }
+            _ => {}
+        }
+        if let Some(path) = &self.report {
+            File::create(path).map_err(|error| Failure::usage(format!("--report: cannot write {path:?}: {error}")))?;
+        }
+        load_config(self.config.as_deref())
+    }
+
+    /// Returns the command line that was used, with the seed.
+    fn repeat_command(&self, seed: u64) -> String {
+        let quote = |word: OsString| {
+            let word = word.to_string_lossy().into_owned();
+            if !word.is_empty() && word.chars().all(is_plain) {
+                word
+            } else {
+                format!("'{}'", word.replace('\'', r"'\''"))
+            }
+        };
+        let mut words = vec![program_command(), "chaos".to_owned()];
+        words.extend(self.seed.is_none().then(|| format!("--seed {seed}")));
+        words.extend(std::env::args_os().skip(2).map(quote));
+        words.join(" ")
+    }
+}
+
+/// Returns whether a character needs no quotes in a shell.
+fn is_plain(character: char) -> bool {
+    character.is_alphanumeric() || "-_./,:=@+".contains(character)
+}
+
+async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &CancellationToken) -> Result<Exit, Failure> {
+    let failed = |error: io::Error| Failure::internal(format!("cannot run the experiment: {error}"));
+    let seed = args.seed.unwrap_or_else(|| rand::random_range(1..1_000_000));
+    let duration = format_duration_ms(args.duration.as_millis() as u64);
+    let copies = if args.copies == 1 { "1 copy".to_owned() } else { format!("{} copies", args.copies) };
+    print_notice(&format!("Starting {NODES} nodes, then {copies} for {duration}, with seed {seed}"));
+    let mut cluster = cluster::bootstrap(config).await?;
+    let (mut network, recorder) = (Network::default(), Recorder::new(args.copies.into()));
+    cluster::connect(&mut cluster, &mut network, &recorder).await.map_err(failed)?;
+    cluster.start_all()?;
+    cluster.wait_for_leader(&Dialer::tcp()).await?;
+    let mut copies = Vec::new();
+    for number in 1..=args.copies.into() {
+        let addresses = network.add_copy(number, &cluster.addresses()).await.map_err(failed)?;
+        let mut program = Program::new(args.command.clone(), &addresses.nodes, &addresses.load_balancer);
+        program.variables.push(("LEASEHOLD_COPY", number.to_string()));
+        copies.push(Copy { number, program, processes: Default::default() });
+    }
+
+    if interrupt.is_cancelled() {
+        return Ok(Exit::Ok);
+    }
+    recorder.start_clock();
+    let stop = CancellationToken::new();
+    let injector =
+        Injector { cluster: &mut cluster, network: &network, copies: &copies, recorder: &recorder, frozen: None };
+    let run_copies =
+        async { try_join_all(copies.iter().map(|copy| copy.keep_running(&recorder, &stop))).await.map_err(failed) };
+    let run_faults = async {
+        inject_faults(injector, args, seed, interrupt).await?;
+        recorder.print_progress("stopping the copies");
+        stop.cancel();
+        Ok(recorder.now())
+    };
+    let (_, stopped) = tokio::try_join!(run_copies, run_faults)?;
+    let all_ended = |timeline: &Timeline| timeline.holds.values().all(|hold| hold.ended.is_some()).then_some(());
+    let _is_lock_left_held = timeout(LOG_DELAY, recorder.wait_for(all_ended)).await;
+
+    let mut check = None;
+    if let Some(line) = args.check.as_ref().filter(|_| recorder.read(|timeline| timeline.locks_taken > 0)) {
+        recorder.print_progress("running the check");
+        check = Some(run_check(line, &cluster).await.map_err(failed)?);
+    }
+    drop(cluster);
+    recorder.read(|timeline| {
+        let run = Run { timeline, faults: &args.faults, stopped, check };
+        let report = Report { run: &run, verdict: run.judge(), seed, repeat: args.repeat_command(seed) };
+        let path = write_report(args.report.as_deref(), seed, &html::render(&report));
+        let path = path.inspect_err(|error| {
+            print_notice(&format!("leasehold: cannot write the timeline (set --report): {error}"))
+        });
+        match args.output.output {
+            Format::Table => report.print_text(path.ok().as_deref()),
+            Format::Json => report.print_json(path.ok().as_deref())?,
+        }
+        Ok(report.verdict.outcome.exit())
+    })
+}
+
+/// Follows the plan until the run's time is up, and leaves everything healed.
+async fn inject_faults(
+    mut injector: Injector<'_>,
+    args: &ChaosArgs,
+    seed: u64,
+    interrupt: &CancellationToken,
+) -> Result<(), Failure> {
+    let (recorder, quiet_time) = (injector.recorder, QUIET_TIME_MAX.min(args.duration / 10));
+    let follow_plan = async {
+        recorder.wait_for(|timeline| timeline.last_delivered).await;
+        let advice = ttl_advice(recorder.read(|timeline| timeline.ttl_max), args.duration);
+        let advice = advice.map_or(String::new(), |advice| format!("; {advice}"));
+        recorder.print_progress(&format!("a copy has taken the first lock{advice}"));
+        let has_warmed_up =
+            |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
+        let _is_slow = timeout(quiet_time, recorder.wait_for(has_warmed_up)).await;
+        for step in plan::plan(seed, &args.faults) {
+            if recorder.now() + step.pause + quiet_time >= args.duration {
+                break;
+            }
+            injector.inject(step).await?;
+        }
+        std::future::pending().await
+    };
+    let print_progress = async {
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
+            recorder
+                .print_progress(&format!("{} taken", count(recorder.read(|timeline| timeline.locks_taken), "lock")));
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        () = sleep(args.duration) => Ok(()),
+        () = interrupt.cancelled() => Ok(()),
+        result = follow_plan => result,
+        () = recorder.wait_for(|timeline| cannot_start(timeline).then_some(())) => Ok(()),
+        never = print_progress => never,
+    };
+    result.and(injector.heal().await)
+}
+
+/// Returns whether the program keeps failing before it takes a lock.
+fn cannot_start(timeline: &Timeline) -> bool {
+    timeline.locks_taken == 0
+        && timeline.copy_records().all(|(_, copy)| {
+            let failures = copy.executions.iter().filter(|execution| execution.exit.is_some_and(|(_, code)| code != 0));
+            failures.count() >= FAILED_STARTS_MAX
+        })
+}
+
+async fn run_check(line: &str, cluster: &LocalCluster) -> io::Result<CheckResult> {
+    let (addresses, mut output) = (cluster.addresses(), VecDeque::new());
+    let program = Program::new(["sh", "-c", line].map(Into::into).into(), &addresses, &addresses[0]);
+    let keep_last = |line| {
+        output.push_back(line);
+        output.drain(..output.len().saturating_sub(CHECK_LINES_MAX));
+        true
+    };
+    let exit_code = program.run(drop, keep_last).await?;
+    Ok(CheckResult { exit_code, output: output.into() })
+}
+
+/// Writes the page to `path`, or else to a new file in the current or the temporary directory. Returns the absolute path.
+fn write_report(path: Option<&Path>, seed: u64, page: &str) -> io::Result<PathBuf> {
+    let write_new = |dir: &Path| {
+        let (mut path, mut number) = (dir.join(format!("chaos-{seed}.html")), 1);
+        loop {
+            match File::create_new(&path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+                file => return file?.write_all(page.as_bytes()).map(|()| path),
+            }
+            path.set_file_name(format!("chaos-{seed}-{number}.html"));
+        }
+    };
+    std::path::absolute(match path {
+        Some(path) => std::fs::write(path, page).map(|()| path.to_owned())?,
+        None => write_new(Path::new(".")).or_else(|_| write_new(&std::env::temp_dir()))?,
+    })
+}

@@ -1,0 +1,48 @@
+//! The process facilities that differ between Linux and other systems. Both modules provide the same items.
+//!
+//! The feature `posix-fallbacks` selects the fallbacks on Linux too, so that the tests can run them. It also
+//! switches `signals` and the log's `file_system` module. It does not affect the client's clock, or
+//! the code that reads memory limits, resolver settings and CPU usage where their files exist.
+
+use std::io;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::SocketAddr;
+
+use rustix::process::Pid;
+
+mod signals;
+#[cfg_attr(all(target_os = "linux", not(feature = "posix-fallbacks")), path = "linux/mod.rs")]
+#[cfg_attr(any(not(target_os = "linux"), feature = "posix-fallbacks"), path = "posix/mod.rs")]
+mod system;
+
+pub(crate) use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
+use system::abstract_address;
+pub use system::{
+    CAN_ADOPT_ORPHANS, Process, all_processes, become_subreaper, current_exe, die_with_parent, exec_ignoring_sigpipe,
+    offer_pipes, parent_of, receive_pipes, set_parent_death_signal, start_notify_relay,
+};
+
+/// The environment variable with the address of systemd's socket: a path, or an abstract name prefixed with `@`.
+pub const NOTIFY_SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
+
+/// A row of the process table.
+pub struct ProcessEntry {
+    pub process: Process,
+    pub parent: Pid,
+    /// The process group, if it is needed to find orphans (see [`CAN_ADOPT_ORPHANS`]).
+    pub group: Option<Pid>,
+}
+
+/// Returns the address in `NOTIFY_SOCKET`, or `None` if the variable is unset or empty.
+pub fn notify_socket_address() -> Option<io::Result<SocketAddr>> {
+    let address = std::env::var_os(NOTIFY_SOCKET_VARIABLE).filter(|address| !address.is_empty())?;
+    Some(match address.as_bytes() {
+        [b'@', name @ ..] => abstract_address(name),
+        _ => SocketAddr::from_pathname(&address),
+    })
+}
+
+/// Returns the hostname of this machine or container, or an empty string if it cannot be read.
+pub fn hostname() -> String {
+    nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
+}

@@ -1,0 +1,60 @@
+//! The fallbacks for systems other than Linux. docs/reference/macos.md lists what they do not guarantee.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use rustix::process::{Signal, getpid, getppid, kill_process};
+
+mod pipe_transfer;
+mod processes;
+
+pub use std::env::current_exe;
+
+pub use pipe_transfer::{offer_pipes, receive_pipes};
+pub use processes::{Process, all_processes, parent_of};
+
+/// Orphans become children of the init process, so only their process group identifies them.
+pub const CAN_ADOPT_ORPHANS: bool = false;
+const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Does nothing: POSIX has no subreapers.
+pub fn become_subreaper() {}
+
+/// Does nothing: POSIX has no parent-death signal.
+pub fn set_parent_death_signal(_: Signal) {}
+
+/// Kills this process soon after its parent exits. If it is stopped, it must lead a process group: the kernel resumes a
+/// group that becomes orphaned.
+pub fn die_with_parent() {
+    let parent = getppid();
+    let _best_effort = std::thread::Builder::new().name("parent-watch".to_owned()).spawn(move || {
+        while getppid() == parent {
+            std::thread::sleep(PARENT_POLL_INTERVAL);
+        }
+        kill_process(getpid(), Signal::KILL)
+    });
+}
+
+/// Execs `command` through a shell, because `Command::exec` restores the default action for SIGPIPE.
+pub fn exec_ignoring_sigpipe(
+    command: &[OsString],
+    environment: impl Iterator<Item = (OsString, OsString)>,
+) -> io::Result<Infallible> {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", r#"trap '' PIPE; exec "$@""#, "leasehold"]).args(command);
+    Err(shell.env_clear().envs(environment).exec())
+}
+
+pub(super) fn abstract_address(_: &[u8]) -> io::Result<SocketAddr> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "abstract sockets exist only on Linux"))
+}
+
+/// Returns `None`, because systemd runs only on Linux.
+pub fn start_notify_relay() -> Option<String> {
+    None
+}

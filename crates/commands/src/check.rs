@@ -1,0 +1,62 @@
+//! `leasehold check`: checks whether a fencing token is still current.
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, format_duration_ms, print_notice, sanitize};
+use leasehold_client::Token;
+use leasehold_json::{LossJson, mode_name};
+use serde::Serialize;
+
+use super::lock_format::loss_text;
+use super::print_result;
+
+#[derive(Debug, clap::Args)]
+pub struct CheckArgs {
+    /// Lock name
+    name: String,
+    /// Fencing token to check
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    token: u64,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct CheckJson<'a> {
+    #[serde(rename = "current")]
+    is_current: bool,
+    mode: Option<String>,
+    left_ms: u64,
+    #[serde(rename = "lost")]
+    loss: Option<LossJson<'a>>,
+    revision: u64,
+}
+
+pub(super) async fn run(args: CheckArgs) -> Result<Exit, Failure> {
+    let client = connectivity::connect(&args.client).await?;
+    let response = client.check_token(&args.name, Token(args.token)).await?;
+    let mode = response.current.then(|| mode_name(response.mode()));
+    if !response.current {
+        let loss_suffix = response.loss.as_ref().map_or(String::new(), |loss| format!("; {}", loss_text(loss)));
+        let name = sanitize(&args.name);
+        print_notice(&format!("leasehold: {name} is not held with token {}{loss_suffix}", args.token));
+    }
+    let (left_ms, lost) = (response.left_ms, response.loss.as_ref().map(Into::into));
+    let json = CheckJson {
+        is_current: response.current,
+        mode: mode.clone(),
+        left_ms,
+        loss: lost,
+        revision: response.revision,
+    };
+    print_result(args.output.output, &json, || {
+        let (current, left) =
+            if response.current { ("yes", format_duration_ms(left_ms)) } else { ("no", String::new()) };
+        let row = [args.name, args.token.to_string(), current.to_owned(), mode.unwrap_or_default(), left];
+        output::print_table(["LOCK", "TOKEN", "CURRENT", "MODE", "LEFT"], [row]);
+    })?;
+    Ok(if response.current { Exit::Ok } else { Exit::Rejected })
+}

@@ -1,0 +1,92 @@
+//! `leasehold cluster can-stop`: checks whether a node can stop without a loss of quorum.
+//!
+//! The Helm chart runs this command as a `preStop` hook. Kubernetes ignores the exit code and stops the node once the
+//! command exits, so `--wait` must outlast brief disruptions, but give up early if waiting cannot help.
+
+use std::time::Duration;
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
+use leasehold_cli::output::{self, Format};
+use leasehold_client::clock::Clock;
+use serde::Serialize;
+
+use super::health::{POLL_INTERVAL, explain_outage};
+
+pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it; 69 if the cluster is \
+     unreachable or has no quorum; 65 if the node is unknown or a token is required.\n\nWith --wait, concurrent \
+     commands take turns through the lock \"stopping\" in the namespace \"leasehold\": stop the node within 15s. The \
+     wait fails at once in a cluster of fewer than three nodes, and after 20s in which there is no quorum or all \
+     remaining nodes are waiting to stop.";
+
+/// How long to keep waiting while there is no quorum or all nodes are stopping. This is long enough for an election to
+/// finish, and for the stop queue entries of restarted nodes to expire.
+const STALL_TIMEOUT: Duration = RESERVATION_TTL.saturating_add(Duration::from_secs(5));
+
+#[derive(Debug, clap::Args)]
+pub struct CanStopArgs {
+    /// Node id (default: the node at --endpoints, which must then be a single address)
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    node: Option<u64>,
+    /// Wait at most this long until the node can stop
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct CanStopJson<'a> {
+    can_stop: bool,
+    reason: &'a str,
+}
+
+pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
+    let options = args.connection.client_options();
+    if args.node.is_none() && options.endpoints.len() > 1 {
+        return Err(Failure::usage("NODE is required with several endpoints: pass a node id, or a single endpoint"));
+    }
+    let (wait, clock) = (args.wait.unwrap_or_default(), Clock::system());
+    let mut check = StopCheck::new(options.clone(), args.node, !wait.is_zero());
+    let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
+    let (verdict, reason) = loop {
+        let (verdict, reason) = match Box::pin(check.run()).await {
+            Ok(checked) => checked,
+            Err(error) => (Verdict::Unavailable, format!("unavailable: {}", explain_outage(&options, error).await?)),
+        };
+        let now = clock.now();
+        let is_stalled = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable);
+        stalled_since = is_stalled.then(|| stalled_since.unwrap_or(now));
+        if matches!(verdict, Verdict::Safe | Verdict::ClusterTooSmall)
+            || stalled_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT)
+        {
+            break (verdict, reason);
+        }
+        if now.since(start) >= wait {
+            // Leave the queue. Otherwise two retrying scripts would block each other with the entries of their failed
+            // attempts.
+            check.leave().await;
+            break (verdict, reason);
+        }
+        if reason != printed {
+            output::print_notice(&format!("leasehold: waiting: {reason}"));
+            printed = reason;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    if let Some(rejection) = &check.queue_rejection {
+        output::print_notice(&format!("leasehold: cannot check whether other nodes are about to stop: {rejection}"));
+    }
+    match args.output.output {
+        Format::Json => output::print_json(&CanStopJson { can_stop: verdict == Verdict::Safe, reason: &reason })?,
+        Format::Table => output::print_output(&reason),
+    };
+    Ok(match verdict {
+        Verdict::Safe => Exit::Ok,
+        Verdict::NeededForQuorum | Verdict::AllStopping | Verdict::ClusterTooSmall => EXIT_TEMPFAIL,
+        Verdict::Unavailable => Exit::Unavailable,
+    })
+}

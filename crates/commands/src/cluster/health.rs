@@ -1,0 +1,62 @@
+//! `leasehold cluster health`: reports the cluster's health through the exit code.
+
+use std::time::Duration;
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::health::{CheckError, HealthReport, fetch_status};
+use leasehold_cli::output::{self, Format};
+use leasehold_client::ClientOptions;
+use leasehold_client::clock::Clock;
+
+pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, and after the stated number of failures; \
+     75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, or a link is \
+     broken; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required.";
+
+/// How often `--wait` checks the cluster.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, clap::Args)]
+pub struct HealthArgs {
+    /// Wait at most this long for the cluster to become healthy
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
+    let (options, clock) = (args.connection.client_options(), Clock::system());
+    let start = clock.now();
+    let report = loop {
+        let report = match fetch_status(&options).await {
+            Ok(status) => HealthReport::from_status(&status),
+            Err(error) => HealthReport::unavailable(explain_outage(&options, error).await?),
+        };
+        if report.exit == Exit::Ok || clock.now().since(start) >= args.wait.unwrap_or_default() {
+            break report;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    match args.output.output {
+        Format::Json => output::print_json(&report)?,
+        Format::Table => output::print_output(&format!("{}: {}", report.health, report.reason)),
+    };
+    Ok(report.exit)
+}
+
+/// Returns why the cluster is unavailable, or fails if a retry cannot help.
+pub(super) async fn explain_outage(options: &ClientOptions, error: CheckError) -> Result<String, Failure> {
+    match error {
+        CheckError::Rejected(message) => Err(Failure::new(Exit::Rejected, message)),
+        CheckError::NoStatus(error) => match connectivity::diagnose_error(options, error).await {
+            Failure { exit: Exit::Unavailable, message, .. } => {
+                Ok(message.trim_start_matches("unavailable: ").to_owned())
+            }
+            failure => Err(failure),
+        },
+    }
+}

@@ -1,0 +1,42 @@
+//! `leasehold force-release`: releases a lock that another client holds, or ends a reservation.
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, print_notice, sanitize};
+use leasehold_client::Token;
+use leasehold_json::{ForceReleaseJson, reason_name};
+
+use super::{print_result, reason_suffix};
+
+#[derive(Debug, clap::Args)]
+pub struct ForceReleaseArgs {
+    /// Lock name
+    name: String,
+    /// Fencing token of the grant or reservation to end, as shown by `get`; a later grant is not affected
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    token: u64,
+    /// Reason, which is logged and shown to the holder
+    #[arg(long)]
+    reason: String,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: ForceReleaseArgs) -> Result<Exit, Failure> {
+    let client = connectivity::connect(&args.client).await?;
+    let response = client.force_release(&args.name, Token(args.token), &args.reason).await?;
+    if !response.released {
+        let (name, suffix) = (sanitize(&args.name), reason_suffix(response.reason));
+        print_notice(&format!("leasehold: {name} is not held with token {}{suffix}", args.token));
+    }
+    let json = ForceReleaseJson::new(response.released, response.reason.unwrap_or_default());
+    print_result(args.output.output, &json, || {
+        let reason = response.reason.and_then(reason_name).unwrap_or_default();
+        let row = [args.name, response.released.to_string(), reason];
+        output::print_table(["LOCK", "RELEASED", "REASON"], [row]);
+    })?;
+    Ok(Exit::Ok)
+}

@@ -1,0 +1,98 @@
+//! `leasehold redis`: maps Redis databases to namespaces, and moves locks from and to a Redis.
+
+use clap::builder::NonEmptyStringValueParser;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output;
+use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
+use leasehold_redis_copy::{self as copy, CopyArgs, Direction};
+use serde::Serialize;
+
+use super::{SettingArgs, diagnose, print_result};
+
+/// The highest database number that a node accepts.
+pub const REDIS_DATABASE_MAX: u32 = 255;
+const HEADER: [&str; 2] = ["DATABASE", "NAMESPACE"];
+
+#[derive(Debug, clap::Subcommand)]
+pub enum RedisCommand {
+    /// List the mapped databases whose namespaces you may read
+    Databases(SettingArgs),
+    /// Map a database to a namespace on all nodes, so that Redis clients can select it
+    Map {
+        /// Database number, from 1 to 255
+        #[arg(value_parser = parse_database)]
+        database: u32,
+        /// Namespace for the locks of this database; clients need access to it
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        namespace: String,
+        #[command(flatten)]
+        common: SettingArgs,
+    },
+    /// Remove the mapping of a database; rejected while its namespace has locks or sessions
+    Unmap {
+        /// Database number, from 1 to 255
+        #[arg(value_parser = parse_database)]
+        database: u32,
+        #[command(flatten)]
+        common: SettingArgs,
+    },
+    /// Copy live locks from a Redis to the cluster, after its lock clients were disconnected (see docs/migrate.md)
+    Import(Box<CopyArgs>),
+    /// Copy live locks from the cluster to a Redis, after their clients were disconnected (see docs/migrate.md)
+    Export(Box<CopyArgs>),
+}
+
+#[derive(Debug, Serialize)]
+struct MappingJson {
+    database: u32,
+    /// `None` if `unmap` found no mapping.
+    namespace: Option<String>,
+}
+
+impl MappingJson {
+    fn from_setting(setting: Setting) -> Option<Self> {
+        let SettingKind::RedisDatabase(RedisDatabase { database, namespace }) = setting.kind? else { return None };
+        Some(Self { database, namespace: Some(namespace).filter(|name| !name.is_empty()) })
+    }
+
+    fn row(&self) -> [String; 2] {
+        [self.database.to_string(), self.namespace.as_deref().unwrap_or("-").to_owned()]
+    }
+}
+
+pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
+    let setting =
+        |database, namespace| Setting { kind: Some(SettingKind::RedisDatabase(RedisDatabase { database, namespace })) };
+    let (change, header, args) = match command {
+        RedisCommand::Databases(args) => return list(args).await,
+        RedisCommand::Import(args) => return copy::run(Direction::Import, &args).await,
+        RedisCommand::Export(args) => return copy::run(Direction::Export, &args).await,
+        RedisCommand::Map { database, namespace, common } => {
+            (SettingChange::Set(setting(database, namespace)), HEADER, common)
+        }
+        RedisCommand::Unmap { database, common } => {
+            (SettingChange::Remove(setting(database, String::new())), ["DATABASE", "UNMAPPED FROM"], common)
+        }
+    };
+    let options = args.connection.client_options();
+    let changed = diagnose(&options, change_setting(&options, change).await).await?;
+    let mapping = changed.setting.and_then(MappingJson::from_setting);
+    print_result(args.output.output, &mapping, || output::print_table(header, mapping.iter().map(MappingJson::row)))?;
+    Ok(Exit::Ok)
+}
+
+async fn list(args: SettingArgs) -> Result<Exit, Failure> {
+    let options = args.connection.client_options();
+    let settings = diagnose(&options, settings(&options).await).await?;
+    let mappings: Vec<_> = settings.into_iter().filter_map(MappingJson::from_setting).collect();
+    print_result(args.output.output, &mappings, || output::print_table(HEADER, mappings.iter().map(MappingJson::row)))?;
+    Ok(Exit::Ok)
+}
+
+fn parse_database(text: &str) -> Result<u32, String> {
+    match text.parse() {
+        Ok(0) => Err("database 0 always uses the namespace of the client's credential".to_owned()),
+        Ok(database @ 1..=REDIS_DATABASE_MAX) => Ok(database),
+        _ => Err(format!("expected a number from 1 to {REDIS_DATABASE_MAX}")),
+    }
+}

@@ -1,0 +1,68 @@
+//! `leasehold set-value`: replaces the value published with a grant.
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::connectivity;
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, print_notice, sanitize};
+use leasehold_client::{Token, ValueSet};
+use leasehold_json::reason_name;
+use serde::Serialize;
+
+use super::{print_result, reason_suffix};
+
+#[derive(Debug, clap::Args)]
+pub struct SetValueArgs {
+    /// Lock name
+    name: String,
+    /// Fencing token of the grant whose value to set
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    token: u64,
+    /// New value
+    value: String,
+    /// Set the value only if this is its current version (0 for a new grant, incremented by each change)
+    #[arg(long)]
+    version: u64,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct SetValueJson {
+    #[serde(rename = "set")]
+    was_set: bool,
+    /// The current version, or `None` if the grant has ended.
+    version: Option<u64>,
+    reason: Option<String>,
+}
+
+pub(super) async fn run(args: SetValueArgs) -> Result<Exit, Failure> {
+    let SetValueArgs { name, token, value, version, client, output } = args;
+    let client = connectivity::connect(&client).await?;
+    let response = client.set_value(&name, Token(token), version, value.as_bytes()).await.map_err(|error| {
+        let Failure { exit, message, outcome_unknown } = error.into();
+        // This subcommand takes the value as a positional argument, not as a flag.
+        let message = message.strip_prefix("--value").map(|rest| format!("VALUE{rest}")).unwrap_or(message);
+        Failure { exit, message, outcome_unknown }
+    })?;
+    let shown = sanitize(&name);
+    let json = match response {
+        ValueSet::Set { version } => SetValueJson { was_set: true, version: Some(version), reason: None },
+        ValueSet::Conflict { version: current } => {
+            print_notice(&format!(
+                "leasehold: version conflict on {shown}: its value is at version {current}, not {version}"
+            ));
+            SetValueJson { was_set: false, version: Some(current), reason: None }
+        }
+        ValueSet::NotHeld { reason } => {
+            print_notice(&format!("leasehold: {shown} is not held with token {token}{}", reason_suffix(reason)));
+            SetValueJson { was_set: false, version: None, reason: reason.and_then(reason_name) }
+        }
+    };
+    print_result(output.output, &json, || {
+        let version = json.version.map_or(String::new(), |version| version.to_string());
+        output::print_table(["LOCK", "SET", "VERSION"], [[name, json.was_set.to_string(), version]]);
+    })?;
+    Ok(if json.was_set { Exit::Ok } else { Exit::Rejected })
+}

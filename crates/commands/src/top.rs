@@ -1,0 +1,111 @@
+//! `leasehold top`: shows the busiest locks, namespaces and principals.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format, format_age_ms, print_notice, print_output};
+use leasehold_client::{Error, TopEntry, TopResponse};
+use leasehold_json::TopJson;
+
+use super::{diagnose, print_result};
+
+pub(crate) const HELP: &str = "CALLS, CONTENDED and RATE LIMITED are estimates for the last minute, summed over all \
+ nodes. CONTENDED counts failed try-locks and requests that had to queue. WAITERS and HELD are the current queue \
+ length and the age of the oldest holder. To slow down a principal, use `leasehold rate-limit`.";
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
+const LIMIT_DEFAULT: u32 = 10;
+const TABLE_COUNT: u32 = 4;
+/// The title, a warning, the cursor's line, and a blank line and header for each table.
+const FIXED_LINES: u32 = 3 + 2 * TABLE_COUNT;
+
+#[derive(Debug, clap::Args)]
+pub struct TopArgs {
+    /// Print once and exit; the default with -o json, or if stdout is not a terminal
+    #[arg(long)]
+    once: bool,
+    /// Rows per table (default: 10, or fewer to fit the terminal)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
+    limit: Option<u32>,
+    /// Only this namespace (default: every namespace that you can read)
+    #[arg(long)]
+    namespace: Option<String>,
+    /// The default; accepted for consistency with `ls` and `tracked`
+    #[arg(short = 'A', long = "all-namespaces", hide = true, conflicts_with = "namespace")]
+    _all_namespaces: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: TopArgs) -> Result<Exit, Failure> {
+    let options = args.connection.client_options();
+    let fetch =
+        |default_limit| leasehold_client::top(&options, args.namespace.as_deref(), args.limit.unwrap_or(default_limit));
+    if args.once || args.output.output == Format::Json || !io::stdout().is_terminal() {
+        let top = diagnose(&options, fetch(LIMIT_DEFAULT).await).await?;
+        print_result(args.output.output, &TopJson::from(&top), || print_tables(&top, ""))?;
+        return Ok(Exit::Ok);
+    }
+    let mut has_connected = false;
+    loop {
+        match fetch(rows_per_table()).await {
+            Err(error @ Error::Unavailable { .. }) if has_connected => {
+                output::print_bytes(CLEAR_SCREEN);
+                print_notice(&format!("leasehold: {error}; retrying"));
+            }
+            result => {
+                let top = diagnose(&options, result).await?;
+                if !output::print_bytes(CLEAR_SCREEN) {
+                    return Ok(Exit::Ok);
+                }
+                print_tables(&top, " (Ctrl-C to quit)");
+                has_connected = true;
+            }
+        }
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+fn rows_per_table() -> u32 {
+    match rustix::termios::tcgetwinsize(io::stdout()).map(|size| u32::from(size.ws_row)) {
+        Ok(0) | Err(_) => LIMIT_DEFAULT,
+        Ok(height) => (height.saturating_sub(FIXED_LINES) / TABLE_COUNT).clamp(1, LIMIT_DEFAULT),
+    }
+}
+
+fn print_tables(top: &TopResponse, title_suffix: &str) {
+    print_output(&format!("Activity in the last {}{title_suffix}", format_age_ms(top.window_ms)));
+    for (title, locks) in [("CONTENDED LOCK", &top.contended_locks), ("BUSIEST LOCK", &top.busiest_locks)] {
+        print_section([title, "NAMESPACE", "CALLS", "CONTENDED", "WAITERS", "HELD"], locks, lock_row);
+    }
+    let header = |title| [title, "CALLS", "CONTENDED", "RATE LIMITED"];
+    print_section(header("NAMESPACE"), &top.namespaces, |entry| load_row(&entry.namespace, entry));
+    print_section(header("PRINCIPAL"), &top.principals, |entry| load_row(&entry.name, entry));
+    if !top.missing_nodes.is_empty() {
+        let nodes: Vec<_> = top.missing_nodes.iter().map(|node| format!("node {node}")).collect();
+        print_notice(&format!("leasehold: the counts omit {} (unreachable, or an older version)", nodes.join(", ")));
+    }
+}
+
+fn print_section<const N: usize>(header: [&str; N], entries: &[TopEntry], row: impl Fn(&TopEntry) -> [String; N]) {
+    print_output("");
+    output::print_table(header, entries.iter().map(row));
+    if entries.is_empty() {
+        print_output("(none)");
+    }
+}
+
+fn lock_row(lock: &TopEntry) -> [String; 6] {
+    let held = if lock.held_ms == 0 { "-".to_owned() } else { format_age_ms(lock.held_ms) };
+    let (calls, contended) = (lock.calls.to_string(), lock.contended.to_string());
+    [lock.name.clone(), lock.namespace.clone(), calls, contended, lock.waiters.to_string(), held]
+}
+
+fn load_row(name: &str, entry: &TopEntry) -> [String; 4] {
+    [name.to_owned(), entry.calls.to_string(), entry.contended.to_string(), entry.rate_limited.to_string()]
+}

@@ -1,0 +1,107 @@
+//! `leasehold tracked`: shows the state and last grant of each tracked lock.
+
+use leasehold_cli::args::{ClientArgs, OutputArgs};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, format_age_ms, format_duration_ms, print_notice, print_output};
+use leasehold_client::{ListTrackedResponse, TrackedLock, TrackedPattern, tracked_locks};
+use leasehold_json::TrackedJson;
+
+use super::history::outcome_text;
+use super::{diagnose, print_result};
+
+pub(crate) const HELP: &str = "STATE is ok, or lists problems: last run failed, and the thresholds of `leasehold track` \
+ that are exceeded (overdue, no recent success, held too long, waiting too long). A success is a release with the exit \
+ status 0, or without one. OWNER, HELD and OUTCOME describe the oldest holder or, if the lock is free, the last grant. \
+ FAILED TRIES counts the try-locks that found the lock held, since each node started.";
+
+pub(super) const PATTERN_HEADER: [&str; 6] =
+    ["NAMESPACE", "PATTERN", "EXPECT EVERY", "HELD MAX", "WAIT MAX", "METRICS"];
+const LOCK_HEADER: [&str; 10] =
+    ["NAMESPACE", "LOCK", "STATE", "LAST GRANT", "OWNER", "HELD", "OUTCOME", "WAITERS", "FAILED TRIES", "LAST SUCCESS"];
+
+#[derive(Debug, clap::Args)]
+pub struct TrackedArgs {
+    /// List the tracked locks of every namespace that you can read
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
+    #[command(flatten)]
+    client: ClientArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub(super) async fn run(args: TrackedArgs) -> Result<Exit, Failure> {
+    let options = args.client.options();
+    let namespace = (!args.all_namespaces).then_some(options.namespace.as_str());
+    let tracked = diagnose(&options, tracked_locks(&options, namespace, 1).await).await?;
+    print_result(args.output.output, &TrackedJson::from(&tracked), || print_tables(&tracked, namespace))?;
+    Ok(Exit::Ok)
+}
+
+fn print_tables(tracked: &ListTrackedResponse, namespace: Option<&str>) {
+    if tracked.patterns.is_empty() {
+        let scope = namespace.map_or(String::new(), |name| format!(" in namespace {name:?} (-A lists all namespaces)"));
+        return print_notice(&format!("leasehold: no tracked locks{scope}: add one with `leasehold track NAME`"));
+    }
+    output::print_table(LOCK_HEADER, tracked.locks.iter().map(|lock| lock_row(lock, tracked.now_unix_ms)));
+    print_output("");
+    let patterns = tracked.patterns.iter().filter_map(|status| Some((status.pattern.as_ref()?, status)));
+    output::print_table(PATTERN_HEADER, patterns.clone().map(|(pattern, _)| pattern_row(pattern)));
+    for (TrackedPattern { namespace, pattern, .. }, status) in patterns {
+        let problem = match status.lock_count {
+            count if status.full => {
+                format!("is full at {count} locks, so new ones are not tracked: use narrower patterns")
+            }
+            0 => "has not matched a grant yet".to_owned(),
+            _ => continue,
+        };
+        print_notice(&format!("leasehold: {pattern:?} in namespace {namespace:?} {problem}"));
+    }
+}
+
+pub(super) fn pattern_row(tracked: &TrackedPattern) -> [String; PATTERN_HEADER.len()] {
+    let threshold = |ms| if ms == 0 { "-".to_owned() } else { format_duration_ms(ms) };
+    [
+        tracked.namespace.clone(),
+        tracked.pattern.clone(),
+        threshold(tracked.expect_every_ms),
+        threshold(tracked.held_max_ms),
+        threshold(tracked.wait_max_ms),
+        if tracked.without_metrics { "no" } else { "yes" }.to_owned(),
+    ]
+}
+
+fn lock_row(lock: &TrackedLock, now_unix_ms: u64) -> [String; LOCK_HEADER.len()] {
+    let age = |unix_ms| format_age_ms(now_unix_ms.saturating_sub(unix_ms));
+    // A node of an older build reports neither successes nor failures. Each of its releases is a success.
+    let last_success_unix_ms =
+        lock.last_success_unix_ms.or(lock.last_released_unix_ms.filter(|_| !lock.last_run_failed));
+    let [last_grant, last_success] = [lock.last_granted_unix_ms, last_success_unix_ms].map(|last| match last {
+        Some(unix_ms) => format!("{} ago", age(unix_ms)),
+        None => format!("none in {}", age(lock.since_unix_ms)),
+    });
+    let [owner, held, outcome] = match lock.runs.first() {
+        // Of several holders, the oldest is the one that `--held-max` applies to.
+        _ if lock.holders > 0 => [lock.owner.clone(), format_age_ms(lock.held_ms), "still held".to_owned()],
+        Some(run) => [run.owner.clone(), format_age_ms(run.held_ms()), outcome_text(run)],
+        None => ["-"; 3].map(str::to_owned),
+    };
+    let waiters = match lock.waiters {
+        0 => "0".to_owned(),
+        count => format!("{count} ({})", format_age_ms(lock.longest_wait_ms)),
+    };
+    let (namespace, name, failed_tries) = (lock.namespace.clone(), lock.name.clone(), lock.failed_tries.to_string());
+    [namespace, name, state_text(lock), last_grant, owner, held, outcome, waiters, failed_tries, last_success]
+}
+
+fn state_text(lock: &TrackedLock) -> String {
+    let checks = [
+        (lock.last_run_failed, "last run failed"),
+        (lock.overdue, "overdue"),
+        (lock.success_overdue && !lock.overdue, "no recent success"),
+        (lock.held_too_long, "held too long"),
+        (lock.waiting_too_long, "waiting too long"),
+    ];
+    let problems: Vec<_> = checks.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
+    if problems.is_empty() { "ok".to_owned() } else { problems.join(", ") }
+}
