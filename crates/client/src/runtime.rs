@@ -26,13 +26,16 @@ impl Spawner {
 
     /// Spawns an untracked task, which may run for as long as the client lives.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // tokio's task code is compiled for each type of future. Erasing the type saves that in debug builds.
+        #[cfg(debug_assertions)]
+        let task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(task);
         self.handle.spawn(task);
     }
 
     /// Spawns a task that [`Spawner::wait_for_tracked_tasks`] waits for.
     pub(crate) fn spawn_tracked(&self, task: impl Future<Output = ()> + Send + 'static) {
         let count = CountGuard::increment(&self.tracked_tasks);
-        self.handle.spawn(async move {
+        self.spawn(async move {
             let _count = count;
             task.await;
         });

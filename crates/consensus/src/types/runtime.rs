@@ -23,6 +23,9 @@ use crate::types::timing::{AdaptiveTiming, RaftInstant};
 
 /// Spawns a task. All server tasks are spawned through this function.
 pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    // tokio's task code is compiled four times for each type of future. Erasing the type saves that in debug builds.
+    #[cfg(debug_assertions)]
+    let task: futures_util::future::BoxFuture<'static, T> = Box::pin(task);
     tokio::spawn(task)
 }
 
@@ -30,8 +33,10 @@ pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) 
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     if simulation::is_running() {
         let done = work();
-        return tokio::spawn(async move { done });
+        return spawn(async move { done });
     }
+    #[cfg(debug_assertions)]
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     tokio::task::spawn_blocking(work)
 }
 
@@ -80,8 +85,8 @@ impl AsyncRuntime for Runtime {
         T::Output: OptionalSend + 'static,
     {
         match term::current_clock().zip(AdaptiveTiming::with_current(Arc::clone)) {
-            Some((clock, timing)) => TokioRuntime::spawn(term::with_clock(clock, timing.scope(future))),
-            None => TokioRuntime::spawn(future),
+            Some((clock, timing)) => spawn(term::with_clock(clock, timing.scope(future))),
+            None => spawn(future),
         }
     }
 
