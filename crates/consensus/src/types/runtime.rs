@@ -7,6 +7,7 @@
 //! - tokio without its LIFO slot: 0.8. Its single-threaded scheduler: 0.9 to 1.04.
 //! - Custom channels around openraft: 0.98 to 1.01, despite 9 % fewer instructions.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
@@ -29,9 +30,18 @@ pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) 
     tokio::spawn(task)
 }
 
+thread_local! {
+    static IS_BLOCKING_WORK_INLINE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes [`spawn_blocking`] on this thread run its work inline. For tests whose clock must not advance meanwhile.
+pub fn set_blocking_work_inline(is_inline: bool) {
+    IS_BLOCKING_WORK_INLINE.set(is_inline);
+}
+
 /// Runs blocking file I/O outside the async worker threads. A simulation is single-threaded, so it runs `work` inline.
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    if simulation::is_running() {
+    if simulation::is_running() || IS_BLOCKING_WORK_INLINE.get() {
         let done = work();
         return spawn(async move { done });
     }

@@ -13,7 +13,7 @@ async fn wipe_and_restart(cluster: &mut Cluster) {
 }
 
 /// On most machines, this bootstraps several times within one second.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn immediate_rebootstrap_does_not_reuse_tokens() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let mut last = FencingToken(0);
@@ -27,7 +27,7 @@ async fn immediate_rebootstrap_does_not_reuse_tokens() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn bootstrap_waits_while_clock_is_before_build_time() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let before = cluster.acquire(1, "a").await;
@@ -47,7 +47,7 @@ async fn bootstrap_waits_while_clock_is_before_build_time() {
 }
 
 /// Node 1 bootstraps the cluster, and is usually the first leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn bootstrap_ignores_one_wrong_clock_of_three() {
     for (wrong, skew_s) in [(1, -SKEW_S), (1, SKEW_S), (1, i64::MIN), (3, -SKEW_S)] {
         let mut cluster = Cluster::new_stopped(3).await;

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 
 use crate::slow_disk::SlowDisks;
 use crate::slow_link::{self, PauseSignal};
+use crate::virtual_time;
 
 /// Timeout for any single operation in a test.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -162,7 +163,7 @@ impl Cluster {
         cluster
     }
 
-    /// Sets a node's wall clock this many seconds ahead of the real time, whether or not the node is running.
+    /// Sets a node's wall clock this many seconds ahead of the test's, whether or not the node is running.
     pub(crate) fn skew_clock(&mut self, id: u64, skew_s: i64) {
         self.clock_skews_s.entry(id).or_default().store(skew_s, Ordering::Relaxed);
     }
@@ -184,10 +185,10 @@ impl Cluster {
         }
     }
 
-    /// Acquires a lock, and asserts that its token and the term follow the real time and not a skewed clock.
+    /// Acquires a lock, and asserts that its token and the term follow the test's clock and not a skewed clock.
     pub(crate) async fn acquire_and_check_clock(&mut self, via: u64, name: &str) -> FencingToken {
         let token = self.acquire(via, name).await;
-        let now_s = Clock::system().unix_time().as_secs();
+        let now_s = virtual_time::clock().await.unix_time().as_secs();
         let is_now = |unix_s: u64| unix_s.abs_diff(now_s) < SKEW_S.unsigned_abs() / 2;
         assert!(is_now(token.0 >> 20), "{name}: token time is {}, now is {now_s}", token.0 >> 20);
         // The term of a cluster's first leader contains no timestamp.
@@ -229,11 +230,11 @@ impl Cluster {
     }
 
     pub(crate) async fn launch(&mut self, id: u64, listener: TcpListener) -> Result<(), StartError> {
+        let base = virtual_time::clock().await;
         if !self.nodes.contains_key(&id) {
             self.wait_for_dir_unlock(id).await;
         }
-        let clock =
-            SkewedClock { base: Clock::system(), skew_s: Arc::clone(self.clock_skews_s.entry(id).or_default()) };
+        let clock = SkewedClock { base, skew_s: Arc::clone(self.clock_skews_s.entry(id).or_default()) };
         let options = NodeOptions {
             node_id: id,
             data_dir: self.data_dir(id),

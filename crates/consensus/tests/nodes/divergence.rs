@@ -68,7 +68,7 @@ async fn assert_restart_fails(cluster: &mut Cluster, id: u64) {
 /// Timeout that allows for several rounds of state hash comparison.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(8);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn diverged_node_stops_and_cannot_restart() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let token = cluster.acquire(1, "held").await;
@@ -102,7 +102,7 @@ async fn diverged_node_stops_and_cannot_restart() {
     debug::dump_log(&cluster.data_dir(3), &mut Vec::new()).unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn diverged_leader_stops() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "held").await;
@@ -123,7 +123,7 @@ async fn diverged_leader_stops() {
     cluster.acquire(2, "under another leader").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn two_diverged_nodes_stop_serving_without_tiebreaker() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "held").await;
@@ -189,7 +189,8 @@ async fn wait_for_comparisons(cluster: &Cluster, extra_count: u64) -> u64 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), enough).await.expect("too few comparisons");
+        let waited = tokio::time::timeout(Duration::from_secs(60), enough).await;
+        assert!(waited.is_ok(), "too few comparisons on node {id}: {:?}", node.status().await);
         let comparisons = node.divergence_stats();
         assert_eq!(comparisons.mismatch_count, 0, "node {id}: {comparisons:?}");
         total += comparisons.comparison_count;
@@ -197,11 +198,14 @@ async fn wait_for_comparisons(cluster: &Cluster, extra_count: u64) -> u64 {
     total
 }
 
-/// Takes longer than 5 s: nodes compare state hashes every two seconds, and the test needs several rounds.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// Nodes compare state hashes every two seconds, and the test needs several rounds.
+#[tokio::test]
 async fn restarts_and_snapshots_under_load_cause_no_divergence() {
     let tuning = Tuning { snapshot_entries: 200, keep_entries: 50, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
+    // The others cannot replace a first leader that has not yet contacted them.
+    cluster.acquire(1, "bootstrapped").await;
+    cluster.wait_for_catch_up().await;
     let mut total = 0;
     for turn in 0..2 {
         let leader = cluster.wait_for_leader().await;

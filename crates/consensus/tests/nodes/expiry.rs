@@ -12,10 +12,10 @@ use crate::cluster::{Cluster, TIMEOUT};
 const LEASE_COUNT: usize = 4 * EXPIRIES_PER_ENTRY_MAX;
 const TTL_MS: u64 = 1_000;
 
-fn count_held_locks(cluster: &Cluster, names: &[String]) -> usize {
+fn is_any_held(cluster: &Cluster, names: &[String]) -> bool {
     let state = cluster.nodes[&1].state();
-    let is_held = |name: &&String| state.get_lock("default", name).is_some_and(|lock| !lock.holders.is_empty());
-    names.iter().filter(is_held).count()
+    let is_held = |name: &String| state.get_lock("default", name).is_some_and(|lock| !lock.holders.is_empty());
+    names.iter().any(is_held)
 }
 
 async fn acquire_many(cluster: &mut Cluster, prefix: &str) -> Vec<String> {
@@ -39,7 +39,7 @@ async fn acquire_many(cluster: &mut Cluster, prefix: &str) -> Vec<String> {
 
 /// An entry with commands expires only a few grants, and the leader writes expiry-only entries only when no commands
 /// arrive. All grants must expire in both cases.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn mass_expiry_completes_when_busy_and_when_idle() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.wait_for_leader().await;
@@ -48,7 +48,7 @@ async fn mass_expiry_completes_when_busy_and_when_idle() {
     let names = acquire_many(&mut cluster, "beside").await;
     let mut calls = 0;
     let busy = async {
-        while count_held_locks(&cluster, &names) > 0 {
+        while is_any_held(&cluster, &names) {
             let ticks = (0..16).map(|_| cluster.submit(1, Operation::Tick));
             assert!(join_all(ticks).await.iter().all(|done| matches!(done, Ok(Outcome::Done))));
             calls += 1;
@@ -59,9 +59,10 @@ async fn mass_expiry_completes_when_busy_and_when_idle() {
 
     let names = acquire_many(&mut cluster, "idle").await;
     let idle = async {
-        while count_held_locks(&cluster, &names) > 0 {
+        while is_any_held(&cluster, &names) {
             // Reads do not write log entries.
             cluster.nodes[&1].read_barrier(deadline_after(TIMEOUT)).await.unwrap();
+            tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(TIMEOUT, idle).await.expect("leases should expire when idle");

@@ -18,7 +18,7 @@ async fn bootstrap_single_node(cluster: &mut Cluster, id: u64) {
 }
 
 /// The operator omits the peer flags on the first start and adds them later, so the nodes appear to be one cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
     let mut cluster = Cluster::new_stopped(3).await;
     for id in 1..=3 {
@@ -54,7 +54,7 @@ async fn separately_bootstrapped_nodes_detect_split_and_can_be_merged() {
     cluster.wait_for_tolerance(1, 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn foreign_node_does_not_stop_healthy_cluster() {
     let mut cluster = Cluster::new_stopped(3).await;
     bootstrap_single_node(&mut cluster, 3).await;

@@ -5,7 +5,7 @@ use tokio::net::TcpListener;
 
 use crate::cluster::Cluster;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn data_dir_of_another_node_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.wait_for_leader().await;
@@ -20,7 +20,7 @@ async fn data_dir_of_another_node_is_rejected() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn data_dir_in_use_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

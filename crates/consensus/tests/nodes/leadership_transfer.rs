@@ -15,7 +15,7 @@ async fn transfer_leader(cluster: &Cluster, via: u64, to: Option<u64>) -> Result
 }
 
 /// A command that the old leader accepted but did not replicate to the new one would have an unknown outcome.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn transfer_loses_no_commands() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -51,7 +51,7 @@ async fn transfer_loses_no_commands() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn transfer_to_stopped_node_is_rejected() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -66,7 +66,7 @@ async fn transfer_to_stopped_node_is_rejected() {
     assert_eq!(best, Ok(LeaderChange { leader: up, previous_leader: leader }), "the other node is down");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn transfer_to_rejoined_node_uses_its_node_number() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;

@@ -17,7 +17,7 @@ fn format_level(cluster: &Cluster, node: u64) -> u32 {
     cluster.nodes[&node].state().level()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn new_cluster_starts_at_highest_supported_level() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -30,7 +30,7 @@ async fn new_cluster_starts_at_highest_supported_level() {
     assert_eq!((status.level, status.nodes[0].level_max), (LEVEL_MAX, LEVEL_MAX));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn oldest_member_caps_level_until_upgraded() {
     let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(2, LEVEL_MIN)]).await;
     cluster.acquire(1, "founded").await;
@@ -77,7 +77,7 @@ async fn force_raise_level(cluster: &Cluster, via: u64) {
     assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn node_stops_before_applying_unsupported_level() {
     let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(3, LEVEL_MIN)]).await;
     let token = cluster.acquire(1, "held").await;
@@ -118,7 +118,7 @@ async fn node_stops_before_applying_unsupported_level() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn data_dir_of_higher_level_is_rejected_and_left_intact() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let token = cluster.acquire(1, "held").await;
@@ -142,7 +142,7 @@ async fn data_dir_of_higher_level_is_rejected_and_left_intact() {
     assert!(is_held_with_token(&cluster.nodes[&1], "held", token));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn snapshot_of_higher_level_stops_node_without_changing_state() {
     let tuning = Tuning { snapshot_entries: 60, keep_entries: 10, ..Tuning::default() };
     let mut cluster = Cluster::start_with_levels(3, tuning, &[(3, LEVEL_MIN)]).await;
@@ -176,7 +176,7 @@ async fn snapshot_of_higher_level_stops_node_without_changing_state() {
     assert!(cluster.nodes[&3].state().get_lock("default", "lock-699").is_some());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn higher_level_operation_succeeds_only_after_bootstrap() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     // The node becomes the leader shortly before it bootstraps the cluster, and only serves afterwards.

@@ -1,4 +1,4 @@
-//! Integration tests that run complete nodes in one process, over real sockets and files.
+//! Integration tests that run complete nodes in one process, over real sockets and files, on virtual time.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod bootstrap;
@@ -23,3 +23,4 @@ mod slow_disk;
 mod slow_link;
 mod status;
 mod submissions;
+mod virtual_time;

@@ -17,7 +17,7 @@ async fn member_ids(cluster: &Cluster, via: u64) -> Vec<(u64, u64)> {
     status.nodes.iter().map(|node| (node.id, node.raft_id.0)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn wiped_node_rejoins_with_new_raft_id() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let token = cluster.acquire(2, "held").await;
@@ -45,7 +45,7 @@ async fn wiped_node_rejoins_with_new_raft_id() {
 }
 
 /// Failing fast lets the client try other nodes, which may have a leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn joining_node_rejects_requests_immediately() {
     let mut cluster = Cluster::start(3, Tuning { leader_wait_max: 2 * TIMEOUT, ..Tuning::default() }).await;
     cluster.acquire(1, "founded").await;
@@ -64,7 +64,7 @@ async fn joining_node_rejects_requests_immediately() {
     assert!(matches!(cluster.nodes[&3].readiness(), Readiness::Unavailable(_)));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn cluster_survives_rolling_wipe_of_all_nodes() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let token = cluster.acquire(1, "held").await;
@@ -80,7 +80,7 @@ async fn cluster_survives_rolling_wipe_of_all_nodes() {
     assert!(member_ids(&cluster, 2).await.iter().all(|(id, member)| id != member));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn replaced_data_dir_is_rejected() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -110,7 +110,7 @@ async fn replaced_data_dir_is_rejected() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn duplicate_node_number_does_not_replace_live_member() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -128,7 +128,7 @@ async fn duplicate_node_number_does_not_replace_live_member() {
     drop((first, dir));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn outdated_build_cannot_join() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -154,7 +154,7 @@ async fn move_node(cluster: &mut Cluster, id: u64) -> TcpListener {
     cluster.assign_new_address(id).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn cluster_survives_simultaneous_address_change() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let token = cluster.acquire(1, "held").await;
@@ -164,7 +164,7 @@ async fn cluster_survives_simultaneous_address_change() {
     assert!(is_held_with_token(&cluster.nodes[&2], "held", token));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn peers_discover_new_address_of_moved_node() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -202,7 +202,7 @@ async fn assert_stops_as_removed(cluster: &mut Cluster, id: u64) {
     cluster.peers.remove(&id);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let token = cluster.acquire(1, "held").await;
@@ -241,7 +241,7 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() {
 
 /// The first attempt finds no leader. The retry must not assume that the first attempt succeeded and its response was
 /// lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn removing_unknown_node_fails_even_after_retry() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -286,7 +286,7 @@ async fn removal_waits_without_errors_until_new_leader_has_committed() {
     assert!(!read_log().contains("ERROR"), "{}", read_log());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn removal_that_would_lose_quorum_is_rejected() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "founded").await;
@@ -302,7 +302,7 @@ async fn removal_that_would_lose_quorum_is_rejected() {
     assert!(advice.contains("an odd number"), "{advice}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn lost_node_is_replaced_by_following_the_new_nodes_advice() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "before").await;

@@ -23,7 +23,7 @@ async fn wait_for_memory_status(cluster: &Cluster, full: &BTreeSet<u64>, expecte
     tokio::time::timeout(TIMEOUT, all).await.unwrap_or_else(|_| panic!("not all nodes know {expected:?}"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn full_voter_is_reported_until_it_recovers_or_stops() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.wait_for_leader().await;

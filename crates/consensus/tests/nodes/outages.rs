@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::clock::{Clock, deadline_after};
+use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{Node, Tuning};
 use leasehold_state_machine::{Operation, Outcome};
 use tokio::sync::watch;
 
 use crate::cluster::{Cluster, TIMEOUT, applied_index};
 use crate::slow_disk::SlowDisks;
+use crate::virtual_time;
 
 const OUTAGE_DURATION: Duration = Duration::from_secs(4);
 /// The most TTL that a lease may lose during an outage in which the leader keeps running.
@@ -31,13 +32,13 @@ async fn commit_tick(cluster: &Cluster) -> u64 {
 
 /// The leader gets no responses from its followers. The lost TTL is compared with the cluster's uptime. Uptime is
 /// measured over a slightly longer interval, so that a busy machine cannot fail the test.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let partition = watch::Sender::new(false);
     let mut cluster = Cluster::start_with_slow_links(3, Tuning::default(), Duration::ZERO, partition.subscribe()).await;
     let leader = cluster.wait_for_leader().await;
     cluster.acquire(leader, "held").await;
-    let clock = Clock::system();
+    let clock = virtual_time::clock().await;
     let started_at = clock.monotonic();
     let leader = commit_tick(&cluster).await;
     let node = cluster.nodes[&leader].clone();
@@ -48,7 +49,7 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
     let mut last = applied_index(&node);
     let partitioned_at = clock.monotonic();
     let mut silent_since = partitioned_at;
-    // The outage must take real time, because the test measures how much of it counts against the lease.
+    // The outage must take time, because the test measures how much of it counts against the lease.
     while clock.monotonic() < partitioned_at + OUTAGE_DURATION {
         tokio::time::sleep(Duration::from_millis(5)).await;
         let index = applied_index(&node);
@@ -70,7 +71,7 @@ async fn lease_loses_at_most_500_ms_while_leader_is_isolated() {
 const STALL_DURATION: Duration = Duration::from_secs(5);
 
 /// The network is healthy, so electing another leader would not help.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
     let tuning = Tuning {
         election_min: Duration::from_secs(1),
@@ -92,7 +93,7 @@ async fn leader_stays_and_serves_reads_while_follower_disks_stall() {
         let node = node.clone();
         async move { node.submit(operation, deadline_after(TIMEOUT)).await }
     });
-    let clock = Clock::system();
+    let clock = virtual_time::clock().await;
     let paused = clock.monotonic();
     while clock.monotonic() < paused + STALL_DURATION {
         node.read_barrier(deadline_after(TIMEOUT)).await.unwrap();

@@ -74,7 +74,7 @@ fn assert_rejected(result: Result<(), Status>, reason: &str) {
 }
 
 /// Votes and entries addressed to a lost data directory must not be delivered to its replacement.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn message_to_wrong_incarnation_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     cluster.wait_for_leader().await;
@@ -86,7 +86,7 @@ async fn message_to_wrong_incarnation_is_rejected() {
 
 /// A sender whose incarnation (data directory id) differs from the one in the membership lacks that member's vote and
 /// acknowledged entries.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     cluster.wait_for_leader().await;
@@ -97,7 +97,7 @@ async fn message_from_wrong_incarnation_or_cluster_is_rejected() {
 }
 
 /// The leader delays commit notices only for a follower that reports no subscribers.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn append_response_reports_whether_the_node_has_subscribers() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "before").await;
@@ -113,7 +113,7 @@ async fn append_response_reports_whether_the_node_has_subscribers() {
 }
 
 /// After a data directory has been rolled back, a former leader can announce a commit that the new leader's log lacks.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn new_leader_ignores_commit_index_of_former_leader() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(2, "before").await;
@@ -142,7 +142,7 @@ async fn new_leader_ignores_commit_index_of_former_leader() {
 
 /// The fake peer poses as node 2 with a rolled-back data directory. The real node 2 then plays the part of the repaired
 /// node.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn node_can_lead_after_log_conflict_is_repaired() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     for needs_vote_of_3 in [false, true] {
@@ -171,7 +171,7 @@ async fn node_can_lead_after_log_conflict_is_repaired() {
 }
 
 /// The successor stops after it was chosen. openraft accepts no entries from the start of a transfer until an election.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn stalled_transfer_ends_with_an_election() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     // If log time advances just after the successor stops, the transfer is cancelled before it starts.
@@ -197,7 +197,7 @@ async fn stalled_transfer_ends_with_an_election() {
 }
 
 /// A follower revokes the lease when it takes its leader for gone, for example because a firewall refuses a connection.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn follower_rejects_pre_votes_again_once_its_leader_has_stayed() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "before").await;

@@ -14,7 +14,8 @@ use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 const CONCURRENT_GRANTS: usize = 20;
 
 /// The round that confirms a read index also carries the commit index, so a follower has usually applied it when the
-/// response arrives. This test stalls the follower's applier by holding a read lock on its state.
+/// response arrives. This test stalls the follower's applier by holding a read lock on its state. That blocks
+/// a thread, so it needs real time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_read_waits_until_acknowledged_writes_are_applied() {
     let mut cluster = Cluster::start(3, Tuning { leader_wait_max: TIMEOUT, ..Tuning::default() }).await;

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn follower_catches_up_from_snapshot_after_log_purge() {
     let tuning = Tuning { snapshot_entries: 60, keep_entries: 10, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
@@ -48,7 +48,7 @@ async fn follower_catches_up_from_snapshot_after_log_purge() {
 
 /// If it did not, the leader would keep resending the corrupt snapshot. The follower would have to wait for the next
 /// snapshot, which an idle cluster never writes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn leader_rewrites_corrupt_snapshot() {
     let tuning = Tuning { snapshot_entries: 300, keep_entries: 10, ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
@@ -74,7 +74,7 @@ async fn leader_rewrites_corrupt_snapshot() {
 
 /// The leader must resend entries that the follower had already acknowledged. Otherwise these two nodes could not
 /// commit anything without the third.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn leader_resends_lost_entries_to_rolled_back_follower() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.wait_for_leader().await;
@@ -100,7 +100,7 @@ async fn leader_resends_lost_entries_to_rolled_back_follower() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn requests_fail_without_quorum_and_succeed_once_it_returns() {
     let tuning = Tuning { leader_wait_max: Duration::from_millis(300), ..Tuning::default() };
     let mut cluster = Cluster::start(3, tuning).await;
@@ -140,7 +140,7 @@ async fn requests_fail_without_quorum_and_succeed_once_it_returns() {
     assert!(matches!(&outcome, Outcome::Released(released) if released[0].released), "{outcome:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn unreadable_checkpoint_is_rebuilt() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.wait_for_leader().await;
@@ -183,7 +183,7 @@ async fn drop_log_tail(cluster: &mut Cluster, id: u64) -> Vec<(String, FencingTo
 
 /// A follower applies entries that are durable on other nodes before they are on its own disk, so its state can be
 /// ahead of its log after a crash.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn follower_with_state_ahead_of_log_receives_missing_entries() {
     let mut cluster = Cluster::start(3, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
     let leader = cluster.wait_for_leader().await;
@@ -205,7 +205,7 @@ async fn follower_with_state_ahead_of_log_receives_missing_entries() {
 }
 
 /// In a single-node cluster, no peer can resend the entries after the log has been rolled back.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn single_node_with_state_ahead_of_log_starts_and_writes_snapshot() {
     let mut cluster = Cluster::start(1, Tuning { snapshot_entries: 30, ..Tuning::default() }).await;
     cluster.wait_for_leader().await;
@@ -241,8 +241,8 @@ const STABLE_PERIOD: Duration = Duration::from_millis(1_500);
 /// The first heartbeat must not wait for its stream to open. On this link, opening the stream takes the whole heartbeat
 /// timeout, so no heartbeat would ever arrive in time.
 ///
-/// Takes longer than 5 s: several election timeouts must pass without an election.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// Several election timeouts must pass without an election.
+#[tokio::test]
 async fn idle_high_latency_cluster_keeps_its_leader() {
     // The election timeout is two to four heartbeat intervals.
     let tuning = Tuning::default();
@@ -261,7 +261,7 @@ async fn idle_high_latency_cluster_keeps_its_leader() {
     tokio::time::timeout(2 * TIMEOUT, stable).await.expect("no stable leader");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn restarted_node_receives_heartbeats_in_idle_cluster() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.wait_for_leader().await;

@@ -35,7 +35,7 @@ async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
 
 /// The joining nodes include node 1, which would bootstrap the cluster if all nodes were new, and a node that is given
 /// the same backup.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn one_node_restores_and_others_join() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let before = cluster.acquire(1, "a").await;
@@ -76,7 +76,7 @@ async fn one_node_restores_and_others_join() {
     cluster.wait_for_catch_up().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn grants_are_rejected_during_grace_period() {
     let mut cluster = Cluster::new_stopped(1).await;
     cluster.restore_options.insert(1, RestoreOptions { backup: None, grace_period: None });
@@ -95,7 +95,7 @@ async fn grants_are_rejected_during_grace_period() {
 }
 
 /// The operator forgot `--grace-period`, or has stopped all lock holders since the restore.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn restart_with_shorter_grace_period_resumes_grants() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let backup = take_backup(&cluster, 1).await;
@@ -118,7 +118,7 @@ async fn restart_with_shorter_grace_period_resumes_grants() {
     cluster.acquire(3, "a").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
     let mut old = Cluster::start(3, Tuning::default()).await;
     old.acquire(1, "a").await;
@@ -158,7 +158,7 @@ async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
 }
 
 /// The nodes have moved since they joined, and the backup is taken from the data directory of a stopped node.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn replaced_cluster_is_fenced_at_its_latest_addresses() {
     let mut old = Cluster::start(3, Tuning::default()).await;
     old.acquire(1, "a").await;
@@ -198,7 +198,7 @@ fn contains_text(bytes: &[u8], text: &str) -> bool {
 
 /// The old cluster has a leader and runs at addresses unknown to the new one, but its configuration lists an address of
 /// the new cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn replaced_cluster_stops_on_contact_with_successor() {
     let mut old = Cluster::start(3, Tuning::default()).await;
     old.acquire(1, "a").await;
@@ -227,7 +227,7 @@ async fn replaced_cluster_stops_on_contact_with_successor() {
 }
 
 /// Covers the data directory of the lost cluster itself, and that of an unrelated cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn restore_into_used_data_dir_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.acquire(1, "a").await;
@@ -246,7 +246,7 @@ async fn restore_into_used_data_dir_is_rejected() {
     cluster.wait_until_ready(1).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn restore_waits_while_clock_is_before_backup_time() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let before = cluster.acquire(1, "a").await;
@@ -264,7 +264,7 @@ async fn restore_waits_while_clock_is_before_backup_time() {
     assert!(cluster.acquire(1, "a").await > before);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn offline_backup_matches_online_backup_at_every_level() {
     for level in 1..=LEVEL_MAX {
         let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, level)]).await;
@@ -287,7 +287,7 @@ async fn offline_backup_matches_online_backup_at_every_level() {
 }
 
 /// Node 1 takes the backup and restores it. As in the runbook, it starts before the others.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn backup_and_restore_ignore_one_wrong_clock_of_three() {
     for (skew_s, waits_for) in [(SKEW_S, "have joined"), (-SKEW_S, "behind the backup's timestamp")] {
         let mut cluster = Cluster::start(3, Tuning::default()).await;

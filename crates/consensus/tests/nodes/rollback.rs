@@ -33,7 +33,7 @@ async fn tokens_around_rollback(level: u32) -> (FencingToken, FencingToken) {
     (last, cluster.acquire(1, "a").await)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn token_is_not_reused_after_rollback() {
     let (last, next) = tokens_around_rollback(LEVEL_MAX).await;
     assert!(next > last, "{next} after {last}");
@@ -41,7 +41,7 @@ async fn token_is_not_reused_after_rollback() {
 
 /// Below `LEVEL_RAISE_COUNTERS`, nodes running an older build could not apply the command that raises the counters. The
 /// token is therefore reused.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn leader_does_not_advance_counters_below_required_level() {
     let (last, next) = tokens_around_rollback(LEVEL_RAISE_COUNTERS - 1).await;
     assert_eq!(next, last);
@@ -49,7 +49,7 @@ async fn leader_does_not_advance_counters_below_required_level() {
 
 /// The rollback loses a grant. The only node that still has that grant is offline, so the cluster cannot avoid granting
 /// the lock a second time.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(3, "before").await;
@@ -81,7 +81,7 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
 
 /// At format levels where terms contain no timestamp, the entries lost in a rollback can have the highest term. The
 /// node that still has them can then be elected.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn node_whose_log_conflicts_with_all_peers_stops() {
     let levels = [1, 2, 3].map(|id| (id, LEVEL_RAISE_COUNTERS - 1));
     let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &levels).await;
@@ -112,7 +112,7 @@ async fn node_whose_log_conflicts_with_all_peers_stops() {
     cluster.acquire(1, "next").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn rolled_back_follower_catches_up_from_leader() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let follower = cluster.wait_for_leader().await % 3 + 1;
@@ -129,7 +129,7 @@ async fn rolled_back_follower_catches_up_from_leader() {
     assert!(crate::cluster::is_held_with_token(&cluster.nodes[&follower], "a", last));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn single_clock_jump_does_not_affect_tokens_or_terms() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "first").await;
@@ -143,7 +143,7 @@ async fn single_clock_jump_does_not_affect_tokens_or_terms() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn leader_waits_for_distant_peer_clocks_after_clock_jump() {
     let second = Duration::from_secs(1);
     let tuning = Tuning { heartbeat: second / 2, election_min: second, election_max: second * 2, ..Tuning::default() };
@@ -156,7 +156,7 @@ async fn leader_waits_for_distant_peer_clocks_after_clock_jump() {
 }
 
 /// During the failover, the last reading of the stopped leader's clock helps to outvote the skewed clock.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn failover_and_restart_ignore_one_clock_that_is_ahead() {
     let mut cluster = Cluster::new_stopped(3).await;
     cluster.skew_clock(3, SKEW_S);

@@ -30,7 +30,7 @@ async fn wait_for_stoppable(cluster: &Cluster, via: u64, stoppable: &[u64], prob
 }
 
 /// No lock is held, so the log stands still.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn idle_leader_with_hung_disk_is_replaced_and_named_by_every_node() {
     let disks = SlowDisks::default();
     let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
@@ -55,7 +55,7 @@ async fn idle_leader_with_hung_disk_is_replaced_and_named_by_every_node() {
     wait_for_stoppable(&cluster, sick, &[1, 2, 3], "").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn full_disk_of_idle_follower_keeps_other_nodes_from_stopping() {
     let disks = SlowDisks::default();
     let cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
@@ -71,7 +71,7 @@ async fn full_disk_of_idle_follower_keeps_other_nodes_from_stopping() {
     wait_for_stoppable(&cluster, 1, &[1, 2, 3], "").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn idle_single_node_with_hung_disk_is_neither_ready_nor_healthy() {
     let disks = SlowDisks::default();
     let cluster = Cluster::start_with_slow_disks(1, Tuning::default(), &disks).await;
@@ -82,7 +82,7 @@ async fn idle_single_node_with_hung_disk_is_neither_ready_nor_healthy() {
     disks.pause([]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn removal_that_leaves_hung_disk_in_every_quorum_needs_force() {
     let disks = SlowDisks::default();
     let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
@@ -109,7 +109,7 @@ async fn removal_that_leaves_hung_disk_in_every_quorum_needs_force() {
 }
 
 /// Each sync takes longer than the longest election timeout, but not long enough for the disks to count as sick.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn nodes_with_slow_disks_elect_leader() {
     let disks = SlowDisks::default();
     let mut cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;

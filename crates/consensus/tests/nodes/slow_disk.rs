@@ -12,6 +12,8 @@ use leasehold_consensus::storage::{
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 use tokio::sync::watch;
 
+use crate::virtual_time::is_virtual;
+
 #[derive(Default)]
 struct Pause {
     nodes: BTreeSet<u64>,
@@ -140,18 +142,21 @@ impl Wal for SlowLog {
         self.with_wal(|log| log.commit(through))
     }
 
-    fn sync(&mut self, done: SyncCompletion) -> io::Result<()> {
+    fn sync(&mut self, mut done: SyncCompletion) -> io::Result<()> {
         let (is_paused, latency) = (self.is_paused(), self.pause.borrow().latency);
-        if !is_paused && latency.is_zero() {
+        if !is_paused && latency.is_zero() && !is_virtual() {
             return self.with_wal(|log| log.sync(done));
         }
-        let (node, mut pause, log) = (self.node, self.pause.clone(), Arc::clone(&self.log));
+        let (node, mut pause, log) = (self.node, self.pause.clone(), Arc::downgrade(&self.log));
         tokio::spawn(async move {
             tokio::time::sleep(latency).await;
             // The disk also resumes when the test ends and drops the sender.
             drop(pause.wait_for(|pause| !is_paused || !pause.nodes.contains(&node)).await);
-            // On error, `done` is dropped, which fails its waiters.
-            log.lock().unwrap_or_else(PoisonError::into_inner).sync(done)
+            // If the node has stopped or the sync cannot start, `done` is dropped, which fails its waiters.
+            let reports = done.intercept();
+            log.upgrade()?.lock().unwrap_or_else(PoisonError::into_inner).sync(done).ok()?;
+            // Blocking stops the virtual clock until the real disk is done. The writer's thread cannot read that clock.
+            reports.recv().ok().map(|(done, result)| done.report(result))
         });
         Ok(())
     }

@@ -21,6 +21,8 @@ pub(crate) async fn spawn_proxy(target: SocketAddr, delay: Duration, paused: Pau
     tokio::spawn(async move {
         while let Ok((from, _)) = listener.accept().await {
             let Ok(to) = TcpStream::connect(target).await else { continue };
+            // The kernel's timer for delayed acknowledgements runs on real time.
+            from.set_nodelay(true).and(to.set_nodelay(true)).unwrap();
             let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
             spawn_relay(from_read, to_write, delay, paused.clone());
             spawn_relay(to_read, from_write, delay, paused.clone());

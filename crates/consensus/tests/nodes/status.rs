@@ -17,6 +17,7 @@ fn poll_until(stop: CancellationToken, node: Node, is_status: bool) -> JoinHandl
     })
 }
 
+/// Needs real time, because only threads can deadlock.
 /// One worker thread remains for the timeout if both readers and the applier deadlock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn status_and_metrics_do_not_deadlock_with_applier() {

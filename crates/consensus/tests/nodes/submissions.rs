@@ -24,7 +24,7 @@ fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
 
 /// A cancel is retried until the current leader responds. With a deadline, delayed cancels would be rejected, and those
 /// are the ones that matter most.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn cancel_is_logged_without_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.wait_for_leader().await;
@@ -37,7 +37,7 @@ async fn cancel_is_logged_without_deadline() {
 }
 
 /// A command must not take effect after its deduplication record has expired.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn acquire_is_logged_with_client_deadline() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.wait_for_leader().await;
@@ -72,7 +72,7 @@ async fn collect_results(
 }
 
 /// All commands are submitted through a follower, and the leader stops while half of them are in flight.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn batched_submissions_complete_across_leader_change() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.wait_for_leader().await;
@@ -103,7 +103,7 @@ async fn batched_submissions_complete_across_leader_change() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn batched_submission_times_out_without_quorum() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.wait_for_leader().await;
@@ -122,8 +122,8 @@ async fn batched_submission_times_out_without_quorum() {
 
 /// The follower keeps receiving heartbeats from the leader that has lost its quorum.
 ///
-/// Takes longer than 5 s: the leader must detect the loss.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// The leader must detect the loss.
+#[tokio::test]
 async fn follower_reports_no_leader_when_leader_loses_quorum() {
     let mut cluster = Cluster::start(5, Tuning::default()).await;
     let leader = cluster.wait_for_leader().await;

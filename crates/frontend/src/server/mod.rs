@@ -15,6 +15,7 @@ mod plaintext;
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use leasehold_consensus::clock::Clock;
 use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, TlsPolicy};
 use leasehold_platform::simulation;
@@ -139,6 +140,11 @@ impl ApplyObserver for FrontendObserver {
 impl Frontend {
     /// Validates the options and creates a frontend.
     pub fn new(options: FrontendOptions) -> Result<Self, FrontendError> {
+        Self::with_clock(options, Clock::system())
+    }
+
+    /// Like `new`, but dates the history of locks with `clock`, which must not run slower than the node's.
+    pub fn with_clock(options: FrontendOptions, clock: Clock) -> Result<Self, FrontendError> {
         options.validate()?;
         options.dapr.validate()?;
         if !simulation::is_running() {
@@ -146,7 +152,7 @@ impl Frontend {
             metrics::install_recorder();
         }
         let (waits, hold_subscribers) = (WaitRegistry::new(options.waits_max), HoldSubscribers::new(options.waits_max));
-        let event_bus = EventBus::new(&options);
+        let event_bus = EventBus::new(&options, clock);
         Ok(Self { options: Arc::new(options), waits, hold_subscribers, event_bus })
     }
 

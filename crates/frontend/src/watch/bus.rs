@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use leasehold_consensus::ApplyObserver;
+use leasehold_consensus::clock::Clock;
 use leasehold_state_machine::{Event, Revision, StateMachine};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -54,7 +55,7 @@ pub(crate) struct WatchRegistration {
 }
 
 impl EventBus {
-    pub(crate) fn new(options: &FrontendOptions) -> Arc<Self> {
+    pub(crate) fn new(options: &FrontendOptions, clock: Clock) -> Arc<Self> {
         let bounds = RingLimits { events_max: options.watch_events_max, bytes_max: options.watch_bytes_max };
         Arc::new(Self {
             ring: Mutex::new(EventRing::new(bounds)),
@@ -65,7 +66,7 @@ impl EventBus {
             notified_up_to: AtomicU64::new(0),
             leader_lost: Notify::new(),
             loss_reason_cache: LossReasonCache::default(),
-            wall_clock_map: Mutex::new(WallClockMap::starting_after(0)),
+            wall_clock_map: Mutex::new(WallClockMap::starting_after(0, clock)),
             history_scan_lock: tokio::sync::Mutex::default(),
             access_version: watch::Sender::default(),
             stop: CancellationToken::new(),
@@ -201,7 +202,7 @@ impl ApplyObserver for EventBus {
     fn reset(&self, state: &StateMachine) {
         self.update_access_version(state);
         self.ring.lock().reset_after(state.last_applied().map_or(0, |entry| entry.index), state.event_revision_bound());
-        *self.wall_clock_map.lock() = WallClockMap::starting_after(state.last_applied().map_or(0, |entry| entry.index));
+        self.wall_clock_map.lock().restart_after(state.last_applied().map_or(0, |entry| entry.index));
         self.new_events.notify_one();
     }
 }

@@ -92,7 +92,8 @@ mod tests {
 
     impl FakeNode {
         fn new(watch_events_max: usize) -> Self {
-            let event_bus = EventBus::new(&FrontendOptions { watch_events_max, ..FrontendOptions::default() });
+            let options = FrontendOptions { watch_events_max, ..FrontendOptions::default() };
+            let event_bus = EventBus::new(&options, leasehold_consensus::clock::Clock::system());
             let state = StateMachine::new();
             event_bus.reset(&state);
             Self { event_bus, state, index: 0 }

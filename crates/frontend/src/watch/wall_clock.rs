@@ -36,11 +36,15 @@ pub(super) struct WallClockMap {
 
 impl WallClockMap {
     /// Starts recording after the given log index.
-    pub(super) fn starting_after(start_after_index: u64) -> Self {
-        let mut clock_map =
-            Self { clock: Clock::system(), offsets: VecDeque::new(), start_after_index, started_unix_ms: None };
+    pub(super) fn starting_after(start_after_index: u64, clock: Clock) -> Self {
+        let mut clock_map = Self { clock, offsets: VecDeque::new(), start_after_index, started_unix_ms: None };
         clock_map.started_unix_ms = Some(clock_map.now_unix_ms());
         clock_map
+    }
+
+    /// Forgets the recorded offsets, and records from after the given log index.
+    pub(super) fn restart_after(&mut self, index: u64) {
+        *self = Self::starting_after(index, self.clock.clone());
     }
 
     pub(super) fn now_unix_ms(&self) -> u64 {
@@ -94,7 +98,7 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn map_with_offsets(offsets: impl IntoIterator<Item = u64>) -> WallClockMap {
-        let mut clock_map = WallClockMap::starting_after(0);
+        let mut clock_map = WallClockMap::starting_after(0, Clock::system());
         (1..).zip(offsets).for_each(|(index, ms)| clock_map.record_offset(index, ms));
         clock_map
     }

@@ -18,7 +18,7 @@ struct FakeNode {
 impl FakeNode {
     fn new(watch_events_max: usize) -> Self {
         let options = FrontendOptions { watch_events_max, watches_max: 3, ..FrontendOptions::default() };
-        let event_bus = EventBus::new(&options);
+        let event_bus = EventBus::new(&options, leasehold_consensus::clock::Clock::system());
         runtime::spawn(Arc::clone(&event_bus).run());
         Self { event_bus, state: StateMachine::new(), index: 0 }
     }

@@ -4,12 +4,11 @@ use std::net::SocketAddr;
 
 use leasehold_proto::v1;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tonic::{Code, Request};
 
 use crate::server::{
-    Server, acquire_request, code_and_reason, invalid_field, open_session_request, release_request, renew_request,
-    with_timeout,
+    Server, acquire_request, code_and_reason, connect, invalid_field, open_session_request, release_request,
+    renew_request, with_timeout,
 };
 
 #[tokio::test]
@@ -178,7 +177,7 @@ async fn oversized_request_is_rejected() {
 
 /// Sends bytes and reads until the server closes the connection.
 async fn send_and_drain(address: SocketAddr, bytes: &[u8]) {
-    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut stream = connect(address).await;
     // The server may close the connection before it has read everything.
     let _closed = stream.write_all(bytes).await;
     let _half = stream.shutdown().await;

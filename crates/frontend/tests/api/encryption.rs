@@ -17,7 +17,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::transport::Endpoint;
 
-use crate::server::{Server, acquire_request, expect_granted, http_get, with_timeout};
+use crate::server::{Server, acquire_request, connect, expect_granted, http_get, with_timeout};
 
 /// Starts a node that accepts only TLS. Also returns the cluster secret that clients need to connect.
 async fn start_tls_server() -> (Server, [ClusterSecret; 1]) {
@@ -40,7 +40,7 @@ async fn connect_tls(secrets: &[ClusterSecret], address: SocketAddr) -> TlsStrea
     roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
     let config = ClientConfig::builder_with_provider(crypto_provider()).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
-    let tcp = TcpStream::connect(address).await.unwrap();
+    let tcp = connect(address).await;
     with_timeout(TlsConnector::from(Arc::new(config)).connect(ServerName::from(address.ip()), tcp)).await.unwrap()
 }
 
@@ -82,7 +82,7 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     assert!(response.starts_with("HTTP/1.1 200") && response.ends_with(r#"{"success":true}"#), "{response}");
 
     let send_plaintext = async |address: SocketAddr, text: &str| {
-        let mut stream = TcpStream::connect(address).await.unwrap();
+        let mut stream = connect(address).await;
         stream.write_all(text.as_bytes()).await.unwrap();
         let mut response = Vec::new();
         with_timeout(stream.read_to_end(&mut response)).await.unwrap();
@@ -113,7 +113,7 @@ async fn stalled_handshakes_do_not_block_other_clients() {
     let mut open = Vec::new();
     for address in [server.grpc_addr, server.http_addr, server.redis_addr, server.sentinel_addr] {
         for _ in 0..200 {
-            let mut stream = TcpStream::connect(address).await.unwrap();
+            let mut stream = connect(address).await;
             // The start of a TLS handshake record whose remainder never arrives.
             stream.write_all(&[0x16, 3, 1, 2, 0, 1, 0]).await.unwrap();
             open.push(stream);

@@ -25,7 +25,7 @@ async fn start_cluster() -> ThreeNodeCluster {
     ThreeNodeCluster::start(FrontendOptions { no_leader_timeout: never, progress_interval: never, ..options() }).await
 }
 
-/// Takes longer than 5 s: the loss of the leader must outlast an election.
+/// The loss of the leader must outlast an election.
 #[tokio::test]
 async fn waits_on_node_without_leader_fail_and_keep_their_position() {
     let cluster = start_cluster().await;
@@ -68,7 +68,7 @@ async fn waits_on_node_without_leader_fail_and_keep_their_position() {
     }
 }
 
-/// Takes longer than 5 s: the loss of the leader must outlast an election.
+/// The loss of the leader must outlast an election.
 #[tokio::test]
 async fn watches_on_node_without_leader_end() {
     let cluster = start_cluster().await;
@@ -90,7 +90,7 @@ async fn watches_on_node_without_leader_end() {
     assert_eq!(resumed.reason(), "WATCH_ADRIFT");
 }
 
-/// Takes longer than 5 s: the follower must lose its leader, and find it again.
+/// The follower must lose its leader, and find it again.
 #[tokio::test]
 async fn ping_fails_while_node_has_no_leader() {
     let cluster = start_cluster().await;
@@ -102,7 +102,7 @@ async fn ping_fails_while_node_has_no_leader() {
     }
 }
 
-/// Takes longer than 5 s: the follower must lose its leader, and find it again.
+/// The follower must lose its leader, and find it again.
 #[tokio::test]
 async fn stream_ping_fails_while_node_has_no_leader() {
     let cluster = start_cluster().await;

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::{Code, Request};
 
-use crate::server::{Server, acquire_request, eventually, with_timeout};
+use crate::server::{Server, acquire_request, connect, eventually, wait_until_ready, with_timeout};
 
 /// Starts a node that requires tokens. `lht_a` and `lht_b` are valid for the default namespace, and `lht_other` is not.
 async fn start_with_tokens(options: FrontendOptions) -> Server {
@@ -42,7 +42,7 @@ fn with_connection_close(request: &str) -> String {
 
 /// Sends the whole request before reading, as simple clients do.
 async fn connect_and_send(to: SocketAddr, request: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(to).await.unwrap();
+    let mut stream = connect(to).await;
     with_timeout(stream.write_all(request.as_bytes())).await.unwrap();
     stream
 }
@@ -281,6 +281,7 @@ async fn streams_are_limited_per_principal() {
 #[tokio::test]
 async fn unauthenticated_requests_are_throttled_but_probes_are_not() {
     let server = start_with_tokens(FrontendOptions::default()).await;
+    wait_until_ready(&server).await;
     let mut queued = server.lock_client().connect(empty_operations()).await.unwrap().into_inner();
     let mut served = server.lock_client().connect(with_token("lht_a", empty_operations())).await.unwrap().into_inner();
     let mut response_count = 0;

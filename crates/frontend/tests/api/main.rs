@@ -1,4 +1,4 @@
-//! Frontend tests over real sockets, mostly against a single-node cluster.
+//! Frontend tests over real sockets and on virtual time, mostly against a single-node cluster.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod access;
@@ -32,10 +32,15 @@ mod resp;
 mod server;
 mod sessions;
 mod shared_connection;
+#[path = "../../../consensus/tests/nodes/slow_disk.rs"]
+#[allow(dead_code, reason = "another suite uses the rest")]
+mod slow_disk;
 mod stream;
 #[allow(dead_code, reason = "another suite uses the rest")]
 mod three_nodes;
 mod unary;
+#[path = "../../../consensus/tests/nodes/virtual_time.rs"]
+mod virtual_time;
 mod waits;
 mod watch;
 mod watch_stream;

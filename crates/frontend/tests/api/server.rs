@@ -6,8 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_consensus::clock::{Clock, deadline_after};
-use leasehold_consensus::storage::Storage;
+use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{Node, NodeOptions, Readiness, RestoreOptions, Tuning, runtime};
 use leasehold_frontend::{
     DaprAddresses, DaprListeners, Frontend, FrontendError, FrontendOptions, Listeners, RedisListeners,
@@ -26,6 +25,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
+
+use crate::slow_disk::SlowDisks;
+use crate::virtual_time;
 
 /// Maximum time that a test waits for any response or condition.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,7 +53,7 @@ pub(crate) struct ServerConfig {
     pub(crate) options: FrontendOptions,
     pub(crate) tuning: Tuning,
     pub(crate) level_max: u32,
-    pub(crate) storage: Storage,
+    pub(crate) disks: SlowDisks,
     pub(crate) restore: Option<RestoreOptions>,
     /// Cluster members other than node 1.
     pub(crate) other_peers: &'static [(u64, &'static str)],
@@ -65,7 +67,7 @@ impl Default for ServerConfig {
             options: FrontendOptions::default(),
             tuning: Tuning::default(),
             level_max: LEVEL_MAX,
-            storage: Storage::on_disk(),
+            disks: SlowDisks::default(),
             restore: None,
             other_peers: &[],
             temp_dir: Arc::new(tempfile::tempdir().unwrap()),
@@ -116,14 +118,14 @@ impl ServerConfig {
             restore: self.restore,
             level_max: self.level_max,
             tuning: self.tuning,
-            clock: Clock::system(),
-            storage: self.storage,
+            clock: virtual_time::clock().await,
+            storage: self.disks.storage_for(node_id),
             dialer: self.options.security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers),
         };
         std::fs::create_dir_all(&node_options.data_dir).unwrap();
         let dapr = DaprListeners::bind(&self.options.dapr.listeners).await.unwrap();
         let dapr_addresses = dapr.addresses().unwrap();
-        let frontend_task = Frontend::new(self.options).unwrap();
+        let frontend_task = Frontend::with_clock(self.options, node_options.clock.clone()).unwrap();
         let node = Node::start(node_options, peer_listener, frontend_task.observer()).await.unwrap();
         let stop = CancellationToken::new();
         let listeners = Listeners { grpc: listener.into(), http: http_listener.into(), dapr, redis };
@@ -361,9 +363,16 @@ pub(crate) fn invalid_field<T: std::fmt::Debug>(result: Result<T, Status>) -> St
     status.get_details_bad_request().expect("a BadRequest").field_violations[0].field.clone()
 }
 
+/// Connects without Nagle's algorithm, which would wait for the kernel's timers, and so for real time.
+pub(crate) async fn connect(address: SocketAddr) -> TcpStream {
+    let stream = TcpStream::connect(address).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    stream
+}
+
 /// Sends raw bytes on a new connection and reads until EOF.
 pub(crate) async fn send_raw(address: SocketAddr, request: &[u8]) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut stream = connect(address).await;
     stream.write_all(request).await.unwrap();
     let mut response = String::new();
     with_timeout(stream.read_to_string(&mut response)).await.unwrap();

@@ -58,7 +58,7 @@ impl ApplyBlocker {
 /// lock, `INFO` blocks too.
 async fn start_with_slow_disk() -> (Server, RespClient, SlowDisks) {
     let disk = SlowDisks::default();
-    let server = ServerConfig { storage: disk.storage_for(1), ..ServerConfig::default() }.start().await;
+    let server = ServerConfig { disks: disk.clone(), ..ServerConfig::default() }.start().await;
     let client = RespClient::connect_to(&server).await;
     (server, client, disk)
 }
@@ -114,14 +114,14 @@ async fn acquire_and_disconnect(
     assert!(acquire_token(server, "after").await > before + 1, "a grant was made meanwhile");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn close_during_acquire_undoes_grant() {
     let (server, mut client, disk) = start_with_slow_disk().await;
     client.call("PING").await;
     acquire_and_disconnect(&server, &disk, client, drop).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn reset_during_acquire_undoes_grant() {
     let (server, mut client, disk) = start_with_slow_disk().await;
     client.call("PING").await;
@@ -132,7 +132,7 @@ async fn reset_during_acquire_undoes_grant() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn disconnect_undoes_only_unacknowledged_grants() {
     let (server, mut client, disk) = start_with_slow_disk().await;
     assert_eq!(client.call("SET told me NX PX 3600000").await, ok());
@@ -142,6 +142,7 @@ async fn disconnect_undoes_only_unacknowledged_grants() {
 }
 
 /// If the reply stayed buffered, the lock could expire and pass to another client before its holder received the reply.
+/// Needs real time, because it blocks threads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 16)]
 async fn grant_reply_is_flushed_while_next_command_waits() {
     let (server, mut client) = start_and_connect().await;
@@ -170,10 +171,9 @@ async fn grant_reply_is_flushed_while_next_command_waits() {
 
 /// The node reads ahead to check whether the client is still connected. It must handle the requests that it read
 /// without waiting for more input.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[tokio::test]
 async fn command_sent_during_acquire_gets_reply_in_order() {
     let (_server, mut client) = start_and_connect().await;
-    client.stream.set_nodelay(true).unwrap();
     for round in 0..300 {
         client.send(&encode_line(&format!("SET k{round} me NX PX 3600000"))).await;
         // Vary the delay, so that the next request sometimes arrives during the acquire.
@@ -195,7 +195,7 @@ async fn disconnect_after_reply_keeps_lock() {
     assert_eq!(other.call("SET k you NX PX 60000").await, Value::Nil, "as with Redis");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn shutdown_during_acquire_does_not_hang() {
     let (mut server, mut client, disk) = start_with_slow_disk().await;
     client.call("PING").await;

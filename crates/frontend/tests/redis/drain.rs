@@ -10,7 +10,7 @@ use crate::three_nodes::ThreeNodeCluster;
 const ACQUIRE: &str = "return redis.call('set', KEYS[1], ARGV[1], 'nx', 'px', 60000)";
 const REDISSON_OWNER: &str = "0b1f4c2e-7a55-4d0b-9c1e-3f6a8d2b5e70:42";
 
-/// Takes longer than 5 s: one client stays for the whole drain.
+/// One client stays for the whole drain.
 #[tokio::test]
 async fn each_library_gets_the_reply_that_it_retries() {
     let cluster = ThreeNodeCluster::start(FrontendOptions::default()).await;

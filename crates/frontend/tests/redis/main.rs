@@ -1,4 +1,4 @@
-//! Redis protocol tests over real sockets, mostly against a single-node cluster.
+//! Redis protocol tests over real sockets and on virtual time, mostly against a single-node cluster.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod absolute_expiry;
@@ -33,4 +33,6 @@ mod subscriptions;
 mod three_nodes;
 mod tokens;
 mod transactions;
+#[path = "../../../consensus/tests/nodes/virtual_time.rs"]
+mod virtual_time;
 mod wire;

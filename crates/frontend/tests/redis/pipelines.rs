@@ -103,7 +103,7 @@ fn released_locks(server: &Server, round: u32, count: u32) -> Vec<u32> {
         .collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[tokio::test]
 async fn interrupted_pipeline_executes_only_a_prefix() {
     const LOCK_COUNT: u32 = 400;
     let (server, mut holder) = start_and_connect().await;

@@ -7,7 +7,7 @@ use leasehold_frontend::{FrontendOptions, RedisOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::server::{Server, with_timeout};
+use crate::server::{Server, connect, with_timeout};
 
 /// A RESP2 or RESP3 reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub(crate) fn encode_line(line: &str) -> Vec<u8> {
 
 impl RespClient {
     pub(crate) async fn connect(address: SocketAddr) -> Self {
-        Self { stream: with_timeout(TcpStream::connect(address)).await.unwrap(), buffer: BytesMut::new() }
+        Self { stream: connect(address).await, buffer: BytesMut::new() }
     }
 
     pub(crate) async fn connect_to(server: &Server) -> Self {

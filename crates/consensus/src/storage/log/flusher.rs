@@ -54,11 +54,23 @@ pub struct SyncCompletion {
     truncation_count: u64,
     started_at: Instant,
     flusher: Arc<Flusher>,
+    interceptor: Option<std::sync::mpsc::Sender<(Self, io::Result<()>)>>,
 }
 
 impl SyncCompletion {
+    /// Makes the next report go to the returned channel, whose receiver must then report it. A backend that wraps
+    /// another one uses this to complete the sync on its own thread, as the tests on virtual time must.
+    pub fn intercept(&mut self) -> std::sync::mpsc::Receiver<(Self, io::Result<()>)> {
+        let (interceptor, reports) = std::sync::mpsc::channel();
+        self.interceptor = Some(interceptor);
+        reports
+    }
+
     /// Completes the sync with `result`.
     pub fn report(mut self, result: io::Result<()>) {
+        if let Some(interceptor) = self.interceptor.take() {
+            return drop(interceptor.send((self, result)));
+        }
         let is_test = matches!(self.waiters[..], [SyncWaiter::DiskTest(_)]);
         let result =
             result.and_then(|()| if is_test { self.flusher.marker_state.lock().file.rewrite() } else { Ok(()) });
@@ -183,6 +195,7 @@ impl Flusher {
             truncation_count,
             started_at: histogram::now(),
             flusher: Arc::clone(self),
+            interceptor: None,
         };
         if let Err(error) = log.sync(completion) {
             self.finish_sync(Err(error));

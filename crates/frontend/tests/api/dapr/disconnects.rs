@@ -3,10 +3,9 @@
 use leasehold_proto::dapr;
 use leasehold_proto::dapr::dapr_client::DaprClient;
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
 
 use super::app::{STORE_NAME, default_options, post_request};
-use crate::server::{Server, http_get, with_timeout};
+use crate::server::{Server, connect, http_get, with_timeout};
 
 /// Returns whether the metrics report an abandoned try-lock on this API.
 async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {
@@ -19,7 +18,7 @@ async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {
 #[tokio::test]
 async fn http_disconnect_cancels_call() {
     let server = Server::start_without_quorum(default_options()).await;
-    let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+    let mut stream = connect(server.http_addr).await;
     let body = r#"{"resourceId":"r","lockOwner":"o","expiryInSeconds":60}"#;
     stream.write_all(&post_request("/v1.0-alpha1/lock/lockstore", &[], body)).await.unwrap();
     stream.flush().await.unwrap();

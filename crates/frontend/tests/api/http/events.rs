@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::client::{OPENAPI_SPEC, call, call_ok, raw_request};
 use super::schema::find_violation;
-use crate::server::{Server, with_timeout};
+use crate::server::{Server, connect, with_timeout};
 
 /// A server-sent event stream. Dropping it closes the connection.
 struct EventStream(BufReader<TcpStream>);
@@ -17,7 +17,7 @@ struct EventStream(BufReader<TcpStream>);
 impl EventStream {
     /// Opens a stream and waits for its `started` event.
     async fn open(server: &Server, body: Value) -> Self {
-        let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+        let mut stream = connect(server.http_addr).await;
         stream.write_all(&raw_request("POST /v1/events", "", body.to_string().as_bytes())).await.unwrap();
         let mut events = Self(BufReader::new(stream));
         assert_eq!(events.next().await["type"], "started");
@@ -95,7 +95,7 @@ async fn disconnect_frees_watch_slot() {
     drop(events);
     let wait_for_free_slot = async {
         loop {
-            let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+            let mut stream = connect(server.http_addr).await;
             stream.write_all(&raw_request("POST /v1/events", "", b"{}")).await.unwrap();
             let mut line = String::new();
             BufReader::new(stream).read_line(&mut line).await.unwrap();

@@ -7,11 +7,10 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::client::{call_ok, raw_request};
-use crate::server::Server;
+use crate::server::{Server, connect};
 
 const SEED_BODIES: [&str; 8] = [
     r#"{"id":"00000000000000010000000000000001","lock":"a","ttl_ms":300,"wait_ms":1,"send":2}"#,
@@ -80,7 +79,7 @@ async fn mutated_bodies_never_cause_internal_error() {
         let mut random = StdRng::seed_from_u64(seed);
         for _ in 0..1_000 {
             let (call, body) = (*ENDPOINTS.choose(&mut random).unwrap(), mutated_body(&mut random));
-            let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+            let mut stream = connect(server.http_addr).await;
             stream.write_all(&raw_request(&format!("POST /v1/{call}"), "", &body)).await.unwrap();
             let mut line = String::new();
             // Some bodies request a long wait, so give up after a short timeout.

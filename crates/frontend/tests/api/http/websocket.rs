@@ -14,14 +14,14 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role as Side;
 
 use super::client::{call_ok, fetch_json, hold_body, hold_id, raw_request};
-use crate::server::{Server, eventually, with_timeout};
+use crate::server::{Server, connect, eventually, with_timeout};
 
 pub(crate) struct WebSocketClient(WebSocketStream<TcpStream>);
 
 impl WebSocketClient {
     /// Opens a WebSocket with extra headers. Returns the HTTP status if the upgrade is rejected.
     async fn open_with_headers(server: &Server, headers: &str) -> Result<Self, u16> {
-        let mut stream = TcpStream::connect(server.http_addr).await.unwrap();
+        let mut stream = connect(server.http_addr).await;
         // The key and its hash are the example from RFC 6455.
         let upgrade = format!(
             "GET /v1/connect HTTP/1.1\r\nhost: test\r\nconnection: keep-alive, Upgrade\r\nupgrade: WebSocket\r\n\

@@ -6,14 +6,13 @@ use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_state_machine::Role;
 use prost::Message;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
 use crate::resp::{RespClient, Value};
-use crate::server::{Server, with_timeout};
+use crate::server::{Server, connect, with_timeout};
 
 /// A client whose calls return `None` if they are denied, and panic on any other error.
 pub(super) struct Client<'a> {
@@ -89,7 +88,7 @@ impl<'a> Client<'a> {
             if self.token.is_empty() { String::new() } else { format!("authorization: Bearer {}\r\n", self.token) };
         let head =
             format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ndapr-app-id: app\r\n{token}");
-        let mut stream = BufReader::new(TcpStream::connect(self.server.http_addr).await.unwrap());
+        let mut stream = BufReader::new(connect(self.server.http_addr).await);
         stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
         let mut response = String::new();
         with_timeout(stream.read_line(&mut response)).await.unwrap();

@@ -91,7 +91,7 @@ async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>)
     differences
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn permissions_match_table_and_denied_calls_write_no_log_entry() {
     let secrets = [ClusterSecret::generate().unwrap()];
     let security = Some(TlsPolicy::new(NodeTls::from_secrets(&secrets, Vec::new()).unwrap(), PlaintextMode::Allowed));
