@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, date_time_ymd};
 
-use crate::support::certificates::CertificateAuthority;
+use crate::certificates::CertificateAuthority;
 use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, mock_server, run};
 
 const DATA_FRAME: u8 = 0;

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::certificates::CertificateAuthority;
+use crate::certificates::CertificateAuthority;
 use crate::support::processes::child_pids;
 use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, path_with_binary, run};
 

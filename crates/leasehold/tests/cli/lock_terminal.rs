@@ -1,6 +1,6 @@
 //! Tests for `leasehold lock` on a terminal with a real shell: input, keyboard signals and job control.
 
-use crate::support::pty::{Terminal, exec_shell_if_requested};
+use crate::pty::{Terminal, exec_shell_if_requested};
 use crate::support::{Cluster, eventually, path_with_binary};
 
 #[test]

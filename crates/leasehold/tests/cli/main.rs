@@ -2,10 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod access;
-mod bench;
 mod blocked_output;
 mod bundle;
-mod chaos;
+mod certificates;
 mod client_scenarios;
 mod cluster_health;
 mod commands;
@@ -16,6 +15,7 @@ mod common_usage;
 mod connection_errors;
 mod credentials;
 mod demo;
+mod dev_cluster;
 mod encryption;
 mod limits;
 mod lock;
@@ -27,6 +27,7 @@ mod lock_transparency;
 mod min_hold_and_slots;
 mod nested_locks;
 mod observe;
+mod pty;
 mod redis;
 mod redis_copy;
 mod serve;
@@ -39,3 +40,7 @@ mod top;
 mod tracked;
 mod unreachable;
 mod usage;
+
+fn binary() -> &'static std::path::Path {
+    env!("CARGO_BIN_EXE_leasehold").as_ref()
+}

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::support::certificates::CertificateAuthority;
+use crate::certificates::CertificateAuthority;
 use crate::support::{BackgroundProcess, Cluster, RunOutput, assert_fails, eventually, report_skipped, run};
 
 const REDISSON_UNLOCK: &str = "local done = redis.call('get', KEYS[2]) if done then return tonumber(done) end

@@ -1,35 +1,19 @@
 //! Tests for principals and roles (RULES.md, M88 to M94).
 
-mod expiry;
 mod tracking;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use leasehold_state_machine::{
     ACCESS_BYTES_MAX, ACCESS_PATTERNS_MAX, AccessEntry, BootstrapCluster, Bounds, ChangeAccess, ChangeLimits,
-    CloseLease, CloseLeaseOutcome, Command, DenialReason, LEVEL_ACCESS, LEVEL_GRANT_PRINCIPALS, LeaseId, LeaseRequest,
-    Limit, LimitChange, Limits, LogTime, LossReason, Operation, Outcome, Principal, Rejection, RenewOutcome,
-    RestoreCluster, Role, SetValue, SetValueOutcome, StateMachine, TokenHash, codec,
+    CloseLease, CloseLeaseOutcome, DenialReason, LEVEL_ACCESS, LEVEL_GRANT_PRINCIPALS, LeaseId, LeaseRequest, Limit,
+    LimitChange, Limits, LogTime, LossReason, Operation, Outcome, Principal, Rejection, RenewOutcome, RestoreCluster,
+    Role, SetValue, SetValueOutcome, codec,
 };
 
+use crate::access_helpers::*;
 use crate::log::*;
 use crate::session_helpers::{EXCLUSIVE, SHARED, with_mode};
-
-const CLUSTER_SECRET: Option<Principal> = Some(Principal::ClusterSecret);
-
-fn token_hash(token_text: &str) -> TokenHash {
-    TokenHash::from_token(token_text.as_bytes())
-}
-
-fn token_principal(token_text: &str) -> Option<Principal> {
-    Some(Principal::Token(token_hash(token_text)))
-}
-
-fn apply_as(log: &mut TestLog, at: u64, sender: &Option<Principal>, operation: Operation) -> Outcome {
-    let command = Command { principal: sender.map(|sender| sender.to_text()), ..new_command(operation, None) };
-    log.apply_batch(at, log.leader, vec![command]).remove(0)
-}
 
 fn expect_denied(log: &mut TestLog, at: u64, sender: &Option<Principal>, operation: Operation) -> DenialReason {
     match apply_as(log, at, sender, operation) {
@@ -38,41 +22,12 @@ fn expect_denied(log: &mut TestLog, at: u64, sender: &Option<Principal>, operati
     }
 }
 
-fn change_access(log: &mut TestLog, change: ChangeAccess) {
-    let now = log.now();
-    assert_eq!(apply_as(log, now, &CLUSTER_SECRET, Operation::ChangeAccess(change)), Outcome::AccessChanged);
-}
-
 fn expect_invalid_change(log: &mut TestLog, change: ChangeAccess) -> String {
     let now = log.now();
     match apply_as(log, now, &CLUSTER_SECRET, Operation::ChangeAccess(change)) {
         Outcome::Rejected(Rejection::Invalid { field, problem }) => format!("{field} {problem}"),
         other => panic!("not invalid: {other:?}"),
     }
-}
-
-fn access_grant(name: &str, role: Role, pattern: &str) -> ChangeAccess {
-    ChangeAccess::Grant { name: name.into(), token: token_hash(name), role, namespaces: vec![pattern.into()] }
-}
-
-/// `ann` and `ben` have the use role in the namespace, `eve` has the read role, and `ada` is its admin.
-fn log_with_principals() -> TestLog {
-    add_principals(TestLog::bootstrapped())
-}
-
-fn add_principals(mut log: TestLog) -> TestLog {
-    for (name, role) in [("ann", Role::Use), ("ben", Role::Use), ("eve", Role::Read), ("ada", Role::Admin)] {
-        change_access(&mut log, access_grant(name, role, "a*"));
-    }
-    log
-}
-
-fn set_token_required(log: &mut TestLog, enabled: bool) {
-    change_access(log, ChangeAccess::RequireToken { enabled });
-}
-
-fn revoke(log: &mut TestLog, name: &str) {
-    change_access(log, ChangeAccess::Revoke { name: name.into() });
 }
 
 fn close_lease(lease: LeaseId) -> Operation {
@@ -84,18 +39,6 @@ fn renew_as(log: &mut TestLog, sender: &Option<Principal>, lease: LeaseId) -> Re
     match apply_as(log, now, sender, renew(lease, None)) {
         Outcome::Renewed(renewed) => renewed[0],
         other => panic!("not a renewal's outcome: {other:?}"),
-    }
-}
-
-fn expect_granted_as(
-    log: &mut TestLog,
-    sender: &Option<Principal>,
-    operation: Operation,
-) -> leasehold_state_machine::GrantOutcome {
-    let now = log.now();
-    match apply_as(log, now, sender, operation) {
-        Outcome::Granted(granted) => granted,
-        other => panic!("not granted: {other:?}"),
     }
 }
 

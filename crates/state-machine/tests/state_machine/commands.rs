@@ -259,23 +259,6 @@ fn format_level_can_only_increase() {
     assert_eq!(log.apply(0, Operation::SetLevel(SetLevel { level: LEVEL_MAX + 1 })), Outcome::Done);
 }
 
-#[test]
-fn cancel_does_not_scan_long_queue() {
-    const WAITER_COUNT: u64 = 10_000;
-    let mut log = TestLog::bootstrapped();
-    log.expect_granted(0, try_lock(req_id(0, 1), "a", 60_000));
-    for start in (1..=WAITER_COUNT).step_by(1_000) {
-        log.apply_entry(0, (start..start + 1_000).map(|n| lock_with_wait(req_id(n, 1), "a", 60_000, 30_000)).collect());
-    }
-    assert_eq!(log.machine.get_lock(NAMESPACE, "a").map(|lock| lock.waiters.len()), Some(WAITER_COUNT as usize));
-    // Cancel from the back, so that each waiter has all remaining ones ahead of it.
-    for start in (1..=WAITER_COUNT).rev().step_by(1_000) {
-        let outcomes = log.apply_entry(1, (0..1_000).map(|n| cancel(req_id(start - n, 1), 1)).collect());
-        assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Cancelled(CancelOutcome::LeftQueue)));
-    }
-    assert_eq!(log.waiters("a"), []);
-}
-
 /// A try-lock is denied without a log entry only if applying it could have no other outcome. A session from another
 /// namespace must be rejected as invalid instead.
 #[test]

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod access;
+mod access_helpers;
 mod boundary_values;
 mod bounded_work;
 mod cancels;

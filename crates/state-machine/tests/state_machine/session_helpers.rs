@@ -83,3 +83,9 @@ impl TestLog {
         self.last_events.iter().filter_map(ended).collect()
     }
 }
+
+/// Returns an acquire that waits for all of the given locks, and requests the last one in shared mode.
+pub fn acquire_last_lock_shared(request: RequestId, names: &[&str]) -> Operation {
+    let acquire = Operation::Acquire(new_acquire(request, names, 60_000, Wait::For { wait_ms: 10_000 }));
+    modify_acquire(acquire, |acquire| acquire.locks.last_mut().unwrap().mode = SHARED)
+}

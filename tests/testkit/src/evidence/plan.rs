@@ -191,14 +191,21 @@ fn rustdoc_tier() -> LongTier {
 
 fn portability_tier() -> LongTier {
     let type_check = |system| SliceStep::Script("tests/scripts/check/portability", split_args(system));
-    let tests = "test --locked --workspace --features leasehold/posix-fallbacks --test cli -- \
+    let tests = "test --locked --workspace --features leasehold/posix-fallbacks --test cli --test tools -- \
                  chaos:: demo:: dev_ lock:: lock_descendants:: lock_killed:: lock_terminal:: lock_transparency::";
     let slices = [
-        ("macos", type_check("macos")),
-        ("oldest-rust", type_check("linux")),
-        ("fallbacks", SliceStep::Cargo(split_args(tests))),
+        ("macos", vec![type_check("macos")]),
+        ("oldest-rust", vec![type_check("linux")]),
+        // Without this build, the tests of `chaos` would build a binary that lacks the feature.
+        (
+            "fallbacks",
+            vec![
+                build_step("--features leasehold/posix-fallbacks --bin leasehold"),
+                SliceStep::Cargo(split_args(tests)),
+            ],
+        ),
     ];
-    let slices = slices.map(|(name, step)| new_slice("portability", name, vec![step]));
+    let slices = slices.map(|(name, steps)| new_slice("portability", name, steps));
     LongTier { name: "portability", slices: slices.into() }
 }
 

@@ -1,10 +1,10 @@
-//! Test support for running the real binary as a client and as a cluster of nodes.
+//! Test support for running the real binary as a client and as a cluster of nodes. The tests of `bench` and
+//! `chaos` in `tests/system` share it.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub(crate) mod certificates;
+use crate::binary;
+
 pub(crate) mod processes;
-pub(crate) mod pty;
-mod signals;
+pub(crate) mod signals;
 
 /// The maximum time that a test waits before it fails. Generous enough for a heavily loaded machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Returns a command for the binary, with the inherited client settings removed from its environment.
 pub(crate) fn leasehold() -> Command {
     signals::reset_for_children();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));
+    let mut command = Command::new(binary());
     for name in leasehold_variables() {
         command.env_remove(name);
     }
@@ -37,7 +37,7 @@ pub(crate) fn leasehold() -> Command {
 /// Returns a `PATH` that starts with the binary's directory. Scripts call the binary by name, because its path may need
 /// quoting.
 pub(crate) fn path_with_binary() -> String {
-    let directory = Path::new(env!("CARGO_BIN_EXE_leasehold")).parent().unwrap();
+    let directory = binary().parent().unwrap();
     format!("{}:{}", directory.display(), std::env::var("PATH").unwrap())
 }
 
@@ -169,7 +169,7 @@ impl Cluster {
     /// Starts only the first `count` nodes of a new cluster of `total` nodes. Does not wait for a leader.
     pub(crate) fn start_subset(count: usize, total: usize, flags: &[&str]) -> Self {
         signals::reset_for_children();
-        let program = Some(Path::new(env!("CARGO_BIN_EXE_leasehold")));
+        let program = Some(binary());
         let options = LocalClusterOptions { program, node_flags: flags, ..Default::default() };
         let mut local = LocalCluster::prepare(total as u64, options).unwrap();
         local.nodes[..count].iter_mut().for_each(|node| node.start().unwrap());

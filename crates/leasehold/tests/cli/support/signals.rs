@@ -13,7 +13,7 @@ const COMMONLY_IGNORED: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, S
 ///
 /// Restoring the default action directly requires `unsafe`. Instead, this installs a handler without any effect, which
 /// `exec` resets to the default. Signals that are not ignored get no handler, so Ctrl-C still stops the tests.
-pub(super) fn reset_for_children() {
+pub(crate) fn reset_for_children() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();

@@ -1,15 +1,16 @@
-//! Tests for `leasehold chaos` and `leasehold dev --nodes`.
+//! Tests for `leasehold chaos`.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::path::Path;
 use std::process::Command;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::sync::RwLockReadGuard;
 
+use crate::MACHINE;
 use crate::support::processes::pids_with_variables;
 use crate::support::{
     BackgroundProcess, RunOutput, assert_fails, eventually, leasehold, path_with_binary, report_skipped, run,
@@ -20,23 +21,26 @@ const CHECKOUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const UNTIL_STOPPED: &str = "--duration=5m";
 
 /// A working directory, which also identifies the processes of its runs.
-struct Workspace(TempDir);
+struct Workspace {
+    dir: TempDir,
+    _shared: RwLockReadGuard<'static, ()>,
+}
 
 impl Workspace {
     fn new() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        Self { dir: tempfile::tempdir().unwrap(), _shared: MACHINE.blocking_read() }
     }
 
     fn chaos(&self, flags: &[&str], program: &[&str]) -> Command {
         let mut command = leasehold();
-        command.current_dir(&self.0).env("PATH", path_with_binary()).env("TMPDIR", self.0.path());
+        command.current_dir(&self.dir).env("PATH", path_with_binary()).env("TMPDIR", self.dir.path());
         command.env("PYTHONPATH", format!("{CHECKOUT}/clients/python/src")).env("PYTHONDONTWRITEBYTECODE", "1");
         command.arg("chaos").args(flags).arg("--").args(program);
         command
     }
 
     fn pids(&self) -> Vec<i32> {
-        pids_with_variables(&[format!("TMPDIR={}", self.0.path().display())])
+        pids_with_variables(&[format!("TMPDIR={}", self.dir.path().display())])
     }
 }
 
@@ -134,9 +138,9 @@ fn holder_is_identified_on_every_api() {
     let workspace = Workspace::new();
     // A local cluster must ignore the addresses in a real node's file.
     let config = "advertise = '127.0.0.1:1'\n[redis]\nadvertise = '127.0.0.1:1'\n[[dapr.stores]]\nname = 'from-config'\nkey-prefix = 'none'";
-    fs::write(workspace.0.path().join("nodes.toml"), config).unwrap();
+    fs::write(workspace.dir.path().join("nodes.toml"), config).unwrap();
     let flags = [UNTIL_STOPPED, "--copies=6", "--faults=drop-acquire", "--config=nodes.toml"];
-    let program = ["python3", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/chaos_apis.py")];
+    let program = ["python3", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/chaos_apis.py")];
     run_until(&mut workspace.chaos(&flags, &program), |progress| {
         let hits = progress.lines().filter_map(|line| line.split_once("s  copy ")?.1.split_once(" loses "));
         let copies = hits.inspect(|(copy, rest)| assert!(rest.contains(&format!("api-{copy}\"")), "{progress}"));
@@ -183,7 +187,7 @@ fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
     assert!(failed.stdout.contains("  wrong sum\n") && failed.stdout.contains("--check 'echo wrong sum; false' --"));
     assert!(inconclusive.stdout.contains("s: run for at least "), "{inconclusive:?}");
     for name in ["chaos-1.html", "chaos-1-2.html", "chaos-1-3.html"] {
-        let page = fs::read_to_string(workspace.0.path().join(name)).unwrap();
+        let page = fs::read_to_string(workspace.dir.path().join(name)).unwrap();
         assert!(page.contains("&lt;script&gt;") && !page.contains("<script") && page.len() < 1_000_000, "{name}");
     }
 }
@@ -204,7 +208,7 @@ fn failing_program_ends_run_early_and_inherits_no_settings() {
 #[test]
 fn mistakes_are_reported_before_anything_starts() {
     let workspace = Workspace::new();
-    fs::write(workspace.0.path().join("worker.py"), "[tuning]\nnonsense = 1").unwrap();
+    fs::write(workspace.dir.path().join("worker.py"), "[tuning]\nnonsense = 1").unwrap();
     for (flags, program, message) in [
         (&[][..], "no-such-program", "cannot run \"no-such-program\": no such program"),
         (&[], "worker.py", "put ./ before it"),
@@ -218,25 +222,6 @@ fn mistakes_are_reported_before_anything_starts() {
     ] {
         assert_fails(run(&mut workspace.chaos(flags, &[program])), 64, message);
     }
-}
-
-/// Takes longer than 5 s, which is the delay before a restart.
-#[test]
-fn dev_cluster_prints_variables_restarts_killed_node_and_cleans_up() {
-    let mut dev = BackgroundProcess::start(leasehold().args(["dev", "--nodes=3"]));
-    let dir = dev.read_line().rsplit(" in ").next().unwrap().to_owned();
-    dev.read_line_containing("NODE");
-    let pid = dev.read_line().split_whitespace().nth(1).unwrap().parse().unwrap();
-    let exports: Vec<_> = (0..6).map(|_| dev.read_line_containing("export ")).collect();
-    kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
-    let script =
-        format!("{}\nleasehold acquire a && echo $LEASEHOLD_REDIS_URL $DAPR_HTTP_ENDPOINT", exports.join("\n"));
-    let output = run(Command::new("sh").args(["-c", &script]).env("PATH", path_with_binary())).expect_success();
-    assert!(output.stdout.contains("redis://127.0.0.1:") && output.stdout.contains(" http://127.0.0.1:"), "{output:?}");
-    dev.read_line_containing("node 1 is running again");
-    assert!(Path::new(&dir).exists());
-    dev.signal(Signal::TERM);
-    assert_eq!((dev.wait().code, Path::new(&dir).exists()), (0, false));
 }
 
 #[test]

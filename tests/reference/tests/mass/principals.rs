@@ -1,6 +1,10 @@
 //! Tests for the expiry of leases that belong to principals.
 
-use super::*;
+use std::time::{Duration, Instant};
+
+use crate::access_helpers::*;
+use crate::log::*;
+use leasehold_state_machine::*;
 
 /// Leases expire regardless of who acquired them and of the current access settings.
 #[test]
@@ -62,7 +66,7 @@ fn longest_entry_during_mass_expiry(with_access: bool) -> Duration {
 }
 
 #[test]
-#[ignore = "benchmark, needs 2 GB: cargo test --release -p leasehold-state-machine --test state_machine million -- --ignored --nocapture"]
+#[ignore = "benchmark, needs 2 GB: cargo test --release -p leasehold-reference --test mass million -- --ignored --nocapture"]
 fn measure_expiry_of_million_leases_with_and_without_access_control() {
     for with_access in [false, true, false, true] {
         let longest = longest_entry_during_mass_expiry(with_access);

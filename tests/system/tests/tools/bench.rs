@@ -5,6 +5,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use serde_json::Value;
 
+use crate::MACHINE;
 use crate::support::{BackgroundProcess, Cluster, RunOutput, TIMEOUT, eventually, leasehold, report_skipped, run};
 
 fn bench(line: &str) -> Command {
@@ -71,6 +72,7 @@ fn assert_measured(report: &Value, operations: &[&str]) {
 /// Takes longer than 5 s: it starts a cluster and benchmarks it for several seconds.
 #[test]
 fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
+    let _alone = MACHINE.blocking_write();
     let cluster = Cluster::start_three_nodes();
     for transport in ["", "--unary"] {
         for target in ["all", "leader", "follower"] {
@@ -90,6 +92,7 @@ fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
 /// Takes longer than 5 s: each workload runs for at least a second.
 #[test]
 fn every_workload_reports_results_and_cleans_up() {
+    let _alone = MACHINE.blocking_write();
     let cluster = Cluster::start();
     let svg = cluster.dir.path().join("contended.svg");
     let svg_flag = format!("--svg {}", svg.display());
@@ -112,6 +115,7 @@ fn every_workload_reports_results_and_cleans_up() {
 
 #[test]
 fn sigint_stops_bench_and_releases_its_locks() {
+    let _alone = MACHINE.blocking_write();
     let cluster = Cluster::start();
     let mut command = cluster.command(["bench", "contended", "--concurrency", "4", "--seconds", "600"]);
     let process = BackgroundProcess::start(&mut command);
@@ -126,6 +130,7 @@ fn sigint_stops_bench_and_releases_its_locks() {
 
 #[test]
 fn bench_reports_unreachable_node_and_measures_remaining_nodes() {
+    let _alone = MACHINE.blocking_write();
     let cluster = Cluster::start();
     let endpoints = format!("127.0.0.1:1,{}", cluster.endpoints);
     let line = format!("uncontended --endpoints {endpoints} --concurrency 4 --connections 2 --warm-up 0s");
@@ -137,6 +142,7 @@ fn bench_reports_unreachable_node_and_measures_remaining_nodes() {
 
 #[test]
 fn bench_stops_nodes_that_it_started() {
+    let _alone = MACHINE.blocking_write();
     let report = run_until_measured(|| bench("uncontended --start --concurrency 2 --warm-up 0s"), |_, _| true).json();
     assert!(report["leader_cpu_percent"].as_f64().is_some_and(|percent| percent >= 0.0), "{report}");
     for endpoint in report["endpoints"].as_array().unwrap() {
@@ -200,18 +206,21 @@ fn compare_rejects_invalid_options() {
 /// Takes longer than 5 s: two servers are benchmarked in turn. Requires no external programs.
 #[test]
 fn compare_measures_unary_calls_against_no_op_grpc_server() {
+    let _alone = MACHINE.blocking_write();
     run_and_check_comparison(&["grpc"], "--unary --connections 1");
 }
 
 /// Takes longer than 5 s: five systems are benchmarked in turn. Requires no external programs.
 #[test]
 fn compare_measures_other_apis_and_disk_against_native_stream() {
+    let _alone = MACHINE.blocking_write();
     run_and_check_comparison(&["dapr-grpc", "dapr-http", "hold", "redis-door", "disk"], "--connections 2");
 }
 
 /// Takes longer than 5 s: it starts two clusters and benchmarks each for several seconds.
 #[test]
 fn compare_runs_systems_in_rounds_and_removes_their_data() {
+    let _alone = MACHINE.blocking_write();
     let found = |program: &str| {
         std::env::split_paths(&std::env::var_os("PATH").unwrap()).any(|path| path.join(program).is_file())
     };

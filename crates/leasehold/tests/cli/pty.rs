@@ -12,7 +12,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::process::setsid;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use super::{eventually_with_message, signals};
+use crate::support::{eventually_with_message, signals};
 
 /// The environment variable with the path of the pty that the shell opens as its controlling terminal.
 const TERMINAL_VARIABLE: &str = "LEASEHOLD_TEST_TERMINAL";

@@ -1,0 +1,16 @@
+//! End-to-end tests of `leasehold bench` and `leasehold chaos`. They use real time, because they measure or freeze real
+//! processes.
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+mod bench;
+mod chaos;
+#[path = "../../../../crates/leasehold/tests/cli/support/mod.rs"]
+#[allow(dead_code, unexpected_cfgs, reason = "the tests of the other commands use the rest")]
+mod support;
+
+/// A benchmark uses every core, so it holds this lock exclusively. The runs of `chaos` share it.
+static MACHINE: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
+
+fn binary() -> &'static std::path::Path {
+    leasehold_testkit::cluster::leasehold_binary().unwrap()
+}
