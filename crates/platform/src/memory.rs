@@ -62,6 +62,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
     fn used_memory_is_positive_and_below_limit() {
         let (used, limit) = (used_bytes().unwrap(), limit_bytes().unwrap());
         assert!(used > 0 && used < limit, "{used} of {limit}");

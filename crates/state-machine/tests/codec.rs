@@ -228,6 +228,7 @@ fn truncated_input_is_rejected() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn huge_length_prefix_is_rejected_without_large_allocation() {
     let before_kib = peak_rss_kib();
     let huge_batch = vec![0; codec::BATCH_BYTES_MAX + 1];

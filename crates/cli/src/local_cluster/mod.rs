@@ -247,11 +247,12 @@ mod tests {
 
     #[test]
     fn reserved_port_refuses_connections_until_its_node_listens() {
-        let cluster = LocalCluster::prepare(1, LocalClusterOptions::default()).unwrap();
-        let address = &cluster.node(1).addresses.client;
-        assert_eq!(TcpStream::connect(address).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        let mut cluster = LocalCluster::prepare(1, LocalClusterOptions::default()).unwrap();
+        let address = &cluster.node(1).addresses.client.clone();
         let other = tokio::net::TcpSocket::new_v4().unwrap().bind(address.parse().unwrap());
         assert_eq!(other.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        cluster.node_mut(1).unblock_ports();
+        assert_eq!(TcpStream::connect(address).unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         let _node = TcpListener::bind(address).unwrap();
         TcpStream::connect(address).unwrap();
     }

@@ -48,8 +48,8 @@ pub struct LocalNode {
     pub flags: Vec<OsString>,
     pub variables: Vec<(&'static str, String)>,
     /// Sockets that are bound, but do not listen. The node can listen on their ports, connections are refused while it
-    /// is down, and the kernel assigns them to no other socket in the meantime. Outside Linux, they would keep the node
-    /// from listening, so they are closed when it starts.
+    /// is down, and the kernel assigns them to no other socket in the meantime. Outside Linux, they drop connections
+    /// instead, and would keep the node from listening: see [`Self::unblock_ports`].
     reserved_ports: Vec<TcpSocket>,
     process: Option<Child>,
 }
@@ -92,6 +92,13 @@ impl LocalNode {
         Ok(())
     }
 
+    /// Makes the ports refuse connections, and lets the node listen on them. Outside Linux, that ends their reservation.
+    pub fn unblock_ports(&mut self) {
+        if !os::CAN_SHARE_PORTS {
+            self.reserved_ports.clear();
+        }
+    }
+
     fn reserve(&mut self, port: u16) -> io::Result<String> {
         let (socket, address) = (TcpSocket::new_v4()?, SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
         socket.set_reuseaddr(true)?;
@@ -124,9 +131,7 @@ impl LocalNode {
         if self.flags.iter().any(|flag| flag == END_WITH_PARENT_FLAG) {
             command.process_group(0);
         }
-        if !os::CAN_SHARE_PORTS {
-            self.reserved_ports.clear();
-        }
+        self.unblock_ports();
         self.process = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?);
         Ok(())
     }

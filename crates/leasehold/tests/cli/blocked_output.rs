@@ -114,6 +114,7 @@ fn panic_is_written_after_earlier_lines_and_does_not_block() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn dev_cluster_restarts_node_and_stops_while_its_output_is_blocked() {
     let dir = tempfile::tempdir().unwrap();
     let dev = BlockedProcess::start(leasehold().args(["dev", "--nodes", "2"]).env("TMPDIR", dir.path()));
@@ -168,6 +169,7 @@ fn lock_is_released_if_command_cannot_run_while_stderr_is_blocked() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn lock_runs_command_although_its_waiting_notice_is_blocked() {
     let cluster = Cluster::start();
     let token = cluster.run(["acquire", "a", "--ttl", "10m", "-o", "json"]).json()["token"].clone();

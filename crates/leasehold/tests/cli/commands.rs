@@ -76,6 +76,7 @@ fn ls_and_get_print_table_or_json() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn stdout_write_failure_exits_70() {
     let cluster = Cluster::start();
     let full = File::options().write(true).open("/dev/full").unwrap();

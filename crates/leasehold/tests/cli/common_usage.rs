@@ -78,6 +78,7 @@ fn at_least_holds_lock_after_command_exits_and_quiet_prints_nothing() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs setsid")]
 fn leftover_processes_are_reported_when_terminated() {
     let cluster = Cluster::start();
     let run = cluster.run(["lock", "a", "--", "sh", "-c", "setsid sleep 1000 >/dev/null 2>&1 & echo started"]);

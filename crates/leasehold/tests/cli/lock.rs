@@ -104,6 +104,7 @@ fn signals_are_forwarded_to_whole_process_group() {
 /// Under a service manager there is no terminal or shell to signal the command, so the wrapper must forward the
 /// signals.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn sigtstp_and_sigcont_are_forwarded_without_terminal() {
     let cluster = Cluster::start();
     // The script must not spawn anything when the stop signal arrives: a shell that is blocked in vfork does not stop,

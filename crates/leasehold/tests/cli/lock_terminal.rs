@@ -58,6 +58,7 @@ fn nested_lock_passes_terminal_to_inner_command_and_back() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn command_runs_in_foreground_process_group() {
     let cluster = Cluster::start();
     let mut terminal = open_terminal(&cluster);

@@ -1,5 +1,6 @@
 //! End-to-end tests of the `leasehold` binary.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+#![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "some support code is for tests that need Linux"))]
 
 mod access;
 mod blocked_output;
@@ -19,10 +20,13 @@ mod dev_cluster;
 mod encryption;
 mod limits;
 mod lock;
+#[cfg(target_os = "linux")]
 mod lock_descendants;
+#[cfg(target_os = "linux")]
 mod lock_killed;
 mod lock_modes;
 mod lock_terminal;
+#[cfg(target_os = "linux")]
 mod lock_transparency;
 mod min_hold_and_slots;
 mod nested_locks;
@@ -35,6 +39,7 @@ mod settings;
 mod setup;
 mod shutdown;
 mod support;
+#[cfg(target_os = "linux")]
 mod systemd;
 mod top;
 mod tracked;

@@ -92,6 +92,7 @@ fn exit_status_is_recorded_from_level_6() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn interrupted_job_is_not_a_success() {
     let cluster = Cluster::start();
     cluster.run(["track", "*"]).expect_success();

@@ -102,6 +102,7 @@ fn bank_example_loses_money_unless_it_is_fenced() {
 /// Takes longer than 5 s: it injects every other fault. `leasehold lock` uses discovery, so its lease expires only if that
 /// does not lead it around the isolation.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn correct_program_passes_under_every_fault() {
     // The tokens rise unless two commands overlap.
     let (script, check) =
@@ -149,6 +150,7 @@ fn holder_is_identified_on_every_api() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn no_process_survives_the_tool_even_if_it_is_frozen() {
     let program = ["leasehold", "lock", "a", "--ttl=1h", "--", "sh", "-c", "setsid sleep 1000 & sleep 1000"];
     for (fault, signal) in

@@ -172,6 +172,7 @@ impl Cluster {
         let program = Some(binary());
         let options = LocalClusterOptions { program, node_flags: flags, ..Default::default() };
         let mut local = LocalCluster::prepare(total as u64, options).unwrap();
+        local.nodes[count..].iter_mut().for_each(LocalNode::unblock_ports);
         local.nodes[..count].iter_mut().for_each(|node| node.start().unwrap());
         for node in &mut local.nodes[..count] {
             eventually("the port", || {
@@ -309,6 +310,10 @@ pub(crate) fn send_signal(process: &Child, signal: Signal) {
 
 /// Returns whether the process is running. A zombie counts as exited.
 pub(crate) fn is_alive(pid: i32) -> bool {
+    if !cfg!(target_os = "linux") {
+        let state = run(Command::new("ps").args(["-o", "stat=", "-p", &pid.to_string()]));
+        return state.code == 0 && !state.stdout.trim_start().starts_with('Z');
+    }
     let state = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     state.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim_start().starts_with(['Z', 'X']))
 }
