@@ -1,7 +1,7 @@
 """Lists the Rust client's public items from rustdoc's JSON.
 
-cargo-semver-checks has no package to install, and does not follow the client's re-exports of protobuf messages. Both
-listings come from the same rustdoc, so types can be compared in its own notation.
+The listing includes the protobuf messages that the client re-exports. Both listings come from the same rustdoc, so
+types can be compared in its own notation.
 """
 
 from __future__ import annotations

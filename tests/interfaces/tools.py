@@ -8,6 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = ROOT / "target/tools"
+PINS = ROOT / "tests/programs/pins"
 
 
 class Skipped(Exception):
@@ -33,6 +34,20 @@ def install(program: Path, *commands: list[str | Path]) -> Path:
         except RuntimeError as error:
             raise Skipped(f"{program.name} could not be installed: {error}") from error
     return program
+
+
+def pinned(table: str) -> str:
+    """Returns the version of the only entry in that table of versions.toml."""
+    _name, version = run(PINS, table).split()
+    return version
+
+
+def without_canary(changes: list[str]) -> list[str]:
+    """Each comparison by a tool adds an item named "canary" to the release, so that an empty report proves something."""
+    others = [change for change in changes if "canary" not in change.lower()]
+    if others == changes:
+        raise RuntimeError(f"the tool missed the removal of the canary, so its report is not trusted: {changes}")
+    return others
 
 
 def missing(released: set[str], current: set[str]) -> list[str]:
