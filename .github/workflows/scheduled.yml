@@ -27,6 +27,7 @@ jobs:
           - sim-cases
           - libraries
           - runbooks
+          - released
           - packages
           - rustdoc
           - portability
@@ -36,6 +37,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The tier `released` builds an earlier commit.
+          fetch-depth: 0
       - uses: ./.github/actions/tools
       # Root injects network and disk faults.
       - run: >

@@ -62,6 +62,7 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         ignored_tests_tier("sim-cases", "sim"),
         ignored_tests_tier("libraries", "interop"),
         ignored_tests_tier("runbooks", "manual"),
+        released_tier(),
         packages_tier(),
         rustdoc_tier(),
         portability_tier(),
@@ -177,6 +178,13 @@ fn fuzz_tier() -> LongTier {
         new_slice("fuzz", quarter, vec![SliceStep::Script("tests/fuzz/quick", args)])
     });
     LongTier { name: "fuzz", slices: slices.into() }
+}
+
+fn released_tier() -> LongTier {
+    let slices = ["clients", "server"].map(|side| {
+        new_slice("released", side, vec![SliceStep::Script("tests/scripts/check/released", split_args(side))])
+    });
+    LongTier { name: "released", slices: slices.into() }
 }
 
 fn packages_tier() -> LongTier {
