@@ -33,7 +33,7 @@ pub(super) enum QueueError {
     /// The cluster does not let this client use the queue, for example because of its role or a limit.
     Rejected(String),
     Unavailable(String),
-    /// This node's claim is exclusive.
+    /// The node with this id has an exclusive claim, which keeps others out of the queue.
     Busy(u64),
 }
 

@@ -75,10 +75,14 @@ impl MemoryLimit {
         runtime::spawn(async move {
             let mut row_limit = RowLimit::default();
             while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-                let simulated = simulation::lacks_memory(node.id());
-                let Some(used) = simulated.map(|_| 0).or_else(memory::used_bytes) else { return };
                 let count = node.state().table_sizes().row_count();
-                let is_full = simulated.unwrap_or_else(|| row_limit.update_and_check(used, shared.bytes_max, count));
+                let (used, is_full) = match simulation::lacks_memory(node.id()) {
+                    Some(is_full) => (0, is_full),
+                    None => {
+                        let Some(used) = memory::used_bytes() else { return };
+                        (used, row_limit.update_and_check(used, shared.bytes_max, count))
+                    }
+                };
                 if shared.is_full.swap(is_full, Ordering::Relaxed) != is_full {
                     let (used, max) = (used >> 20, shared.bytes_max >> 20);
                     if is_full {
