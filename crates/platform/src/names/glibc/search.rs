@@ -128,3 +128,15 @@ fn merge_outcomes(outcomes: [QueryOutcome; 2]) -> QueryOutcome {
         [QueryOutcome::NoResponse, failure] | [failure, _] => failure,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn non_ascii_name_is_queried_in_punycode() {
+        for text in ["bücher.example", "BÜCHER.example.", "bu\u{308}cher.example"] {
+            assert_eq!(parse_name(text).unwrap().to_ascii(), "xn--bcher-kva.example.", "{text}");
+        }
+    }
+}
