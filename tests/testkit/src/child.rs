@@ -25,6 +25,17 @@ pub(crate) fn cargo_command() -> std::process::Command {
     cargo
 }
 
+/// Set for the tests that [`optimized_cargo_command`] runs, so that they build their nodes the same way.
+pub(crate) const OPTIMIZED_VARIABLE: &str = "LEASEHOLD_TEST_OPTIMIZED";
+
+/// Like [`cargo_command`], but with the alias that optimizes the state machine, which makes the long tiers up to five
+/// times faster. The command must run in a checkout.
+pub(crate) fn optimized_cargo_command() -> std::process::Command {
+    let mut cargo = cargo_command();
+    cargo.arg("optimized").env(OPTIMIZED_VARIABLE, "1");
+    cargo
+}
+
 /// Runs `command` in its own process group and kills the whole group afterwards. Returns the exit status (`None` on
 /// timeout) and the elapsed time.
 pub(crate) async fn run_with_timeout(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Duration)> {

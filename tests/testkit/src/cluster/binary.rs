@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
+use crate::child::{OPTIMIZED_VARIABLE, cargo_command, optimized_cargo_command};
+
 const LEASEHOLD_BUILD_ARGS: [&str; 4] = ["-p", "leasehold", "--bin", "leasehold"];
 
 static BINARY_PATH: OnceLock<Result<PathBuf, String>> = OnceLock::new();
@@ -86,7 +88,8 @@ fn build_if_stale(arguments: &[&str], program: &Path) -> Result<PathBuf> {
 fn cargo_build(arguments: &[&str]) -> Result<()> {
     let profile = profile_dir()?;
     let target = profile.parent().context("the profile's folder lies in no target folder")?;
-    let mut build = crate::child::cargo_command();
+    let is_optimized = std::env::var_os(OPTIMIZED_VARIABLE).is_some();
+    let mut build = if is_optimized { optimized_cargo_command() } else { cargo_command() };
     build.arg("build").args(arguments).arg("--target-dir").arg(target);
     if profile.ends_with("release") {
         build.arg("--release");

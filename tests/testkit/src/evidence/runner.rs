@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use tokio::process::Command;
 
 use super::{Slice, SliceOutcome, SliceStep};
-use crate::child::{cargo_command, run_with_timeout};
+use crate::child::{optimized_cargo_command, run_with_timeout};
 
 /// Time after which a step is considered hung.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -23,7 +23,7 @@ pub async fn run_slice(slice: &Slice, workspace: &Path, bin_dir: &Path, log: &Pa
     let mut outcome = SliceOutcome { passed: true, seconds: 0.0 };
     for step in &slice.steps {
         let (mut command, args) = match step {
-            SliceStep::Cargo(args) => (Command::from(cargo_command()), args),
+            SliceStep::Cargo(args) => (Command::from(optimized_cargo_command()), args),
             SliceStep::Program(name, args) => (Command::new(bin_dir.join(name)), args),
             SliceStep::Script(path, args) => (Command::new(workspace.join(path)), args),
         };

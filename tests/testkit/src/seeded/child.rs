@@ -31,7 +31,7 @@ impl ScratchWorkspace {
     /// Runs cargo with the dependency features of a workspace build, so that all test tiers share one build of each
     /// dependency.
     pub(super) async fn run_cargo(&self, args: &[&str], log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
-        let mut command = Command::from(child::cargo_command());
+        let mut command = Command::from(child::optimized_cargo_command());
         command.args(&args[..1]).args(["-p", FEATURE_UNIFIER_PACKAGE]).args(&args[1..]);
         self.run(command, log_dir, limit).await
     }
