@@ -9,7 +9,7 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tempfile::NamedTempFile;
 
 use crate::serve::http_get;
-use crate::support::{Cluster, eventually, leasehold, run};
+use crate::support::{Cluster, eventually, eventually_with_message, leasehold, run};
 
 /// Returns a temporary file that contains a new secret, and its path.
 fn generate_secret_file() -> (NamedTempFile, String) {
@@ -108,7 +108,8 @@ fn stalled_tls_handshakes_do_not_block_other_clients() {
     cluster.acquire("beside all of them");
     let held = cluster.run(["check", "held", &token]);
     assert_eq!(held.code, 0, "{held:?}");
-    eventually("all nodes work", || cluster.run(["cluster", "status", "-o", "json"]).json()["failures_tolerated"] == 1);
+    let status = || cluster.run(["cluster", "status", "-o", "json"]).json();
+    eventually_with_message(|| format!("all nodes work: {}", status()), || status()["failures_tolerated"] == 1);
     drop(open);
 }
 
