@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -77,14 +78,29 @@ fn items<'a>(report: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
     report[key].as_array().unwrap().iter()
 }
 
-/// Takes longer than 5 s: each of six freezes outlasts a TTL of 2 s.
+fn bank_has_lost_money(workspace: &Workspace) -> bool {
+    let query = "SELECT balance < (SELECT total(amount) FROM deposits) FROM account";
+    let program = format!("import sqlite3; print(*sqlite3.connect('bank.db', timeout=60).execute('{query}'))");
+    run(Command::new("python3").args(["-c", &program]).current_dir(&workspace.dir)).expect_success().stdout == "(1,)\n"
+}
+
+/// Takes longer than 5 s: each of at least six freezes outlasts a TTL of 2 s. On a busy machine, more of them miss the
+/// time between the read and the write, so both workers run until the unfenced one has lost money.
 #[test]
 fn bank_example_loses_money_unless_it_is_fenced() {
+    let has_lost_money = AtomicBool::new(false);
     let run_worker = |worker: &str| {
         let (workspace, check) = (Workspace::new(), format!("'{CHECKOUT}/examples/bank/verify'"));
         let flags = [UNTIL_STOPPED, "--seed=7", "--faults=freeze-holder", "--check", &check, "-o", "json"];
         let mut chaos = workspace.chaos(&flags, &["python3", &format!("{CHECKOUT}/examples/bank/{worker}")]);
-        let report = run_until(&mut chaos, |progress| progress.matches("expired and copy").count() == 6).json();
+        let is_done = |progress: &str| {
+            let has_six_freezes = progress.matches("expired and copy").count() >= 6;
+            if has_six_freezes && bank_has_lost_money(&workspace) {
+                has_lost_money.store(true, Ordering::Relaxed);
+            }
+            has_six_freezes && has_lost_money.load(Ordering::Relaxed)
+        };
+        let report = run_until(&mut chaos, is_done).json();
         let page = fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
         assert!(items(&report, "losses").count() >= 5, "{report}");
         assert!(page.contains("resumes without the lock") && page.contains("prints: balance"), "{page}");
@@ -172,19 +188,28 @@ fn no_process_survives_the_tool_even_if_it_is_frozen() {
 /// Takes longer than 5 s: only a run that lasts for its whole duration exits with its verdict.
 #[test]
 fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
-    let workspace = Workspace::new();
     // Reading endless output takes a whole core from the other tests, so only one run prints it.
     let (endless, brief) = ("yes '<script>'", "echo '<script>'; sleep 1000");
-    let start = |faults, check, script| {
-        let flags = ["--duration=10s", "--copies=1", "--seed=1", "--faults", faults, "--check", check];
-        BackgroundProcess::start(&mut workspace.chaos(&flags, &["leasehold", "lock", "a", "--", "sh", "-c", script]))
+    let run_all = |duration| {
+        let workspace = Workspace::new();
+        let start = |faults, check, script| {
+            let flags = [duration, "--copies=1", "--seed=1", "--faults", faults, "--check", check];
+            BackgroundProcess::start(
+                &mut workspace.chaos(&flags, &["leasehold", "lock", "a", "--", "sh", "-c", script]),
+            )
+        };
+        let runs = [
+            start("delay", "true", endless),
+            start("delay", "echo wrong sum; false", brief),
+            start("freeze-holder", "true", brief),
+        ];
+        (runs.map(BackgroundProcess::wait), workspace)
     };
-    let runs = [
-        start("delay", "true", endless),
-        start("delay", "echo wrong sum; false", brief),
-        start("freeze-holder", "true", brief),
-    ];
-    let [passed, failed, inconclusive] = runs.map(BackgroundProcess::wait);
+    // On a busy machine, a copy can take its lock too late for any fault. No duration exceeds the TTL.
+    let had_no_fault = |run: &RunOutput| run.stdout.contains(" 0 of 0 faults");
+    let mut attempts = ["--duration=10s", "--duration=20s", "--duration=30s"].into_iter().map(run_all);
+    let ([passed, failed, inconclusive], workspace) =
+        attempts.find(|(runs, _)| !runs.iter().any(had_no_fault)).expect("no fault was injected within 30 s");
     assert_eq!((passed.code, failed.code, inconclusive.code), (0, 1, 2), "{passed:?} {failed:?} {inconclusive:?}");
     assert!(failed.stdout.contains("  wrong sum\n") && failed.stdout.contains("--check 'echo wrong sum; false' --"));
     assert!(inconclusive.stdout.contains("s: run for at least "), "{inconclusive:?}");
