@@ -134,7 +134,9 @@ async fn dispatch(subcommand: ClientCommand, read_backup: ReadBackup) -> Result<
         ClientCommand::Access(AccessCommand::Require(args)) => access::require(args).await,
         ClientCommand::Redis(subcommand) => Box::pin(redis::run(subcommand)).await,
         ClientCommand::Secret(args) => secret::run(&args),
-        _ => Err(Failure::internal("internal error: no handler for this command")),
+        ClientCommand::Acquire(_) | ClientCommand::Convert(_) | ClientCommand::Lock(_) | ClientCommand::Elect(_) => {
+            Err(Failure::internal("internal error: this command handles signals itself"))
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
 use leasehold_cli::exit::Failure;
+use leasehold_cli::output::to_millis;
 use leasehold_client::clock::Clock;
 use leasehold_platform::names;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,7 +21,6 @@ use super::{CompareWorkload, Job, SystemDescription};
 use crate::load::connection::Target;
 use crate::load::schedule::{Schedule, StopFlag};
 use crate::load::stats::Stats;
-use crate::load::to_millis;
 
 const NODE_COUNT: usize = 3;
 /// The server start script in the Debian package.

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
+use leasehold_cli::output::to_millis;
 use leasehold_client::TTL_DEFAULT;
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_platform::net::Dialer;
@@ -253,8 +254,4 @@ async fn run_phase(
     finished.sort_unstable_by_key(|(index, _)| *index);
     groups.extend(finished.into_iter().map(|(_, group)| group));
     phase_result
-}
-
-pub(crate) fn to_millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

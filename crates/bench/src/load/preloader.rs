@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use leasehold_cli::output::to_millis;
 use leasehold_client::clock::Moment;
 use leasehold_proto::v1::AcquireResponse;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;
 
-use super::to_millis;
 use super::virtual_client::{
     LeaseSource, Phase, RequestIdGenerator, Step, StepContext, VirtualClient, acquire_request,
     record_unexpected_response, release_op,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 use leasehold_cli::exit::Failure;
-use leasehold_cli::output::{self, Format, print_notice};
+use leasehold_cli::output::{self, Format, print_notice, to_millis};
 use serde::Serialize;
 
 use super::plot::{Plot, Series};
 use super::stats::{BUCKET_WIDTH, LatencyKind, Stats};
-use super::{RunPlan, RunResult, to_millis};
+use super::{RunPlan, RunResult};
 
 const PLOTTED_PERCENTILES: [f64; 7] = [0.0, 50.0, 75.0, 90.0, 99.0, 99.9, 100.0];
 

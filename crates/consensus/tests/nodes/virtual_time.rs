@@ -1,9 +1,9 @@
 //! The time of the tests that run nodes in this process. The frontend's tests share this file.
 //!
 //! A plain `#[tokio::test]` runs on virtual time from the start of its first node. The clock advances by one
-//! millisecond per iteration of the scheduler, and stands still while files are written. A busy or paused machine therefore
-//! causes no timeout or election, and a long wait is quick. Sockets and files are real: a message over loopback or a
-//! sync of the log takes about a millisecond.
+//! millisecond per iteration of the scheduler, and stands still while files are written. A busy or paused machine
+//! therefore causes no timeout or election, and a long wait is quick. Sockets and files are real: a message over
+//! loopback or a sync of the log takes about a millisecond.
 //!
 //! A test with `flavor = "multi_thread"` runs on real time, and alone. Its comment must explain why it needs threads.
 
@@ -49,22 +49,25 @@ pub(crate) async fn clock() -> Clock {
     if let Some(clock) = CLOCK.with_borrow(Weak::upgrade) {
         return Clock::clone(&clock);
     }
-    let guard = if is_virtual() { (Some(MACHINE.read().await), None) } else { (None, Some(MACHINE.write().await)) };
-    if is_virtual() {
+    let is_virtual = is_virtual();
+    let guard = if is_virtual { (Some(MACHINE.read().await), None) } else { (None, Some(MACHINE.write().await)) };
+    if is_virtual {
         tokio::time::pause();
     }
-    runtime::set_blocking_work_inline(is_virtual());
+    runtime::set_blocking_work_inline(is_virtual);
     let time = RuntimeTime { started_at: deadline_after(Duration::ZERO), unix_start: Clock::system().unix_time() };
     let clock = Clock::new(Arc::new(time));
     let shared = Arc::new(clock.clone());
     CLOCK.set(Arc::downgrade(&shared));
     tokio::spawn(async move {
         let _until_the_test_ends = (guard, shared);
+        if !is_virtual {
+            std::future::pending::<()>().await;
+        }
         // This task is always ready. Otherwise, tokio would skip to the next timer even if a socket has data.
-        while is_virtual() {
+        loop {
             tokio::time::advance(Duration::from_millis(1)).await;
         }
-        std::future::pending::<()>().await;
     });
     clock
 }

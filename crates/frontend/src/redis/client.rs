@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_redis::{Command, Protocol, Reply, Request, ScriptCommand, Sha1, Subscription, parse};
+use leasehold_redis::{
+    Command, Protocol, Reply, Request, SENTINEL_MASTER_NAME, ScriptCommand, Sha1, Subscription, parse,
+};
 use leasehold_state_machine::{HolderSummary, Principal};
 
 use super::accounts::Account;
@@ -20,7 +22,7 @@ use super::execute::{CommandContext, ExecutionOutput, Program, execute, read_hol
 use super::info;
 use super::listeners::PortKind;
 use super::pipeline::Turn;
-use super::sentinel::{MASTER_NAME, SentinelClient};
+use super::sentinel::SentinelClient;
 use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::subscriptions::{Subscriptions, is_sentinel_subscription};
@@ -265,7 +267,7 @@ impl RedisClient {
         }
         let problem = format!(
             "unknown command '{}' on the Sentinel port: connect to the Redis port, or configure the client for \
-             Sentinel with the master name '{MASTER_NAME}'",
+             Sentinel with the master name '{SENTINEL_MASTER_NAME}'",
             command.name()
         );
         Err(CommandError::rejected("sentinel_port", problem))

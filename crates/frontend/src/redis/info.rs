@@ -3,10 +3,9 @@
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold_redis::Reply;
+use leasehold_redis::{Reply, SENTINEL_MASTER_NAME};
 
 use super::listeners::PortKind;
-use super::sentinel::MASTER_NAME;
 use super::server::RedisServer;
 
 /// The Redis version reported to clients, which use it to decide which commands to send.
@@ -42,7 +41,7 @@ pub(super) fn render(server: &RedisServer, port_kind: PortKind, requested: &[Str
 pub(super) fn role_reply(port_kind: PortKind) -> Reply {
     Reply::Array(match port_kind {
         PortKind::Data => vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())],
-        PortKind::Sentinel => vec![Reply::text("sentinel"), Reply::Array(vec![Reply::text(MASTER_NAME)])],
+        PortKind::Sentinel => vec![Reply::text("sentinel"), Reply::Array(vec![Reply::text(SENTINEL_MASTER_NAME)])],
     })
 }
 

@@ -16,5 +16,3 @@ mod replies;
 pub(super) use self::assignment::SentinelClient;
 pub(super) use self::master_watcher::{MASTER_CHANNELS, MasterEvent, MasterWatcher};
 pub(super) use self::monitor::{PROPAGATION_DELAY, SentinelMonitor};
-
-pub(super) const MASTER_NAME: &str = leasehold_redis::SENTINEL_MASTER_NAME;

@@ -39,7 +39,14 @@ async fn dispatch(subcommand: CliCommand) -> Result<Exit, Failure> {
         CliCommand::Debug(DebugCommand::Bundle(args)) => bundle::run(*args).await,
         CliCommand::Completions(args) => manual::print_completions(&args),
         CliCommand::Man(args) => manual::generate_man_pages(&args),
-        _ => Err(Failure::internal("internal error: no handler for this command")),
+        CliCommand::Client(_)
+        | CliCommand::Demo(_)
+        | CliCommand::Bench(_)
+        | CliCommand::Serve(_)
+        | CliCommand::Dev(_)
+        | CliCommand::Chaos(_)
+        | CliCommand::Reaper(_)
+        | CliCommand::Launch(_) => Err(Failure::internal("internal error: this command is run by a caller")),
     }
 }
 

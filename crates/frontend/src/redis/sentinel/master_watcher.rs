@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use leasehold_redis::SENTINEL_MASTER_NAME;
 use tokio::sync::watch;
 
-use super::MASTER_NAME;
 use super::assignment::{SentinelClient, Topology};
 use super::monitor::SentinelMonitor;
 use super::replies::split_host_port;
@@ -53,13 +53,13 @@ impl MasterWatcher {
                 let mut events = if available.any(|node| self.client.reachable_address(&node.data) == self.master) {
                     // Another node has reassigned the client. node-redis ignores `+switch-master`, and must move
                     // too: from now on, only a failure of the new master is reported to it.
-                    vec![(RECOVERED, format!("master {MASTER_NAME} {new_host} {new_port}"))]
+                    vec![(RECOVERED, format!("master {SENTINEL_MASTER_NAME} {new_host} {new_port}"))]
                 } else {
-                    let (failed, quorum) = (format!("master {MASTER_NAME} {host} {port}"), topology.quorum);
+                    let (failed, quorum) = (format!("master {SENTINEL_MASTER_NAME} {host} {port}"), topology.quorum);
                     let agreed = format!("{failed} #quorum {quorum}/{quorum}");
                     vec![(SUBJECTIVELY_DOWN, failed), (OBJECTIVELY_DOWN, agreed)]
                 };
-                events.push((SWITCH_MASTER, format!("{MASTER_NAME} {host} {port} {new_host} {new_port}")));
+                events.push((SWITCH_MASTER, format!("{SENTINEL_MASTER_NAME} {host} {port} {new_host} {new_port}")));
                 self.master = new_master;
                 return events;
             }

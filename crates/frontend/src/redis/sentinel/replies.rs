@@ -1,8 +1,7 @@
 //! Replies to the `SENTINEL` subcommands.
 
-use leasehold_redis::{Reply, SentinelCommand};
+use leasehold_redis::{Reply, SENTINEL_MASTER_NAME, SentinelCommand};
 
-use super::MASTER_NAME;
 use super::assignment::SentinelClient;
 use super::monitor::SentinelMonitor;
 use crate::redis::errors::CommandError;
@@ -24,8 +23,8 @@ impl SentinelMonitor {
             | SentinelCommand::Sentinels(name)
             | SentinelCommand::CheckQuorum(name) => Some(name),
         };
-        if master_name.is_some_and(|name| name != MASTER_NAME) {
-            let problem = format!("No such master with that name: the only master is '{MASTER_NAME}'");
+        if master_name.is_some_and(|name| name != SENTINEL_MASTER_NAME) {
+            let problem = format!("No such master with that name: the only master is '{SENTINEL_MASTER_NAME}'");
             return Err(CommandError::rejected("master_name", problem));
         }
         Ok(match command {
@@ -66,7 +65,7 @@ impl SentinelMonitor {
         let others = self.available_nodes().await.len() - 1;
         let counts = [("num-slaves", 0), ("num-other-sentinels", others), ("quorum", self.quorum())];
         let counts = counts.map(|(name, count)| (name, count.to_string()));
-        describe_server(MASTER_NAME, &address, "master", counts.to_vec())
+        describe_server(SENTINEL_MASTER_NAME, &address, "master", counts.to_vec())
     }
 }
 
