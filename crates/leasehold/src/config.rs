@@ -108,8 +108,19 @@ impl Settings {
         console_password: Option<Secret>,
     ) -> Result<Self, ConfigError> {
         let text = path.map(read_file).transpose()?.unwrap_or_default();
+        Self::for_dev_from_text(path, &text, data_dir, listen, console_password)
+    }
+
+    /// Like [`Self::for_dev`], for a caller that needs the file's text, too. A pipe can be read only once.
+    fn for_dev_from_text(
+        path: Option<&Path>,
+        text: &str,
+        data_dir: &Path,
+        listen: [SocketAddr; 4],
+        console_password: Option<Secret>,
+    ) -> Result<Self, ConfigError> {
         let field = path.map_or(String::new(), |path| format!("config file {}", display_path(path)));
-        let mut file = parse_file(&text, &field)?;
+        let mut file = parse_file(text, &field)?;
         let [client, peer, http, redis] = listen.map(|address| Some(address.to_string()));
         (file.advertise, file.redis.advertise) = (None, None);
         (file.redis.sentinel_listen, file.redis.sentinel_advertise) = (None, None);

@@ -32,13 +32,13 @@ pub(crate) struct LocalClusterConfig {
 impl LocalClusterConfig {
     pub(crate) fn load(path: Option<&Path>) -> Result<Self, ConfigError> {
         let unused_addresses = [SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); 4];
+        let text = path.map(read_file).transpose()?.unwrap_or_default();
         let Settings { frontend, mut warnings, .. } =
-            Settings::for_dev(path, Path::new("unused"), unused_addresses, None)?;
+            Settings::for_dev_from_text(path, &text, Path::new("unused"), unused_addresses, None)?;
         if !frontend.dapr.listeners.is_empty() {
             warnings.push("dapr.listeners: ignored, because several nodes cannot share their ports".to_owned());
         }
-        let text = path.map(read_file).transpose()?.unwrap_or_default();
-        let mut table: Table = text.parse().map_err(|_| ConfigError::new("config", "the file has just changed"))?;
+        let mut table: Table = text.parse().map_err(|_| ConfigError::new("config", "the file is not valid TOML"))?;
         table.retain(|key, _| SHARED_KEYS.contains(&key));
         for (_, section) in &mut table {
             section
