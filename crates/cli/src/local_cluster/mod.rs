@@ -14,7 +14,7 @@ use leasehold_platform::net::Dialer;
 use tempfile::TempDir;
 
 use self::node::END_WITH_PARENT_FLAG;
-pub use self::node::{LocalNode, NodeAddresses, leasehold_variables};
+pub use self::node::{LocalNode, NodeAddresses, bind_five_digit_port, leasehold_variables};
 use crate::exit::Failure;
 
 /// The name of the Dapr lock store that `dev` and `demo` provide.

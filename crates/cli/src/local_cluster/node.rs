@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io::{self, PipeWriter};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -17,10 +18,30 @@ use crate::os;
 pub(super) const END_WITH_PARENT_FLAG: &str = "--end-with-parent";
 /// The only `LEASEHOLD_*` variables that a node inherits. The others configure the user's real nodes.
 const INHERITED_VARIABLES: [&str; 2] = ["LEASEHOLD_LOG", "LEASEHOLD_FAILPOINTS"];
+const FIVE_DIGIT_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
 
 /// Returns the names of this process's `LEASEHOLD_*` environment variables.
 pub fn leasehold_variables() -> impl Iterator<Item = OsString> {
     std::env::vars_os().map(|(name, _)| name).filter(|name| name.as_encoded_bytes().starts_with(b"LEASEHOLD_"))
+}
+
+/// Binds a free port on loopback. It has five digits, so that `chaos` can replace one such port with another in a
+/// response without changing its length.
+pub fn bind_five_digit_port() -> io::Result<TcpSocket> {
+    let socket = bind(0, true)?;
+    if FIVE_DIGIT_PORTS.contains(&socket.local_addr()?.port()) {
+        return Ok(socket);
+    }
+    // With `SO_REUSEADDR`, this would also succeed for a port that is already reserved.
+    let socket = FIVE_DIGIT_PORTS.rev().find_map(|port| bind(port, false).ok()).ok_or(io::ErrorKind::AddrInUse)?;
+    socket.set_reuseaddr(true).map(|()| socket)
+}
+
+fn bind(port: u16, can_share: bool) -> io::Result<TcpSocket> {
+    let (socket, address) = (TcpSocket::new_v4()?, SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+    socket.set_reuseaddr(can_share)?;
+    socket.bind(address).map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+    Ok(socket)
 }
 
 /// The addresses of one node, each `HOST:PORT`.
@@ -100,9 +121,7 @@ impl LocalNode {
     }
 
     fn reserve(&mut self, port: u16) -> io::Result<String> {
-        let (socket, address) = (TcpSocket::new_v4()?, SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        socket.set_reuseaddr(true)?;
-        socket.bind(address).map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+        let socket = if port == 0 { bind_five_digit_port()? } else { bind(port, true)? };
         let address = socket.local_addr()?.to_string();
         self.reserved_ports.push(socket);
         Ok(address)
