@@ -47,8 +47,9 @@ func (l *Lock) Context() context.Context {
 	return &l.ctx
 }
 
-// Token returns the fencing token, a number that increases with every grant. Send it with each write, and have the storage reject any
-// token lower than the highest it has seen. This is the only protection against a process that pauses between a check and a write.
+// Token returns the fencing token, a number that increases with every grant. Send it with each read and write, and have the storage
+// reject any token lower than the highest it has seen. This is the only protection against a process that pauses between a check and a
+// write.
 func (l *Lock) Token() int64 { return l.tokens[0] }
 
 // Tokens returns the fencing tokens of all locks acquired together, keyed by lock name.

@@ -12,10 +12,13 @@ import bank
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # an exit releases the lock
 db, client = bank.connect(), redis.Redis.from_url(os.environ["LEASEHOLD_REDIS_URL"])
 while True:
-    with client.lock("account", timeout=2) as lock:
-        [(balance,)] = db.execute("SELECT balance FROM account")
-        time.sleep(0.02)  # stands for a call to a payment provider
-        with db:
-            db.execute("UPDATE account SET balance = ?", [balance + 10])
-            db.execute("INSERT INTO deposits VALUES (10)")
-        print(f"balance {balance} -> {balance + 10}")
+    try:
+        with client.lock("account", timeout=30) as lock:
+            [(balance,)] = db.execute("SELECT balance FROM account")
+            time.sleep(0.02)  # stands for a call to a payment provider
+            with db:
+                db.execute("UPDATE account SET balance = ?", [balance + 10])
+                db.execute("INSERT INTO deposits VALUES (10)")
+            print(f"balance {balance} -> {balance + 10}")
+    except redis.RedisError as error:
+        print(error)

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import sqlite3
 import sys
 import time
 
@@ -12,15 +13,17 @@ import bank
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # an exit releases the lock
 db, client = bank.connect(), redis.Redis.from_url(os.environ["LEASEHOLD_REDIS_URL"])
 while True:
-    with client.lock("account", timeout=2) as lock:
-        token = int(client.execute_command("LEASEHOLD.TOKEN", "account", lock.local.token) or -1)  # nil after a loss
-        with db:
-            db.execute("UPDATE account SET token = max(token, ?)", [token])
-        [(balance,)] = db.execute("SELECT balance FROM account")
-        time.sleep(0.02)  # stands for a call to a payment provider
-        with db:
-            if not db.execute("UPDATE account SET balance = ? WHERE token = ?", [balance + 10, token]).rowcount:
-                print("rejected: another worker has the lock now")
-                continue
-            db.execute("INSERT INTO deposits VALUES (10)")
-        print(f"balance {balance} -> {balance + 10}")
+    try:
+        with client.lock("account", timeout=30) as lock:
+            token = client.execute_command("LEASEHOLD.TOKEN", "account", lock.local.token)  # the fence rejects nil
+            with db:
+                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [token])
+                [(balance,)] = db.execute("SELECT balance FROM account")
+            time.sleep(0.02)  # stands for a call to a payment provider
+            with db:
+                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [token])
+                db.execute("UPDATE account SET balance = ?", [balance + 10])
+                db.execute("INSERT INTO deposits VALUES (10)")
+            print(f"balance {balance} -> {balance + 10}")
+    except (redis.RedisError, sqlite3.IntegrityError) as error:
+        print(error)

@@ -4,17 +4,20 @@ import signal
 import sys
 import time
 
-from leasehold_client import Locks
+from leasehold_client import LeaseholdError, Locks
 
 import bank
 
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # an exit releases the lock
-db, locks = bank.connect(), Locks(ttl=2)
+db, locks = bank.connect(), Locks()
 while True:
-    with locks.lock("account") as lock:
-        [(balance,)] = db.execute("SELECT balance FROM account")
-        time.sleep(0.02)  # stands for a call to a payment provider
-        with db:
-            db.execute("UPDATE account SET balance = ?", [balance + 10])
-            db.execute("INSERT INTO deposits VALUES (10)")
-        print(f"balance {balance} -> {balance + 10}")
+    try:
+        with locks.lock("account") as lock:
+            [(balance,)] = db.execute("SELECT balance FROM account")
+            time.sleep(0.02)  # stands for a call to a payment provider
+            with db:
+                db.execute("UPDATE account SET balance = ?", [balance + 10])
+                db.execute("INSERT INTO deposits VALUES (10)")
+            print(f"balance {balance} -> {balance + 10}")
+    except LeaseholdError as error:
+        print(error)

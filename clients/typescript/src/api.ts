@@ -65,7 +65,7 @@ export interface Lock extends AsyncDisposable {
   readonly name: string;
   readonly mode: Mode;
   /**
-   * The fencing token of the first lock, which increases with every grant. Send it with every write, and have the storage
+   * The fencing token of the first lock, which increases with every grant. Send it with every read and write, and have the storage
    * reject any token below the highest it has seen. JSON has no `bigint`: convert with `String(lock.token)` and `BigInt(text)`.
    */
   readonly token: bigint;

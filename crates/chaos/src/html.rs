@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use leasehold_cli::output::sanitize;
+
 use super::NODES;
-use super::report::Report;
+use super::close_up::{self, CloseUp};
+use super::report::{GROUP_COLUMNS, Report};
 use super::timeline::{Hold, Target};
-use super::verdict::{Loss, Outcome, count, seconds};
+use super::verdict::{Outcome, count, seconds};
 
 const WIDTH: f64 = 1_100.0;
 const LEFT: f64 = 64.0;
@@ -14,10 +17,12 @@ const TOP: f64 = 24.0;
 const LANE_HEIGHT: f64 = 46.0;
 const CHARACTER_WIDTH: f64 = 6.2;
 /// The number of losses that get a marker and a close-up.
-const CLOSE_UPS_MAX: usize = 100;
+const CLOSE_UPS_MAX: usize = 20;
 
 pub(super) fn render(report: &Report<'_>) -> String {
     let (run, verdict) = (report.run, &report.verdict);
+    let mut close_ups = close_up::select(run, &verdict.losses, CLOSE_UPS_MAX);
+    close_ups.sort_by_key(|close_up| close_up.loss.ran_at);
     let mut page = vec![format!(
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
          <title>leasehold chaos, seed {}</title><style>{}</style><h1 class={:?}>{}</h1><p>{}.</p>",
@@ -27,9 +32,14 @@ pub(super) fn render(report: &Report<'_>) -> String {
         escape(&report.headline()),
         report.totals(),
     )];
+    let row = |tag: &str, cells: [String; 5]| {
+        format!("<tr>{}", cells.map(|cell| format!("<{tag}>{}", escape(&cell))).concat())
+    };
+    let rows: String = report.group_rows().map(|cells| row("td", cells)).collect();
+    page.push(format!("<table>{}{rows}</table>", row("th", GROUP_COLUMNS.map(str::to_lowercase))));
     page.extend(run.check.iter().filter(|check| !check.output.is_empty()).map(|check| pre(check.output.iter())));
     page.extend(verdict.warnings.iter().map(|warning| format!("<p class=warning>Warning: {}</p>", escape(warning))));
-    page.push(chart(report, Duration::ZERO, run.stopped));
+    page.push(chart(report, &close_ups, Duration::ZERO, run.stopped));
     page.push(
         "<p class=legend><i class=hold></i>hold <i class=lost></i>lost hold <i class=fault></i>fault \
          <i class=loss></i>a frozen copy resumes without its lock <i class=uncertain></i>a lease ends while its \
@@ -39,10 +49,18 @@ pub(super) fn render(report: &Report<'_>) -> String {
     if run.timeline.dropped_up_to > 0 {
         page.push("<p>This run had too many holds to show: the earliest ones are omitted.</p>".to_owned());
     }
-    page.extend(report.advice().map(|advice| format!("<h2>Lost locks</h2><p>{advice}</p>")));
-    page.extend((1..).zip(&verdict.losses).take(CLOSE_UPS_MAX).map(|(number, loss)| close_up(report, number, loss)));
-    page.push("<h2>Faults</h2>".to_owned());
-    page.push(pre(run.timeline.faults.iter().map(|fault| timed(fault.started, &fault.description))));
+    let (advice, open) = (report.advice(), if verdict.outcome == Outcome::Failed { "" } else { " open" });
+    if !advice.is_empty() {
+        let text = pre([advice.join("\n\n")].into_iter());
+        page.push(format!("<details{open}><summary>What to do next</summary>{text}</details>"));
+    }
+    if !close_ups.is_empty() {
+        page.push(format!("<h2>Lost locks: {} of {}</h2>", close_ups.len(), verdict.losses.len()));
+    }
+    page.extend((0..close_ups.len()).map(|index| render_close_up(report, &close_ups, index)));
+    let faults = pre(run.timeline.faults.iter().map(|fault| timed(fault.started, &fault.description)));
+    let summary = count(run.timeline.faults.len() as u64, "fault");
+    page.push(format!("<h2>Faults</h2><details><summary>{summary}</summary>{faults}</details>"));
     page.push("<h2>Output</h2>".to_owned());
     for (copy, record) in run.timeline.copy_records() {
         let exits = record.executions.iter().filter_map(|execution| execution.exit);
@@ -57,29 +75,30 @@ pub(super) fn render(report: &Report<'_>) -> String {
             pre(lines.iter().map(|(time, line)| timed(*time, line)))
         ));
     }
-    page.push(format!("<h2>Repeat this run</h2>{}</html>\n", pre([&report.repeat].into_iter())));
+    page.push(format!("<h2>Repeat this run</h2>{}</html>\n", pre([report.command.text()].into_iter())));
     page.join("\n")
 }
 
-fn close_up(report: &Report<'_>, number: usize, loss: &Loss<'_>) -> String {
-    let events = report.events(loss);
+fn render_close_up(report: &Report<'_>, close_ups: &[CloseUp<'_>], index: usize) -> String {
+    let (CloseUp { loss, events }, number) = (&close_ups[index], index + 1);
     let rows = events.iter().map(|event| {
         let class = if event.is_output { "output" } else { "event" };
         format!("<span class={class}>{}</span>\n", escape(&timed(event.time, &event.text)))
     });
     let from = loss.fault.map_or(loss.hold.granted, |fault| fault.started);
-    let margin = (loss.ran_at.saturating_sub(from) / 8).max(Duration::from_millis(50));
+    let to = events.last().map_or(loss.ran_at, |event| event.time);
+    let margin = (to.saturating_sub(from) / 8).max(Duration::from_millis(50));
     format!(
         "<h3 id=loss-{number}>{number}. Copy {} at {}</h3>{}<pre>{}</pre>",
         loss.copy,
         seconds(loss.ran_at),
-        chart(report, from.saturating_sub(margin), loss.ran_at + margin),
+        chart(report, close_ups, from.saturating_sub(margin), to + margin),
         rows.collect::<String>()
     )
 }
 
 /// Draws the lanes of the copies and the nodes between two times.
-fn chart(report: &Report<'_>, from: Duration, to: Duration) -> String {
+fn chart(report: &Report<'_>, close_ups: &[CloseUp<'_>], from: Duration, to: Duration) -> String {
     let (run, timeline) = (report.run, report.run.timeline);
     let copies = timeline.copies.len() - 1;
     let span = to.saturating_sub(from).as_secs_f64().max(0.001);
@@ -116,9 +135,8 @@ fn chart(report: &Report<'_>, from: Duration, to: Duration) -> String {
         svg += &format!("<path class=grid d='M{x:.1} 18V{height}'/><text class=tick x={x:.1} y=12>{time} s</text>");
     }
     svg.extend(lanes.into_iter().map(|lane| lane.svg));
-    for (number, loss) in
-        (1..).zip(&report.verdict.losses).take(CLOSE_UPS_MAX).filter(|(_, loss)| (from..=to).contains(&loss.ran_at))
-    {
+    let losses = (1..).zip(close_ups.iter().map(|close_up| close_up.loss));
+    for (number, loss) in losses.filter(|(_, loss)| (from..=to).contains(&loss.ran_at)) {
         let (x, y) = (x(loss.ran_at), TOP + LANE_HEIGHT * (loss.copy - 1) as f64 + 23.0);
         let (class, verb) = if loss.was_frozen { ("loss", "resumes without") } else { ("uncertain", "loses") };
         svg += &format!(
@@ -157,18 +175,20 @@ impl Lane {
     }
 
     fn add_hold(&mut self, left: f64, right: f64, hold: &Hold) {
-        if right < self.hold_end + if hold.is_lost { 1.0 } else { 0.0 } {
+        // A narrow bar is omitted if it adds no pixel. A wide one may lie within the hold of another lock.
+        if right - left < 3.0 && right < self.hold_end + if hold.is_lost { 1.0 } else { 0.0 } {
             return;
         }
         let time = hold.ended.map_or("the end".to_owned(), seconds);
         let title = format!("{} from {} to {time}", hold.label(), seconds(hold.granted));
         let previous_end = std::mem::replace(&mut self.hold_end, right.max(left + 1.0));
         self.bar(if hold.is_lost { "lost" } else { "hold" }, left, self.hold_end, 16.0, &title);
-        let token = format!("…{:04}", hold.token % 10_000);
-        if right - left > 7.0 * CHARACTER_WIDTH && left >= previous_end - 1.0 {
-            self.label("inside", left, 27.0, &token);
-        } else if left >= self.token_end && left < WIDTH - 7.0 * CHARACTER_WIDTH {
-            self.token_end = self.label("token", left, 42.0, &token) + 20.0;
+        let label = format!("{} …{:04}", sanitize(&hold.lock), hold.token % 10_000);
+        let width = CHARACTER_WIDTH * (label.chars().count() + 1) as f64;
+        if right - left > width && left >= previous_end - 1.0 {
+            self.label("inside", left, 27.0, &label);
+        } else if left >= self.token_end && left < WIDTH - width {
+            self.token_end = self.label("token", left, 42.0, &label) + 20.0;
         }
     }
 
@@ -181,7 +201,8 @@ impl Lane {
 
     /// Returns where the label ends.
     fn label(&mut self, class: &str, left: f64, baseline: f64, text: &str) -> f64 {
-        self.svg += &format!("<text class={class} x={:.1} y={}>{text}</text>", left + 2.0, self.top + baseline);
+        self.svg +=
+            &format!("<text class={class} x={:.1} y={}>{}</text>", left + 2.0, self.top + baseline, escape(text));
         left + CHARACTER_WIDTH * (text.chars().count() + 1) as f64
     }
 }

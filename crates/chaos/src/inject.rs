@@ -9,20 +9,21 @@ use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::NODES;
+use super::aim::Budget;
 use super::network::{Conditions, Network, Party};
-use super::plan::{FaultKind, HolderFault, NodeFault, Step};
-use super::program::{Copy, ProcessTree};
-use super::timeline::{Fault, Hold, Recorder, Target, Timeline};
+use super::operator::Operator;
+use super::plan::{FORCE_RELEASE, FaultKind, NodeFault, Step, plan};
+use super::program::Copy;
+use super::timeline::{Fault, Recorder, Target, Timeline};
+use super::verdict::TAKEOVERS_MIN;
 
-/// If no lock is granted for this long, a fault hits a hold that began earlier.
-const GRANT_WAIT: Duration = Duration::from_secs(1);
-/// The latest moment at which a fault hits a new hold.
-const HOLD_OFFSET_MAX: Duration = Duration::from_secs(2);
-/// How long a release that is already in flight takes at most. Such a hold is no target.
-const RELEASE_IN_FLIGHT: Duration = Duration::from_millis(50);
-/// After an expiry, how long to wait for another copy to acquire the lock, and then for it to finish its work.
-const SUCCESSOR_WAIT: Duration = Duration::from_secs(3);
-const SUCCESSOR_WORK: Duration = Duration::from_secs(1);
+/// The first fault waits for this many holds to end, or for the quiet time. That shows how long a hold lasts, and what
+/// goes wrong without any fault.
+const WARM_UP_HOLDS: usize = 10;
+/// The quiet time is a tenth of the run, up to this. No fault begins within it before the end, either.
+const QUIET_TIME_MAX: Duration = Duration::from_secs(5);
+/// Force-releases get this much time before the other faults begin. From then on, they get half of the time.
+const HEAD_START: Duration = Duration::from_secs(4);
 /// Responses are delayed by this much, so that there is time to drop one once a node has logged it.
 const RESPONSE_DELAY: Duration = Duration::from_millis(50);
 /// How long to wait for a response to drop. A program may hold one lock for the whole run.
@@ -35,16 +36,61 @@ pub(super) struct Injector<'a> {
     pub(super) network: &'a Network,
     pub(super) copies: &'a [Copy],
     pub(super) recorder: &'a Recorder,
-    pub(super) frozen: Option<ProcessTree>,
+    pub(super) operator: &'a Operator,
+    pub(super) budget: Budget<'a>,
 }
 
 impl Injector<'_> {
-    /// Injects one fault and heals it. If this is canceled, call [`Self::heal`].
-    pub(super) async fn inject(&mut self, step: Step) -> Result<(), Failure> {
-        sleep(step.pause).await;
+    /// Injects faults until shortly before the end of the run. If this is canceled, call [`Self::heal`].
+    pub(super) async fn follow_plan(&mut self, seed: u64) -> Result<(), Failure> {
+        let (recorder, Budget { faults, duration }) = (self.recorder, self.budget);
+        let quiet_time = QUIET_TIME_MAX.min(duration / 10);
+        let has_warmed_up =
+            |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
+        let _is_slow = timeout(quiet_time, recorder.wait_for(has_warmed_up)).await;
+        // Two plans, so that the seed fixes the order of the other faults, however many force-releases fit between them.
+        let [mut force_releases, mut others] = [true, false].map(|is_forced| {
+            plan(seed, faults.0.iter().copied().filter(move |kind| (*kind == FORCE_RELEASE) == is_forced))
+        });
+        let (mut force_time, mut other_time) = (Duration::ZERO, Duration::ZERO);
+        loop {
+            let started = recorder.now();
+            let is_forced = faults.has(FORCE_RELEASE)
+                && (faults.0.len() == 1 || self.is_force_release_due(force_time <= other_time + HEAD_START));
+            let Some(step) = (if is_forced { force_releases.next() } else { others.next() }) else { return Ok(()) };
+            let pause = if is_forced { Duration::ZERO } else { step.pause };
+            if started + pause + quiet_time >= duration {
+                return Ok(());
+            }
+            sleep(pause).await;
+            self.wait_for_diagnosis().await;
+            self.inject(step).await?;
+            *(if is_forced { &mut force_time } else { &mut other_time }) += recorder.now().saturating_sub(started);
+        }
+    }
+
+    /// For most of the run, force-releases also take the turns of the other faults while a group lacks takeovers.
+    fn is_force_release_due(&self, has_turn: bool) -> bool {
+        let now = self.recorder.now();
+        self.recorder.read(|timeline| {
+            let mut groups = timeline.groups.iter().map(|(_, group)| group);
+            groups.any(|group| {
+                let lacks_takeovers = group.stale_holders < TAKEOVERS_MIN && now < self.budget.duration * 2 / 3;
+                (has_turn || lacks_takeovers) && self.budget.fault_for(group, FORCE_RELEASE, now).is_some()
+            })
+        })
+    }
+
+    /// Waits while the watchdog observes what may be a stall.
+    pub(super) async fn wait_for_diagnosis(&self) {
+        self.recorder.wait_for(|timeline| (!timeline.is_stall_suspected).then_some(())).await;
+    }
+
+    /// Injects one fault and heals it.
+    async fn inject(&mut self, step: Step) -> Result<(), Failure> {
         self.cluster.ensure_running()?;
         match step.kind {
-            FaultKind::Holder(fault) => self.strike_holder(fault, step).await,
+            FaultKind::Holder(_) => self.strike_holder(step).await,
             FaultKind::DropAcquire => {
                 self.drop_response(step, "its acquire of", |timeline| timeline.last_delivered).await
             }
@@ -82,9 +128,6 @@ impl Injector<'_> {
     /// Ends the current fault, and waits until the cluster has recovered from it.
     pub(super) async fn heal(&mut self) -> Result<(), Failure> {
         let unready_nodes = self.network.conditions.borrow().unready_nodes.clone();
-        let end_fault = |timeline: &mut Timeline, now| {
-            timeline.faults.last_mut().map(|fault| fault.ended.get_or_insert(now));
-        };
         if !unready_nodes.is_empty() {
             self.set(|conditions| conditions.isolated = None);
             for id in unready_nodes {
@@ -101,10 +144,14 @@ impl Injector<'_> {
             self.cluster.start_all()?;
             self.cluster.wait_for_leader(&Dialer::tcp()).await?;
         }
-        self.recorder.update(end_fault);
-        self.set(Conditions::heal);
-        self.resume();
+        self.end_fault();
         Ok(())
+    }
+
+    pub(super) fn end_fault(&self) {
+        self.recorder
+            .update(|timeline, now| _ = timeline.faults.last_mut().map(|fault| fault.ended.get_or_insert(now)));
+        self.set(Conditions::heal);
     }
 
     async fn strike_node(&mut self, fault: NodeFault, is_leader: bool, step: Step) -> Result<(), Failure> {
@@ -129,84 +176,8 @@ impl Injector<'_> {
         Ok(())
     }
 
-    async fn strike_holder(&mut self, fault: HolderFault, step: Step) {
-        let (copy, hold, frozen_at) = self.freeze_holder(step.fraction).await;
-        let verb = match fault {
-            HolderFault::Freeze => "is frozen",
-            HolderFault::Isolate => "is cut off from the cluster",
-            HolderFault::Terminate => "gets SIGTERM",
-            HolderFault::Kill => "is killed",
-        };
-        let description = format!("copy {copy} {verb} while it holds {}", hold.label());
-        self.begin(step, Target::Holder { copy, token: hold.token }, description);
-        self.update_fault(|fault| fault.started = frozen_at);
-        self.update_fault(|record| record.is_hit = matches!(fault, HolderFault::Terminate | HolderFault::Kill));
-        match fault {
-            HolderFault::Freeze => self.wait_for_takeover(&hold).await,
-            HolderFault::Isolate => {
-                self.set(|conditions| conditions.isolated = Some(Party::Copy(copy)));
-                self.resume();
-                self.wait_for_takeover(&hold).await;
-            }
-            HolderFault::Terminate => self.copies[copy - 1].terminate().await,
-            HolderFault::Kill => _ = self.frozen.take().inspect(|tree| tree.signal(Signal::KILL)),
-        }
-    }
-
-    /// Freezes a copy at about `fraction` of its hold. Returns the copy, the hold and the time. If the hold turns out to
-    /// be over, the copy resumes at once, and the next hold is hit earlier.
-    async fn freeze_holder(&mut self, mut fraction: f64) -> (usize, Hold, Duration) {
-        let recorder = self.recorder;
-        let target = |timeline: &Timeline, hold: &Hold| {
-            let is_held = hold.ended.is_none() && timeline.is_holder_running(hold, recorder.now());
-            hold.copy().filter(|_| is_held).map(|copy| (copy, hold.clone()))
-        };
-        loop {
-            let (typical, before) = recorder.read(|timeline| (typical_hold(timeline), timeline.last_delivered));
-            let next_grant = recorder.wait_for(|timeline| timeline.last_delivered.filter(|last| Some(*last) != before));
-            let found = if let Ok(token) = timeout(GRANT_WAIT, next_grant).await {
-                sleep_precisely(typical.mul_f64(fraction).min(HOLD_OFFSET_MAX)).await;
-                recorder.read(|timeline| target(timeline, timeline.holds.get(&token)?))
-            } else {
-                recorder.read(|timeline| timeline.holds.values().rev().find_map(|hold| target(timeline, hold)))
-            };
-            if let Some((copy, hold)) = found {
-                let frozen_at = recorder.now();
-                self.frozen = self.copies[copy - 1].tree().inspect(|tree| tree.freeze());
-                if self.frozen.is_some() && timeout(RELEASE_IN_FLIGHT, self.wait_for_end(hold.token)).await.is_err() {
-                    return (copy, hold, frozen_at);
-                }
-                self.resume();
-            }
-            fraction *= 0.8;
-        }
-    }
-
-    /// Waits until the hold has expired and another copy has worked under the lock.
-    async fn wait_for_takeover(&self, hold: &Hold) {
-        if !self.wait_for_end(hold.token).await {
-            return self.recorder.print_progress("  its release was already in flight");
-        }
-        self.update_fault(|fault| fault.is_hit = true);
-        let successor = self.recorder.wait_for(|timeline| timeline.successor(hold, Duration::MAX).cloned());
-        let result = match timeout(SUCCESSOR_WAIT, successor).await {
-            Ok(successor) => {
-                let _is_still_working = timeout(SUCCESSOR_WORK, self.wait_for_end(successor.token)).await;
-                format!("copy {} took the lock", successor.copy().unwrap_or_default())
-            }
-            Err(_) => "no other copy took the lock".to_owned(),
-        };
-        self.recorder.print_progress(&format!("  its lease expired and {result}; the fault ends"));
-    }
-
-    /// Returns whether the hold was lost.
-    async fn wait_for_end(&self, token: u64) -> bool {
-        let end = |hold: &Hold| hold.ended.map(|_| hold.is_lost);
-        self.recorder.wait_for(|timeline| timeline.holds.get(&token).map_or(Some(false), end)).await
-    }
-
     /// Breaks the connections of the next copy whose hold `last_token` reports.
-    async fn drop_response(&mut self, step: Step, request: &str, last_token: fn(&Timeline) -> Option<u64>) {
+    async fn drop_response(&self, step: Step, request: &str, last_token: fn(&Timeline) -> Option<u64>) {
         self.set(|conditions| conditions.copy_delay = RESPONSE_DELAY);
         let started = self.recorder.now();
         // A response that was logged before this point may already have passed.
@@ -214,7 +185,9 @@ impl Injector<'_> {
         let before = self.recorder.read(last_token);
         let next = self.recorder.wait_for(|timeline| {
             let hold = timeline.holds.get(&last_token(timeline).filter(|token| Some(*token) != before)?)?;
-            Some((hold.copy()?, hold.clone()))
+            hold.copy()
+                .filter(|_| hold.group.is_some_and(|id| !timeline.groups.get(id).is_excluded))
+                .zip(Some(hold.clone()))
         });
         let Ok((copy, hold)) = timeout(RESPONSE_WAIT, next).await else {
             let description = "the copies' traffic was delayed, but there was no response to drop".to_owned();
@@ -227,11 +200,7 @@ impl Injector<'_> {
         self.update_fault(|fault| fault.is_hit = true);
     }
 
-    fn resume(&mut self) {
-        self.frozen.take().inspect(|tree| tree.signal(Signal::CONT));
-    }
-
-    fn set(&self, change: impl FnOnce(&mut Conditions)) {
+    pub(super) fn set(&self, change: impl FnOnce(&mut Conditions)) {
         self.network.conditions.send_modify(change);
     }
 
@@ -240,28 +209,28 @@ impl Injector<'_> {
         self.begin(step, Target::Nodes(nodes.to_vec()), description);
     }
 
-    fn begin(&self, Step { kind, .. }: Step, target: Target, description: String) {
+    fn begin(&self, step: Step, target: Target, description: String) {
         self.recorder.print_progress(&description);
+        self.record(step, target, description);
+    }
+
+    pub(super) fn record(&self, Step { kind, .. }: Step, target: Target, description: String) {
         self.recorder.update(|timeline, started| {
-            timeline.faults.push(Fault { kind, target, description, started, ended: None, is_hit: false });
+            timeline.faults.push(Fault {
+                kind,
+                target: target.clone(),
+                description,
+                started,
+                ended: None,
+                is_hit: false,
+            });
+            if let Target::Holder { token, .. } = target {
+                timeline.mark_as_hit(token);
+            }
         });
     }
 
-    fn update_fault(&self, change: impl FnOnce(&mut Fault)) {
+    pub(super) fn update_fault(&self, change: impl FnOnce(&mut Fault)) {
         self.recorder.update(|timeline, _| _ = timeline.faults.last_mut().map(change));
     }
-}
-
-/// Returns the median time for which the copies have recently held a lock that they released.
-fn typical_hold(timeline: &Timeline) -> Duration {
-    let released = timeline.holds.values().rev().filter(|hold| !hold.is_lost);
-    let mut times: Vec<_> = released.filter_map(|hold| hold.ended?.checked_sub(hold.delivered?.1)).take(21).collect();
-    times.sort_unstable();
-    times.get(times.len() / 2).copied().unwrap_or(HOLD_OFFSET_MAX)
-}
-
-/// tokio's timers have a resolution of a millisecond, which is too coarse for a short hold. Blocking is harmless,
-/// because the proxies run on other threads.
-async fn sleep_precisely(duration: Duration) {
-    if duration < Duration::from_millis(10) { std::thread::sleep(duration) } else { sleep(duration).await }
 }

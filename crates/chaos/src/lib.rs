@@ -3,15 +3,25 @@
 //! The nodes are ordinary `serve` processes. They log each grant with the port of its client, and every connection
 //! passes through a proxy of this process, so it knows which copy holds a lock before that copy does.
 
+mod aim;
+mod close_up;
 mod cluster;
+mod command_line;
+mod events;
+mod groups;
 mod html;
 mod inject;
 mod network;
+mod operator;
 mod plan;
+mod processes;
 mod program;
 mod report;
+mod takeover;
 mod timeline;
 mod verdict;
+mod warnings;
+mod watchdog;
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -25,31 +35,31 @@ use leasehold_cli::args::{OutputArgs, parse_nonzero_duration};
 use leasehold_cli::exit::{self, Exit, Failure};
 use leasehold_cli::local_cluster::LocalCluster;
 use leasehold_cli::os;
-use leasehold_cli::output::{Format, format_duration_ms, print_notice, program_command};
+use leasehold_cli::output::{Format, format_duration_ms, print_notice};
 use leasehold_cli::signals::{self, Signals};
 use leasehold_platform::descriptors;
 use leasehold_platform::net::Dialer;
 use leasehold_reaper::descendants;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::aim::Budget;
+use self::command_line::{CommandLine, is_plain};
+use self::groups::Groups;
 use self::inject::Injector;
 use self::network::Network;
+use self::operator::Operator;
 use self::plan::{FAULTS, FaultSet};
 use self::program::{Copy, Program, ensure_executable};
 use self::report::Report;
 use self::timeline::{Recorder, Timeline};
-use self::verdict::{CheckResult, Run, count, ttl_advice};
+use self::verdict::{CheckResult, Run, count};
 
 /// The target of the log lines in which a node reports its grants.
 pub const GRANT_LOG_TARGET: &str = "leasehold::grants";
 const NODES: u64 = 3;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// The first fault waits for this many holds to end, or for the quiet time. That shows how long a hold lasts, and what
-/// goes wrong without any fault.
-const WARM_UP_HOLDS: usize = 10;
-/// The quiet time is a tenth of the run, up to this. No fault begins within it before the end, either.
-const QUIET_TIME_MAX: Duration = Duration::from_secs(5);
 /// The run ends early once every copy has failed this often before any has taken a lock.
 const FAILED_STARTS_MAX: usize = 3;
 /// How long the log lines of the last releases may take.
@@ -67,12 +77,15 @@ pub struct ChaosArgs {
     /// Fixes the order of the faults, their nodes and their moments within a hold (default: random)
     #[arg(long, value_name = "NUMBER")]
     seed: Option<u64>,
-    /// Faults to inject, comma-separated: holder, cluster, or the names below
+    /// Faults to inject, comma-separated: holder, cluster, or the names below; or none
     #[arg(long, default_value = "all", value_name = "LIST", value_parser = FaultSet::parse)]
     faults: FaultSet,
     /// Shell command that checks your data once the copies have stopped; any exit code but 0 fails the run
     #[arg(long, value_name = "LINE")]
     check: Option<String>,
+    /// A lock or a group, as the report names it, that gets no faults and needs no takeovers; repeat it for several
+    #[arg(long, value_name = "LOCKS")]
+    exclude: Vec<String>,
     /// Config file for the nodes, as for `dev`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -91,8 +104,8 @@ pub fn help() -> String {
     format!(
         "Faults:\n{}\n\nCMD gets LEASEHOLD_COPY (its number, from 1), LEASEHOLD_ENDPOINTS, LEASEHOLD_HTTP, \
          LEASEHOLD_REDIS_URL, LEASEHOLD_REDIS_SENTINELS, DAPR_GRPC_ENDPOINT and DAPR_HTTP_ENDPOINT. Other LEASEHOLD_ \
-         variables are removed.\n\nExit code: 0 passed; 1 failed; 2 inconclusive, because no lock was taken or no fault \
-         hit a holder.",
+         variables are removed.\n\nExit code: 0 passed; 1 failed; 2 inconclusive, because no lock was taken, or one had too few \
+         takeovers.",
         faults.join("\n")
     )
 }
@@ -147,27 +160,6 @@ impl ChaosArgs {
         }
         load_config(self.config.as_deref())
     }
-
-    /// Returns the command line that was used, with the seed.
-    fn repeat_command(&self, seed: u64) -> String {
-        let quote = |word: OsString| {
-            let word = word.to_string_lossy().into_owned();
-            if !word.is_empty() && word.chars().all(is_plain) {
-                word
-            } else {
-                format!("'{}'", word.replace('\'', r"'\''"))
-            }
-        };
-        let mut words = vec![program_command(), "chaos".to_owned()];
-        words.extend(self.seed.is_none().then(|| format!("--seed {seed}")));
-        words.extend(std::env::args_os().skip(2).map(quote));
-        words.join(" ")
-    }
-}
-
-/// Returns whether a character needs no quotes in a shell.
-fn is_plain(character: char) -> bool {
-    character.is_alphanumeric() || "-_./,:=@+".contains(character)
 }
 
 async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &CancellationToken) -> Result<Exit, Failure> {
@@ -177,16 +169,18 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     let copies = if args.copies == 1 { "1 copy".to_owned() } else { format!("{} copies", args.copies) };
     print_notice(&format!("Starting {NODES} nodes, then {copies} for {duration}, with seed {seed}"));
     let mut cluster = cluster::bootstrap(config).await?;
-    let (mut network, recorder) = (Network::default(), Recorder::new(args.copies.into()));
-    cluster::connect(&mut cluster, &mut network, &recorder).await.map_err(failed)?;
+    let (mut network, recorder) =
+        (Network::default(), Recorder::new(args.copies.into(), Groups::excluding(args.exclude.clone())));
+    cluster::connect(&mut cluster, &mut network, &recorder).map_err(failed)?;
     cluster.start_all()?;
     cluster.wait_for_leader(&Dialer::tcp()).await?;
     let mut copies = Vec::new();
     for number in 1..=args.copies.into() {
-        let addresses = network.add_copy(number, &cluster.addresses()).await.map_err(failed)?;
+        let processes = watch::Sender::default();
+        let addresses = network.add_copy(number, processes.subscribe(), &cluster.addresses()).map_err(failed)?;
         let mut program = Program::new(args.command.clone(), &addresses.nodes, &addresses.load_balancer);
         program.variables.push(("LEASEHOLD_COPY", number.to_string()));
-        copies.push(Copy { number, program, processes: Default::default() });
+        copies.push(Copy { number, program, processes });
     }
 
     if interrupt.is_cancelled() {
@@ -194,18 +188,20 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     }
     recorder.start_clock();
     let stop = CancellationToken::new();
+    let (operator, budget) =
+        (&Operator::new(cluster.endpoints()), Budget { faults: &args.faults, duration: args.duration });
     let injector =
-        Injector { cluster: &mut cluster, network: &network, copies: &copies, recorder: &recorder, frozen: None };
+        Injector { cluster: &mut cluster, network: &network, copies: &copies, recorder: &recorder, operator, budget };
     let run_copies =
         async { try_join_all(copies.iter().map(|copy| copy.keep_running(&recorder, &stop))).await.map_err(failed) };
     let run_faults = async {
-        inject_faults(injector, args, seed, interrupt).await?;
+        inject_faults(injector, seed, interrupt).await?;
         recorder.print_progress("stopping the copies");
         stop.cancel();
         Ok(recorder.now())
     };
     let (_, stopped) = tokio::try_join!(run_copies, run_faults)?;
-    let all_ended = |timeline: &Timeline| timeline.holds.values().all(|hold| hold.ended.is_some()).then_some(());
+    let all_ended = |timeline: &Timeline| timeline.open.is_empty().then_some(());
     let _is_lock_left_held = timeout(LOG_DELAY, recorder.wait_for(all_ended)).await;
 
     let mut check = None;
@@ -216,7 +212,7 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     drop(cluster);
     recorder.read(|timeline| {
         let run = Run { timeline, faults: &args.faults, stopped, check };
-        let report = Report { run: &run, verdict: run.judge(), seed, repeat: args.repeat_command(seed) };
+        let report = Report { run: &run, verdict: run.judge(), seed, command: CommandLine::current(seed) };
         let path = write_report(args.report.as_deref(), seed, &html::render(&report));
         let path = path.inspect_err(|error| {
             print_notice(&format!("leasehold: cannot write the timeline (set --report): {error}"))
@@ -230,43 +226,31 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
 }
 
 /// Follows the plan until the run's time is up, and leaves everything healed.
-async fn inject_faults(
-    mut injector: Injector<'_>,
-    args: &ChaosArgs,
-    seed: u64,
-    interrupt: &CancellationToken,
-) -> Result<(), Failure> {
-    let (recorder, quiet_time) = (injector.recorder, QUIET_TIME_MAX.min(args.duration / 10));
+async fn inject_faults(mut injector: Injector<'_>, seed: u64, interrupt: &CancellationToken) -> Result<(), Failure> {
+    let (recorder, operator, budget) = (injector.recorder, injector.operator, injector.budget);
     let follow_plan = async {
         recorder.wait_for(|timeline| timeline.last_delivered).await;
-        let advice = ttl_advice(recorder.read(|timeline| timeline.ttl_max), args.duration);
-        let advice = advice.map_or(String::new(), |advice| format!("; {advice}"));
-        recorder.print_progress(&format!("a copy has taken the first lock{advice}"));
-        let has_warmed_up =
-            |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
-        let _is_slow = timeout(quiet_time, recorder.wait_for(has_warmed_up)).await;
-        for step in plan::plan(seed, &args.faults) {
-            if recorder.now() + step.pause + quiet_time >= args.duration {
-                break;
-            }
-            injector.inject(step).await?;
-        }
+        recorder.print_progress("a copy has taken the first lock");
+        injector.follow_plan(seed).await?;
         std::future::pending().await
     };
     let print_progress = async {
         loop {
             sleep(PROGRESS_INTERVAL).await;
-            recorder
-                .print_progress(&format!("{} taken", count(recorder.read(|timeline| timeline.locks_taken), "lock")));
+            let (locks, takeovers) = recorder.read(|timeline| {
+                (timeline.locks_taken, timeline.groups.iter().map(|(_, group)| group.takeovers).sum())
+            });
+            recorder.print_progress(&format!("{} taken, {}", count(locks, "lock"), count(takeovers, "takeover")));
         }
     };
     let result = tokio::select! {
         biased;
-        () = sleep(args.duration) => Ok(()),
+        () = sleep(budget.duration) => Ok(()),
         () = interrupt.cancelled() => Ok(()),
         result = follow_plan => result,
         () = recorder.wait_for(|timeline| cannot_start(timeline).then_some(())) => Ok(()),
         never = print_progress => never,
+        never = watchdog::run(recorder, operator, budget) => match never {},
     };
     result.and(injector.heal().await)
 }

@@ -4,11 +4,12 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use leasehold_cli::local_cluster::NodeAddresses;
+use leasehold_cli::local_cluster::{NodeAddresses, bind_five_digit_port};
+use leasehold_cli::os;
 use rand::seq::IndexedRandom as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
@@ -16,6 +17,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::processes::{ProcessTree, Requester};
+
+const BACKLOG: u32 = 1_024;
 const CHUNK_BYTES: usize = 64 << 10;
 /// The delay after a failed `accept`, for example for lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
@@ -51,13 +55,13 @@ impl Conditions {
     }
 }
 
-/// By the source port and the destination port of a proxy's connection to a node, the copy behind it.
-pub(super) type CopyByPorts = Arc<Mutex<HashMap<(u16, u16), usize>>>;
+/// By the source port and the destination port of a proxy's connection to a node, the process behind it.
+pub(super) type RequesterByPorts = Arc<Mutex<HashMap<(u16, u16), Requester>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Network {
     pub(super) conditions: watch::Sender<Conditions>,
-    pub(super) copy_by_ports: CopyByPorts,
+    pub(super) requesters: RequesterByPorts,
     listeners: JoinSet<()>,
 }
 
@@ -70,14 +74,19 @@ pub(super) struct CopyAddresses {
 
 impl Network {
     /// Returns the address at which node `from` reaches node `to`, whose peer listener is at `address`.
-    pub(super) async fn add_peer_link(&mut self, from: u64, to: u64, address: &str) -> io::Result<String> {
-        let listener = bind().await?;
+    pub(super) fn add_peer_link(&mut self, from: u64, to: u64, address: &str) -> io::Result<String> {
+        let listener = bind()?;
         let proxy_address = listener.local_addr()?.to_string();
-        self.serve(listener, Party::Node(from), vec![(to, parse(address)?)], Arc::default());
+        self.serve(listener, Party::Node(from), vec![(to, parse(address)?)], None);
         Ok(proxy_address)
     }
 
-    pub(super) async fn add_copy(&mut self, copy: usize, nodes: &[NodeAddresses]) -> io::Result<CopyAddresses> {
+    pub(super) fn add_copy(
+        &mut self,
+        copy: usize,
+        processes: watch::Receiver<Option<ProcessTree>>,
+        nodes: &[NodeAddresses],
+    ) -> io::Result<CopyAddresses> {
         let apis: [fn(&mut NodeAddresses) -> &mut String; 3] =
             [|node| &mut node.client, |node| &mut node.http, |node| node.redis.get_or_insert_default()];
         let mut addresses = CopyAddresses { nodes: nodes.to_vec(), load_balancer: NodeAddresses::default() };
@@ -85,23 +94,31 @@ impl Network {
         for api in apis {
             let mut all_nodes = Vec::new();
             for (id, node) in (1..).zip(&mut addresses.nodes) {
-                let (listener, real) = (bind().await?, parse(api(node))?);
+                let (listener, real) = (bind()?, parse(api(node))?);
                 *api(node) = listener.local_addr()?.to_string();
                 ports.push([real.port(), listener.local_addr()?.port()].map(|port| port.to_string().into_bytes()));
                 routes.push((listener, vec![(id, real)]));
                 all_nodes.push((id, real));
             }
-            let listener = bind().await?;
+            let listener = bind()?;
             *api(&mut addresses.load_balancer) = listener.local_addr()?.to_string();
             routes.push((listener, all_nodes));
         }
-        let ports = Arc::new(PortMap::new(ports)?);
-        routes.into_iter().for_each(|(listener, nodes)| self.serve(listener, Party::Copy(copy), nodes, ports.clone()));
+        let proxy = Arc::new(CopyProxy { copy, ports: PortMap(ports), processes, requesters: self.requesters.clone() });
+        for (listener, nodes) in routes {
+            self.serve(listener, Party::Copy(copy), nodes, Some(proxy.clone()));
+        }
         Ok(addresses)
     }
 
-    fn serve(&mut self, listener: TcpListener, source: Party, nodes: Vec<(u64, SocketAddr)>, ports: Arc<PortMap>) {
-        let (conditions, copy_by_ports) = (self.conditions.subscribe(), self.copy_by_ports.clone());
+    fn serve(
+        &mut self,
+        listener: TcpListener,
+        source: Party,
+        nodes: Vec<(u64, SocketAddr)>,
+        copy: Option<Arc<CopyProxy>>,
+    ) {
+        let conditions = self.conditions.subscribe();
         self.listeners.spawn(async move {
             loop {
                 let Ok((client, _)) = listener.accept().await else {
@@ -111,19 +128,41 @@ impl Network {
                 let unready = conditions.borrow().unready_nodes.clone();
                 let ready: Vec<_> = nodes.iter().filter(|(id, _)| !unready.contains(id)).collect();
                 let (node, address) = **ready.choose(&mut rand::rng()).unwrap_or(&&nodes[0]);
-                let link = Link { source, node, conditions: conditions.clone(), ports: ports.clone() };
-                tokio::spawn(link.run(client, address, copy_by_ports.clone()));
+                let link = Link { source, node, conditions: conditions.clone(), copy: copy.clone() };
+                tokio::spawn(link.run(client, address));
             }
         });
     }
 }
 
-async fn bind() -> io::Result<TcpListener> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await
+fn bind() -> io::Result<TcpListener> {
+    bind_five_digit_port()?.listen(BACKLOG)
 }
 
 fn parse(address: &str) -> io::Result<SocketAddr> {
     address.parse().map_err(io::Error::other)
+}
+
+/// What the connections of one copy share.
+struct CopyProxy {
+    copy: usize,
+    ports: PortMap,
+    processes: watch::Receiver<Option<ProcessTree>>,
+    requesters: RequesterByPorts,
+}
+
+impl CopyProxy {
+    /// Records which process has opened `client`. Call this before its first request reaches the node.
+    async fn identify(&self, client: &TcpStream, node: &TcpStream) -> io::Result<()> {
+        let (source, destination) = (client.peer_addr()?.port(), client.local_addr()?.port());
+        let tree = *self.processes.borrow();
+        let find =
+            move || os::connection_owner(source, destination, || tree.map(ProcessTree::list).unwrap_or_default());
+        let requester = Requester { copy: self.copy, process: tokio::task::spawn_blocking(find).await? };
+        let ports = (node.local_addr()?.port(), node.peer_addr()?.port());
+        self.requesters.lock().unwrap_or_else(PoisonError::into_inner).insert(ports, requester);
+        Ok(())
+    }
 }
 
 /// One connection through a proxy.
@@ -131,21 +170,20 @@ struct Link {
     source: Party,
     node: u64,
     conditions: watch::Receiver<Conditions>,
-    ports: Arc<PortMap>,
+    copy: Option<Arc<CopyProxy>>,
 }
 
 impl Link {
     /// Any error closes both sides.
-    async fn run(self, mut client: TcpStream, address: SocketAddr, copy_by_ports: CopyByPorts) -> io::Result<()> {
+    async fn run(self, mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
         if self.is_cut(&self.conditions.borrow()) {
             // A connection cannot be established across a partition, so nothing that was sent on it may arrive.
             self.wait_until(|conditions| !self.is_cut(conditions)).await;
             return Ok(());
         }
         let mut node = TcpStream::connect(address).await?;
-        if let Party::Copy(copy) = self.source {
-            let ports = (node.local_addr()?.port(), address.port());
-            copy_by_ports.lock().unwrap_or_else(PoisonError::into_inner).insert(ports, copy);
+        if let Some(copy) = &self.copy {
+            copy.identify(&client, &node).await?;
         }
         client.set_nodelay(true).and(node.set_nodelay(true))?;
         let resets = |conditions: &Conditions| match self.source {
@@ -179,8 +217,8 @@ impl Link {
             if read? == 0 {
                 return to.shutdown().await;
             }
-            if is_response {
-                self.ports.rewrite(&mut chunk);
+            if is_response && let Some(copy) = &self.copy {
+                copy.ports.rewrite(&mut chunk);
             }
             to.write_all(&chunk).await?;
         }
@@ -200,24 +238,14 @@ impl Link {
 }
 
 /// Pairs of a node's port and the copy's port for it, in decimal. Discovery and Sentinel report the nodes' addresses,
-/// which would lead a copy around its proxies.
-#[derive(Debug, Default)]
+/// which would lead a copy around its proxies. All ports have five digits, so a replacement changes no length in gRPC or
+/// Redis frames.
+#[derive(Debug)]
 struct PortMap(Vec<[Vec<u8>; 2]>);
 
 impl PortMap {
-    /// All ports must have five digits, so that a replacement changes no length in gRPC or Redis frames.
-    fn new(ports: Vec<[Vec<u8>; 2]>) -> io::Result<Self> {
-        let problem = "the system assigned a port below 10000: raise the start of net.ipv4.ip_local_port_range";
-        ports
-            .iter()
-            .flatten()
-            .all(|port| port.len() == 5)
-            .then_some(Self(ports))
-            .ok_or_else(|| io::Error::other(problem))
-    }
-
     fn rewrite(&self, chunk: &mut [u8]) {
-        for start in 1..if self.0.is_empty() { 0 } else { chunk.len() } {
+        for start in 1..chunk.len() {
             if !matches!(chunk[start - 1], b':' | b' ' | b'\n') || !chunk[start].is_ascii_digit() {
                 continue;
             }
@@ -237,7 +265,7 @@ mod tests {
 
     #[test]
     fn only_ports_within_addresses_are_rewritten() {
-        let ports = PortMap::new(vec![[b"40001".into(), b"50002".into()]]).unwrap();
+        let ports = PortMap(vec![[b"40001".into(), b"50002".into()]]);
         for (text, is_address) in [
             ("\x0f127.0.0.1:40001", true),
             ("mymaster 127.0.0.1 40001 127.0.0.1 40001", true),

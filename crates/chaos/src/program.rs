@@ -15,13 +15,14 @@ use leasehold_cli::os;
 use leasehold_cli::output::sanitize;
 use leasehold_cli::signals;
 use leasehold_reaper::control::{ControlChannel, Report, moment_from_nanos};
-use leasehold_reaper::{ReaperArgs, SignalMargins, descendants};
-use rustix::process::{Pid, Signal, kill_process_group};
+use leasehold_reaper::{ReaperArgs, SignalMargins};
+use rustix::process::{Pid, Signal};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::processes::ProcessTree;
 use super::timeline::{Execution, Recorder};
 
 const RESTART_DELAY: Duration = Duration::from_millis(100);
@@ -156,40 +157,6 @@ async fn read_lines(mut output: pipe::Receiver, mut on_line: impl FnMut(String) 
     }
 }
 
-/// A running command and its descendants.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ProcessTree {
-    reaper: Pid,
-    group: Pid,
-}
-
-impl ProcessTree {
-    /// Stops all processes, as a paused virtual machine would. Parents stop first, so that none sees its child stop.
-    pub(super) fn freeze(self) {
-        // This usually stops everything, and does not have to wait for a scan of all processes.
-        let _has_exited = kill_process_group(self.group, Signal::STOP);
-        let mut stopped = Vec::new();
-        loop {
-            let mut running = descendants::list(self.reaper, Some(self.group));
-            running.retain(|process| !stopped.contains(process));
-            if running.is_empty() {
-                return;
-            }
-            running.iter().for_each(|process| _ = process.send_signal(Signal::STOP));
-            stopped.extend(running);
-        }
-    }
-
-    /// Signals all processes, children first.
-    pub(super) fn signal(self, signal: Signal) {
-        // A process of another user cannot be signaled.
-        descendants::list(self.reaper, Some(self.group))
-            .iter()
-            .rev()
-            .for_each(|process| _ = process.send_signal(signal));
-    }
-}
-
 /// One copy of the user's program.
 pub(super) struct Copy {
     pub(super) number: usize,
@@ -235,18 +202,16 @@ impl Copy {
         *self.processes.borrow()
     }
 
-    /// Sends SIGTERM, and SIGKILL after the grace period. Returns once the current processes have exited.
+    /// Sends SIGTERM to the main process, as Docker does, and SIGKILL to all after the grace period. Returns once the
+    /// current processes have exited.
     pub(super) async fn terminate(&self) {
         let Some(tree) = self.tree() else { return };
         let mut processes = self.processes.subscribe();
-        for signal in [Signal::TERM, Signal::KILL] {
-            // Otherwise a shell could see its child exit, and run its next command before its own signal arrives.
-            tree.freeze();
-            tree.signal(signal);
-            tree.signal(Signal::CONT);
-            if tokio::time::timeout(GRACE_PERIOD, processes.wait_for(|current| *current != Some(tree))).await.is_ok() {
-                return;
-            }
+        let mut has_exited = async || processes.wait_for(|current| *current != Some(tree)).await.is_ok();
+        tree.terminate_main_process();
+        if tokio::time::timeout(GRACE_PERIOD, has_exited()).await.is_err() {
+            tree.freeze(None).kill();
+            let _is_unkillable = tokio::time::timeout(GRACE_PERIOD, has_exited()).await;
         }
     }
 }

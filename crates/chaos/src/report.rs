@@ -1,33 +1,28 @@
 //! Presents a verdict as text and as JSON.
 
 use std::path::Path;
-use std::time::Duration;
 
 use leasehold_cli::exit::Failure;
-use leasehold_cli::output::{print_json, print_output};
+use leasehold_cli::output::{print_compact_table, print_json, print_output, to_millis};
 use serde_json::json;
 
+use super::close_up;
+use super::command_line::{CommandLine, quote};
+use super::plan::FREEZE_HOLDER;
 use super::timeline::{Hold, Target};
-use super::verdict::{Loss, Outcome, Run, Verdict, count, seconds};
+use super::verdict::{Outcome, Run, Verdict, count, seconds};
+use super::warnings::DEADLOCK_REMEDY;
 
-/// How long after a loss a copy's output still belongs to it.
-const OUTPUT_WINDOW: Duration = Duration::from_millis(300);
-/// The number of output lines in each part of the events around a loss.
-const OUTPUT_LINES_MAX: usize = 3;
+/// Enough for an error message and its stack trace.
+const STARTUP_LINES_MAX: usize = 40;
+const GROUP_ADVICE_MAX: usize = 10;
+pub(super) const GROUP_COLUMNS: [&str; 5] = ["LOCKS", "GRANTS", "TAKEOVERS", "STALE HOLDERS THAT RAN", "NOTE"];
 
 pub(super) struct Report<'a> {
     pub(super) run: &'a Run<'a>,
     pub(super) verdict: Verdict<'a>,
     pub(super) seed: u64,
-    /// The command that repeats the run.
-    pub(super) repeat: String,
-}
-
-/// One line of the events around a loss.
-pub(super) struct LossEvent {
-    pub(super) time: Duration,
-    pub(super) text: String,
-    pub(super) is_output: bool,
+    pub(super) command: CommandLine,
 }
 
 impl Report<'_> {
@@ -48,110 +43,157 @@ impl Report<'_> {
         )
     }
 
-    /// Returns what the losses, or their absence, mean for the outcome.
-    pub(super) fn advice(&self) -> Option<&'static str> {
-        match (self.verdict.outcome, self.verdict.losses.is_empty()) {
-            (Outcome::Failed, false) => Some(
-                "If the data is wrong, a late write is the likely cause. A pause can come just before a write, so checking \
-                 the lock is not enough. Record the fencing token in \
-                 the storage before you read, and write only if it is still the highest (see docs/chaos.md).",
-            ),
-            (Outcome::Failed, true) => Some(
-                "No copy ran after losing its lock. Look for a crash between two writes, a write outside the lock, or \
-                 data from an earlier run.",
-            ),
-            (_, false) => Some("A loss is harmless if the storage rejects writes with an outdated fencing token."),
-            (_, true) => None,
-        }
+    /// Returns the rows of the table with [`GROUP_COLUMNS`].
+    pub(super) fn group_rows(&self) -> impl Iterator<Item = [String; 5]> {
+        self.run.timeline.groups.iter().map(|(_, group)| {
+            let note = match self.run.shortfall(group) {
+                _ if group.is_excluded => "excluded",
+                Some(_) if group.takeovers == 0 => "untested",
+                Some(_) => "too few",
+                None if group.hold_times.is_empty() && group.takeovers > 0 => "held until a fault",
+                None => "",
+            };
+            let [grants, takeovers, stale] =
+                [group.grants, group.takeovers, group.stale_holders].map(|n| n.to_string());
+            [group.label(), grants, takeovers, stale, note.to_owned()]
+        })
     }
 
-    /// Returns the events around a loss in order, with some of the output.
-    pub(super) fn events(&self, loss: &Loss<'_>) -> Vec<LossEvent> {
-        let Loss { hold, copy, fault, was_frozen, ran_at, successor } = loss;
-        let lost_at = hold.ended.unwrap_or(*ran_at);
-        let mut events = vec![(hold.granted, format!("copy {copy} acquires {}", hold.label()))];
-        events.extend(fault.map(|fault| (fault.started, fault.description.replace(&hold.label(), "the lock"))));
-        let remark = if *was_frozen { "" } else { "; its process runs, and must have stopped its work by now" };
-        events.push((lost_at, format!("the lease of copy {copy} ends{remark}")));
-        let successor = successor.and_then(|next| Some((next.copy()?, next)));
-        events.extend(successor.map(|(other, next)| (next.granted, format!("copy {other} acquires {}", next.label()))));
-        events.extend(was_frozen.then(|| (*ran_at, format!("copy {copy} resumes without the lock"))));
-        let mut events: Vec<_> =
-            events.into_iter().map(|(time, text)| LossEvent { time, text, is_output: false }).collect();
-        let end = fault.map_or(*ran_at, |fault| self.run.end_of(fault).max(*ran_at)) + OUTPUT_WINDOW;
-        let mut parts = vec![(*copy, hold.granted, lost_at), (*copy, lost_at, end)];
-        parts.extend(successor.map(|(other, next)| (other, next.granted, next.ended.unwrap_or(end).min(end))));
-        for (copy, from, to) in parts {
-            let lines = self.run.timeline.copies[copy].lines.iter().filter(|(time, _)| (from..to).contains(time));
-            events.extend(lines.take(OUTPUT_LINES_MAX).map(|(time, line)| LossEvent {
-                time: *time,
-                text: format!("copy {copy} prints: {line}"),
-                is_output: true,
-            }));
+    /// Returns what to do next, in paragraphs. The check runs only once, so no single run shows why it failed.
+    pub(super) fn advice(&self) -> Vec<String> {
+        let (run, losses) = (self.run, &self.verdict.losses);
+        let groups = run.timeline.groups.iter().filter_map(|(_, group)| {
+            let (label, reason, pattern) = (group.label(), run.shortfall(group)?, quote(&group.pattern));
+            Some(format!("{label} needs more takeovers: {reason}. To leave it untested, add --exclude {pattern}"))
+        });
+        if self.verdict.outcome != Outcome::Failed {
+            return groups.take(GROUP_ADVICE_MAX).collect();
         }
-        events.sort_by_key(|event| event.time);
-        events
-    }
-
-    /// Returns the loss that most likely did harm: a freeze in the middle of a hold, followed by another copy's hold.
-    fn example(&self) -> Option<&Loss<'_>> {
-        let losses = &self.verdict.losses;
-        let mut frozen: Vec<_> = losses.iter().filter(|loss| loss.was_frozen && loss.successor.is_some()).collect();
-        frozen.sort_by_key(|loss| loss.fault.map(|fault| fault.started.saturating_sub(loss.hold.granted)));
-        frozen.get(frozen.len().saturating_sub(1) / 2).copied().or(losses.first())
+        let mut advice = Vec::new();
+        if run.deadlock().is_some() {
+            advice.push(format!("To prevent the deadlock, {DEADLOCK_REMEDY}."));
+        }
+        if run.check.as_ref().is_none_or(|check| check.exit_code == 0) {
+            return advice;
+        }
+        let without_faults = self.command.with("--faults", "none");
+        if !run.timeline.faults.is_empty() {
+            advice.push(format!(
+                "To find out whether the faults made the check fail, run without them, with fresh data:\n  {}\nIf that \
+                 fails, too, the bug needs no fault, as with a commit after the release, or the check is wrong.",
+                without_faults.text()
+            ));
+        } else if losses.is_empty() {
+            advice.push(
+                "The check failed without any fault. Look for a write outside the lock, or a commit after the release."
+                    .to_owned(),
+            );
+        }
+        if run.timeline.copies.len() > 2 {
+            advice.push(format!(
+                "If even one copy fails without faults, suspect the check, or data from an earlier run:\n  {}",
+                without_faults.with("--copies", "1").text()
+            ));
+        }
+        if run.timeline.cleared_orphans > 0 {
+            let locks = count(run.timeline.cleared_orphans, "lock");
+            advice.push(format!(
+                "To save time, {locks} that a fault had left without a holder expired early, by a force-release."
+            ));
+        }
+        if losses.is_empty() {
+            let crash =
+                "No copy ran after losing its lock. If only faults make it fail, look for a crash between two writes.";
+            advice.extend((!run.timeline.faults.is_empty()).then(|| crash.to_owned()));
+            return advice;
+        }
+        advice.push(
+            "A holder that runs after losing its lock can write too late. To reject such writes, begin every transaction \
+             under the lock, also one that only reads, with the fence in docs/protect-your-data.md:\n  \
+             SELECT leasehold_fence(NAME, TOKEN)                PostgreSQL\n  \
+             CALL leasehold_fence(NAME, TOKEN)                  MySQL, MariaDB\n  \
+             INSERT INTO leasehold_fence VALUES (NAME, TOKEN)   SQLite"
+                .to_owned(),
+        );
+        if losses.iter().all(|loss| loss.hold.is_forced) {
+            advice.push(
+                "Only force-releases caused the losses in this run. They come without notice, so watching for the loss \
+                 cannot prevent a late write. A fence does."
+                    .to_owned(),
+            );
+        } else if losses.iter().any(|loss| loss.hold.is_forced) && run.faults.has(FREEZE_HOLDER) {
+            advice.push(format!(
+                "Watching for the loss cannot prevent a late write after a force-release. To test only expiries:\n  {}",
+                self.command.with("--faults", "freeze-holder,isolate-holder").text()
+            ));
+        }
+        advice
     }
 
     pub(super) fn print_text(&self, path: Option<&Path>) {
-        let mut lines = vec![String::new(), self.totals()];
+        print_output(&format!("\n{}", self.totals()));
+        if self.run.timeline.locks_taken > 0 {
+            print_output("");
+            print_compact_table(4, GROUP_COLUMNS, self.group_rows());
+        }
+        let mut lines = Vec::new();
         if let Some(check) = self.run.check.as_ref().filter(|check| !check.output.is_empty()) {
             lines.push("\nThe output of the check:".to_owned());
             lines.extend(check.output.iter().map(|line| format!("  {line}")));
         }
-        if self.verdict.outcome == Outcome::Failed {
-            if let Some(loss) = self.example() {
+        if self.verdict.outcome == Outcome::Failed && self.run.check.as_ref().is_some_and(|check| check.exit_code != 0)
+        {
+            for close_up in close_up::select(self.run, &self.verdict.losses, 1) {
                 lines.push("\nOne of the losses:".to_owned());
-                lines.extend(
-                    self.events(loss).iter().map(|event| format!("{:>11}  {}", seconds(event.time), event.text)),
-                );
+                lines
+                    .extend(close_up.events.iter().map(|event| format!("{:>11}  {}", seconds(event.time), event.text)));
             }
-            lines.extend(self.advice().map(|advice| format!("\n{advice}")));
         }
+        lines.extend(self.advice().iter().map(|advice| format!("\n{advice}")));
         if self.run.timeline.locks_taken == 0 {
             let output = &self.run.timeline.copies[1].lines;
             lines.extend((!output.is_empty()).then(|| "\nThe last output of copy 1:".to_owned()));
-            lines.extend(output[output.len().saturating_sub(10)..].iter().map(|(_, line)| format!("  {line}")));
+            lines.extend(
+                output[output.len().saturating_sub(STARTUP_LINES_MAX)..].iter().map(|(_, line)| format!("  {line}")),
+            );
         }
         lines.push(String::new());
         lines.extend(self.verdict.warnings.iter().map(|warning| format!("Warning: {warning}")));
         lines.extend(path.map(|path| format!("Timeline: {}", path.display())));
-        lines.extend([format!("Repeat, with fresh data: {}", self.repeat), self.headline()]);
+        lines.extend([format!("Repeat, with fresh data: {}", self.command.text()), self.headline()]);
         print_output(&lines.join("\n"));
     }
 
     pub(super) fn print_json(&self, path: Option<&Path>) -> Result<(), Failure> {
-        let millis = |time: Duration| time.as_millis() as u64;
         let faults = self.run.timeline.faults.iter().map(|fault| {
             let (copy, token, nodes) = match &fault.target {
                 Target::Holder { copy, token } => (Some(copy), Some(token.to_string()), &[][..]),
                 Target::Nodes(nodes) => (None, None, &nodes[..]),
             };
             json!({
-                "fault": fault.kind.name(), "started_ms": millis(fault.started), "ended_ms": millis(self.run.end_of(fault)),
+                "fault": fault.kind.name(), "started_ms": to_millis(fault.started), "ended_ms": to_millis(self.run.end_of(fault)),
                 "copy": copy, "token": token, "nodes": nodes, "hit_holder": self.run.is_hit(fault),
             })
         });
         let losses = self.verdict.losses.iter().map(|loss| {
             json!({
                 "copy": loss.copy, "lock": loss.hold.lock, "token": loss.hold.token.to_string(),
-                "fault": loss.fault.map(|fault| fault.kind.name()), "lost_ms": loss.hold.ended.map(millis),
-                "ran_ms": millis(loss.ran_at), "next_copy": loss.successor.and_then(Hold::copy),
+                "fault": loss.fault.map(|fault| fault.kind.name()), "lost_ms": loss.hold.ended.map(to_millis),
+                "ran_ms": to_millis(loss.ran_at), "next_copy": loss.successor.and_then(Hold::copy),
+            })
+        });
+        let groups = self.run.timeline.groups.iter().map(|(_, group)| {
+            json!({
+                "namespace": group.namespace, "locks": group.pattern, "grants": group.grants, "takeovers": group.takeovers,
+                "stale_holders": group.stale_holders, "excluded": group.is_excluded, "untested": self.run.shortfall(group),
             })
         });
         print_json(&json!({
             "result": self.verdict.outcome, "reason": self.verdict.reason, "seed": self.seed.to_string(),
-            "duration_ms": millis(self.run.stopped), "locks_taken": self.run.timeline.locks_taken,
+            "duration_ms": to_millis(self.run.stopped), "locks_taken": self.run.timeline.locks_taken,
             "faults": faults.collect::<Vec<_>>(), "losses": losses.collect::<Vec<_>>(), "warnings": self.verdict.warnings,
-            "check": self.run.check, "report": path.map(Path::to_string_lossy), "repeat": self.repeat,
+            "check": self.run.check, "report": path.map(Path::to_string_lossy), "repeat": self.command.text(),
+            "groups": groups.collect::<Vec<_>>(), "advice": self.advice(),
         }))
         .map(drop)
     }

@@ -1,6 +1,6 @@
 //! The record of a run: holds, faults, and the processes and output of the copies. Times count from the run's start.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,10 +8,15 @@ use leasehold_cli::output::{print_notice, sanitize};
 use leasehold_client::clock::{Clock, Moment};
 use tokio::sync::watch;
 
+use super::groups::{Group, GroupId, Groups};
 use super::plan::FaultKind;
+use super::processes::Requester;
+use super::watchdog::Stall;
 
 /// Beyond this many holds, the older half of those that ended without a fault is dropped from the record.
 const HOLDS_MAX: usize = 400_000;
+/// How long after a fault in the network a request can still fail or get lost.
+const SETTLING_TIME: Duration = Duration::from_millis(500);
 const LINES_PER_SECOND_MAX: usize = 100;
 const LINES_PER_COPY_MAX: usize = 20_000;
 
@@ -21,18 +26,44 @@ pub(super) struct Hold {
     pub(super) token: u64,
     pub(super) namespace: String,
     pub(super) lock: String,
-    /// The copy to which a node sent the grant, and when. A grant to a waiter that has gone is sent to none.
-    pub(super) delivered: Option<(usize, Duration)>,
+    /// `None` until the lock's name is known. A follower can send a grant before it has applied it.
+    pub(super) group: Option<GroupId>,
+    pub(super) is_shared: bool,
+    pub(super) slot: Option<u32>,
+    pub(super) ttl: Duration,
+    /// The process to which a node sent the grant, and when. A grant to a waiter that has gone is sent to none.
+    pub(super) delivered: Option<(Requester, Duration)>,
     pub(super) granted: Duration,
     pub(super) ended: Option<Duration>,
     /// Whether the hold ended without its holder's consent.
     pub(super) is_lost: bool,
+    pub(super) is_forced: bool,
+    /// Whether the holder was part of a cycle of waits.
+    pub(super) was_in_cycle: bool,
+    /// The index of the last fault that hit the holder.
+    pub(super) fault: Option<usize>,
 }
 
 impl Hold {
-    /// Returns `None` until the lock's name is known, too. A follower can send a grant before it has applied it.
+    /// Returns `None` until the lock's name is known, too.
+    pub(super) fn holder(&self) -> Option<Requester> {
+        self.group.and(self.delivered).map(|(holder, _)| holder)
+    }
+
     pub(super) fn copy(&self) -> Option<usize> {
-        self.delivered.filter(|_| !self.lock.is_empty()).map(|(copy, _)| copy)
+        self.holder().map(|holder| holder.copy)
+    }
+
+    /// Returns when the holder could begin its work.
+    pub(super) fn started(&self) -> Duration {
+        self.delivered.map_or(self.granted, |(_, time)| time)
+    }
+
+    /// Returns whether the two holders must not work at the same time.
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        (&self.lock, &self.namespace) == (&other.lock, &other.namespace)
+            && !(self.is_shared && other.is_shared)
+            && self.slot.zip(other.slot).is_none_or(|(own, other)| own == other)
     }
 
     pub(super) fn overlaps(&self, from: Duration, to: Duration) -> bool {
@@ -42,6 +73,23 @@ impl Hold {
     /// Returns the lock's name and the token, for messages.
     pub(super) fn label(&self) -> String {
         format!("\"{}\" (token {})", sanitize(&self.lock), self.token)
+    }
+}
+
+/// A request for a lock that has not been granted.
+#[derive(Debug, Clone)]
+pub(super) struct Wait {
+    pub(super) requester: Requester,
+    pub(super) namespace: String,
+    pub(super) locks: Vec<String>,
+    pub(super) since: Duration,
+    pub(super) is_try: bool,
+    pub(super) is_queued: bool,
+}
+
+impl Wait {
+    pub(super) fn is_blocked_by(&self, hold: &Hold) -> bool {
+        (self.is_try || self.is_queued) && self.namespace == hold.namespace && self.locks.contains(&hold.lock)
     }
 }
 
@@ -55,12 +103,6 @@ pub(super) struct Fault {
     pub(super) ended: Option<Duration>,
     /// For a fault that is aimed at a holder, whether it had its full effect.
     pub(super) is_hit: bool,
-}
-
-impl Fault {
-    pub(super) fn token(&self) -> Option<u64> {
-        if let Target::Holder { token, .. } = self.target { Some(token) } else { None }
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +124,8 @@ pub(super) struct CopyRecord {
     pub(super) executions: Vec<Execution>,
     pub(super) lines: Vec<(Duration, String)>,
     pub(super) omitted_lines: u64,
+    /// When the copy last received or released a lock.
+    pub(super) last_progress: Duration,
 }
 
 impl CopyRecord {
@@ -102,6 +146,18 @@ impl CopyRecord {
 pub(super) struct Timeline {
     /// By token, and therefore in the order of the grants.
     pub(super) holds: BTreeMap<u64, Hold>,
+    /// The tokens of the holds that have not ended.
+    pub(super) open: BTreeSet<u64>,
+    /// By request id.
+    pub(super) waits: HashMap<String, Wait>,
+    pub(super) groups: Groups,
+    pub(super) stalls: Vec<Stall>,
+    /// How many requests the cluster rejected because they would have deadlocked, and the locks of the first cycle.
+    pub(super) rejected_deadlocks: Option<(u64, String)>,
+    /// How many holds the watchdog force-released because a fault had left them without a holder.
+    pub(super) cleared_orphans: u64,
+    /// Whether faults must wait, because they would end what may turn out to be a stall.
+    pub(super) is_stall_suspected: bool,
     /// Holds up to this token may have been dropped.
     pub(super) dropped_up_to: u64,
     /// The number of holds that remained then.
@@ -111,7 +167,6 @@ pub(super) struct Timeline {
     pub(super) last_delivered: Option<u64>,
     /// The token of the last hold that a copy released.
     pub(super) last_released: Option<u64>,
-    pub(super) ttl_max: Duration,
     pub(super) faults: Vec<Fault>,
     /// By copy number. Index 0 is unused.
     pub(super) copies: Vec<CopyRecord>,
@@ -125,30 +180,58 @@ impl Timeline {
     pub(super) fn hold_mut(&mut self, token: u64, now: Duration) -> Option<&mut Hold> {
         if self.holds.len() > HOLDS_MAX.max(self.kept_count + HOLDS_MAX / 2) {
             let middle = self.holds.keys().nth(self.holds.len() / 2).copied().unwrap_or_default();
-            let targets: BTreeSet<u64> = self.faults.iter().filter_map(Fault::token).collect();
-            self.holds.retain(|token, hold| *token > middle || hold.ended.is_none() || targets.contains(token));
+            self.holds.retain(|token, hold| *token > middle || hold.ended.is_none() || hold.fault.is_some());
             (self.dropped_up_to, self.kept_count) = (middle, self.holds.len());
         }
         if token <= self.dropped_up_to {
             return self.holds.get_mut(&token);
         }
-        Some(self.holds.entry(token).or_insert_with(|| Hold { token, granted: now, ..Hold::default() }))
+        Some(self.holds.entry(token).or_insert_with(|| {
+            self.open.insert(token);
+            Hold { token, granted: now, ..Hold::default() }
+        }))
     }
 
-    /// Returns whether the process that received the hold was still running at `time`.
+    /// Returns the holds that have not ended, with their groups, the oldest first.
+    pub(super) fn open_holds(&self) -> impl DoubleEndedIterator<Item = (&Hold, &Group)> {
+        let holds = self.open.iter().filter_map(|token| self.holds.get(token));
+        holds.filter_map(|hold| Some((hold, self.groups.get(hold.group?))))
+    }
+
+    /// Records that the current fault has hit the holder of this hold.
+    pub(super) fn mark_as_hit(&mut self, token: u64) {
+        self.holds.entry(token).and_modify(|hold| hold.fault = self.faults.len().checked_sub(1));
+    }
+
+    /// Returns whether a fault other than a freeze happened during an open hold. The holder may then have failed to
+    /// learn of the grant, or to release it, or may have had a reason to release it early.
+    pub(super) fn overlaps_disruption(&self, hold: &Hold) -> bool {
+        let last = self.faults.iter().rfind(|fault| !fault.kind.is_freeze());
+        last.is_some_and(|fault| fault.ended.is_none_or(|ended| ended + SETTLING_TIME >= hold.granted))
+    }
+
+    /// Returns whether the copy that received the hold had not exited by `time`.
     pub(super) fn is_holder_running(&self, hold: &Hold, time: Duration) -> bool {
-        let Some((copy, delivered)) = hold.delivered else { return false };
-        let executions = &self.copies[copy].executions;
-        let execution = executions[..executions.partition_point(|execution| execution.started <= delivered)].last();
-        execution.is_some_and(|execution| execution.exit.is_none_or(|(exited, _)| exited > time))
+        hold.delivered.is_some_and(|(holder, delivered)| self.is_running(holder.copy, delivered, time))
     }
 
-    /// Returns the next hold of the same lock by another copy, if it began by `until`.
-    pub(super) fn successor(&self, hold: &Hold, until: Duration) -> Option<&Hold> {
+    /// Returns whether a copy ran without a restart between two times.
+    pub(super) fn is_running(&self, copy: usize, from: Duration, to: Duration) -> bool {
+        self.execution(copy, from).is_some_and(|execution| execution.exit.is_none_or(|(exited, _)| exited > to))
+    }
+
+    /// Returns the last start of a copy up to `time`.
+    pub(super) fn execution(&self, copy: usize, time: Duration) -> Option<&Execution> {
+        let executions = &self.copies[copy].executions;
+        executions[..executions.partition_point(|execution| execution.started <= time)].last()
+    }
+
+    /// Returns the next conflicting hold of another process that satisfies `is_eligible`, if it began by `until`.
+    pub(super) fn successor(&self, hold: &Hold, until: Duration, is_eligible: impl Fn(&Hold) -> bool) -> Option<&Hold> {
         let later_holds = self.holds.range(hold.token + 1..).map(|(_, later)| later);
         later_holds.take_while(|later| later.granted <= until).find(|later| {
-            let is_other_copy = later.copy().is_some_and(|copy| Some(copy) != hold.copy());
-            is_other_copy && later.lock == hold.lock && later.namespace == hold.namespace
+            let is_other_process = later.holder().is_some_and(|holder| Some(holder) != hold.holder());
+            is_other_process && later.conflicts_with(hold) && is_eligible(later)
         })
     }
 
@@ -167,8 +250,8 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(copies: usize) -> Self {
-        let timeline = Timeline { copies: vec![CopyRecord::default(); copies + 1], ..Timeline::default() };
+    pub(super) fn new(copies: usize, groups: Groups) -> Self {
+        let timeline = Timeline { copies: vec![CopyRecord::default(); copies + 1], groups, ..Timeline::default() };
         Self { timeline: watch::Sender::new(timeline), clock: Clock::system(), started_at: Arc::default() }
     }
 
@@ -211,11 +294,10 @@ mod tests {
 
     #[test]
     fn open_and_targeted_holds_are_kept_and_repeated_events_restore_no_others() {
-        let (kind, target, started) = (FaultKind::DropAcquire, Target::Holder { copy: 1, token: 2 }, Duration::ZERO);
-        let fault = Fault { kind, target, description: String::new(), started, ended: None, is_hit: true };
-        let mut timeline = Timeline { faults: vec![fault], ..Timeline::default() };
+        let mut timeline = Timeline::default();
         for token in 1..=HOLDS_MAX as u64 + 2 {
-            timeline.hold_mut(token, started).unwrap().ended = (token != 1).then_some(started);
+            let hold = timeline.hold_mut(token, Duration::ZERO).unwrap();
+            (hold.ended, hold.fault) = ((token != 1).then_some(Duration::ZERO), (token == 2).then_some(0));
         }
         assert_eq!([1, 2, 3].map(|token| timeline.hold_mut(token, Duration::ZERO).is_some()), [true, true, false]);
         assert!(timeline.holds.len() < HOLDS_MAX / 2 + 10);

@@ -1,27 +1,26 @@
-//! Judges a finished run: whether it proves anything, where a copy ran without its lock, and what else looks wrong.
+//! Judges a finished run: whether it proves anything, and where a copy ran without its lock.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_cli::exit::Exit;
-use leasehold_cli::output::format_duration_ms;
+use leasehold_cli::output::{format_duration, to_millis};
 use serde::Serialize;
 
-use super::plan::{FREEZE_HOLDER, FaultKind, FaultSet};
-use super::timeline::{CopyRecord, Fault, Hold, Target, Timeline};
+use super::aim::Budget;
+use super::groups::Group;
+use super::plan::{FORCE_RELEASE, FaultKind, FaultSet};
+use super::timeline::{Fault, Hold, Target, Timeline};
+use super::warnings::describe_cycle;
+use super::watchdog::Stall;
 
 /// How long after its end a fault can still cost a lease or fail a request.
-const AFTEREFFECTS: Duration = Duration::from_secs(2);
-/// A copy counts as stuck after at least this long without a lock.
-const IDLE_MIN: Duration = Duration::from_secs(5);
-/// While another copy holds a lock, and has acquired fewer than this many, an idle copy is a standby.
-const STANDBY_HOLDS_MAX: usize = 10;
-/// Fewer frozen holders than this can easily miss a bug.
-const FREEZES_MIN: usize = 3;
+pub(super) const AFTEREFFECTS: Duration = Duration::from_secs(2);
+/// Each group needs this many takeovers for the run to pass.
+pub(super) const TAKEOVERS_MIN: u64 = 3;
 /// The number of losses to report beside those that a fault was aimed at. Some programs let every lease expire.
 const OTHER_LOSSES_MAX: usize = 100;
-/// The recommended length of a run.
-const TTLS_PER_RUN: u64 = 10;
+/// The recommended length of a run, in multiples of the time that one takeover needs.
+const TAKEOVERS_PER_RUN: u32 = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -60,7 +59,7 @@ pub(super) struct Loss<'a> {
     pub(super) was_frozen: bool,
     /// When the copy resumed, or else when its lease ended.
     pub(super) ran_at: Duration,
-    /// The next hold of the lock by another copy, if there was one soon.
+    /// The next hold of the lock by another process, if there was one soon.
     pub(super) successor: Option<&'a Hold>,
 }
 
@@ -84,33 +83,21 @@ pub(super) struct Run<'a> {
 impl<'a> Run<'a> {
     pub(super) fn judge(&self) -> Verdict<'a> {
         let (outcome, reason) = self.outcome();
-        let rejections = self.timeline.redis_rejections.iter();
-        let mut warnings: Vec<_> =
-            rejections.map(|reason| format!("the nodes rejected the Redis command {reason}")).collect();
-        warnings.extend(self.expiry_warning());
-        for (copy, record) in self.timeline.copy_records().filter(|_| self.timeline.locks_taken > 0) {
-            warnings.extend(self.exit_warning(copy, record).into_iter().chain(self.idle_warning(copy)));
-        }
-        warnings.extend(self.left_held_warning());
-        let freezes = self.timeline.faults.iter().filter(|fault| fault.kind == FREEZE_HOLDER && fault.is_hit).count();
-        if outcome == Outcome::Passed && self.faults.0.contains(&FREEZE_HOLDER) && freezes < FREEZES_MIN {
-            let (freezes, advice) =
-                (count(freezes as u64, "freeze"), duration_advice(self.timeline.ttl_max, self.stopped));
-            warnings.push(format!("a run with only {freezes} can easily miss a bug; {advice}"));
-        }
-        let targets: BTreeSet<u64> = self.timeline.faults.iter().filter_map(Fault::token).collect();
-        let (targeted, others): (Vec<_>, Vec<_>) =
-            self.timeline.holds.values().partition(|hold| targets.contains(&hold.token));
+        let (targeted, others): (Vec<_>, Vec<_>) = self.timeline.holds.values().partition(|hold| hold.fault.is_some());
         let mut losses: Vec<_> = others.into_iter().filter_map(|hold| self.loss(hold)).take(OTHER_LOSSES_MAX).collect();
         losses.extend(targeted.into_iter().filter_map(|hold| self.loss(hold)));
         losses.sort_by_key(|loss| loss.ran_at);
-        Verdict { outcome, reason, warnings, losses }
+        Verdict { outcome, reason, warnings: self.warnings(outcome), losses }
     }
 
     /// Returns whether a fault had its effect on a holder.
     pub(super) fn is_hit(&self, fault: &Fault) -> bool {
         let is_affected = |hold: &Hold| hold.delivered.is_some() && hold.overlaps(fault.started, self.end_of(fault));
         fault.is_hit || (matches!(fault.target, Target::Nodes(_)) && self.timeline.holds.values().any(is_affected))
+    }
+
+    pub(super) fn deadlock(&self) -> Option<&'a Stall> {
+        self.timeline.stalls.iter().find(|stall| stall.is_deadlock(self.timeline, self.stopped))
     }
 
     pub(super) fn end_of(&self, fault: &Fault) -> Duration {
@@ -121,7 +108,15 @@ impl<'a> Run<'a> {
         // If faults were to be aimed at holders, those in the cluster are no substitute.
         let needs_aim = self.faults.0.iter().any(|kind| kind.is_aimed_at_holder());
         let counts = |fault: &Fault| (fault.kind.is_aimed_at_holder() || !needs_aim) && self.is_hit(fault);
-        match self.check.as_ref().map(|check| check.exit_code) {
+        let groups = || self.timeline.groups.iter().map(|(_, group)| group);
+        let untested: Vec<_> = groups().filter(|group| self.shortfall(group).is_some()).map(Group::label).collect();
+        let check = self.check.as_ref().map(|check| check.exit_code);
+        if let Some(deadlock) = self.deadlock() {
+            let check = check.filter(|code| *code != 0).map(|code| format!("; the check exited with {code}"));
+            return (Outcome::Failed, format!("a deadlock: {}{}", describe_cycle(deadlock), check.unwrap_or_default()));
+        }
+        let condition = if self.faults.0.is_empty() { ", but no fault was injected" } else { "" };
+        match check {
             _ if self.timeline.locks_taken == 0 => (
                 Outcome::Inconclusive,
                 "no copy took a lock: the program must run, and take its addresses from LEASEHOLD_HTTP, \
@@ -133,14 +128,18 @@ impl<'a> Run<'a> {
                 (Outcome::Inconclusive, format!("the check could not be run (exit code {code})"))
             }
             Some(code @ 1..) => (Outcome::Failed, format!("the check exited with {code}")),
-            _ if !self.timeline.faults.iter().any(counts) => (
-                Outcome::Inconclusive,
-                format!(
-                    "no fault had its full effect on a holder; {}",
-                    duration_advice(self.timeline.ttl_max, self.stopped)
-                ),
-            ),
-            Some(0) => (Outcome::Passed, "the check succeeded".to_owned()),
+            _ if groups().all(|group| group.is_excluded) => {
+                (Outcome::Inconclusive, "every lock that was taken is excluded".to_owned())
+            }
+            _ if !untested.is_empty() => {
+                let more = (untested.len() > 3).then(|| format!(" and {} more", untested.len() - 3));
+                let names = untested[..untested.len().min(3)].join(", ") + &more.unwrap_or_default();
+                (Outcome::Inconclusive, format!("fewer than {TAKEOVERS_MIN} takeovers of {names}"))
+            }
+            _ if !self.faults.0.is_empty() && !self.timeline.faults.iter().any(counts) => {
+                (Outcome::Inconclusive, "no fault had its full effect on a holder: run for longer".to_owned())
+            }
+            Some(0) => (Outcome::Passed, format!("the check succeeded{condition}")),
             None => {
                 (Outcome::Passed, "the data was not checked (add --check before `--` to find double writes)".to_owned())
             }
@@ -149,99 +148,64 @@ impl<'a> Run<'a> {
 
     fn loss(&self, hold: &'a Hold) -> Option<Loss<'a>> {
         let (copy, lost_at) = (hold.copy()?, hold.ended.filter(|_| hold.is_lost)?);
-        let fault = self.timeline.faults.iter().rfind(|fault| fault.token() == Some(hold.token));
-        let freeze = fault.filter(|fault| fault.kind == FREEZE_HOLDER);
+        let fault = hold.fault.map(|index| &self.timeline.faults[index]);
+        // A freeze may have been aimed at another lock, and have ended long before this one was lost.
+        let fault = fault.filter(|fault| !fault.kind.is_freeze() || self.end_of(fault) >= lost_at);
+        let freeze = fault.filter(|fault| fault.kind.is_freeze());
         let ran_at = freeze.map_or(lost_at, |freeze| self.end_of(freeze).max(lost_at));
-        let has_no_grant = fault.is_some_and(|fault| fault.kind == FaultKind::DropAcquire);
+        // Without a fault, a force-release hit a grant that had not yet reached its frozen process.
+        let has_no_grant = fault.map_or(hold.is_forced, |fault| fault.kind == FaultKind::DropAcquire);
         (!has_no_grant && self.timeline.is_holder_running(hold, ran_at)).then(|| {
-            let successor = self.timeline.successor(hold, ran_at + AFTEREFFECTS);
+            let successor = self.timeline.successor(hold, ran_at + AFTEREFFECTS, |_| true);
             Loss { hold, copy, fault, was_frozen: freeze.is_some(), ran_at, successor }
         })
     }
 
-    /// Returns whether a fault could have affected the copy between these times.
-    fn is_disturbed(&self, copy: usize, from: Duration, to: Duration) -> bool {
-        self.timeline.faults.iter().any(|fault| {
-            let end = match fault.target {
-                // Another copy blocks this one for as long as it has its lock, or is frozen within a transaction.
-                Target::Holder { copy: other, token } if other != copy => {
-                    let hold_end = self.timeline.holds.get(&token).and_then(|hold| hold.ended.filter(|_| hold.is_lost));
-                    self.end_of(fault).max(hold_end.unwrap_or_default())
-                }
-                _ => self.end_of(fault) + AFTEREFFECTS,
-            };
-            fault.started <= to && end >= from
+    /// Returns the takeovers that test a group. A holder that was only cut off may rightly have exited in time.
+    pub(super) fn evidence(&self, group: &Group) -> u64 {
+        if self.faults.0.iter().any(|kind| kind.is_freeze()) { group.stale_holders } else { group.takeovers }
+    }
+
+    /// Returns why a group has too few takeovers, and how to get more.
+    pub(super) fn shortfall(&self, group: &Group) -> Option<String> {
+        let needs_takeovers = self.faults.0.iter().any(|kind| kind.causes_takeover());
+        if !needs_takeovers || group.is_excluded || self.evidence(group) >= TAKEOVERS_MIN {
+            return None;
+        }
+        let can_force = Budget { faults: self.faults, duration: self.stopped }.can_force(group);
+        let takeover_time = round_up(if can_force { group.lock_delay } else { group.expiry_time() });
+        let is_too_short = takeover_time * TAKEOVERS_PER_RUN > self.stopped;
+        let [ttl, min_hold, lock_delay, needed] =
+            [round_up(group.ttl), group.min_hold, group.lock_delay, takeover_time * TAKEOVERS_PER_RUN]
+                .map(format_duration);
+        let can_expire = self.faults.0.iter().any(|kind| kind.causes_takeover() && *kind != FORCE_RELEASE);
+        Some(if !group.has_writers {
+            "it was only held in shared mode: add a writer".to_owned()
+        } else if !can_force && !can_expire {
+            format!("its minimum hold of {min_hold} rules out a force-release: add freeze-holder to --faults")
+        } else if is_too_short && !group.min_hold.is_zero() {
+            format!(
+                "its minimum hold of {min_hold} rules out a force-release, and its TTL is {ttl}: shorten both for \
+                 this test, or run for at least {needed}"
+            )
+        } else if is_too_short && can_force {
+            format!("its lock delay is {lock_delay}: shorten it for this test, or run for at least {needed}")
+        } else if is_too_short {
+            format!("its TTL is {ttl}: add force-release to --faults, or run for at least {needed}")
+        } else if group.uncontended > 0 {
+            let fewer_ids = if group.pattern.contains('*') { "use fewer different ids, " } else { "" };
+            format!("no other process took it from a frozen holder: {fewer_ids}take it more often, or add copies")
+        } else if group.hold_times.is_empty() && group.takeovers > 0 {
+            "it is held until a fault, so it is hit less and less often: run for longer".to_owned()
+        } else {
+            format!("it was granted {}: take it more often, or run for longer", count(group.grants, "time"))
         })
     }
-
-    /// Returns the holds that no fault affected, with their copies.
-    fn undisturbed(&self, select: impl Fn(&Hold) -> bool) -> Vec<(usize, &'a Hold)> {
-        let holds = self.timeline.holds.values().filter(|hold| select(hold));
-        let holds = holds.filter_map(|hold| Some((hold.copy()?, hold)));
-        holds
-            .filter(|(copy, hold)| !self.is_disturbed(*copy, hold.granted, hold.ended.unwrap_or(self.stopped)))
-            .collect()
-    }
-
-    fn expiry_warning(&self) -> Option<String> {
-        let expired = self.undisturbed(|hold| hold.is_lost && hold.ended < Some(self.stopped));
-        let (copy, first) = expired.first()?;
-        Some(format!(
-            "{} ran out without any fault, first that of copy {copy} on {} at {}: the program works for longer than \
-             its TTL without renewing, or does not release",
-            count(expired.len() as u64, "lease"),
-            first.label(),
-            seconds(first.ended?)
-        ))
-    }
-
-    fn left_held_warning(&self) -> Option<String> {
-        let held = self.undisturbed(|hold| hold.ended.is_none_or(|ended| hold.is_lost && ended >= self.stopped));
-        let (copy, first) = held.first()?;
-        Some(format!(
-            "copy {copy} left {} held when it was stopped, so others would wait for the TTL: release on SIGTERM",
-            first.label()
-        ))
-    }
-
-    fn exit_warning(&self, copy: usize, record: &CopyRecord) -> Option<String> {
-        let mut exits = record.executions.iter().filter_map(|execution| Some((execution.started, execution.exit?)));
-        let (_, (time, code)) = exits.find(|(started, (time, code))| {
-            let is_failure = ![0, Exit::NotAcquired.code()].contains(code);
-            is_failure && *time < self.stopped && !self.is_disturbed(copy, *started, *time)
-        })?;
-        Some(format!("copy {copy} exited with {code} at {}, without any fault", seconds(time)))
-    }
-
-    fn idle_warning(&self, copy: usize) -> Option<String> {
-        let (mut idle_since, mut longest_gap) = (Duration::ZERO, Duration::ZERO);
-        let mut has_locked = false;
-        for hold in self.timeline.holds.values().filter(|hold| hold.copy() == Some(copy)) {
-            longest_gap = longest_gap.max(hold.granted.saturating_sub(idle_since));
-            (idle_since, has_locked) = (idle_since.max(hold.ended?), true);
-        }
-        let others: Vec<_> =
-            self.timeline.holds.values().filter(|hold| hold.overlaps(idle_since, self.stopped)).collect();
-        let is_standby =
-            others.len() < STANDBY_HOLDS_MAX && others.iter().any(|hold| hold.overlaps(self.stopped, self.stopped));
-        let is_idle = self.stopped.saturating_sub(idle_since) > IDLE_MIN.max(2 * longest_gap);
-        let since = if has_locked { format!(" again after {}", seconds(idle_since)) } else { String::new() };
-        (is_idle && !is_standby).then(|| format!("copy {copy} never took a lock{since}: it may be stuck, or starved"))
-    }
 }
 
-/// Returns advice if a run of this length is too short for the TTL.
-pub(super) fn ttl_advice(ttl: Duration, duration: Duration) -> Option<String> {
-    // The nodes log the remaining time, which is a little less than the TTL.
-    let ttl_ms = (ttl.as_millis() as u64).next_multiple_of(if ttl.as_secs() < 5 { 100 } else { 1_000 });
-    let needed_ms = ttl_ms * TTLS_PER_RUN;
-    let [ttl, needed] = [ttl_ms, needed_ms].map(format_duration_ms);
-    (duration < Duration::from_millis(needed_ms))
-        .then(|| format!("the TTL is {ttl}: run for at least {needed}, or use a shorter TTL for this test"))
-}
-
-fn duration_advice(ttl: Duration, duration: Duration) -> String {
-    ttl_advice(ttl, duration).unwrap_or_else(|| "run for longer, or use --faults freeze-holder".to_owned())
+/// The nodes log the remaining time, which is a little less than the TTL.
+fn round_up(ttl: Duration) -> Duration {
+    Duration::from_millis(to_millis(ttl).next_multiple_of(if ttl.as_secs() < 5 { 100 } else { 1_000 }))
 }
 
 pub(super) fn seconds(time: Duration) -> String {
@@ -255,8 +219,10 @@ pub(super) fn count(number: u64, noun: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
-    use crate::timeline::Execution;
+    use crate::plan::FREEZE_HOLDER;
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -264,17 +230,24 @@ mod tests {
 
     /// Returns 60 s in which two copies take turns, one per second, and token 10 is lost to a freeze of copy 1.
     fn ordinary_run() -> Timeline {
-        let copy = CopyRecord { executions: vec![Execution { started: at(0), exit: None }], ..Default::default() };
-        let mut timeline = Timeline { copies: vec![copy; 3], locks_taken: 60, ttl_max: at(30), ..Default::default() };
+        let mut timeline = Timeline::with_running_copies(2);
         for token in 1..60 {
-            let hold = timeline.hold_mut(token, at(token)).unwrap();
-            (hold.delivered, hold.ended) = (Some((1 + token as usize % 2, at(token))), Some(at(token + 1)));
-            (hold.lock, hold.is_lost) = ("a".to_owned(), token == 10);
+            timeline.grant(token * 1_000, 1 + token as usize % 2, "a", token);
+            timeline.log(
+                token * 1_000 + 1_000,
+                if token == 10 { "lost" } else { "released" },
+                json!({ "token": token }),
+            );
         }
         let (kind, target, description) = (FREEZE_HOLDER, Target::Holder { copy: 1, token: 10 }, String::new());
-        timeline.faults =
-            vec![Fault { kind, target, description, started: at(10), ended: Some(at(12)), is_hit: true }; 3];
+        timeline.faults.push(Fault { kind, target, description, started: at(10), ended: Some(at(12)), is_hit: true });
+        timeline.mark_as_hit(10);
+        group(&mut timeline).stale_holders = 20;
         timeline
+    }
+
+    fn group(timeline: &mut Timeline) -> &mut Group {
+        timeline.groups.get_mut(timeline.holds[&1].group.unwrap())
     }
 
     fn judge(timeline: &Timeline, exit_code: Option<u8>) -> (Outcome, String, Vec<String>, Vec<(u64, Duration)>) {
@@ -290,13 +263,21 @@ mod tests {
     #[test]
     fn outcome_follows_check_only_if_run_proves_something() {
         let miss: Change = |timeline| timeline.faults.iter_mut().for_each(|fault| fault.is_hit = false);
-        let cases: [(Change, _, _, _); 7] = [
+        let cases: [(Change, _, _, _); 10] = [
+            (
+                |timeline| group(timeline).stale_holders = 2,
+                Some(0),
+                Outcome::Inconclusive,
+                "fewer than 3 takeovers of a",
+            ),
+            (|timeline| timeline.grant(0, 1, "rare", 99), Some(0), Outcome::Inconclusive, "takeovers of rare"),
+            (|timeline| group(timeline).is_excluded = true, Some(0), Outcome::Inconclusive, "is excluded"),
             (|_| (), Some(0), Outcome::Passed, "succeeded"),
             (|_| (), None, Outcome::Passed, "the data was not checked"),
             (|_| (), Some(3), Outcome::Failed, "exited with 3"),
             (|_| (), Some(127), Outcome::Inconclusive, "could not be run"),
             (|timeline| timeline.locks_taken = 0, None, Outcome::Inconclusive, "no copy took a lock"),
-            (miss, Some(0), Outcome::Inconclusive, "the TTL is 30s: run for at least 5m"),
+            (miss, Some(0), Outcome::Inconclusive, "no fault had its full effect"),
             (miss, Some(1), Outcome::Failed, "exited with 1"),
         ];
         for (change, exit_code, expected, text) in cases {
@@ -308,8 +289,29 @@ mod tests {
     }
 
     #[test]
+    fn group_without_takeovers_gets_its_reason() {
+        let cases: [(_, fn(&mut Group), _); 7] = [
+            ("all", |_| (), "it was granted 59 times"),
+            ("all", |group| group.uncontended = 1, "no other process took it"),
+            ("all", |group| group.lock_delay = at(20), "its lock delay is 20s"),
+            ("all", |group| group.min_hold = at(300), "run for at least 50m"),
+            ("force-release", |group| group.min_hold = at(1), "add freeze-holder"),
+            ("freeze-holder", |_| (), "its TTL is 30s: add force-release to --faults, or run for at least 5m"),
+            ("cluster,kill-holder", |_| (), "tested"),
+        ];
+        for (faults, change, text) in cases {
+            let (mut timeline, faults) = (ordinary_run(), FaultSet::parse(faults).unwrap());
+            let mut group = group(&mut timeline).clone();
+            group.stale_holders = 0;
+            change(&mut group);
+            let reason = Run { timeline: &timeline, faults: &faults, stopped: at(60), check: None }.shortfall(&group);
+            assert!(reason.as_deref().unwrap_or("tested").contains(text), "{reason:?}");
+        }
+    }
+
+    #[test]
     fn each_symptom_gets_one_warning_unless_fault_explains_it() {
-        let cases: [(Change, &str); 9] = [
+        let cases: [(Change, &str); 10] = [
             (|_| (), ""),
             (|timeline| timeline.holds.get_mut(&30).unwrap().is_lost = true, "1 lease ran out without any fault"),
             (|timeline| timeline.holds.get_mut(&11).unwrap().is_lost = true, ""),
@@ -320,7 +322,8 @@ mod tests {
             ),
             (|timeline| timeline.copies[2].executions[0].exit = Some((at(9), 1)), "copy 2 exited with 1"),
             (|timeline| timeline.copies[2].executions[0].exit = Some((at(11), 1)), ""),
-            (|timeline| timeline.faults.truncate(1), "only 1 freeze can easily miss a bug"),
+            (|timeline| group(timeline).stale_holders = 4, "only 4 takeovers of a can miss a bug"),
+            (|timeline| timeline.groups.exclusions.push("b".to_owned()), "--exclude \"b\" matches no lock"),
             // Copy 1 is a standby.
             (
                 |timeline| {

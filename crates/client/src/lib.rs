@@ -28,7 +28,7 @@
 //! - **Several locks, all or nothing:** [`Client::locks`]. Their modes may differ. You get a [`MultiGuard`].
 //! - **Releasing without waiting:** [`Guard::release_in_background`].
 //! - **Changing mode without releasing:** [`Guard::upgrade`] and [`Guard::downgrade`].
-//! - **Fencing:** send [`Guard::token`] with each write, and have the resource reject older tokens. See
+//! - **Fencing:** send [`Guard::token`] with each read and write, and have the resource reject older tokens. See
 //!   `examples/fenced_storage.rs`.
 //! - **Detecting a lost lock:** [`Guard::lost`], [`Guard::left_at_most`] and [`Guard::cancellation_token`].
 //! - **More sessions:** [`Client::session`], or [`Client::attach_session`] for one that another client opened. With

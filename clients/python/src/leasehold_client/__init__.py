@@ -4,7 +4,7 @@ from leasehold_client import Locks
 
 locks = Locks()
 with locks.lock("orders") as lock:
-    ...  # renewed in the background; send lock.token with every write
+    ...  # renewed in the background; send lock.token with every read and write
 
 Threads and tasks:
 

@@ -84,7 +84,7 @@ class BaseLock:
 
     @property
     def token(self) -> int:
-        """The fencing token. Send it with every write, and have the storage reject any token below the highest it has seen."""
+        """The fencing token. Send it with every read and write, and have the storage reject any token below the highest it has seen."""
         return next(iter(self.tokens.values()))
 
     @property

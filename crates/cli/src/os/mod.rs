@@ -18,8 +18,8 @@ mod system;
 pub(crate) use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 use system::abstract_address;
 pub use system::{
-    CAN_ADOPT_ORPHANS, Process, all_processes, become_subreaper, current_exe, die_with_parent, exec_ignoring_sigpipe,
-    offer_pipes, parent_of, receive_pipes, set_parent_death_signal, start_notify_relay,
+    CAN_ADOPT_ORPHANS, Process, all_processes, become_subreaper, connection_owner, current_exe, die_with_parent,
+    exec_ignoring_sigpipe, offer_pipes, parent_of, receive_pipes, set_parent_death_signal, start_notify_relay,
 };
 
 /// The environment variable with the address of systemd's socket: a path, or an abstract name prefixed with `@`.

@@ -25,7 +25,7 @@ const PROCLAIM_ATTEMPTS_MAX: u32 = 8;
 /// ```no_run
 /// # async fn example(client: leasehold_client::Client) -> Result<(), leasehold_client::Error> {
 /// let mut leadership = client.election("scheduler").campaign("10.0.0.7:9000").await?;
-/// // … lead, and pass leadership.token() with every write …
+/// // … lead, and pass leadership.token() with every read and write …
 /// leadership.proclaim("10.0.0.7:9001").await?;
 /// leadership.resign().await?;
 /// # Ok(())
@@ -131,7 +131,7 @@ impl Leadership {
         Self { guard, value, version: 0 }
     }
 
-    /// Returns the fencing token. Send it with every write that the leader makes.
+    /// Returns the fencing token. Send it with every read and write that the leader makes.
     #[must_use]
     pub fn token(&self) -> Token {
         self.guard.token()

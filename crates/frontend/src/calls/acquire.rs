@@ -122,6 +122,7 @@ impl CallHandler {
         let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered)?;
         let state = self.node.state();
         let Admission { is_admitted, counted } = self.admit(&state, Request::Acquire(&acquire), client)?;
+        grant_log::log_request(&acquire, client);
         let appears_held = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
         let level = state.cluster().map_or(LEVEL_MAX, |_| state.level());
         drop(state);
@@ -308,6 +309,7 @@ impl CallHandler {
             }
             Ok(Outcome::Ended(ended)) => Ok(unguarded_response(convert::ended_response(ended), guard)),
             Ok(Outcome::Deadlock(deadlock)) => {
+                grant_log::log_deadlock(&deadlock);
                 Ok(unguarded_response(redact(convert::deadlock_response(deadlock)), guard))
             }
             Ok(Outcome::Rejected(rejection)) => Err(unguarded_error(rejection.into(), guard)),

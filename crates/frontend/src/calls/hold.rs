@@ -106,6 +106,9 @@ impl CallHandler {
         let wait_ms_max = state.limits(&namespace).wait_ms_max;
         let hold = validate::hold_request(message, namespace, client.address, wait_ms_max)?;
         let Admission { is_admitted, counted } = self.admit(&state, Request::Hold(&hold), client)?;
+        if hold.token.is_none() {
+            grant_log::log_request(&hold.acquire, client);
+        }
         let appears_held = hold.token.is_none()
             && hold.acquire.wait == Wait::Try
             && state.precheck_try_lock(&hold.acquire, LogTime(0)).is_some();
@@ -258,7 +261,10 @@ impl CallHandler {
                 self.count_failed_try(&pending.counted, &held.name);
                 Ok(self.denied_state(client, convert::held_response(held)))
             }
-            Outcome::Deadlock(deadlock) => Ok(self.denied_state(client, convert::deadlock_response(deadlock))),
+            Outcome::Deadlock(deadlock) => {
+                grant_log::log_deadlock(&deadlock);
+                Ok(self.denied_state(client, convert::deadlock_response(deadlock)))
+            }
             Outcome::Rejected(Rejection::NotHeld { reason, .. }) => Ok(lost_state(reason, String::new())),
             // This request was delayed, and a later one has superseded it.
             Outcome::Rejected(Rejection::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -78,48 +77,103 @@ fn items<'a>(report: &'a Value, key: &str) -> impl Iterator<Item = &'a Value> {
     report[key].as_array().unwrap().iter()
 }
 
-fn bank_has_lost_money(workspace: &Workspace) -> bool {
-    let query = "SELECT balance < (SELECT total(amount) FROM deposits) FROM account";
-    let program = format!("import sqlite3; print(*sqlite3.connect('bank.db', timeout=60).execute('{query}'))");
-    run(Command::new("python3").args(["-c", &program]).current_dir(&workspace.dir)).expect_success().stdout == "(1,)\n"
+/// Returns the number of takeovers in the last progress line that has one.
+fn takeovers(progress: &str) -> u64 {
+    let number = |line: &str| line.strip_suffix(" takeovers")?.rsplit(' ').next()?.parse().ok();
+    progress.lines().rev().find_map(number).unwrap_or_default()
 }
 
-/// Takes longer than 5 s: each of at least six freezes outlasts a TTL of 2 s. On a busy machine, more of them miss the
-/// time between the read and the write, so both workers run until the unfenced one has lost money.
+/// Takes longer than 5 s: takeovers are reported every 10 s. The zoo has the bounds for a run with all faults.
 #[test]
 fn bank_example_loses_money_unless_it_is_fenced() {
-    let has_lost_money = AtomicBool::new(false);
     let run_worker = |worker: &str| {
         let (workspace, check) = (Workspace::new(), format!("'{CHECKOUT}/examples/bank/verify'"));
-        let flags = [UNTIL_STOPPED, "--seed=7", "--faults=freeze-holder", "--check", &check, "-o", "json"];
+        let flags = [UNTIL_STOPPED, "--seed=7", "--faults=force-release", "--check", &check, "-o", "json"];
         let mut chaos = workspace.chaos(&flags, &["python3", &format!("{CHECKOUT}/examples/bank/{worker}")]);
-        let is_done = |progress: &str| {
-            let has_six_freezes = progress.matches("expired and copy").count() >= 6;
-            if has_six_freezes && bank_has_lost_money(&workspace) {
-                has_lost_money.store(true, Ordering::Relaxed);
-            }
-            has_six_freezes && has_lost_money.load(Ordering::Relaxed)
-        };
-        let report = run_until(&mut chaos, is_done).json();
+        let report = run_until(&mut chaos, |progress| takeovers(progress) >= 30).json();
         let page = fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
-        assert!(items(&report, "losses").count() >= 5, "{report}");
-        assert!(page.contains("resumes without the lock") && page.contains("prints: balance"), "{page}");
-        report["result"].clone()
+        assert!(items(&report, "losses").count() >= 30, "{report}");
+        assert!(
+            ["resumes without the lock", "prints: balance", ">account …"].iter().all(|text| page.contains(text)),
+            "{page}"
+        );
+        report
     };
     if has_python() {
-        std::thread::scope(|scope| {
-            let fenced = scope.spawn(|| run_worker("worker_fenced.py"));
-            assert_eq!(run_worker("worker.py"), "failed");
-            assert_eq!(fenced.join().unwrap(), "passed");
-        });
+        let (unfenced, fenced) = (run_worker("worker.py"), run_worker("worker_fenced.py"));
+        assert_eq!([&unfenced["result"], &fenced["result"]], ["failed", "passed"], "{unfenced} {fenced}");
+        let advice = unfenced["advice"].to_string();
+        assert!(advice.contains("chaos --faults none --seed 7 ") && advice.contains("Only force-releases"), "{advice}");
     }
+}
+
+/// Takes longer than 5 s: takeovers are reported every 10 s. A successor can exist only if the other loops of the one copy
+/// keep running.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
+fn each_group_is_attacked_or_listed_with_its_reason() {
+    let script = "
+        repeat() { while :; do leasehold lock \"$@\"; done & }
+        leasehold lock setup -- true
+        for _ in 1 2; do
+            repeat leader -- sleep 1000
+            repeat order/7 -- sleep 0.1
+            repeat daily --min-hold 1h -- sleep 1000
+        done
+        wait";
+    let workspace = Workspace::new();
+    let mut chaos = workspace.chaos(
+        &[UNTIL_STOPPED, "--copies=1", "--faults=force-release", "--exclude=setup", "-ojson"],
+        &["sh", "-c", script],
+    );
+    let report = run_until(&mut chaos, |progress| takeovers(progress) >= 20).json();
+    let group = |name: &str| items(&report, "groups").find(|group| group["locks"] == name).unwrap();
+    let has_takeovers = |name| group(name)["stale_holders"].as_u64() > Some(0);
+    assert_eq!(["leader", "order/*", "daily", "setup"].map(has_takeovers), [true, true, false, false], "{report}");
+    assert!(
+        group("daily")["untested"].to_string().contains("minimum hold of 1h") && group("daily")["grants"] == 1,
+        "{report}"
+    );
+    assert!(group("setup")["untested"].is_null() && report["result"] == "inconclusive", "{report}");
+    assert!(report["advice"].to_string().contains("add --exclude daily"), "{report}");
+}
+
+/// Takes longer than 5 s: a deadlock must last for ten times as long as a hold.
+#[test]
+fn deadlock_fails_the_run_even_without_faults() {
+    let script = "
+        set -- x y; [ $LEASEHOLD_COPY = 1 ] || set -- y x
+        leasehold lock $1 -- true
+        leasehold lock $1 -- sh -c \"touch $1; until [ -e $2 ]; do sleep 0.1; done; leasehold lock $2 -- true\"";
+    let workspace = Workspace::new();
+    let mut chaos =
+        workspace.chaos(&[UNTIL_STOPPED, "--copies=2", "--faults=none", "--check=true"], &["sh", "-c", script]);
+    let output = run_until(&mut chaos, |progress| progress.contains("wait for each other")).stdout;
+    assert!(
+        output.contains("FAILED: a deadlock: ") && output.contains("copy 2 held \"y\" and waited for \"x\""),
+        "{output}"
+    );
+}
+
+#[test]
+fn sigterm_reaches_only_the_main_process() {
+    let job = "echo begun >>jobs; until [ -e stop$LEASEHOLD_COPY ]; do sleep 0.05; done; echo ended >>jobs";
+    let script = format!("trap 'touch stop1; wait; rm stop1; exit' TERM; leasehold lock a -- sh -c '{job}' & wait");
+    let check = "--check=[ $(grep -c begun jobs) = $(grep -c ended jobs) ]";
+    let workspace = Workspace::new();
+    let mut chaos = workspace.chaos(&[UNTIL_STOPPED, "--copies=1", "--faults=none", check], &["sh", "-c", &script]);
+    let process = start_until(&mut chaos, |progress| progress.contains("first lock"));
+    eventually("the job", || workspace.dir.path().join("jobs").exists());
+    process.signal(Signal::TERM);
+    let output = process.wait().stdout;
+    assert!(output.ends_with("PASSED: the check succeeded, but no fault was injected\n"), "{output}");
 }
 
 /// Takes longer than 5 s: it injects every other fault. `leasehold lock` uses discovery, so its lease expires only if that
 /// does not lead it around the isolation.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
-fn correct_program_passes_under_every_fault() {
+fn correct_program_keeps_its_data_under_every_fault() {
     // The tokens rise unless two commands overlap.
     let (script, check) =
         ("echo $LEASEHOLD_TOKEN >>tokens; sleep 0.3; echo $LEASEHOLD_TOKEN >>tokens", "--check=sort -nc tokens");
@@ -142,7 +196,9 @@ fn correct_program_passes_under_every_fault() {
     })
     .json();
     let kinds: BTreeSet<_> = items(&report, "faults").map(|fault| fault["fault"].as_str()).collect();
-    assert_eq!((kinds.len(), &report["result"]), (14, &"passed".into()), "{report}");
+    // One round of faults has only one takeover, which is too few for a verdict.
+    assert_eq!((kinds.len(), &report["check"]["exit_code"]), (14, &0.into()), "{report}");
+    assert!(report["groups"][0]["takeovers"].as_u64() > Some(0), "{report}");
     assert_eq!(workspace.pids(), [0; 0]);
 }
 
@@ -155,10 +211,13 @@ fn holder_is_identified_on_every_api() {
     let workspace = Workspace::new();
     // A local cluster must ignore the addresses in a real node's file.
     let config = "advertise = '127.0.0.1:1'\n[redis]\nadvertise = '127.0.0.1:1'\n[[dapr.stores]]\nname = 'from-config'\nkey-prefix = 'none'";
-    fs::write(workspace.dir.path().join("nodes.toml"), config).unwrap();
-    let flags = [UNTIL_STOPPED, "--copies=6", "--faults=drop-acquire", "--config=nodes.toml"];
+    // A pipe can be read only once.
+    let (reader, mut writer) = std::io::pipe().unwrap();
+    writer.write_all(config.as_bytes()).unwrap();
+    drop(writer);
+    let flags = [UNTIL_STOPPED, "--copies=6", "--faults=drop-acquire", "--config=/dev/stdin"];
     let program = ["python3", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/tools/chaos_apis.py")];
-    run_until(&mut workspace.chaos(&flags, &program), |progress| {
+    run_until(workspace.chaos(&flags, &program).stdin(reader), |progress| {
         let hits = progress.lines().filter_map(|line| line.split_once("s  copy ")?.1.split_once(" loses "));
         let copies = hits.inspect(|(copy, rest)| assert!(rest.contains(&format!("api-{copy}\"")), "{progress}"));
         copies.map(|(copy, _)| copy).collect::<BTreeSet<_>>().len() == 6
@@ -168,7 +227,7 @@ fn holder_is_identified_on_every_api() {
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn no_process_survives_the_tool_even_if_it_is_frozen() {
-    let program = ["leasehold", "lock", "a", "--ttl=1h", "--", "sh", "-c", "setsid sleep 1000 & sleep 1000"];
+    let program = ["leasehold", "lock", "a", "--ttl=4m", "--", "sh", "-c", "setsid sleep 1000 & sleep 1000"];
     for (fault, signal) in
         [("freeze-holder", Signal::KILL), ("freeze-node", Signal::KILL), ("freeze-holder", Signal::TERM)]
     {
@@ -206,13 +265,18 @@ fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
         (runs.map(BackgroundProcess::wait), workspace)
     };
     // On a busy machine, a copy can take its lock too late for any fault. No duration exceeds the TTL.
-    let had_no_fault = |run: &RunOutput| run.stdout.contains(" 0 of 0 faults");
+    let is_too_short = |[first, second, third]: &[RunOutput; 3]| {
+        [first, second].iter().any(|run| run.stdout.contains(" 0 of 0 faults")) || third.stdout.contains("no copy took")
+    };
     let mut attempts = ["--duration=10s", "--duration=20s", "--duration=30s"].into_iter().map(run_all);
     let ([passed, failed, inconclusive], workspace) =
-        attempts.find(|(runs, _)| !runs.iter().any(had_no_fault)).expect("no fault was injected within 30 s");
+        attempts.find(|(runs, _)| !is_too_short(runs)).expect("no fault was injected within 30 s");
     assert_eq!((passed.code, failed.code, inconclusive.code), (0, 1, 2), "{passed:?} {failed:?} {inconclusive:?}");
     assert!(failed.stdout.contains("  wrong sum\n") && failed.stdout.contains("--check 'echo wrong sum; false' --"));
-    assert!(inconclusive.stdout.contains("s: run for at least "), "{inconclusive:?}");
+    assert!(
+        inconclusive.stdout.contains("its TTL is ") && inconclusive.stdout.contains("add force-release"),
+        "{inconclusive:?}"
+    );
     for name in ["chaos-1.html", "chaos-1-2.html", "chaos-1-3.html"] {
         let page = fs::read_to_string(workspace.dir.path().join(name)).unwrap();
         assert!(page.contains("&lt;script&gt;") && !page.contains("<script") && page.len() < 1_000_000, "{name}");

@@ -16,10 +16,12 @@ mod fd_passing;
 mod notify;
 mod pipe_transfer;
 mod processes;
+mod sockets;
 
 pub use notify::start_relay as start_notify_relay;
 pub use pipe_transfer::{offer_pipes, receive_pipes};
 pub use processes::{Process, all_processes, parent_of};
+pub use sockets::connection_owner;
 
 /// Whether [`become_subreaper`] has an effect.
 pub const CAN_ADOPT_ORPHANS: bool = true;

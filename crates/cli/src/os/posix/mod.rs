@@ -54,6 +54,11 @@ pub(super) fn abstract_address(_: &[u8]) -> io::Result<SocketAddr> {
     Err(io::Error::new(io::ErrorKind::Unsupported, "abstract sockets exist only on Linux"))
 }
 
+/// Returns `None`: POSIX has no way to list the sockets of another process.
+pub fn connection_owner(_: u16, _: u16, _: impl FnOnce() -> Vec<Process>) -> Option<Process> {
+    None
+}
+
 /// Returns `None`, because systemd runs only on Linux.
 pub fn start_notify_relay() -> Option<String> {
     None

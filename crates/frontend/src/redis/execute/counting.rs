@@ -54,6 +54,7 @@ impl<'a> ProgramCounter<'a> {
     pub(super) fn count_failed_try(&mut self, key: usize) -> CallResult<()> {
         self.admit_try_lock(true)?;
         self.context.server.calls.count_failed_try(&self.call, &self.names[key]);
+        crate::grant_log::log_denial(&self.context.account.namespace, &self.names[key], &self.context.identity);
         Ok(())
     }
 }

@@ -120,7 +120,7 @@ async fn rehearsal_and_double_locking_print_what_the_page_shows() -> Result<()> 
     // Without its bytecode, redis-py can take a third of the run to start.
     let compile = "export PYTHONPYCACHEPREFIX=\"$PWD/bytecode\" PYTHONDONTWRITEBYTECODE=; python3 -c 'import redis'";
     let rehearsal = format!("{compile}\n{}", page.block("Rehearse", "sh")?.text);
-    let printed = page.shell(&format!("cp -r '{REPO_ROOT}/examples/bank' . && cd bank\n{rehearsal}"))?;
+    let printed = page.shell(&format!("mkdir deploy && cp -r '{REPO_ROOT}/deploy/fence' deploy && cp -r '{REPO_ROOT}/examples' . && cd examples/bank\n{rehearsal}"))?;
     page.check_output("Rehearse", &printed)?;
 
     let program = page.localize(&page.block("Double locking", "python")?.text);

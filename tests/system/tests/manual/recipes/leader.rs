@@ -82,12 +82,12 @@ async fn start_replicas(
 struct Database<'a>(&'a Path);
 
 impl Database<'_> {
-    /// Executes SQL statements and returns the token stored in the table.
+    /// Executes SQL statements and returns the highest token that the fence has seen, or 0.
     fn execute(&self, statements: &str) -> Result<u64> {
         let program = "import sqlite3, sys
 database = sqlite3.connect('report.db')
 database.executescript(sys.argv[1])
-print(*database.execute('SELECT token FROM report').fetchone())";
+print(*database.execute('SELECT coalesce(max(token), 0) FROM leasehold_fences').fetchone())";
         let mut python = tools::find_python(&["sqlite3"])?.context("a Python")?.command();
         let output = python.args(["-c", program, statements]).current_dir(self.0).output()?;
         ensure!(output.status.success(), "{statements}: {}", String::from_utf8_lossy(&output.stderr));
@@ -101,7 +101,7 @@ impl FencedStorage for Database<'_> {
     }
 
     fn write(&self, token: u64) -> Result<()> {
-        self.execute(&format!("UPDATE report SET token = {token}")).map(drop)
+        self.execute(&format!("INSERT INTO leasehold_fence VALUES ('{LOCK_NAME}', {token})")).map(drop)
     }
 }
 
@@ -161,7 +161,7 @@ async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()
     if tools::find_python(&["sqlite3"])?.is_none() {
         return Ok(());
     }
-    database.execute(&table)?;
+    database.execute(&(table + include_str!("../../../../../deploy/fence/sqlite.sql")))?;
     let Some(replicas) = start_replicas(&dev, dir.path(), make_command).await? else { return Ok(()) };
     let last = exercise_failover(&dev, &replicas, &database).await?;
     replicas[leader_index(&replicas, last)?].signal(Signal::KILL)?;

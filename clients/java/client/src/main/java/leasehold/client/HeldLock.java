@@ -42,8 +42,8 @@ public final class HeldLock implements AutoCloseable {
 
     /**
      * Returns the fencing token, a number that increases with each holder of the lock. A process can be paused and lose
-     * the lock without noticing. Send the token with each write, and have the storage reject any token lower than the
-     * highest it has seen.
+     * the lock without noticing. Send the token with each read and write, and have the storage reject any token
+     * lower than the highest it has seen.
      */
     public long token() {
         return tokens.values().iterator().next();
