@@ -27,6 +27,8 @@ jobs:
           - sim-cases
           - libraries
           - runbooks
+          - zoo
+          - fence
           - released
           - packages
           - rustdoc

@@ -4,7 +4,7 @@
 use anyhow::Result;
 use leasehold_model_check::scenarios::{ScenarioSize, all_scenarios};
 
-use crate::seeded::load_patches;
+use crate::seeded::{load_patches, workspace_root};
 
 /// One kind of long-running test.
 #[derive(Debug)]
@@ -62,6 +62,8 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         ignored_tests_tier("sim-cases", "sim"),
         ignored_tests_tier("libraries", "interop"),
         ignored_tests_tier("runbooks", "manual"),
+        zoo_tier()?,
+        fence_tier(),
         released_tier(),
         packages_tier(),
         rustdoc_tier(),
@@ -180,6 +182,31 @@ fn fuzz_tier() -> LongTier {
     LongTier { name: "fuzz", slices: slices.into() }
 }
 
+/// Returns a slice that builds the product, and runs a script with the slice's name as its argument.
+fn script_slice(tier: &str, script: &'static str, name: &str) -> Slice {
+    new_slice(tier, name, vec![build_step("--bin leasehold"), SliceStep::Script(script, split_args(name))])
+}
+
+fn zoo_tier() -> Result<LongTier> {
+    let mut slices = Vec::new();
+    for entry in std::fs::read_dir(workspace_root().join("tests/zoo/programs"))? {
+        let file = entry?.file_name().to_string_lossy().into_owned();
+        let name = file.split_once('.').map(|(name, _)| name).filter(|name| *name != "ledger");
+        slices.extend(name.map(|name| script_slice("zoo", "tests/scripts/faults/zoo", name)));
+    }
+    slices.sort_by_key(|slice| slice.name.clone());
+    Ok(LongTier { name: "zoo", slices })
+}
+
+fn fence_tier() -> LongTier {
+    // The packages of MySQL and MariaDB conflict, and the nightly job has MySQL.
+    let slices = ["sqlite", "postgresql", "pgbouncer", "mysql", "mariadb"].map(|database| Slice {
+        is_scheduled: database != "mariadb",
+        ..script_slice("fence", "tests/scripts/faults/fence", database)
+    });
+    LongTier { name: "fence", slices: slices.into() }
+}
+
 fn released_tier() -> LongTier {
     let slices = ["clients", "server"].map(|side| {
         new_slice("released", side, vec![SliceStep::Script("tests/scripts/check/released", split_args(side))])
@@ -200,7 +227,8 @@ fn rustdoc_tier() -> LongTier {
 fn portability_tier() -> LongTier {
     let type_check = |system| SliceStep::Script("tests/scripts/check/portability", split_args(system));
     let tests = "test --locked --workspace --features leasehold/posix-fallbacks --test cli --test tools -- \
-                 chaos:: demo:: dev_ lock:: lock_descendants:: lock_killed:: lock_terminal:: lock_transparency::";
+                 chaos:: demo:: dev_ lock:: lock_descendants:: lock_killed:: lock_terminal:: lock_transparency:: \
+                 --skip each_group_is_attacked";
     let slices = [
         ("macos", vec![type_check("macos")]),
         ("oldest-rust", vec![type_check("linux")]),
