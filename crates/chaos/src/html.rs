@@ -131,7 +131,7 @@ fn chart(report: &Report<'_>, close_ups: &[CloseUp<'_>], from: Duration, to: Dur
     let step = [1.0, 2.0, 5.0, 10.0].map(|factor| factor * magnitude).into_iter().find(|step| span / step <= 12.0);
     let step = Duration::from_micros((step.unwrap_or(span) * 1e6).round() as u64);
     for tick in (from.div_duration_f64(step).ceil() as u32..).map(|index| step * index).take_while(|tick| *tick <= to) {
-        let (x, time) = (x(tick), tick.as_secs_f64());
+        let (x, time) = (x(tick), tick.as_micros() as f64 / 1e6);
         svg += &format!("<path class=grid d='M{x:.1} 18V{height}'/><text class=tick x={x:.1} y=12>{time} s</text>");
     }
     svg.extend(lanes.into_iter().map(|lane| lane.svg));

@@ -77,6 +77,14 @@ impl Frozen {
         self.is_whole_copy || process.is_some_and(|process| self.processes.contains(&process))
     }
 
+    /// Resumes all processes except `holder`. Returns false, and does nothing, unless it is one of several.
+    pub(super) fn resume_except(&self, holder: Option<Process>) -> bool {
+        let others: Vec<_> = self.processes.iter().rev().filter(|process| Some(**process) != holder).collect();
+        let is_one_of_several = (1..self.processes.len()).contains(&others.len());
+        others.iter().filter(|_| is_one_of_several).for_each(|process| _ = process.send_signal(Signal::CONT));
+        is_one_of_several
+    }
+
     pub(super) fn kill(self) {
         self.signal(Signal::KILL);
     }

@@ -22,6 +22,9 @@ const RESUMED_DURING_WORK: f64 = 0.75;
 /// If a group has no grant for this long beyond its usual hold, it is blocked by another lock of the frozen holder.
 const BLOCKED_AFTER: Duration = Duration::from_millis(150);
 const BLOCKED_PERIODS_MAX: u32 = 2;
+/// After a force-release, the holder's child processes resume up to this much before it. Otherwise a supervisor such as
+/// `leasehold lock` usually stops them before they write, although it may need twice as long in production.
+const WORKER_HEAD_START: Duration = Duration::from_millis(250);
 /// The number of force-releases that are printed. There can be ten per second.
 const PRINTED_FORCE_RELEASES: usize = 3;
 
@@ -166,8 +169,11 @@ impl Injector<'_> {
         print(&format!("  its lease expired and {result} took the lock; the fault ends"));
         recorder
             .update(|timeline, now| holds.iter().for_each(|token| _ = count_takeover(timeline, now, &victim, *token)));
-        drop(victim);
         self.end_fault();
+        if is_forced && victim.frozen.resume_except(hold.holder().and_then(|holder| holder.process)) {
+            sleep_precisely(work.min(WORKER_HEAD_START)).await;
+        }
+        drop(victim);
         // The stale holder and its successor finish their work undisturbed.
         sleep_precisely(group.typical_hold().unwrap_or_default()).await;
     }
