@@ -1,4 +1,4 @@
-"""What docs/protect-your-data.md promises, checked with interleaved transactions. Tokens rise from rule to rule."""
+"""The guarantees of docs/protect-your-data.md, checked with interleaved transactions. Tokens rise from rule to rule."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ impl Budget<'_> {
         if wanted == FORCE_RELEASE && !(self.can_force(group) && now + group.lock_delay < self.duration) {
             return self.fault_for(group, FREEZE_HOLDER, now);
         }
-        let needs_expiry = wanted.causes_takeover() && wanted != FORCE_RELEASE;
+        let needs_expiry = wanted.needs_expiry();
         let is_possible = self.faults.has(wanted) && (!needs_expiry || self.can_await_expiry(group, now));
         (is_possible && !group.is_excluded && (group.has_writers || !wanted.causes_takeover())).then_some(wanted)
     }
@@ -96,7 +96,7 @@ impl Aim {
             (None, LONG_HOLD_AGE.mul_f64(LONG_HOLD_GROWTH.powi(takeovers as i32)))
         };
         let mut holds = timeline.open_holds().rev().map(|(hold, _)| hold).filter(|hold| {
-            hold.group.map(|id| groups.resolve(id)) == Some(groups.resolve(self.group))
+            groups.are_same(hold.group, Some(self.group))
                 && !(hold.is_shared && self.kind.causes_takeover())
                 && timeline.is_holder_running(hold, now)
         });

@@ -54,11 +54,12 @@ enum Likeness {
 /// Returns what the stale holder printed, the lines that are most like its successor's first.
 fn late_output<'a>(timeline: &'a Timeline, loss: &Loss<'_>) -> Vec<(Likeness, &'a Line)> {
     let from = if loss.was_frozen { loss.ran_at.saturating_sub(OUTPUT_DELAY) } else { loss.ran_at };
-    let usual = loss.hold.group.and_then(|id| timeline.groups.get(id).typical_hold()).unwrap_or_default();
+    let usual = timeline.groups.typical_hold_of(loss.hold.group);
     let limit = from + usual + LATE_OUTPUT_MAX;
     let later =
         timeline.holds.range(loss.hold.token + 1..).map(|(_, later)| later).take_while(|later| later.granted < limit);
-    let mut next = later.filter(|later| later.holder() == loss.hold.holder() && later.group == loss.hold.group);
+    let mut next = later
+        .filter(|later| later.holder() == loss.hold.holder() && timeline.groups.are_same(later.group, loss.hold.group));
     let to = next.find(|later| later.started() > from).map_or(limit, Hold::started);
     let words = |line: &Line| line.1.replace(|character: char| character.is_ascii_digit(), "");
     let expected: Vec<_> = successor_output(timeline, loss).iter().map(|line| (&line.1, words(line))).collect();

@@ -76,8 +76,9 @@ impl Group {
     }
 }
 
-/// Identifies a group, also after it has been merged into another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Identifies a group, also after it has been merged into another. Compare two with [`Groups::are_same`].
+#[derive(Debug, Clone, Copy)]
+#[cfg_attr(test, derive(PartialEq))]
 pub(super) struct GroupId(usize);
 
 #[derive(Debug, Default)]
@@ -106,8 +107,17 @@ impl Groups {
     }
 
     /// Returns the group that now has the locks of this one.
-    pub(super) fn resolve(&self, id: GroupId) -> GroupId {
+    fn resolve(&self, id: GroupId) -> GroupId {
         self.merged_into.get(&id.0).map_or(id, |merged| self.resolve(*merged))
+    }
+
+    pub(super) fn are_same(&self, first: Option<GroupId>, second: Option<GroupId>) -> bool {
+        first.zip(second).is_some_and(|(first, second)| self.resolve(first).0 == self.resolve(second).0)
+    }
+
+    /// Returns [`Group::typical_hold`], or zero if it is unknown.
+    pub(super) fn typical_hold_of(&self, id: Option<GroupId>) -> Duration {
+        id.and_then(|id| self.get(id).typical_hold()).unwrap_or_default()
     }
 
     pub(super) fn get(&self, id: GroupId) -> &Group {
@@ -243,7 +253,9 @@ mod tests {
         let found = labels(&mut groups, ["app/s3-sync".to_owned()].into_iter().chain(users));
         assert_eq!(found, [("app/s3-sync".to_owned(), 1, false), ("app/*@example.com".to_owned(), 52, false)]);
         assert_eq!(groups.get(first).grants, 52);
-        assert_ne!(groups.assign("other", "app/aa@example.com"), groups.resolve(first));
+        let [merged, other] =
+            ["default", "other"].map(|namespace| Some(groups.assign(namespace, "app/zz@example.com")));
+        assert!(groups.are_same(Some(first), merged) && !groups.are_same(Some(first), other));
     }
 
     #[test]

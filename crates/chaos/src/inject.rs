@@ -17,11 +17,11 @@ use super::program::Copy;
 use super::timeline::{Fault, Recorder, Target, Timeline};
 use super::verdict::TAKEOVERS_MIN;
 
-/// The first fault waits for this many holds to end, or for the quiet time. That shows how long a hold lasts, and what
+/// The first fault waits for this many holds to end, or for the margin. That shows how long a hold lasts, and what
 /// goes wrong without any fault.
 const WARM_UP_HOLDS: usize = 10;
-/// The quiet time is a tenth of the run, up to this. No fault begins within it before the end, either.
-const QUIET_TIME_MAX: Duration = Duration::from_secs(5);
+/// The margin is a tenth of the run, up to this. No fault begins within it before the end, either.
+const MARGIN_MAX: Duration = Duration::from_secs(5);
 /// Force-releases get this much time before the other faults begin. From then on, they get half of the time.
 const HEAD_START: Duration = Duration::from_secs(4);
 /// Responses are delayed by this much, so that there is time to drop one once a node has logged it.
@@ -44,10 +44,10 @@ impl Injector<'_> {
     /// Injects faults until shortly before the end of the run. If this is canceled, call [`Self::heal`].
     pub(super) async fn follow_plan(&mut self, seed: u64) -> Result<(), Failure> {
         let (recorder, Budget { faults, duration }) = (self.recorder, self.budget);
-        let quiet_time = QUIET_TIME_MAX.min(duration / 10);
+        let margin = MARGIN_MAX.min(duration / 10);
         let has_warmed_up =
             |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
-        let _is_slow = timeout(quiet_time, recorder.wait_for(has_warmed_up)).await;
+        let _is_slow = timeout(margin, recorder.wait_for(has_warmed_up)).await;
         // Two plans, so that the seed fixes the order of the other faults, however many force-releases fit between them.
         let [mut force_releases, mut others] = [true, false].map(|is_forced| {
             plan(seed, faults.0.iter().copied().filter(move |kind| (*kind == FORCE_RELEASE) == is_forced))
@@ -59,7 +59,7 @@ impl Injector<'_> {
                 && (faults.0.len() == 1 || self.is_force_release_due(force_time <= other_time + HEAD_START));
             let Some(step) = (if is_forced { force_releases.next() } else { others.next() }) else { return Ok(()) };
             let pause = if is_forced { Duration::ZERO } else { step.pause };
-            if started + pause + quiet_time >= duration {
+            if started + pause + margin >= duration {
                 return Ok(());
             }
             sleep(pause).await;

@@ -91,6 +91,11 @@ impl FaultKind {
     pub(super) fn causes_takeover(self) -> bool {
         self.is_freeze() || self == ISOLATE_HOLDER
     }
+
+    /// Returns whether the takeover must wait for the end of the holder's lease.
+    pub(super) fn needs_expiry(self) -> bool {
+        self.causes_takeover() && self != FORCE_RELEASE
+    }
 }
 
 /// The selected faults, in the order of [`FAULTS`], so that their order on the command line does not change the plan.

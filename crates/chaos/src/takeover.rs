@@ -112,7 +112,7 @@ impl Injector<'_> {
         self.record(step, Target::Holder { copy, token }, description);
         self.update_fault(|fault| {
             fault.started = victim.frozen_at;
-            fault.is_hit = !step.kind.causes_takeover() || step.kind == FORCE_RELEASE;
+            fault.is_hit = !step.kind.needs_expiry();
         });
         match fault {
             HolderFault::ForceRelease | HolderFault::Freeze => self.take_over(victim, step, group).await,
@@ -186,7 +186,8 @@ impl Injector<'_> {
         let period = BLOCKED_AFTER + group.lock_delay + group.typical_hold().unwrap_or_default();
         let grants = || recorder.read(|timeline| id.map(|id| timeline.groups.get(id).grants));
         let are_others_stuck = |timeline: &Timeline| {
-            !group.hold_times.is_empty() && timeline.open_holds().any(|(hold, _)| hold.group == id && !victim.has(hold))
+            !group.hold_times.is_empty()
+                && timeline.open_holds().any(|(hold, _)| timeline.groups.are_same(hold.group, id) && !victim.has(hold))
         };
         let mut blocked_periods = 0;
         while blocked_periods < BLOCKED_PERIODS_MAX || !recorder.read(are_others_stuck) {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::aim::Budget;
 use super::groups::Group;
-use super::plan::{FORCE_RELEASE, FaultKind, FaultSet};
+use super::plan::{FaultKind, FaultSet};
 use super::timeline::{Fault, Hold, Target, Timeline};
 use super::warnings::describe_cycle;
 use super::watchdog::Stall;
@@ -178,7 +178,7 @@ impl<'a> Run<'a> {
         let [ttl, min_hold, lock_delay, needed] =
             [round_up(group.ttl), group.min_hold, group.lock_delay, takeover_time * TAKEOVERS_PER_RUN]
                 .map(format_duration);
-        let can_expire = self.faults.0.iter().any(|kind| kind.causes_takeover() && *kind != FORCE_RELEASE);
+        let can_expire = self.faults.0.iter().any(|kind| kind.needs_expiry());
         Some(if !group.has_writers {
             "it was only held in shared mode: add a writer".to_owned()
         } else if !can_force && !can_expire {

@@ -58,7 +58,7 @@ impl<'a> Run<'a> {
                 describe_cycle(stall)
             );
         };
-        let usual = hold.group.and_then(|id| self.timeline.groups.get(id).typical_hold()).unwrap_or_default();
+        let usual = self.timeline.groups.typical_hold_of(hold.group);
         format!(
             "a stall at {}: without any fault, copy {} kept others waiting for {} for at least {:.0} s; it is usually \
              held for {}",

@@ -52,7 +52,7 @@ impl Stall {
             else {
                 return true;
             };
-            let usual = wanted.group.and_then(|id| timeline.groups.get(id).typical_hold()).unwrap_or_default();
+            let usual = timeline.groups.typical_hold_of(wanted.group);
             let mut later = timeline.holds.range(wanted.token + 1..).map(|(_, later)| later);
             let mut faults = timeline.faults.iter().filter(|fault| !fault.kind.is_freeze());
             faults.any(|fault| (self.since..ended).contains(&fault.started))
@@ -162,8 +162,11 @@ impl Watchdog {
             return blockers.into_iter().find_map(|(hold, group)| {
                 let since = hold.started().max(fault_free_since);
                 let (duration, usual) = (now.saturating_sub(since), group.typical_hold()? * STALL_FACTOR);
-                let is_known =
-                    timeline.stalls.iter().flat_map(|stall| &stall.holds).any(|other| other.group == hold.group);
+                let is_known = timeline
+                    .stalls
+                    .iter()
+                    .flat_map(|stall| &stall.holds)
+                    .any(|other| timeline.groups.are_same(other.group, hold.group));
                 let stall = Stall { holds: vec![hold.clone()], since, duration, is_idle_cycle: false };
                 (duration >= usual && !is_known).then_some((stall, STALL_MIN))
             });

@@ -46,7 +46,7 @@ async fn dispatch(subcommand: CliCommand) -> Result<Exit, Failure> {
         | CliCommand::Dev(_)
         | CliCommand::Chaos(_)
         | CliCommand::Reaper(_)
-        | CliCommand::Launch(_) => Err(Failure::internal("internal error: this command is run by a caller")),
+        | CliCommand::Launch(_) => Err(Failure::internal("internal error: this command has its own entry point")),
     }
 }
 
